@@ -72,10 +72,11 @@ const PARTS: &[Part] = &[
                      scp -r cluster/client-1/. root@10.0.0.2:/etc/lictor",
                 ),
             ),
-            ("", StartsInstead(&["server-1", "client-1"], "lictor agent -config-dir=/etc/lictor")),
+            // The client finds no server at first.
+            ("", StartsInstead(&["client-1", "server-1"], "lictor agent -config-dir=/etc/lictor")),
             ("", Instead(ONE, "lictor acl enable")),
             ("export", Runs(ONE)),
-            ("lictor members", Shows("server-1", "alive")),
+            ("lictor members", Shows("server-1", "10.0.0.2:8301  alive")),
             ("lictor acl token create", Shows("server-1", "SecretID")),
             ("", Instead(ONE, "lictor kv put app/port 80")),
             ("", ShowsInstead("server-1", "lictor kv get -detailed app/port", "ModifyAccessorID ")),

@@ -192,6 +192,8 @@ fn settings(machine: &Machine, cluster: &Cluster<'_>) -> String {
         quoted(&address.to_string()),
         join.join(", ")
     );
+    text += "\n# The machines may start in any order. By default, one that comes before the servers waits for 30 s.\n\
+             retry_interval = \"2s\"\n";
     if *is_server {
         text += &format!("\nserver           = true\nbootstrap_expect = {}\nui               = true\n", servers.len());
     } else {
@@ -247,6 +249,7 @@ mod tests {
         assert_eq!((ran.code, ran.err.as_str()), (0, ""));
         let (server, client) = (settings(folder.join("server-1")), settings(folder.join("web")));
         assert!(server.server && !client.server);
+        assert_eq!([&server, &client].map(|machine| machine.retry_interval.as_secs()), [2, 2]);
         assert_eq!((server.node_name.as_str(), client.node_name.as_str()), ("server-1", "web"));
         assert!(server.acl.enabled && server.acl.default_policy == AclDefault::Deny);
         assert_ne!(server.acl.tokens.agent, client.acl.tokens.agent);
