@@ -138,7 +138,7 @@ impl Client {
     pub fn get_bytes(&self, path: &str) -> Result<Vec<u8>> {
         let mut response = self.agent.get(format!("{}{path}", self.base)).call()?;
         let status = response.status().as_u16();
-        let bytes = response.body_mut().read_to_vec()?;
+        let bytes = response.body_mut().with_config().limit(u64::MAX).read_to_vec()?;
         if status == 200 { Ok(bytes) } else { Err(format!("{path}: status {status}").into()) }
     }
 

@@ -1,21 +1,15 @@
-//! Measures a large catalog: how long it takes to fill, to save and to restart with, and how much memory it needs.
+//! Measures a large catalog: how long it takes to fill and to restart with, and how much memory it needs.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Instant,
-};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::{SIDES, load, measured, proc::Usage, table::Table};
+use super::{SIDES, load, measured, proc::Usage, server, table::Table};
 use crate::{
     Result,
-    cluster::{Agent, Role, START_TIMEOUT},
-    ports::Network,
+    cluster::{Agent, START_TIMEOUT},
 };
 
-/// Connections that register nodes.
-const CONNECTIONS: usize = 16;
 /// Checks of each node.
 const CHECKS: usize = 5;
 
@@ -26,20 +20,12 @@ const CHECKS: usize = 5;
 /// When a server does not come up, refuses a registration, or does not come back.
 pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     for side in SIDES {
-        let mut server = Agent::start(Network::free(1)?, 1, side, Role::Server(1), &json!({ "log_level": "warn" }))?;
-        server.ready()?;
-        let bodies: Vec<String> = (0..nodes).map(|number| node(number).to_string()).collect();
+        let mut server = server(side)?;
+        let bodies = registrations(nodes);
         let begun = Instant::now();
-        fill(&server, &bodies)?;
+        register(&server, &bodies)?;
         table.put("registrations", "1/s", side, nodes as f64 / begun.elapsed().as_secs_f64());
         table.put("server with the catalog: RSS", "MiB", side, Usage::of(server.id())?.resident);
-        let ms = |since: Instant| since.elapsed().as_secs_f64() * 1e3;
-        let asked = Instant::now();
-        server.http.get("/v1/health/service/web")?;
-        table.put("health of a tenth of the nodes", "ms", side, ms(asked));
-        let asked = Instant::now();
-        server.http.get_bytes("/v1/snapshot")?;
-        table.put("snapshot", "ms", side, ms(asked));
 
         server.kill()?;
         let restarted = Instant::now();
@@ -52,14 +38,15 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
 }
 
 /// Sends all registrations, several at once.
-fn fill(server: &Agent, bodies: &[String]) -> Result<()> {
-    let next = AtomicUsize::new(0);
-    load::run(server.http.address(), CONNECTIONS, |connection, _, _| {
-        let Some(body) = bodies.get(next.fetch_add(1, Ordering::Relaxed)) else { return Ok(false) };
-        connection.request("PUT", "/v1/catalog/register", body)?;
-        Ok(true)
-    })?;
-    Ok(())
+pub(super) fn register(server: &Agent, bodies: &[String]) -> Result<()> {
+    load::each(bodies.len(), server.http.address(), |connection, number| {
+        connection.request("PUT", "/v1/catalog/register", &bodies[number])
+    })
+}
+
+/// The registrations of this many nodes.
+pub(super) fn registrations(nodes: usize) -> Vec<String> {
+    (0..nodes).map(|number| node(number).to_string()).collect()
 }
 
 /// A registration: every tenth node has the service `web`.

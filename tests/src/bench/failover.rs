@@ -4,13 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{SIDES, measured, table::Table};
-use crate::{
-    Result,
-    cluster::{Agent, Role},
-    http::Client,
-    ports::Network,
-};
+use super::{SIDES, measured, servers, table::Table};
+use crate::{Result, http::Client};
 
 /// Longest wait for the next leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,26 +23,14 @@ pub fn run(table: &mut Table, rounds: usize) -> Result<()> {
     for round in 0..rounds {
         for turn in 0..SIDES.len() {
             let side = SIDES[(round + turn) % SIDES.len()];
-            let network = Network::free(SERVERS)?;
             // The harness normally shortens elections. Here they are measured, so they keep their default length.
-            let settings = json!({ "log_level": "warn", "performance": {} });
-            let mut servers = (1..=SERVERS)
-                .map(|host| Agent::start(network, host, side, Role::Server(SERVERS), &settings))
-                .collect::<Result<Vec<_>>>()?;
-            for server in &mut servers {
-                server.ready()?;
-            }
-            let leader = servers[0].http.get("/v1/status/leader")?;
-            let host = (1..=SERVERS).find(|&host| {
-                leader.as_str().is_some_and(|leader| leader.starts_with(&format!("{}:", network.address(host))))
-            });
-            let host = host.ok_or_else(|| format!("{leader} leads, who is none of ours"))?;
-            let others: Vec<Client> = (1..=SERVERS)
-                .filter(|&other| other != host)
-                .map(|other| Client::with_limit((network.address(other), network.ports.http).into(), REQUEST_TIMEOUT))
-                .collect();
+            let mut servers = servers(side, SERVERS, &json!({ "performance": {} }))?;
+            let others: Vec<Client> =
+                servers[1..].iter().map(|other| Client::with_limit(other.http.address(), REQUEST_TIMEOUT)).collect();
+            // This is the worst case: the others have just heard from the leader.
+            others.iter().try_for_each(|other| other.put("/v1/kv/before", "x").map(drop))?;
             let killed = Instant::now();
-            servers[usize::from(host - 1)].kill()?;
+            servers[0].kill()?;
             let mut number = 0;
             let gap = measured(killed, ELECTION_TIMEOUT, || {
                 number += 1;

@@ -1,22 +1,22 @@
 //! Measures writes and reads of keys over HTTP, with one connection and with many.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::{
     SIDES,
     load::{self, Connection},
+    proc::Usage,
+    servers,
     table::Table,
 };
-use crate::{
-    Result,
-    cluster::{Agent, Role},
-    ports,
-};
+use crate::{Result, cluster::Agent};
 
 /// Connections of the larger load.
 const MANY: usize = 64;
+/// Connections that read at a follower.
+const FEW: usize = 16;
 /// Size of a value in bytes.
 const VALUE: usize = 128;
 
@@ -25,6 +25,7 @@ struct Names {
     servers: u8,
     one: &'static str,
     many: &'static str,
+    work: &'static str,
     reads: &'static str,
 }
 
@@ -33,17 +34,19 @@ const NAMES: [Names; 2] = [
         servers: 1,
         one: "1 server, 1 writer: median PUT",
         many: "1 server, 64 writers: PUTs",
+        work: "1 server, 64 writers: processor time of a PUT",
         reads: "1 server, 64 readers: GETs",
     },
     Names {
         servers: 3,
         one: "3 servers, 1 writer: median PUT",
         many: "3 servers, 64 writers: PUTs",
+        work: "3 servers, 64 writers: processor time of a PUT on all of them",
         reads: "3 servers, 64 readers: GETs",
     },
 ];
 
-/// Runs each load for `span` on each side in turns.
+/// Runs each load for `span` on each side in turns. The leader gets the requests, unless a figure names a follower.
 ///
 /// # Errors
 ///
@@ -51,44 +54,38 @@ const NAMES: [Names; 2] = [
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     for names in &NAMES {
         for side in SIDES {
-            let network = ports::Network::free(names.servers)?;
-            let mut servers = (1..=names.servers)
-                .map(|host| {
-                    Agent::start(network, host, side, Role::Server(names.servers), &json!({"log_level": "warn"}))
-                })
-                .collect::<Result<Vec<_>>>()?;
-            for server in &mut servers {
-                server.ready()?;
-            }
+            let servers = servers(side, names.servers, &json!({}))?;
+            let leader = servers[0].http.address();
             let value = "x".repeat(VALUE);
             let put = |connection: &mut Connection, thread, number| {
                 connection.request("PUT", &format!("/v1/kv/{thread}-{number}"), &value)
             };
-            let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0", "");
-            let mut times = load(&servers[0], 1, span, put)?;
+            let mut times = load::during(span, leader, 1, put)?;
             times.sort_unstable();
             table.put(names.one, "ms", side, times[times.len() / 2].as_secs_f64() * 1e3);
-            let rate = |times: Vec<Duration>| times.len() as f64 / span.as_secs_f64();
-            table.put(names.many, "1/s", side, rate(load(&servers[0], MANY, span, put)?));
-            table.put(names.reads, "1/s", side, rate(load(&servers[0], MANY, span, read)?));
+
+            let rate = |count: usize| count as f64 / span.as_secs_f64();
+            let (count, work) = worked(&servers, || load::during(span, leader, MANY, put))?;
+            table.put(names.many, "1/s", side, rate(count));
+            table.put(names.work, "µs", side, work);
+
+            let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0", "");
+            table.put(names.reads, "1/s", side, rate(load::during(span, leader, MANY, read)?.len()));
+            if let Some(follower) = servers.get(1) {
+                let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0?stale", "");
+                let (_, work) = worked(&servers, || load::during(span, follower.http.address(), FEW, read))?;
+                table.put("3 servers, 16 readers: processor time of a stale GET at a follower", "µs", side, work);
+            }
         }
     }
     Ok(())
 }
 
-/// Sends requests on this many connections for `span`. Returns how long each answer took.
-fn load(
-    server: &Agent,
-    connections: usize,
-    span: Duration,
-    request: impl Fn(&mut Connection, usize, usize) -> Result<()> + Sync,
-) -> Result<Vec<Duration>> {
-    let deadline = Instant::now() + span;
-    load::run(server.http.address(), connections, |connection, thread, number| {
-        let goes_on = Instant::now() < deadline;
-        if goes_on {
-            request(connection, thread, number)?;
-        }
-        Ok(goes_on)
-    })
+/// Runs a load. Returns the number of its requests, and the microseconds of processor time that all servers together
+/// have needed for one.
+fn worked(servers: &[Agent], load: impl FnOnce() -> Result<Vec<Duration>>) -> Result<(usize, f64)> {
+    let seconds = || servers.iter().map(|server| Ok(Usage::of(server.id())?.cpu)).sum::<Result<f64>>();
+    let before = seconds()?;
+    let count = load()?.len();
+    Ok((count, (seconds()? - before) / count as f64 * 1e6))
 }

@@ -3,6 +3,7 @@
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -10,7 +11,9 @@ use std::{
 use crate::Result;
 
 /// Longest wait for an answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+/// Most bytes that are read at once.
+const PIECE: usize = 64 << 10;
 
 /// A persistent HTTP connection.
 ///
@@ -20,6 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Connection {
     stream: TcpStream,
     bytes: Vec<u8>,
+    piece: Vec<u8>,
 }
 
 impl Connection {
@@ -30,7 +34,7 @@ impl Connection {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        Ok(Connection { stream, bytes: Vec::new() })
+        Ok(Connection { stream, bytes: Vec::new(), piece: vec![0; PIECE] })
     }
 
     /// Sends a request and waits for its whole answer.
@@ -38,16 +42,16 @@ impl Connection {
     /// # Errors
     ///
     /// When there is none, its status is not 200, or it does not say where it ends.
-    pub fn request(&mut self, method: &str, path: &str, body: &str) -> Result<()> {
+    pub fn request(&mut self, method: &str, path: &str, body: impl AsRef<[u8]>) -> Result<()> {
         self.bytes.clear();
-        let length = body.len();
-        write!(self.bytes, "{method} {path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n{body}")?;
+        let length = body.as_ref().len();
+        write!(self.bytes, "{method} {path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n")?;
+        self.bytes.extend_from_slice(body.as_ref());
         self.stream.write_all(&self.bytes)?;
         self.bytes.clear();
-        let mut piece = [0; 4096];
         loop {
-            let count = self.stream.read(&mut piece)?;
-            self.bytes.extend_from_slice(&piece[..count]);
+            let count = self.stream.read(&mut self.piece)?;
+            self.bytes.extend_from_slice(&self.piece[..count]);
             let expected = bytes_of(&self.bytes).transpose()?;
             if expected.is_some_and(|expected| self.bytes.len() >= expected) {
                 break;
@@ -106,6 +110,46 @@ pub fn run(
         }
         Ok(all)
     })
+}
+
+/// Sends requests on this many connections for `span`. Returns how long each answer took.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn during(
+    span: Duration,
+    address: SocketAddr,
+    connections: usize,
+    request: impl Fn(&mut Connection, usize, usize) -> Result<()> + Sync,
+) -> Result<Vec<Duration>> {
+    let deadline = Instant::now() + span;
+    run(address, connections, |connection, thread, number| {
+        let goes_on = Instant::now() < deadline;
+        if goes_on {
+            request(connection, thread, number)?;
+        }
+        Ok(goes_on)
+    })
+}
+
+/// Sends one request for each number below `count`, several at once.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn each(
+    count: usize,
+    address: SocketAddr,
+    request: impl Fn(&mut Connection, usize) -> Result<()> + Sync,
+) -> Result<()> {
+    const CONNECTIONS: usize = 16;
+    let next = AtomicUsize::new(0);
+    let step = |connection: &mut Connection, _, _| match next.fetch_add(1, Ordering::Relaxed) {
+        number if number < count => request(connection, number).map(|()| true),
+        _ => Ok(false),
+    };
+    run(address, CONNECTIONS, step).map(drop)
 }
 
 #[cfg(test)]

@@ -8,10 +8,12 @@ pub mod failover;
 pub mod gossip;
 pub mod idle;
 pub mod kv;
+pub mod lists;
 pub mod load;
 pub mod loss;
 pub mod proc;
 pub mod reads;
+pub mod restore;
 pub mod start;
 pub mod table;
 pub mod watch;
@@ -21,7 +23,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Result, subject::Program};
+use serde_json::{Value, json};
+
+use crate::{
+    Result,
+    cluster::{Agent, Role},
+    ports::Network,
+    subject::Program,
+};
 
 /// Both sides, in the order of the table's columns.
 pub const SIDES: [Program; 2] = [Program::Lictor, Program::Consul];
@@ -62,6 +71,39 @@ impl Plan {
         watchers: 5000,
         members: 50,
     };
+}
+
+/// Starts a cluster of `count` servers that log little. The leader is the first.
+///
+/// # Errors
+///
+/// When the cluster does not come up.
+fn servers(side: Program, count: u8, settings: &Value) -> Result<Vec<Agent>> {
+    let network = Network::free(count)?;
+    let mut settings = settings.clone();
+    settings["log_level"] = "warn".into();
+    let start = |host| Agent::start(network, host, side, Role::Server(count), &settings);
+    let mut servers = (1..=count).map(start).collect::<Result<Vec<_>>>()?;
+    servers.iter_mut().try_for_each(Agent::ready)?;
+    let leader = servers[0].http.get("/v1/status/leader")?;
+    let leads = |server: &Agent| leader == format!("{}:{}", server.gossip().ip(), network.ports.server);
+    let at = servers.iter().position(leads).ok_or_else(|| format!("{leader} leads, who is none of ours"))?;
+    servers.swap(0, at);
+    Ok(servers)
+}
+
+/// Starts a server that is a cluster by itself.
+///
+/// # Errors
+///
+/// As [`servers`].
+fn server(side: Program) -> Result<Agent> {
+    Ok(servers(side, 1, &json!({}))?.remove(0))
+}
+
+/// The milliseconds that have passed since `since`.
+fn millis(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1e3
 }
 
 /// Calls `look` every millisecond until it succeeds. Returns the time that has passed since `since`.

@@ -26,11 +26,14 @@ const OPEN: u16 = 12;
 /// After this, the open questions of a socket count as lost and are asked again.
 const LOST: Duration = Duration::from_millis(500);
 
-/// Reads over HTTP: name of the figure and path.
+/// Number of keys.
+const KEYS: usize = 5000;
+
+/// Reads over HTTP: name of the figure and path. `NUMBER` stands for each key in turn.
 const READS: [(&str, &str); 5] = [
-    ("GET of a key", "/v1/kv/key"),
-    ("GET of a key, stale", "/v1/kv/key?stale"),
-    ("GET of a key, consistent", "/v1/kv/key?consistent"),
+    ("GET of a key, each request another", "/v1/kv/key/NUMBER"),
+    ("GET of a key, stale", "/v1/kv/key/NUMBER?stale"),
+    ("GET of a key, consistent", "/v1/kv/key/NUMBER?consistent"),
     ("healthy instances of a service with 10", "/v1/health/service/ten?passing"),
     ("names of all services", "/v1/catalog/services"),
 ];
@@ -58,14 +61,10 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
         client.ready()?;
         fill(&server)?;
         for (name, path) in READS {
+            let paths: Vec<String> = (0..KEYS).map(|key| path.replace("NUMBER", &key.to_string())).collect();
             let before = Usage::of(server.id())?.cpu;
-            let deadline = Instant::now() + span;
-            let times = load::run(server.http.address(), CONNECTIONS, |connection, _, _| {
-                let goes_on = Instant::now() < deadline;
-                if goes_on {
-                    connection.request("GET", path, "")?;
-                }
-                Ok(goes_on)
+            let times = load::during(span, server.http.address(), CONNECTIONS, |connection, thread, number| {
+                connection.request("GET", &paths[(number * CONNECTIONS + thread) % KEYS], "")
             })?;
             table.put(name, "µs", side, (Usage::of(server.id())?.cpu - before) / times.len() as f64 * 1e6);
         }
@@ -94,9 +93,11 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Writes a key, a service with ten instances and one with a hundred.
+/// Writes the keys, a service with ten instances and one with a hundred.
 fn fill(server: &Agent) -> Result<()> {
-    server.http.put("/v1/kv/key", &"v".repeat(100))?;
+    load::each(KEYS, server.http.address(), |connection, key| {
+        connection.request("PUT", &format!("/v1/kv/key/{key}"), "v".repeat(100))
+    })?;
     for number in 1..=100 {
         for service in if number <= 10 { &["ten", "hundred"][..] } else { &["hundred"] } {
             let registration = json!({

@@ -4,19 +4,21 @@ use std::process::ExitCode;
 
 use agent_tests::{
     Result,
-    bench::{Plan, catalog, failover, gossip, idle, kv, reads, start, table::Table, watch},
+    bench::{Plan, catalog, failover, gossip, idle, kv, lists, reads, restore, start, table::Table, watch},
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 10] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
     ("reads", |table, plan| reads::run(table, plan.load)),
     ("watch", |table, plan| watch::run(table, plan.watchers)),
     ("catalog", |table, plan| catalog::run(table, plan.nodes)),
+    ("lists", |table, plan| lists::run(table, plan.nodes)),
+    ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
     ("gossip", |table, plan| gossip::run(table, plan.members, plan.idle, plan.rounds)),
 ];
