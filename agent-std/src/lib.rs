@@ -2,3 +2,7 @@
 //! docs/architecture.md.
 
 pub mod cli;
+
+// It is a part of `main.rs`, which has no tests of its own.
+#[cfg(all(test, target_arch = "x86_64"))]
+mod memcpy;
