@@ -14,14 +14,17 @@ use std::{
 };
 
 use agent_base::metrics::Count;
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+};
 
 use super::{Clock, Leadership, Request, SharedLease};
 use crate::raft::{
     disk::StorageError,
     disk_full::{Decision, Room},
     log_lines,
-    node::{CommandAnswer, Node, Outbox, Reply, Role, StateMachine, Status},
+    node::{CommandAnswer, Done, Node, Outbox, Reply, Role, StateMachine, Status},
     servers::Servers,
     transport::Transport,
 };
@@ -93,6 +96,8 @@ pub(super) struct Thread<S> {
     pub(super) clock: Clock,
     pub(super) tick: Duration,
     pub(super) room: Room,
+    /// The commands of the present batch. They are proposed together at its end.
+    pub(super) commands: Vec<(Vec<u8>, Reply<CommandAnswer>)>,
     /// The thread that writes a snapshot.
     pub(super) writer: Option<JoinHandle<()>>,
 }
@@ -129,6 +134,7 @@ impl<S: StateMachine> Thread<S> {
             self.room.look_again();
             for request in batch.drain(..) {
                 if let Request::Stop(reply) = request {
+                    self.node.propose_all(self.commands.drain(..));
                     self.node.process(&mut self.out)?;
                     self.dispatch(requests);
                     let _ = reply.send(Ok(()));
@@ -136,6 +142,7 @@ impl<S: StateMachine> Thread<S> {
                 }
                 self.handle(request)?;
             }
+            self.node.propose_all(self.commands.drain(..));
             if Instant::now() >= last_tick + self.tick {
                 self.node.tick();
                 last_tick = Instant::now();
@@ -150,7 +157,7 @@ impl<S: StateMachine> Thread<S> {
                 drop(room);
                 self.handle(*request)?;
             }
-            Request::Propose(command, reply) => self.propose(&command, reply),
+            Request::Propose(command, reply) => self.propose(command, reply),
             Request::Barrier(reply) => self.node.read_barrier(reply),
             Request::AddServer(server, reply) => self.node.add_server(server, reply),
             Request::RemoveServer(id, reply) => self.node.remove_server(&id, reply),
@@ -177,10 +184,10 @@ impl<S: StateMachine> Thread<S> {
     }
 
     /// Takes a command, if the disk has room for it.
-    fn propose(&mut self, command: &[u8], reply: Reply<CommandAnswer>) {
+    fn propose(&mut self, command: Vec<u8>, reply: Reply<CommandAnswer>) {
         let has_others = self.node.servers().voters() > 1;
         let decision = if self.node.is_leader() { self.room.on_command(has_others) } else { Decision::Accept };
-        let Decision::Refuse { hands_over, why } = decision else { return self.node.propose(command, reply) };
+        let Decision::Refuse { hands_over, why } = decision else { return self.commands.push((command, reply)) };
         if hands_over {
             log::warn!("raft: leadership is handed to a server whose disk has room");
             let (done, _) = oneshot::channel();
@@ -196,9 +203,7 @@ impl<S: StateMachine> Thread<S> {
         // rely on this server's lease.
         self.publish.publish(&self.node);
         self.transport.send(self.out.messages.drain(..), self.node.servers());
-        for answer in self.out.answers.drain(..) {
-            answer.send();
-        }
+        answer(&mut self.out.answers);
         self.node.announce();
         if let Some(job) = self.out.job.take() {
             let (index, done) = (job.meta.index, requests.clone());
@@ -214,6 +219,17 @@ impl<S: StateMachine> Thread<S> {
                 }
             }
         }
+    }
+}
+
+/// Wakes the callers. A task does that if there are several, because each wake-up from this thread is a system call.
+fn answer(answers: &mut Vec<Done>) {
+    match Handle::try_current() {
+        Ok(runtime) if answers.len() > 2 => {
+            let answers = std::mem::take(answers);
+            runtime.spawn(async { answers.into_iter().for_each(Done::send) });
+        }
+        _ => answers.drain(..).for_each(Done::send),
     }
 }
 
@@ -251,7 +267,8 @@ mod tests {
         assert_ne!(lease.until_micros.load(Ordering::Acquire), 0);
         let (clock, tick, out) = (Clock::start(), Duration::from_millis(100), Outbox::default());
         let room = Room::new(Arc::new(crate::raft::faulty_disk::MemoryDisk::new(1)));
-        let mut thread = Thread { node, queue, out, transport, publish, clock, tick, room, writer: None };
+        let mut thread =
+            Thread { node, queue, out, transport, publish, clock, tick, room, commands: Vec::new(), writer: None };
         let (reply, _answer) = oneshot::channel();
         // The messages leave later, when the node processes the request.
         thread.handle(Request::Transfer(None, reply)).expect("asks no disk");

@@ -20,7 +20,7 @@ use crate::raft::{
 };
 
 /// Maximum size of the entries in an append message, in bytes. A larger entry is sent in a message of its own.
-const MAX_APPEND_BYTES: u64 = 1 << 20;
+pub(super) const MAX_APPEND_BYTES: u64 = 1 << 20;
 /// Maximum number of append messages in flight to a follower.
 const MAX_INFLIGHT: usize = 64;
 /// Maximum size of all uncommitted proposals, in bytes. New proposals beyond this limit are refused.

@@ -1,13 +1,18 @@
 //! Handles the requests of this server's callers: commands, changes of the configuration, reads, and transfers of
 //! leadership.
 
+use std::mem::take;
+
 use raft::{
     ProgressState,
     eraftpb::{Entry, EntryType, Message, MessageType},
 };
 use tokio::sync::oneshot;
 
-use super::{CommandAnswer, Done, Lease, Node, Outbox, Proposal, ProposeError, Reply, ReplyTo, StateMachine};
+use super::{
+    CommandAnswer, Done, Lease, Node, Outbox, Proposal, ProposeError, Reply, ReplyTo, StateMachine,
+    open::MAX_APPEND_BYTES,
+};
 use crate::raft::{
     codec,
     config::LEASE,
@@ -18,16 +23,31 @@ use crate::raft::{
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
 impl<S: StateMachine> Node<S> {
-    /// Proposes a command.
-    pub(in crate::raft) fn propose(&mut self, command: &[u8], reply: Reply<CommandAnswer>) {
-        let limit = self.config.max_command_octets;
-        if command.len() > limit {
-            let _ = reply.send(Err(ProposeError::TooLarge { octets: command.len(), limit }));
-            return;
+    /// Proposes commands that have arrived together. They go to each other server in one message, and not in one each.
+    pub(in crate::raft) fn propose_all(&mut self, commands: impl IntoIterator<Item = (Vec<u8>, Reply<CommandAnswer>)>) {
+        let (limit, time) = (self.config.max_command_octets, self.proposal_time());
+        let (mut entries, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (command, reply) in commands {
+            if command.len() > limit {
+                let _ = reply.send(Err(ProposeError::TooLarge { octets: command.len(), limit }));
+                continue;
+            }
+            // The library takes or refuses entries together, so that large ones must not be in the company of others.
+            if (bytes + command.len()) as u64 > MAX_APPEND_BYTES {
+                self.propose_entries(take(&mut entries), take(&mut answers));
+                bytes = 0;
+            }
+            bytes += command.len();
+            entries.push(Entry { data: codec::emit_command(time, &command).into(), ..Entry::default() });
+            answers.push(ReplyTo::Command(reply));
         }
-        let data = codec::emit_command(self.proposal_time(), command).into();
-        let entry = Entry { data, ..Entry::default() };
-        self.propose_entry(entry, ReplyTo::Command(reply));
+        self.propose_entries(entries, answers);
+    }
+
+    /// Proposes a single command.
+    #[cfg(test)]
+    pub(in crate::raft) fn propose(&mut self, command: &[u8], reply: Reply<CommandAnswer>) {
+        self.propose_all([(command.to_vec(), reply)]);
     }
 
     /// Adds a server, or changes its record.
@@ -131,13 +151,13 @@ impl<S: StateMachine> Node<S> {
         }
         self.lease = None;
         let error = self.not_leader().unwrap_or(ProposeError::NoLeader);
-        for (_, proposal) in std::mem::take(&mut self.proposals) {
+        for (_, proposal) in take(&mut self.proposals) {
             proposal.reply.fail(ProposeError::LeadershipLost);
         }
         for reply in self.replacing.drain(..) {
             let _ = reply.send(Err(ProposeError::LeadershipLost));
         }
-        let reads = std::mem::take(&mut self.reads);
+        let reads = take(&mut self.reads);
         self.reads.next = reads.next;
         let asked = reads.asked.into_iter().flat_map(|(_, _, replies)| replies);
         let confirmed = reads.confirmed.into_iter().flat_map(|(_, replies)| replies);
@@ -165,7 +185,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.reads.next += 1;
         let number = self.reads.next;
-        let replies = std::mem::take(&mut self.reads.waiting);
+        let replies = take(&mut self.reads.waiting);
         self.reads.asked.push_back((number, self.now, replies));
         self.raw.read_index(number.to_le_bytes().to_vec());
     }
@@ -224,27 +244,32 @@ impl<S: StateMachine> Node<S> {
         // The type tells the library whether empty data ends a joint configuration.
         entry.set_entry_type(if settles { EntryType::EntryConfChangeV2 } else { EntryType::EntryConfChange });
         entry.context = codec::emit_change(self.proposal_time(), &change).into();
-        self.propose_entry(entry, answer);
+        self.propose_entries(vec![entry], vec![answer]);
     }
 
-    fn propose_entry(&mut self, entry: Entry, answer: ReplyTo) {
-        if let Some(error) = self.not_leader() {
-            answer.fail(error);
+    /// Appends entries to the log. Each has its answer at the same position of `answers`.
+    fn propose_entries(&mut self, entries: Vec<Entry>, answers: Vec<ReplyTo>) {
+        if entries.is_empty() {
             return;
         }
+        let first = self.raw.raft.raft_log.last_index() + 1;
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.id;
-        message.set_entries(vec![entry].into());
-        match self.raw.step(message) {
-            Ok(()) => {
-                let index = self.raw.raft.raft_log.last_index();
-                self.proposals.insert(index, Proposal { term: self.raw.raft.term, reply: answer });
-            }
+        message.set_entries(entries.into());
+        let refusal = self.not_leader().or_else(|| match self.raw.step(message) {
+            Ok(()) => None,
             // The caller can ask the next leader.
-            Err(_) if self.raw.raft.lead_transferee.is_some() => answer.fail(ProposeError::NoLeader),
+            Err(_) if self.raw.raft.lead_transferee.is_some() => Some(ProposeError::NoLeader),
             // There are too many uncommitted bytes.
-            Err(_) => answer.fail(ProposeError::Busy),
+            Err(_) => Some(ProposeError::Busy),
+        });
+        let term = self.raw.raft.term;
+        for (index, reply) in (first..).zip(answers) {
+            match &refusal {
+                Some(error) => reply.fail(error.clone()),
+                None => drop(self.proposals.insert(index, Proposal { term, reply })),
+            }
         }
     }
 
@@ -281,6 +306,26 @@ mod tests {
         let (reply, mut answer) = oneshot::channel();
         node.propose(b"a", reply);
         assert!(matches!(answer.try_recv(), Ok(Err(ProposeError::NoLeader))));
+    }
+
+    #[test]
+    fn commands_that_arrive_together_share_their_messages() {
+        let mut node = sim::leader_within_its_lease();
+        let first = node.raw.raft.raft_log.last_index() + 1;
+        let too_large = vec![0; node.config.max_command_octets + 1];
+        let (commands, mut answers): (Vec<_>, Vec<_>) = [b"a".to_vec(), too_large, b"b".to_vec(), b"c".to_vec()]
+            .map(|command| {
+                let (reply, answer) = oneshot::channel();
+                ((command, reply), answer)
+            })
+            .into_iter()
+            .unzip();
+        node.propose_all(commands);
+        assert!(matches!(answers[1].try_recv(), Ok(Err(ProposeError::TooLarge { .. }))));
+        assert_eq!(node.proposals.keys().copied().filter(|index| *index >= first).count(), 3);
+        let appends = node.raw.raft.msgs.iter().filter(|message| message.get_msg_type() == MessageType::MsgAppend);
+        let lengths: Vec<usize> = appends.map(|message| message.entries.len()).collect();
+        assert!(!lengths.is_empty() && lengths.iter().all(|entries| *entries == 3), "{lengths:?}");
     }
 
     #[test]
