@@ -24,9 +24,9 @@ pub(super) async fn node_dump(call: Call<'_>) -> CallResult {
 pub(super) async fn service_dump(call: Call<'_>) -> CallResult {
     let interests = |_: &ServiceDumpRequest| [Topic::Nodes, Topic::Services, Topic::Checks].map(topic).into();
     call.read(interests, |context, args| {
-        let all = context.state.nodes().flat_map(|node| node.services.iter().map(move |service| (node, service)));
+        let all = context.state.nodes().flat_map(|node| node.services.iter().map(move |service| (node, &**service)));
         let wanted = all.filter(|(_, service)| !args.use_service_kind || args.service_kind == service.kind());
-        let mut nodes: Vec<CheckServiceNode> = wanted.map(|(node, service)| node.instance(service)).collect();
+        let mut nodes = NodeEntry::instances(&wanted.collect::<Vec<_>>());
         by_distance(context, &args.source, &mut nodes, |instance| &instance.node.node);
         Ok((context.state.catalog_index(), CheckServiceNodesReply { nodes: Some(nodes), ..<_>::default() }))
     })

@@ -217,11 +217,42 @@ impl NodeEntry {
 
     /// An instance of a service with its node and its checks.
     pub fn instance(&self, service: &ServiceRecord) -> CheckServiceNode {
-        CheckServiceNode {
-            node: (*self.node).clone(),
-            service: service.to_model(),
-            checks: Some(self.checks_of(service.id()).map(CheckRecord::to_model).collect()),
+        self.instance_with(service, self.checks_of(service.id()))
+    }
+
+    /// Like [`NodeEntry::instance`], for many instances. The checks of a node are read once for all its instances that
+    /// follow each other, because a node may have thousands of both.
+    pub fn instances(found: &[(&NodeEntry, &ServiceRecord)]) -> Vec<CheckServiceNode> {
+        let mut instances = Vec::with_capacity(found.len());
+        let mut checks: Vec<(&str, &CheckRecord)> = Vec::new();
+        for neighbours in found.chunk_by(|(one, _), (other, _)| std::ptr::eq(*one, *other)) {
+            let node = neighbours[0].0;
+            let all = node.checks.iter().map(|check| (check.service_id(), &**check));
+            checks.clear();
+            match neighbours {
+                [(_, only)] => checks.extend(all.filter(|(owner, _)| owner.is_empty() || *owner == only.id())),
+                _ => checks.extend(all),
+            }
+            // The checks of each service keep the order of their ids.
+            checks.sort_by_key(|(owner, _)| *owner);
+            let of = |id: &str| {
+                let rest = &checks[checks.partition_point(|(owner, _)| *owner < id)..];
+                rest[..rest.partition_point(|(owner, _)| *owner == id)].iter().map(|(_, check)| *check)
+            };
+            let instance =
+                |(_, service): &(_, &ServiceRecord)| node.instance_with(service, of("").chain(of(service.id())));
+            instances.extend(neighbours.iter().map(instance));
         }
+        instances
+    }
+
+    fn instance_with<'a>(
+        &self,
+        service: &ServiceRecord,
+        checks: impl Iterator<Item = &'a CheckRecord>,
+    ) -> CheckServiceNode {
+        let checks = Some(checks.map(CheckRecord::to_model).collect());
+        CheckServiceNode { node: (*self.node).clone(), service: service.to_model(), checks }
     }
 
     /// An instance of a service with its node, but without checks.

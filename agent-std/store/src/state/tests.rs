@@ -112,6 +112,29 @@ fn a_service_has_its_own_index() {
 }
 
 #[test]
+fn many_instances_have_the_same_checks_as_each_alone() {
+    let mut bench = Bench::default();
+    for (node, id) in [("a", "x"), ("a", "y"), ("a", "z"), ("b", "y"), ("c", "y"), ("c", "x")] {
+        let check = |name: &str, service_id: &str| HealthCheck {
+            check_id: name.into(),
+            service_id: service_id.into(),
+            ..HealthCheck::default()
+        };
+        // The order of the checks' ids is not that of their services, and `z` has no check.
+        let mut checks = vec![check("m", "")];
+        checks.extend(["z", "a"].iter().filter(|_| id != "z").map(|first| check(&format!("{first}-{id}"), id)));
+        bench.ok(register(RegisterRequest { checks: Some(checks), ..service(node, id) }));
+    }
+    let state = bench.store.state();
+    let all: Vec<_> = state.nodes().flat_map(|node| node.services.iter().map(move |one| (node, &**one))).collect();
+    for found in [all.clone(), all.iter().rev().copied().collect(), state.instances("y").1.collect()] {
+        let alone: Vec<_> = found.iter().map(|(node, service)| node.instance(service)).collect();
+        assert!(alone.iter().any(|instance| instance.checks.as_ref().is_some_and(|checks| checks.len() >= 3)));
+        assert_eq!(NodeEntry::instances(&found), alone);
+    }
+}
+
+#[test]
 fn a_refused_registration_leaves_no_trace() {
     let mut bench = Bench::default();
     let mut request = node("q9", "");
