@@ -242,8 +242,11 @@ fn packed(archive: &[u8]) -> Result<(Meta, Bytes, Idle), String> {
     let (meta, (state, idle)) =
         archive::read(archive, |from| State::read_consul(from, now).map_err(|error| error.to_string()))
             .map_err(|error| error.to_string())?;
+    // If gzip has saved less than a third, as with keys or archives as values, it is not worth the seconds that it takes.
+    let is_dense = archive.len() as u64 > meta.size.unsigned_abs() / 3 * 2;
+    let level = if is_dense { Compression::none() } else { Compression::fast() };
     let pack = || {
-        let mut out = BufWriter::new(GzEncoder::new(BufWriter::new(Spool::new()?), Compression::fast()));
+        let mut out = BufWriter::new(GzEncoder::new(BufWriter::new(Spool::new()?), level));
         state.write_snapshot(&mut out)?;
         out.into_inner()
             .map_err(IntoInnerError::into_error)?

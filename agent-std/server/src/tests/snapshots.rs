@@ -55,3 +55,25 @@ async fn a_snapshot_is_saved_and_restored_over_its_own_connection() {
     let error = snapshot_call::call(&Pool::default(), None, bench.address, &elsewhere, &[]).await.unwrap_err();
     assert_eq!(error.to_string(), "No path to datacenter");
 }
+
+#[tokio::test]
+async fn values_that_cannot_be_compressed_are_restored() {
+    let bench = Bench::start().await;
+    let rpc = Rpc::new(bench.server.clone());
+    let mut rng = agent_core::rand::Rng::from_seed(&[7; 32]);
+    let apply = |op: &str, dir_ent| KvsRequest { op: op.into(), dir_ent, ..KvsRequest::default() };
+    // Together they need several pieces.
+    for key in ["a", "b", "c"] {
+        let value = Some(ByteString((0..64 << 10).flat_map(|_| rng.next_u64().to_le_bytes()).collect()));
+        let entry = DirEntry { key: key.into(), value, ..DirEntry::default() };
+        let _: bool = rpc.call("KVS.Apply", &apply("set", entry)).await.unwrap();
+    }
+    let all = || async { rpc.call::<_, DirEntriesReply>("KVS.List", &KeyRequest::default()).await.unwrap().entries };
+    let before = all().await.unwrap();
+    let save = SnapshotRequest { datacenter: "dc1".into(), ..SnapshotRequest::default() };
+    let (_, archive) = rpc.snapshot(save.clone(), bytes::Bytes::new()).await.unwrap();
+    let _: bool = rpc.call("KVS.Apply", &apply("delete-tree", DirEntry::default())).await.unwrap();
+    assert!(all().await.is_none());
+    rpc.snapshot(SnapshotRequest { op: SnapshotRequest::RESTORE, ..save }, archive).await.unwrap();
+    assert!(before.len() == 3 && all().await == Some(before));
+}
