@@ -132,18 +132,23 @@ impl Rpc {
         }
     }
 
-    /// Like [`Rpc::call`], for arguments with many fields. A server uses them without encoding them, but they stay in
-    /// memory until the reply has arrived.
+    /// Like [`Rpc::call`], but a server uses the arguments without encoding and decoding them.
     ///
     /// # Errors
     /// As [`Rpc::call`].
-    pub async fn call_by_value<A, R>(&self, method: &'static str, args: A) -> Result<R, RpcError>
+    pub fn call_by_value<'a, A, R>(
+        &'a self,
+        method: &'static str,
+        args: A,
+    ) -> impl Future<Output = Result<R, RpcError>> + Send + use<'a, A, R>
     where
         A: Serialize + Send + Sync + 'static,
         R: DeserializeOwned + 'static,
     {
         Count::ClientRpc.one();
-        value_of(self.caller.call_by_value(method, Box::new(args)).await?).await
+        // Box the arguments now, so that the future has no room for them while it waits for the reply.
+        let args = Box::new(args);
+        async move { value_of(self.caller.call_by_value(method, args).await?).await }
     }
 
     /// Like [`Rpc::call`], with arguments and reply as msgpack.

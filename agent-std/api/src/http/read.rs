@@ -29,8 +29,6 @@ const MAX_WAIT: Duration = Duration::from_secs(600);
 /// How much time a blocking read has beyond its wait and the sixteenth that servers may add to it. After that, the
 /// current state is read instead.
 const DELAY: Duration = Duration::from_secs(1);
-/// Stands for no limit. It is for reads that do not block, because calls to servers have time limits of their own.
-const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A reply that is sent with index headers.
 pub trait Indexed: DeserializeOwned + 'static {
@@ -82,7 +80,7 @@ impl Api {
         args: impl Fn(QueryOptions) -> A,
     ) -> Result<R, HttpError>
     where
-        A: Serialize + Send + Sync,
+        A: Serialize + Send + Sync + 'static,
         R: Indexed,
     {
         let options = options(self, ask)?;
@@ -100,7 +98,7 @@ impl Api {
         args: impl Fn(QueryOptions) -> A + Clone + Send + Sync + 'static,
     ) -> Result<(R, Option<cache::From>), HttpError>
     where
-        A: Serialize + Send + Sync,
+        A: Serialize + Send + Sync + 'static,
         R: Indexed,
     {
         if !ask.params.has("cached") {
@@ -161,7 +159,7 @@ impl Api {
         args: impl Fn(QueryOptions) -> A,
     ) -> Result<R, RpcError>
     where
-        A: Serialize + Send + Sync,
+        A: Serialize + Send + Sync + 'static,
         R: Indexed,
     {
         let most = options.max_stale_duration;
@@ -171,16 +169,19 @@ impl Api {
             let fresh = QueryOptions { allow_stale: false, max_stale_duration: Nanos(0), ..options.clone() };
             Box::new(args(fresh))
         });
-        let (wait, blocks) = (wait_here(&options), options.min_query_index > 0);
-        let now = QueryOptions { min_query_index: 0, max_query_time: Nanos(0), ..options.clone() };
-        let call = self.rpc.call(method, &args(options));
-        // If a server fails, the read continues on another one, where the wait begins again. So when the time is over,
-        // ask for the current state.
-        let limit = if blocks { wait + wait / 16 + DELAY } else { NEVER };
-        let reply: R = match timeout(limit, call).await {
-            Ok(reply) => reply?,
-            // Box this future, so that a waiting read does not reserve memory for it.
-            Err(_) => Box::pin(self.rpc.call(method, &args(now))).await?,
+        let reply: R = if options.min_query_index == 0 {
+            // Calls to servers have time limits of their own.
+            self.rpc.call_by_value(method, args(options)).await?
+        } else {
+            // If a server fails, the read continues on another one, where the wait begins again. So when the time is
+            // over, ask for the current state.
+            let wait = wait_here(&options);
+            let now = QueryOptions { min_query_index: 0, max_query_time: Nanos(0), ..options.clone() };
+            match timeout(wait + wait / 16 + DELAY, self.rpc.call_by_value(method, args(options))).await {
+                Ok(reply) => reply?,
+                // Box this future, so that a waiting read does not reserve memory for it.
+                Err(_) => Box::pin(self.rpc.call_by_value(method, args(now))).await?,
+            }
         };
         match again {
             Some(args) if reply.meta().last_contact > most => self.rpc.call(method, &*args).await,

@@ -222,7 +222,7 @@ impl<'a> Call<'a> {
         interests: impl Fn(&A) -> Vec<Interest> + Sync,
         query: impl Fn(&ReadContext<'_>, &A) -> Result<(u64, R), CallError> + Sync,
     ) -> CallResult {
-        let args: &A = &self.decode()?;
+        let args: &A = &*self.value()?;
         let options = args.options();
         let filter = match (options.filter.as_str(), R::SHAPE) {
             ("", _) | (_, None) => None,
@@ -293,7 +293,7 @@ fn has_meta(meta: Option<&Map<String>>, wanted: Option<&Map<String>>) -> bool {
 }
 
 /// Arguments of a read.
-trait ReadArgs: DeserializeOwned + Sync {
+trait ReadArgs: DeserializeOwned + Clone + Sync + 'static {
     fn datacenter(&self) -> &str;
     fn options(&self) -> &QueryOptions;
 }

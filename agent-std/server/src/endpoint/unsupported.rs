@@ -124,7 +124,7 @@ pub(super) async fn behind_gateway(call: Call<'_>, field: &'static str) -> CallR
     call.read(|_| Vec::new(), query).await
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct IntentionRequest {
     datacenter: String,
@@ -134,19 +134,19 @@ struct IntentionRequest {
     options: QueryOptions,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Match {
     entries: Option<Vec<MatchEntry>>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct MatchEntry {
     name: String,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct IntentionCheck {
     destination_name: String,

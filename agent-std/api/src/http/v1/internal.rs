@@ -59,7 +59,7 @@ async fn read_always<A, R>(
     args: impl Fn(QueryOptions) -> A,
 ) -> std::result::Result<R, HttpError>
 where
-    A: Serialize + Send + Sync,
+    A: Serialize + Send + Sync + 'static,
     R: Indexed,
 {
     let reply = api.read(ask, method, &args).await;
