@@ -7,7 +7,7 @@ use agent_config::Settings;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::{
-    body::Incoming,
+    body::{Body as _, Incoming},
     header::{self, HeaderMap},
 };
 
@@ -46,6 +46,10 @@ pub(super) async fn read(
 /// announced, its data is read and discarded for a while, because a client that is still sending would not see the
 /// answer.
 async fn limited(headers: &HeaderMap, mut body: Incoming, limit: usize, option: &str) -> Result<Bytes, HttpError> {
+    // Most requests have none.
+    if body.is_end_stream() {
+        return Ok(Bytes::new());
+    }
     let too_large = |bytes: &str| {
         HttpError::new(
             413,

@@ -1,6 +1,8 @@
 //! Answers: status, body, and the values of the headers that Consul's clients use (http.md §1, §1.1). `server.rs`
 //! writes these headers.
 
+use std::io;
+
 use agent_base::model::QueryMeta;
 use agent_rpc::RpcError;
 use bytes::Bytes;
@@ -9,6 +11,9 @@ use serde::Serialize;
 
 use super::log_stream::Wanted;
 use crate::http::local::LocalError;
+
+/// The answer about a key with a short value fits into so many bytes.
+const SHORT: usize = 512;
 
 /// The answer of a handler.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -49,8 +54,9 @@ impl Reply {
 
     /// Status 200 with JSON.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        match serde_json::to_vec(value) {
-            Ok(bytes) => Reply { body: Body::Json(bytes), ..Reply::default() },
+        let mut out = Json(Vec::with_capacity(SHORT));
+        match serde_json::to_writer(&mut out, value) {
+            Ok(()) => Reply { body: Body::Json(out.0), ..Reply::default() },
             // This only fails for a map whose keys are not text, and we have none.
             Err(error) => HttpError::new(500, error.to_string()).into(),
         }
@@ -76,6 +82,28 @@ impl Reply {
     pub fn with_header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
+    }
+}
+
+/// Collects JSON. Most of its pieces are a quote, a colon or a comma, and these are added without a call.
+struct Json(Vec<u8>);
+
+impl io::Write for Json {
+    #[inline(always)]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

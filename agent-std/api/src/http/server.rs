@@ -42,7 +42,10 @@ const CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-cons
 const TRANSLATES: HeaderName = HeaderName::from_static("x-consul-translate-addresses");
 
 /// Header with the secret of a token that the request asks about, see [`ApiRequest::subject`].
-const SUBJECT: &str = "x-lictor-subject-token";
+const SUBJECT: HeaderName = HeaderName::from_static("x-lictor-subject-token");
+/// Headers of requests. If they were given as text, each request would parse them.
+const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
+const NAMESPACE: HeaderName = HeaderName::from_static("x-consul-namespace");
 
 /// Header of a refusal with the right that the token lacks, such as `key:write on a/b`. It is percent-encoded. The text
 /// of the answer is Consul's, and mostly does not say it.
@@ -103,8 +106,9 @@ pub(super) fn answer(api: impl Borrow<Api>, request: Request<Incoming>) -> impl 
                 {
                     put(response.headers_mut(), MISSING, &url::escape_path(&right));
                 }
-                metrics::record(endpoint, ask.method.as_str(), response.status().as_u16(), began.elapsed());
-                log_request(api, endpoint, &ask, &response, began.elapsed());
+                let took = began.elapsed();
+                metrics::record(endpoint, ask.method.as_str(), response.status().as_u16(), took);
+                log_request(api, endpoint, &ask, &response, took);
                 if api.options.audit().is_some() {
                     Box::pin(audit::record(api, endpoint, &ask, &response)).await;
                 }
@@ -247,7 +251,7 @@ async fn receive(
     };
     let style = json(settings.dev || params.has("pretty"));
     // If namespaces were ignored, the data of several tenants would end up in one place.
-    let header = parts.headers.get("x-consul-namespace").map(|name| name.as_bytes());
+    let header = parts.headers.get(NAMESPACE).map(|name| name.as_bytes());
     for (given, what) in [
         (header.unwrap_or_default(), "header: \"X-Consul-Namespace\""),
         (params.first("ns").as_bytes(), "query parameter: \"ns\""),
@@ -265,7 +269,7 @@ async fn receive(
     let asks_about = endpoint == Endpoint::AclCheck;
     // For this endpoint, the parameter `token` selects the token that the request asks about.
     let token = token(if asks_about { "" } else { params.first("token") }, &parts.headers);
-    let subject = parts.headers.get(SUBJECT).filter(|_| asks_about).and_then(|value| value.to_str().ok());
+    let subject = asks_about.then(|| parts.headers.get(SUBJECT)?.to_str().ok()).flatten();
     let subject = subject.unwrap_or_default().to_owned();
     let cache_control = parts.headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
     let cache_control = cache_control.unwrap_or_default().to_owned();
@@ -310,17 +314,13 @@ async fn page(
 
 /// Returns the first token that is set in `?token=`, `X-Consul-Token` and `Authorization: Bearer`, in this order.
 fn token(param: &str, headers: &HeaderMap) -> String {
-    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let bearer = || {
-        let mut words = header("authorization").split_whitespace();
+        let mut words = header(header::AUTHORIZATION).split_whitespace();
         let scheme = words.next().filter(|scheme| scheme.eq_ignore_ascii_case("bearer"));
         scheme.and_then(|_| words.next()).unwrap_or_default()
     };
-    [param, header("x-consul-token"), bearer()]
-        .into_iter()
-        .find(|token| !token.is_empty())
-        .unwrap_or_default()
-        .to_owned()
+    [param, header(TOKEN), bearer()].into_iter().find(|token| !token.is_empty()).unwrap_or_default().to_owned()
 }
 
 /// Returns the client for which a proxy sends the request: the first address in `X-Forwarded-For`.
