@@ -50,6 +50,8 @@ pub mod discover;
 mod driver;
 #[cfg(feature = "net")]
 mod event_queue;
+#[cfg(all(test, any(feature = "persist", feature = "update")))]
+mod flash_model;
 mod flash_page;
 #[cfg(feature = "net")]
 mod fmt;

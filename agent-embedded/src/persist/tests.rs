@@ -3,8 +3,6 @@
 use core::net::Ipv4Addr;
 
 use agent_core::rand::Rng;
-use embedded_storage::nor_flash::{ErrorType, NorFlashErrorKind, ReadNorFlash};
-use heapless::Vec;
 
 use super::*;
 
@@ -12,147 +10,8 @@ const PAGE: usize = 1024;
 const PAGES: usize = 4;
 const RANGE: Range<u32> = 0..(PAGE * PAGES) as u32;
 
-/// A model of flash that is written in words of `WORD` bytes. Only an erasure sets bits to one, and a word may be
-/// written once between two erasures. The power fails when `until_cut` is used up. The current word is then written in
-/// part, or the current page erased in part, and nothing works until the model is switched on again.
-///
-/// Words of 4 bytes are those of the LM3S6965: after a power cut they can be read, and zeros may be written over them.
-/// Words of 32 bytes are those of an STM32H7, which have a checksum. After a power cut they cannot be read, so the
-/// board's driver returns zeros instead, and they cannot be written before the next erasure.
-#[derive(Clone)]
-struct Model<const WORD: usize> {
-    bytes: Vec<u8, { PAGE * PAGES }>,
-    until_cut: u32,
-    is_off: bool,
-    /// Words written and pages erased.
-    work: u32,
-    erased: u32,
-    rng: Rng,
-}
-
+type Model<const WORD: usize> = crate::flash_model::Model<WORD, PAGE, { PAGE * PAGES }>;
 type Plain = Model<4>;
-
-impl<const WORD: usize> Model<WORD> {
-    fn new() -> Self {
-        let bytes = [0xff; PAGE * PAGES].into();
-        Model { bytes, until_cut: u32::MAX, is_off: false, work: 0, erased: 0, rng: Rng::from_seed(&[3; 32]) }
-    }
-
-    /// Counts one more word or page, and says whether there is power for it.
-    fn spend(&mut self) -> Power {
-        self.work += 1;
-        if self.is_off {
-            return Power::Off;
-        }
-        match self.until_cut.checked_sub(1) {
-            Some(left) => {
-                self.until_cut = left;
-                Power::On
-            }
-            None => {
-                self.is_off = true;
-                Power::Fails
-            }
-        }
-    }
-
-    fn cut_after(mut self, work: u32) -> Self {
-        self.until_cut = work;
-        self
-    }
-
-    fn power_on(&mut self) {
-        (self.is_off, self.until_cut) = (false, u32::MAX);
-    }
-}
-
-/// Whether a flash with words of `word` bytes has a checksum for each word.
-fn has_sums(word: usize) -> bool {
-    word == 32
-}
-
-enum Power {
-    On,
-    /// The power fails during this operation.
-    Fails,
-    Off,
-}
-
-impl Power {
-    fn ok(&self) -> Result<(), NorFlashErrorKind> {
-        if matches!(self, Power::On) { Ok(()) } else { Err(NorFlashErrorKind::Other) }
-    }
-}
-
-impl<const WORD: usize> ErrorType for &mut Model<WORD> {
-    type Error = NorFlashErrorKind;
-}
-
-impl<const WORD: usize> ReadNorFlash for &mut Model<WORD> {
-    const READ_SIZE: usize = 1;
-
-    fn read(&mut self, offset: u32, bytes: &mut [u8]) -> Result<(), NorFlashErrorKind> {
-        let from = offset as usize;
-        bytes.copy_from_slice(self.bytes.get(from..from + bytes.len()).ok_or(NorFlashErrorKind::OutOfBounds)?);
-        Ok(())
-    }
-
-    fn capacity(&self) -> usize {
-        self.bytes.len()
-    }
-}
-
-impl<const WORD: usize> NorFlash for &mut Model<WORD> {
-    const WRITE_SIZE: usize = WORD;
-    const ERASE_SIZE: usize = PAGE;
-
-    fn erase(&mut self, from: u32, to: u32) -> Result<(), NorFlashErrorKind> {
-        for page in (from as usize..to as usize).step_by(PAGE) {
-            let power = self.spend();
-            let Model { bytes, rng, .. } = &mut **self;
-            for word in bytes[page..page + PAGE].chunks_exact_mut(WORD) {
-                match power {
-                    Power::On => word.fill(0xff),
-                    Power::Fails if has_sums(WORD) => match rng.below(3) {
-                        0 => {}
-                        1 => word.fill(0),
-                        _ => word.fill(0xff),
-                    },
-                    // Any of the zero bits may already be ones.
-                    Power::Fails => word.iter_mut().for_each(|byte| *byte |= rng.next_u32() as u8),
-                    Power::Off => {}
-                }
-            }
-            self.erased += 1;
-            power.ok()?;
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, offset: u32, bytes: &[u8]) -> Result<(), NorFlashErrorKind> {
-        let is_whole = |len: usize| len.is_multiple_of(WORD);
-        assert!(is_whole(offset as usize) && is_whole(bytes.len()), "whole words");
-        for (place, wanted) in (offset as usize..).step_by(WORD).zip(bytes.chunks_exact(WORD)) {
-            let power = self.spend();
-            let Model { bytes, rng, .. } = &mut **self;
-            let word = &mut bytes[place..place + WORD];
-            // Without a checksum, zeros may always be written, even over a word that a power cut has left half written.
-            let is_allowed = *word == [0xff; WORD] || !has_sums(WORD) && wanted == [0; WORD];
-            assert!(!matches!(power, Power::On) || is_allowed, "a word is written once");
-            match power {
-                Power::On => word.copy_from_slice(wanted),
-                Power::Fails if has_sums(WORD) => word.fill(0),
-                // Any of the ones that are to become zeros may still be ones.
-                Power::Fails => {
-                    word.iter_mut().zip(wanted).for_each(|(byte, wanted)| *byte &= wanted | rng.next_u32() as u8);
-                }
-                Power::Off => {}
-            }
-            power.ok()?;
-        }
-        Ok(())
-    }
-}
 
 fn settings() -> Settings<'static> {
     let mut settings = Settings::default();
