@@ -13,6 +13,8 @@ mod settings_trial;
 #[cfg(feature = "update")]
 mod signature;
 #[cfg(feature = "update")]
+mod slots;
+#[cfg(feature = "update")]
 mod task;
 mod ticket;
 #[cfg(feature = "update")]

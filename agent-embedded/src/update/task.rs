@@ -6,27 +6,22 @@ use agent_core::{
     agent::{Command, Event},
     wire::rpc::Text,
 };
-use ed25519_compact::sha512;
-use embassy_futures::{
-    select::{Either, select},
-    yield_now,
-};
+use embassy_futures::select::{Either, select};
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
 use embassy_time::{Duration, Instant, Timer};
 use embedded_storage::nor_flash::NorFlash;
 use heapless::Vec;
 
 use super::{
-    Image, Layout, Order, Parcel, RELEASE, Record, SETTINGS_TRIAL, SettingsOrder, SettingsPages, UPDATE,
+    Image, Layout, Order, Parcel, RELEASE, SETTINGS_TRIAL, SettingsOrder, SettingsPages, UPDATE,
     settings_trial::{Judgement, SettingsTrial},
+    slots::{PIECE, Slots},
     verdict::{Situation, Verdict},
 };
 use crate::{Handle, Listen, fmt::log};
 
 /// Where the keys for updates are in the key-value store.
 pub const KEYS: &str = "lictor/";
-/// Bytes of an image that one key has.
-const PIECE: usize = 4096;
 /// How long a release waits for its confirmation.
 const TRIAL: Duration = Duration::from_secs(600);
 /// After these times, a release whose pieces were missing or damaged is loaded again.
@@ -103,10 +98,7 @@ pub struct Firmware {
 /// Updates a board. It needs a flash driver of its own, which blocks the executor while it erases and writes.
 pub struct Updates<F> {
     firmware: Firmware,
-    flash: F,
-    record: Record,
-    /// The page of the newest record.
-    page: usize,
+    slots: Slots<F>,
     texts: &'static mut [[u8; 40]],
     lists: &'static mut [[Pair; PAIRS]],
     told: Vec<&'static [Pair], NOTES>,
@@ -123,21 +115,15 @@ struct Failure {
 
 impl<F: NorFlash> Updates<F> {
     /// Reads the board's record. `notes` must be unused.
-    pub fn new(firmware: Firmware, mut flash: F, notes: &'static mut Notes) -> Self {
-        let pages = firmware.layout.records.map(|page| {
-            let mut bytes = [0; Record::LEN];
-            // A page that cannot be read has no record.
-            let _ = flash.read(page, &mut bytes);
-            bytes
-        });
-        let (page, record) = Record::newest([&pages[0], &pages[1]]).unwrap_or((1, Record::default()));
+    pub fn new(firmware: Firmware, flash: F, notes: &'static mut Notes) -> Self {
+        let slots = Slots::new(flash, firmware.layout, firmware.slot);
         let Notes { texts, lists } = notes;
-        Updates { firmware, flash, record, page, texts, lists, told: Vec::new(), settings: None }
+        Updates { firmware, slots, texts, lists, told: Vec::new(), settings: None }
     }
 
     /// Also accepts settings from afar. `is_on_trial` is what [`choose_settings`](super::choose_settings) has returned.
     pub fn with_settings(mut self, pages: SettingsPages, is_on_trial: bool) -> Self {
-        self.settings = Some(SettingsTrial::new(&mut self.flash, pages, is_on_trial));
+        self.settings = Some(SettingsTrial::new(&mut self.slots.flash, pages, is_on_trial));
         self
     }
 
@@ -211,20 +197,16 @@ impl<F: NorFlash> Updates<F> {
                     self.tell(link, release, text.as_str());
                 }
                 Verdict::Keep(next_key) => {
-                    let key = next_key.unwrap_or(self.record.key);
                     // If the flash is worn out, the trial ends without a confirmation.
-                    if self.write_record(Record { slot: self.firmware.slot as u8, key, ..self.record }) {
+                    if self.slots.keep(next_key) {
                         log!(info, "release {} stays", release);
                         self.tell(link, 0, "");
                     }
                 }
                 Verdict::Try if loaded == Some(bytes) => {
-                    let other = 1 - self.firmware.slot;
-                    let mut record = Record { attempt: order.attempt, ..self.record };
-                    record.releases[other] = release;
-                    if self.write_record(record) {
+                    if let Some(trial) = self.slots.begin_trial(release, order.attempt) {
                         log!(info, "trying release {}", release);
-                        (self.firmware.restart)(Some(super::TRIAL + other as u32));
+                        (self.firmware.restart)(Some(trial));
                     }
                     self.tell(link, release, "damaged");
                 }
@@ -274,7 +256,7 @@ impl<F: NorFlash> Updates<F> {
     /// Keeps the settings on trial, if the order is for them.
     fn keep_settings(&mut self, link: Handle, attempt: u32) {
         if let Some(settings) = self.settings.as_mut().filter(|settings| settings.tries(attempt)) {
-            settings.keep(&mut self.flash);
+            settings.keep(&mut self.slots.flash);
             log!(info, "the new settings stay");
             (self.firmware.restart)(None);
         }
@@ -289,7 +271,7 @@ impl<F: NorFlash> Updates<F> {
         let Some(settings) = &mut self.settings else { return };
         let judged = link.look(|agent| {
             let pool = agent.pool();
-            settings.judge(&mut self.flash, parcel, pool.local().name, pool.keys(), &situation)
+            settings.judge(&mut self.slots.flash, parcel, pool.local().name, pool.keys(), &situation)
         });
         match judged {
             Judgement::Try => {
@@ -308,7 +290,7 @@ impl<F: NorFlash> Updates<F> {
 
     fn situation(&self) -> Situation<'static> {
         let Firmware { board, layout, slot, keys, .. } = self.firmware;
-        Situation { board, layout, slot, record: self.record, keys }
+        Situation { board, layout, slot, record: self.slots.record, keys }
     }
 
     fn watch(&self, link: Handle, inbox: &Inbox, key: &str) {
@@ -320,7 +302,6 @@ impl<F: NorFlash> Updates<F> {
 
     /// Loads an image into the other slot. Returns whether it is there without a fault.
     async fn load(&mut self, link: Handle, inbox: &Inbox, prefix: &str, image: Image) -> bool {
-        let start = self.firmware.layout.slots[1 - self.firmware.slot];
         let len = image.len as usize;
         for (number, at) in (0..len).step_by(PIECE).enumerate() {
             let mut key = Text::<72>::new(prefix);
@@ -333,45 +314,11 @@ impl<F: NorFlash> Updates<F> {
                 log!(error, "the store lacks {}, or it has another length", key.as_str());
                 return false;
             }
-            let value = &mut *inbox.value.borrow_mut();
-            // Some chips only write whole words.
-            while !value.len().is_multiple_of(F::WRITE_SIZE) && value.push(0xff).is_ok() {}
-            let at = start + at as u32;
-            if self.flash.erase(at, at + PIECE as u32).is_err() || self.flash.write(at, value).is_err() {
-                log!(error, "the flash cannot be written");
+            if !self.slots.write_piece(at as u32, &mut inbox.value.borrow_mut()) {
                 return false;
             }
         }
-        self.hash(start, len).await == Some(image.hash)
-    }
-
-    /// The first 32 bytes of the SHA-512 of what is in flash.
-    async fn hash(&mut self, start: u32, len: usize) -> Option<[u8; 32]> {
-        let mut hash = sha512::Hash::new();
-        let mut bytes = [0; 256];
-        for at in (0..len).step_by(bytes.len()) {
-            self.flash.read(start + at as u32, &mut bytes).ok()?;
-            hash.update(&bytes[..(len - at).min(256)]);
-            if at % PIECE == 0 {
-                yield_now().await;
-            }
-        }
-        hash.finalize().first_chunk().copied()
-    }
-
-    /// Writes a record into the page that does not have the newest one. Returns whether it is there.
-    fn write_record(&mut self, record: Record) -> bool {
-        let record = Record { count: self.record.count + 1, ..record };
-        let page = 1 - self.page;
-        let at = self.firmware.layout.records[page];
-        let mut bytes = [0; Record::LEN];
-        let written = self.flash.erase(at, at + PIECE as u32).and_then(|()| self.flash.write(at, &record.encode()));
-        if written.and_then(|()| self.flash.read(at, &mut bytes)).is_err() || Record::decode(&bytes) != Some(record) {
-            log!(error, "the flash cannot be written");
-            return false;
-        }
-        (self.record, self.page) = (record, page);
-        true
+        self.slots.has(image).await
     }
 
     /// Writes into the node's metadata which release runs, and what an update is doing: the release, and `what`. If `what` is

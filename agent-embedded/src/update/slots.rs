@@ -1,0 +1,110 @@
+//! What an update writes into the flash: the image in the other slot, and the records.
+
+use ed25519_compact::sha512;
+use embassy_futures::yield_now;
+use embedded_storage::nor_flash::NorFlash;
+use heapless::Vec;
+
+use super::{Image, Layout, Record, TRIAL};
+use crate::fmt::log;
+
+/// Bytes of an image that one key has.
+pub(super) const PIECE: usize = 4096;
+
+/// The flash of a board with two slots. Methods that return `false` or `None` have logged why.
+pub(super) struct Slots<F> {
+    pub flash: F,
+    layout: Layout,
+    /// The slot that runs.
+    slot: usize,
+    /// The newest record.
+    pub record: Record,
+    /// The page that it is in.
+    page: usize,
+}
+
+impl<F: NorFlash> Slots<F> {
+    /// Bytes that are erased at once.
+    const SECTOR: u32 = PIECE.next_multiple_of(F::ERASE_SIZE) as u32;
+
+    /// Reads the newest record. `slot` is the one that runs.
+    pub fn new(mut flash: F, layout: Layout, slot: usize) -> Self {
+        let pages = layout.records.map(|page| {
+            let mut bytes = [0; Record::LEN];
+            // A page that cannot be read has no record.
+            let _ = flash.read(page, &mut bytes);
+            bytes
+        });
+        let (page, record) = Record::newest([&pages[0], &pages[1]]).unwrap_or((1, Record::default()));
+        Slots { flash, layout, slot, record, page }
+    }
+
+    /// Writes the piece that begins `at` bytes into the other slot. Pieces must come in their order, because the first one of a
+    /// sector erases it.
+    pub fn write_piece(&mut self, at: u32, piece: &mut Vec<u8, PIECE>) -> bool {
+        // Some chips only write whole words.
+        while !piece.len().is_multiple_of(F::WRITE_SIZE) && piece.push(0xff).is_ok() {}
+        let address = self.layout.slots[1 - self.slot] + at;
+        let is_blank = !at.is_multiple_of(Self::SECTOR) || self.flash.erase(address, address + Self::SECTOR).is_ok();
+        written(is_blank && self.flash.write(address, piece).is_ok())
+    }
+
+    /// Whether the other slot has this image.
+    pub async fn has(&mut self, image: Image) -> bool {
+        let (start, len) = (self.layout.slots[1 - self.slot], image.len as usize);
+        let mut hash = sha512::Hash::new();
+        let mut bytes = [0; 256];
+        for at in (0..len).step_by(bytes.len()) {
+            if self.flash.read(start + at as u32, &mut bytes).is_err() {
+                log!(error, "the flash cannot be read");
+                return false;
+            }
+            hash.update(&bytes[..(len - at).min(256)]);
+            if at % PIECE == 0 {
+                yield_now().await;
+            }
+        }
+        let is_right = hash.finalize().first_chunk() == Some(&image.hash);
+        if !is_right {
+            log!(error, "the image has another hash than its ticket says");
+        }
+        is_right
+    }
+
+    /// Prepares the one start of the release in the other slot. Returns the value for the register that the boot loader reads.
+    pub fn begin_trial(&mut self, release: u32, attempt: u32) -> Option<u32> {
+        let other = 1 - self.slot;
+        let mut record = Record { attempt, ..self.record };
+        record.releases[other] = release;
+        self.write_record(record).then_some(TRIAL + other as u32)
+    }
+
+    /// Confirms the release that runs. Its `next_key` replaces the everyday key.
+    pub fn keep(&mut self, next_key: Option<[u8; 32]>) -> bool {
+        let key = next_key.unwrap_or(self.record.key);
+        self.write_record(Record { slot: self.slot as u8, key, ..self.record })
+    }
+
+    /// Writes a record into the page that does not have the newest one. Returns whether it is there.
+    fn write_record(&mut self, record: Record) -> bool {
+        let record = Record { count: self.record.count + 1, ..record };
+        let page = 1 - self.page;
+        let at = self.layout.records[page];
+        let mut bytes = [0; Record::LEN];
+        let is_there = self.flash.erase(at, at + Self::SECTOR).is_ok()
+            && self.flash.write(at, &record.encode()).is_ok()
+            && self.flash.read(at, &mut bytes).is_ok()
+            && Record::decode(&bytes) == Some(record);
+        if is_there {
+            (self.record, self.page) = (record, page);
+        }
+        written(is_there)
+    }
+}
+
+fn written(is_there: bool) -> bool {
+    if !is_there {
+        log!(error, "the flash cannot be written");
+    }
+    is_there
+}
