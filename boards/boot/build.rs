@@ -1,12 +1,14 @@
-//! Writes the linker script. The boot loader is behind the 256 bytes that the RP2040's ROM starts, and the example is in
-//! one of the slots.
+//! Writes the linker script. The boot loader is behind the 256 bytes that the RP2040's ROM starts, or in the first sector
+//! of an STM32H743. The example is in one of the RP2040's slots.
 
 use std::{env, fs, path::PathBuf};
 
 fn main() {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
     let slot = if env::var_os("CARGO_FEATURE_SECOND").is_some() { "0x100FF000" } else { "0x10004000" };
-    for (folder, origin, length) in [("boot", "0x10000100", "8K - 0x100"), ("slot", slot, "1004K")] {
+    let is_stm32 = env::var_os("CARGO_FEATURE_STM32H743").is_some();
+    let (origin, length) = if is_stm32 { ("0x08000000", "128K") } else { ("0x10000100", "8K - 0x100") };
+    for (folder, origin, length) in [("boot", origin, length), ("slot", slot, "1004K")] {
         let text = format!(
             "MEMORY\n{{\n  FLASH : ORIGIN = {origin}, LENGTH = {length}\n  RAM : ORIGIN = 0x20000000, LENGTH = 128K\n}}\n"
         );

@@ -3,7 +3,7 @@
 use agent_core::wire::crc;
 
 /// The value of the register that makes the next start a trial of the first slot. One more is for the second slot. On an
-/// RP2040, the register is `SCRATCH0` of the watchdog.
+/// RP2040, the register is `SCRATCH0` of the watchdog, and on an STM32 it is `RTC_BKP0R`.
 pub const TRIAL: u32 = 0x4c69_7400;
 
 /// Where a chip has its slots and records, in bytes from the start of the flash.
@@ -20,6 +20,33 @@ pub struct Layout {
 impl Layout {
     /// Boards with an RP2040 and at least 2 MB of flash.
     pub const RP2040: Layout = Layout { slots: [0x4000, 0xF_F000], slot_len: 1004 << 10, records: [0x2000, 0x3000] };
+    /// Boards with an STM32H743 and 2 MB of flash. The boot loader and each record have a sector of 128 KB.
+    pub const STM32H743: Layout =
+        Layout { slots: [0x6_0000, 0xE_0000], slot_len: 512 << 10, records: [0x2_0000, 0x4_0000] };
+
+    /// What the boot loader of a Cortex-M decides: the slot to start, or `None` if neither has a program. It is the one on `trial`,
+    /// else the confirmed one, else the other one.
+    ///
+    /// The processor sees the flash at the address `flash`, and programs have their stack in the megabyte from the address `ram`.
+    /// `read` returns the bytes at an offset in the flash.
+    pub fn choose_slot(
+        &self,
+        trial: Option<usize>,
+        flash: u32,
+        ram: u32,
+        read: impl Fn(u32) -> [u8; Record::LEN],
+    ) -> Option<usize> {
+        let [first, second] = self.records.map(&read);
+        let confirmed = Record::newest([&first, &second]).map_or(0, |(_, record)| usize::from(record.slot & 1));
+        // A program begins with the address of its stack, and that of its first instruction.
+        let is_program = |slot: &usize| {
+            let Some(&start) = self.slots.get(*slot) else { return false };
+            let [a, b, c, d, e, f, g, h, ..] = read(start);
+            let (stack, entry) = (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h]));
+            stack.wrapping_sub(ram) < 1 << 20 && entry.wrapping_sub(flash + start) < self.slot_len
+        };
+        [trial.unwrap_or(confirmed), confirmed, 1 - confirmed].into_iter().find(is_program)
+    }
 }
 
 /// Says which slot is confirmed. There are two pages for records. A new one goes into the page that does not have the
@@ -100,6 +127,27 @@ mod tests {
         bytes[60..].copy_from_slice(&[0x4d, 0x3b, 0xe9, 0x73]);
         assert_eq!(RECORD.encode(), bytes);
         assert_eq!(Record::decode(&bytes), Some(RECORD));
+    }
+
+    #[test]
+    fn a_slot_without_a_program_does_not_start() {
+        const LAYOUT: Layout = Layout::STM32H743;
+        let choose = |trial, slots: [[u32; 2]; 2]| {
+            LAYOUT.choose_slot(trial, 0x0800_0000, 0x2400_0000, |at| {
+                let mut bytes = RECORD.encode();
+                if let Some(slot) = LAYOUT.slots.iter().position(|start| *start == at) {
+                    bytes[..8].copy_from_slice(slots[slot].map(u32::to_le_bytes).as_flattened());
+                }
+                bytes
+            })
+        };
+        let (first, second) = ([0x2408_0000, 0x0806_0299], [0x2408_0000, 0x080E_0299]);
+        assert_eq!([None, Some(0), Some(2)].map(|trial| choose(trial, [first, second])), [Some(1), Some(0), Some(1)]);
+        // It is blank, damaged, for the other slot, or for another chip.
+        for wrong in [[u32::MAX; 2], [0; 2], first, [0x2004_0000, second[1]]] {
+            assert_eq!(choose(Some(1), [first, wrong]), Some(0));
+            assert_eq!(choose(None, [second, wrong]), None);
+        }
     }
 
     #[test]

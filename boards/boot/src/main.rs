@@ -1,68 +1,49 @@
-//! Starts the firmware in one of two slots of an RP2040's flash, and never writes to the flash itself.
+//! Starts the firmware in one of two slots of the flash, and never writes to the flash itself. It is for the RP2040, or with the
+//! feature `stm32h743` for that chip.
 //!
 //! A slot starts because the register says that it is on trial, and only once. Otherwise it is the one that the newest
 //! record confirms. If there is no program in it, the other slot starts.
 #![no_std]
 #![no_main]
+#![allow(clippy::macro_metavars_in_unsafe, reason = "`reg!` only gets addresses from the chip's register map")]
 
-use core::ptr::{read_volatile, write_volatile};
+use agent_embedded::update::TRIAL;
 
-use agent_embedded::update::{Layout, Record, TRIAL};
+#[cfg_attr(not(feature = "stm32h743"), path = "rp2040.rs")]
+#[cfg_attr(feature = "stm32h743", path = "stm32h743.rs")]
+mod chip;
+#[path = "../../shared/src/reg.rs"]
+mod reg;
 
-/// Where the processor sees the flash.
-const FLASH: u32 = 0x1000_0000;
-const LAYOUT: Layout = Layout::RP2040;
+use chip::{FLASH, LAYOUT, RAM};
 
-/// `SCRATCH0` of the watchdog, which keeps its value in a reset and loses it with the power.
-const TOKEN: *mut u32 = 0x4005_800C as *mut u32;
-/// What the watchdog resets: all but the oscillators (`WDSEL` in `PSM`).
-const RESETS: (*mut u32, u32) = (0x4001_0008 as *mut u32, 0x1_fffc);
-/// The watchdog's clock (`TICK`): one tick for each 12 cycles of the reference clock.
-const TICK: (*mut u32, u32) = (0x4005_802C as *mut u32, 1 << 9 | 12);
-/// The time until the watchdog resets the chip (`LOAD`): at least 8 s.
-const LOAD: (*mut u32, u32) = (0x4005_8004 as *mut u32, 0xff_ffff);
-/// Starts the watchdog (`CTRL`).
-const START: (*mut u32, u32) = (0x4005_8000 as *mut u32, 1 << 30);
-/// The address of the vector table (`VTOR`).
-const VECTORS: *mut u32 = 0xe000_ed08 as *mut u32;
+reg! {
+    /// The address of the vector table.
+    VTOR = 0xe000_ed08;
+}
 
 #[cortex_m_rt::entry]
 fn main() -> ! {
-    // SAFETY: these pages are in the flash, and nothing writes to them while the boot loader runs.
-    let pages = LAYOUT.records.map(|page| unsafe { &*((FLASH + page) as *const [u8; Record::LEN]) });
-    let confirmed = Record::newest(pages).map_or(0, |(_, record)| usize::from(record.slot & 1));
-    let slots = [take_trial().unwrap_or(confirmed), confirmed, 1 - confirmed];
-    let start = slots.into_iter().find_map(program);
     // With no program at all, wait until somebody writes one by cable.
-    let Some(start) = start else { wait() };
-    // SAFETY: firmware feeds the watchdog from now on. The vector table is one, as `program` has seen.
-    unsafe {
-        for (register, value) in [RESETS, TICK, LOAD, START, (VECTORS, start)] {
-            write_volatile(register, value);
-        }
-        cortex_m::asm::bootload(start as *const u32)
-    }
+    let Some(slot) = LAYOUT.choose_slot(take_trial(), FLASH, RAM, chip::read) else { wait() };
+    let start = FLASH + LAYOUT.slots[slot];
+    // The firmware feeds it from now on.
+    chip::start_watchdog();
+    VTOR.write(start);
+    // SAFETY: the slot begins with a vector table, as `choose_slot` has seen.
+    unsafe { cortex_m::asm::bootload(start as *const u32) }
 }
 
 /// The slot that is on trial in this start. The next start is no trial any more.
 fn take_trial() -> Option<usize> {
-    // SAFETY: a register that only the firmware and we use.
-    let slot = unsafe { read_volatile(TOKEN) }.wrapping_sub(TRIAL);
+    let token = chip::token();
+    let slot = token.read().wrapping_sub(TRIAL);
     if slot > 1 {
         return None;
     }
-    // SAFETY: as above.
-    unsafe { write_volatile(TOKEN, 0) };
-    Some(slot as usize)
-}
-
-/// The address of the program in a slot, if the slot begins with a stack in RAM and a first instruction in the slot.
-fn program(slot: usize) -> Option<u32> {
-    let start = FLASH + LAYOUT.slots[slot];
-    // SAFETY: a slot is in the flash, and aligned.
-    let [stack, first] = unsafe { read_volatile(start as *const [u32; 2]) };
-    let is_program = stack >> 20 == 0x200 && (start..start + LAYOUT.slot_len).contains(&first);
-    is_program.then_some(start)
+    token.write(0);
+    // If the register kept its value, a bad release would start for ever.
+    (token.read() == 0).then_some(slot as usize)
 }
 
 fn wait() -> ! {

@@ -1,10 +1,8 @@
 //! The chip's flash, in which a power cut may have left words that cannot be read.
 //!
-//! The flash is written in words of 32 bytes, each with a checksum (ECC). Reading a word whose errors cannot be
-//! corrected causes a bus fault (RM0433 §4), and every later start would fail in the same way. Here, such a word reads
-//! as zeros.
+//! Reading such a word in place would end every later start with a fault. Here, it reads as zeros.
 
-use core::{arch::asm, ops::Range};
+use core::ops::Range;
 
 use agent_embedded::credentials::Credentials;
 use embassy_stm32::{
@@ -15,42 +13,25 @@ use embassy_stm32::{
 use embedded_storage::nor_flash::{ErrorType, NorFlash, ReadNorFlash};
 use shared::{reg, settings};
 
-/// Address at which the processor sees the flash.
-pub const BASE: u32 = 0x0800_0000;
-/// Address at which the processor sees the second bank.
-const SECOND: u32 = 0x0810_0000;
-/// Bytes of a word.
-const WORD: usize = 32;
+use crate::word::{BASE, WORD, word};
 
 reg! {
-    /// Errors of the first bank.
-    SR1 = 0x5200_2010;
-    /// Clears the errors of the first bank.
-    CCR1 = 0x5200_2014;
-    /// Errors of the second bank.
-    SR2 = 0x5200_2110;
-    /// Clears the errors of the second bank.
-    CCR2 = 0x5200_2114;
+    /// Unlocks `CR1`, if it is given two keys.
+    KEYR1 = 0x5200_2004;
+    /// Controls the first bank.
+    CR1 = 0x5200_200C;
     /// Unlocks `CR2`, if it is given two keys.
     KEYR2 = 0x5200_2104;
     /// Controls the second bank.
     CR2 = 0x5200_210C;
-    /// The processor's own configuration (ARMv7-M B3.2.8).
-    SCB_CCR = 0xE000_ED14;
 }
 
-/// In `SR1`: errors that the checksum cannot correct.
-const DAMAGED: u32 = 1 << 26;
-/// In `CCR1`: all errors. embassy's driver would take old ones for its own.
-const ERRORS: u32 = 0x17ee_0000;
-/// The two keys for `KEYR2`, in this order.
+/// The two keys for `KEYR1` and `KEYR2`, in this order.
 const KEYS: [u32; 2] = [0x4567_0123, 0xCDEF_89AB];
-/// In `CR2`: it is locked.
+/// In `CR1` and `CR2`: it is locked.
 const LOCKED: u32 = 1;
-/// In `CR2`: erase 64 bits at once. With 8, as after a reset, it takes longer.
+/// In `CR1` and `CR2`: erase 64 bits at once. With 8, as after a reset, it takes longer.
 const FAST: u32 = 3 << 4;
-/// In `SCB_CCR`: code that runs with `FAULTMASK` continues after a bus fault.
-const BFHFNMIGN: u32 = 1 << 8;
 
 /// The flash, for everything that the firmware itself writes.
 pub struct Careful(Flash<'static, Blocking>);
@@ -107,11 +88,13 @@ impl NorFlash for Careful {
     const ERASE_SIZE: usize = <Flash<'static, Blocking> as NorFlash>::ERASE_SIZE;
 
     fn erase(&mut self, from: u32, to: u32) -> Result<(), Error> {
-        // The driver leaves this setting as it is, and all that we erase is in the second bank (memory.x).
-        if CR2.read() & LOCKED != 0 {
-            KEYS.into_iter().for_each(|key| KEYR2.write(key));
+        // The driver leaves this setting as it is, and locks both banks again.
+        for (keys, control) in [(KEYR1, CR1), (KEYR2, CR2)] {
+            if control.read() & LOCKED != 0 {
+                KEYS.into_iter().for_each(|key| keys.write(key));
+            }
+            control.write(control.read() | FAST);
         }
-        CR2.write(CR2.read() | FAST);
         self.0.erase(from, to)
     }
 
@@ -127,7 +110,7 @@ impl NorFlash for Careful {
 /// When called twice.
 pub fn credentials() -> Option<&'static Credentials<'static>> {
     unsafe extern "C" {
-        // Addresses only, from memory.x.
+        // Addresses only, from layout.x.
         static _credentials_start: u8;
         static _credentials_end: u8;
     }
@@ -142,25 +125,4 @@ pub fn credentials() -> Option<&'static Credentials<'static>> {
 /// Whether a page has no damaged word. Its addresses are those of the processor.
 fn is_whole(page: &Range<u32>) -> bool {
     page.clone().step_by(WORD).all(|at| word(at).is_some())
-}
-
-/// The word at an address of the flash; `None` if it is damaged.
-fn word(address: u32) -> Option<[u8; WORD]> {
-    let (status, clear) = if address < SECOND { (SR1, CCR1) } else { (SR2, CCR2) };
-    clear.write(ERRORS);
-    let configuration = SCB_CCR.read();
-    SCB_CCR.write(configuration | BFHFNMIGN);
-    // SAFETY: masks interrupts and faults until they are enabled below, and waits until this has taken effect.
-    unsafe { asm!("cpsid f", "dsb", "isb") };
-    // Read the whole word at once: in a loop, the processor might speculate that it continues, and read the next word.
-    // SAFETY: callers pass the address of a whole word of flash. Only the driver writes it, and it does not run now.
-    let word = unsafe { (address as *const [u32; WORD / 4]).read_volatile() };
-    // SAFETY: waits until a fault would have happened, and undoes the above. Nothing else sets this mask.
-    unsafe { asm!("dsb", "isb", "cpsie f") };
-    SCB_CCR.write(configuration);
-    let is_damaged = status.read() & DAMAGED != 0;
-    clear.write(ERRORS);
-    let mut bytes = [0; WORD];
-    bytes.copy_from_slice(word.map(u32::to_ne_bytes).as_flattened());
-    (!is_damaged).then_some(bytes)
 }

@@ -42,6 +42,7 @@ use static_cell::{ConstStaticCell, StaticCell};
 
 mod flash;
 mod own;
+mod word;
 
 use flash::Careful;
 
@@ -121,7 +122,7 @@ async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
     let mut flash = Careful::new(chip.FLASH);
     let [_, page] = store::pages();
     let healed = flash.heal(page);
-    let store = Store::new(Some(flash), flash::BASE);
+    let store = Store::new(Some(flash), word::BASE);
     // The serial port that the board's probe connects to USB.
     let mut config = usart::Config::default();
     config.baudrate = 9600;
