@@ -1,11 +1,14 @@
 //! Updates over the network: two slots for firmware in flash, and what says which of them starts.
 //!
 //! The boot loader in `boards/boot` only reads the flash. The firmware writes a new release into the slot that it does
-//! not run from, and restarts once into it, on trial. A [`Record`] then makes it the one that starts.
+//! not run from, and restarts once into it, on trial. A [`Record`] then makes it the one that starts. An ESP32 has Espressif's boot
+//! loader instead, and the firmware writes for it what the record says.
 //!
 //! The formats are always here. The feature `update` adds `Updates`, the task that loads releases.
 
 mod order;
+#[cfg(feature = "update")]
+mod otadata;
 mod record;
 mod settings;
 #[cfg(feature = "update")]
@@ -21,6 +24,8 @@ mod ticket;
 mod verdict;
 
 pub use order::Order;
+#[cfg(feature = "update")]
+pub use otadata::{OTADATA, end_otadata_trial};
 pub use record::{Layout, Record, TRIAL};
 pub use settings::{
     MAX_ORDER, NewSettings, Parcel, SETTINGS_TRIAL, SettingsOrder, SettingsPages, State, choose_settings,

@@ -23,6 +23,9 @@ impl Layout {
     /// Boards with an STM32H743 and 2 MB of flash. The boot loader and each record have a sector of 128 KB.
     pub const STM32H743: Layout =
         Layout { slots: [0x6_0000, 0xE_0000], slot_len: 512 << 10, records: [0x2_0000, 0x4_0000] };
+    /// Boards with an ESP32 and at least 4 MB of flash: the partitions `ota_0`, `ota_1` and `update`.
+    pub const ESP32: Layout =
+        Layout { slots: [0x1_0000, 0x20_0000], slot_len: 1984 << 10, records: [0x3F_9000, 0x3F_A000] };
 
     /// What the boot loader of a Cortex-M decides: the slot to start, or `None` if neither has a program. It is the one on `trial`,
     /// else the confirmed one, else the other one.

@@ -201,6 +201,8 @@ pub struct SettingsPages {
 impl SettingsPages {
     /// Boards with an RP2040 and 2 MB of flash.
     pub const RP2040: Self = SettingsPages { usual: 0x1F_F000, new: 0x1F_A000 };
+    /// Boards with an ESP32 and at least 4 MB of flash: the partitions `settings` and `new_settings`.
+    pub const ESP32: Self = SettingsPages { usual: 0x3F_F000, new: 0x3F_8000 };
 }
 
 /// Chooses the settings with which a board starts: returns their image, and whether they are on trial. `usual` is the page with its

@@ -5,7 +5,7 @@ use embassy_futures::yield_now;
 use embedded_storage::nor_flash::NorFlash;
 use heapless::Vec;
 
-use super::{Image, Layout, Record, TRIAL};
+use super::{Image, Layout, Record, TRIAL, otadata};
 use crate::fmt::log;
 
 /// Bytes of an image that one key has.
@@ -21,6 +21,8 @@ pub(super) struct Slots<F> {
     pub record: Record,
     /// The page that it is in.
     page: usize,
+    /// Whether the boot loader is Espressif's.
+    pub has_otadata: bool,
 }
 
 impl<F: NorFlash> Slots<F> {
@@ -36,7 +38,7 @@ impl<F: NorFlash> Slots<F> {
             bytes
         });
         let (page, record) = Record::newest([&pages[0], &pages[1]]).unwrap_or((1, Record::default()));
-        Slots { flash, layout, slot, record, page }
+        Slots { flash, layout, slot, record, page, has_otadata: false }
     }
 
     /// Writes the piece that begins `at` bytes into the other slot. Pieces must come in their order, because the first one of a
@@ -76,13 +78,21 @@ impl<F: NorFlash> Slots<F> {
         let other = 1 - self.slot;
         let mut record = Record { attempt, ..self.record };
         record.releases[other] = release;
-        self.write_record(record).then_some(TRIAL + other as u32)
+        // The record comes first, so that a release never starts without its number.
+        let is_ready = self.write_record(record)
+            && (!self.has_otadata || written(otadata::begin_trial(&mut self.flash, other).is_ok()));
+        is_ready.then_some(TRIAL + other as u32)
     }
 
     /// Confirms the release that runs. Its `next_key` replaces the everyday key.
     pub fn keep(&mut self, next_key: Option<[u8; 32]>) -> bool {
         let key = next_key.unwrap_or(self.record.key);
-        self.write_record(Record { slot: self.slot as u8, key, ..self.record })
+        let is_kept = self.write_record(Record { slot: self.slot as u8, key, ..self.record });
+        if is_kept && self.has_otadata {
+            // The record has decided. If this fails, the next start makes up for it.
+            written(otadata::confirm(&mut self.flash, self.slot).is_ok());
+        }
+        is_kept
     }
 
     /// Writes a record into the page that does not have the newest one. Returns whether it is there.

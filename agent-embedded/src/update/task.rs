@@ -127,6 +127,13 @@ impl<F: NorFlash> Updates<F> {
         self
     }
 
+    /// Also tells Espressif's boot loader which slot starts. The firmware must have called
+    /// [`end_otadata_trial`](super::end_otadata_trial). [`Firmware::restart`] then only needs to keep [`SETTINGS_TRIAL`].
+    pub fn with_otadata(mut self) -> Self {
+        self.slots.has_otadata = true;
+        self
+    }
+
     /// Whether the release that runs, or its settings, are still to be confirmed.
     pub fn is_on_trial(&self) -> bool {
         self.situation().is_on_trial() || self.tries_settings()
