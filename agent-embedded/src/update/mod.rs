@@ -9,6 +9,9 @@
 mod order;
 #[cfg(feature = "update")]
 mod otadata;
+#[cfg(test)]
+#[cfg(feature = "update")]
+mod power_cuts;
 mod record;
 mod settings;
 #[cfg(feature = "update")]

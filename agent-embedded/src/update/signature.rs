@@ -25,7 +25,7 @@ pub(super) mod tests {
     use super::*;
     use crate::update::Image;
 
-    fn image(bytes: &[u8]) -> Image {
+    pub fn image(bytes: &[u8]) -> Image {
         let mut hash = [0; 32];
         hash.copy_from_slice(&ed25519_compact::sha512::Hash::hash(bytes)[..32]);
         Image { len: bytes.len() as u32, hash }
