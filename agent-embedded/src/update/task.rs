@@ -24,8 +24,8 @@ use crate::{Handle, Listen, fmt::log};
 pub const KEYS: &str = "lictor/";
 /// How long a release waits for its confirmation.
 const TRIAL: Duration = Duration::from_secs(600);
-/// After these times, a release whose pieces were missing or damaged is loaded again.
-const AGAIN: [Duration; 3] = [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)];
+const PATIENCE: Patience =
+    Patience { again: [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)] };
 
 /// Where the agent leaves the values that it reads for [`Updates`]. Pass it to [`Probes::tell`](crate::Probes::tell).
 pub struct Inbox {
@@ -103,6 +103,14 @@ pub struct Updates<F> {
     lists: &'static mut [[Pair; PAIRS]],
     told: Vec<&'static [Pair], NOTES>,
     settings: Option<SettingsTrial>,
+    /// Tests have less of it.
+    patience: Patience,
+}
+
+/// How long a download waits.
+struct Patience {
+    /// After these times, a release whose pieces were missing or damaged is loaded again.
+    again: [Duration; 3],
 }
 
 /// A release that could not be loaded.
@@ -118,7 +126,7 @@ impl<F: NorFlash> Updates<F> {
     pub fn new(firmware: Firmware, flash: F, notes: &'static mut Notes) -> Self {
         let slots = Slots::new(flash, firmware.layout, firmware.slot);
         let Notes { texts, lists } = notes;
-        Updates { firmware, slots, texts, lists, told: Vec::new(), settings: None }
+        Updates { firmware, slots, texts, lists, told: Vec::new(), settings: None, patience: PATIENCE }
     }
 
     /// Also accepts settings from afar. `is_on_trial` is what [`choose_settings`](super::choose_settings) has returned.
@@ -152,6 +160,10 @@ impl<F: NorFlash> Updates<F> {
     /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent. The firmware can
     /// watch a key of its own by [`Link::watch_second`](crate::Link::watch_second).
     pub async fn run(mut self, link: Handle, inbox: &Inbox) -> ! {
+        self.obey(link, inbox).await
+    }
+
+    async fn obey(&mut self, link: Handle, inbox: &Inbox) -> ! {
         let mut key = Text::<128>::new("lictor/updates/");
         link.look(|agent| key.push(agent.pool().local().name.as_bytes()));
         let situation = self.situation();
@@ -193,6 +205,8 @@ impl<F: NorFlash> Updates<F> {
                 failure = None;
                 continue;
             };
+            // Only the order that is in the store now is loaded again.
+            failure.take_if(|failure| failure.order != bytes);
             let release = order.ticket.release();
             match self.situation().judge(&order) {
                 Verdict::Nothing if on_trial => {}
@@ -220,9 +234,9 @@ impl<F: NorFlash> Updates<F> {
                 Verdict::Try => {
                     let times = match &failure {
                         // The same order arrives again after each attempt to load.
-                        Some(failure) if failure.order == bytes && !is_late => continue,
-                        Some(failure) if failure.order == bytes => failure.times,
-                        _ => 0,
+                        Some(_) if !is_late => continue,
+                        Some(failure) => failure.times,
+                        None => 0,
                     };
                     loaded = None;
                     self.tell(link, release, "loading");
@@ -235,12 +249,12 @@ impl<F: NorFlash> Updates<F> {
                     prefix.push(if other > 0 && order.ticket.images() > 1 { b"/b/" } else { b"/a/" });
                     if self.load(link, inbox, prefix.as_str(), image).await {
                         // The order may have been taken back meanwhile.
-                        loaded = Some(bytes);
+                        (loaded, failure) = (Some(bytes), None);
                         self.watch(link, inbox, key.as_str());
                         continue;
                     }
                     self.tell(link, release, "damaged");
-                    let again = AGAIN.get(times).map(|time| Instant::now() + *time);
+                    let again = self.patience.again.get(times).map(|time| Instant::now() + *time);
                     failure = Some(Failure { order: bytes, times: times + 1, again });
                     self.watch(link, inbox, key.as_str());
                 }
@@ -376,3 +390,6 @@ impl<F: NorFlash> Updates<F> {
         core::str::from_utf8(place).ok()
     }
 }
+
+#[cfg(test)]
+mod tests;
