@@ -8,7 +8,7 @@ use agent_core::{
 };
 use embassy_futures::select::{Either, select};
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
-use embassy_time::{Duration, Instant, Timer};
+use embassy_time::{Duration, Instant, Timer, with_timeout};
 use embedded_storage::nor_flash::NorFlash;
 use heapless::Vec;
 
@@ -24,8 +24,10 @@ use crate::{Handle, Listen, fmt::log};
 pub const KEYS: &str = "lictor/";
 /// How long a release waits for its confirmation.
 const TRIAL: Duration = Duration::from_secs(600);
-const PATIENCE: Patience =
-    Patience { again: [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)] };
+const PATIENCE: Patience = Patience {
+    piece: Duration::from_secs(180),
+    again: [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)],
+};
 
 /// Where the agent leaves the values that it reads for [`Updates`]. Pass it to [`Probes::tell`](crate::Probes::tell).
 pub struct Inbox {
@@ -109,6 +111,8 @@ pub struct Updates<F> {
 
 /// How long a download waits.
 struct Patience {
+    /// For one piece. The agent repeats a read that fails every 15 to 30 s, also one that ACLs forbid.
+    piece: Duration,
     /// After these times, a release whose pieces were missing or damaged is loaded again.
     again: [Duration; 3],
 }
@@ -331,8 +335,8 @@ impl<F: NorFlash> Updates<F> {
             }
             self.watch(link, inbox, key.as_str());
             let wanted = PIECE.min(len - at);
-            if inbox.found.wait().await != Some(wanted as u32) {
-                log!(error, "the store lacks {}, or it has another length", key.as_str());
+            if with_timeout(self.patience.piece, inbox.found.wait()).await != Ok(Some(wanted as u32)) {
+                log!(error, "{} cannot be read, is missing, or has another length", key.as_str());
                 return false;
             }
             if !self.slots.write_piece(at as u32, &mut inbox.value.borrow_mut()) {

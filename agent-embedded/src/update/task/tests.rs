@@ -93,3 +93,12 @@ fn an_order_that_is_taken_back_during_a_second_download_is_not_tried() {
     assert_eq!(said(&board), ["17 loading", "17 damaged"]);
     assert_eq!(flash.bytes[0x8000..][..IMAGE.len()], IMAGE);
 }
+
+#[test]
+fn a_piece_that_never_arrives_ends_the_download() {
+    let mut flash = Flash::new();
+    let mut board = updates(&mut flash, 0);
+    board.patience.piece = Duration::MIN;
+    assert_eq!(read(&mut board, &[Some(&order(false))]), Ok(()));
+    assert_eq!(said(&board), ["17 loading", "17 damaged"]);
+}
