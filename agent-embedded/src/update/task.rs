@@ -134,6 +134,7 @@ impl<F: NorFlash> Updates<F> {
     }
 
     /// Also accepts settings from afar. `is_on_trial` is what [`choose_settings`](super::choose_settings) has returned.
+    /// Without this call, the board says that it refuses them.
     pub fn with_settings(mut self, pages: SettingsPages, is_on_trial: bool) -> Self {
         self.settings = Some(SettingsTrial::new(&mut self.slots.flash, pages, is_on_trial));
         self
@@ -190,7 +191,7 @@ impl<F: NorFlash> Updates<F> {
                 log!(error, "nobody has confirmed this release, or these settings: the old ones return");
                 (self.firmware.restart)(None);
             }
-            if !is_late && self.settings.is_some() && self.obey_settings(link, &inbox.value.borrow()) {
+            if !is_late && self.obey_settings(link, &inbox.value.borrow()) {
                 failure = None;
                 continue;
             }
@@ -293,7 +294,9 @@ impl<F: NorFlash> Updates<F> {
     /// Restarts with new settings, unless there is a reason against it.
     fn try_settings(&mut self, link: Handle, parcel: Parcel<'_>) {
         let situation = self.situation();
-        let Some(settings) = &mut self.settings else { return };
+        let Some(settings) = &mut self.settings else {
+            return self.tell_text(link, "settings refused: it takes them by cable");
+        };
         let judged = link.look(|agent| {
             let pool = agent.pool();
             settings.judge(&mut self.slots.flash, parcel, pool.local().name, pool.keys(), &situation)

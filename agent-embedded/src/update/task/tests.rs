@@ -10,12 +10,14 @@ use std::{
     vec::Vec,
 };
 
+use agent_core::wire::crypt::{Key, NONCE};
+
 use super::*;
 use crate::{
     flash_model::Model,
     link::tests::idle,
     update::{
-        Record,
+        MAX_ORDER, Record,
         signature::tests::{image, public, sign},
     },
 };
@@ -101,4 +103,16 @@ fn a_piece_that_never_arrives_ends_the_download() {
     board.patience.piece = Duration::MIN;
     assert_eq!(read(&mut board, &[Some(&order(false))]), Ok(()));
     assert_eq!(said(&board), ["17 loading", "17 damaged"]);
+}
+
+#[test]
+fn a_board_without_a_page_for_new_settings_says_so() {
+    let mut order = [0; MAX_ORDER];
+    let gossip = (&Key::new(&[2; 32]).unwrap(), [3; NONCE]);
+    let len = Parcel::encode(7, "board-1", b"image", gossip, |_| [0; 64], &mut order).unwrap();
+    let mut flash = Flash::new();
+    let mut board = updates(&mut flash, 0);
+    assert_eq!(read(&mut board, &[Some(&order[..len])]), Ok(()));
+    assert_eq!(said(&board), ["settings refused: it takes them by cable"]);
+    assert_eq!(flash.work, 0);
 }
