@@ -54,6 +54,8 @@ impl SettingsTrial {
         match self.last {
             Some((attempt, State::Tried)) if attempt == parcel.attempt => return Judgement::Returned,
             Some((attempt, _)) if attempt == parcel.attempt => return Judgement::Kept,
+            // They could not be copied, so their page has the board's only whole settings.
+            Some((_, State::Kept)) => return Judgement::Refused("flash is worn out"),
             _ => {}
         }
         let (signed, signature) = parcel.signed();
@@ -104,16 +106,100 @@ impl SettingsTrial {
         let SettingsPages { usual, new } = self.pages;
         let [_, copied] = NewSettings::MARKS;
         let (mut page, mut check) = ([0; NewSettings::MOST], [0; NewSettings::MOST]);
-        let image = NewSettings::START..;
-        let is_copied = flash.read(new, &mut page).is_ok()
+        // The image and blank bytes behind it, because some chips only write whole words.
+        let is_copied = flash.read(new + NewSettings::START as u32, &mut page).is_ok()
             && flash.erase(usual, usual + F::ERASE_SIZE as u32).is_ok()
-            && flash.write(usual, &page[image.clone()]).is_ok()
-            && flash.read(usual, &mut check[image.clone()]).is_ok()
-            && page[image.clone()] == check[image]
+            && flash.write(usual, &page).is_ok()
+            && flash.read(usual, &mut check).is_ok()
+            && page == check
             && flash.write(new + copied, &NewSettings::DONE).is_ok();
         if !is_copied {
             log!(error, "the flash cannot be written");
         }
-        self.last = self.last.map(|(attempt, _)| (attempt, State::Copied));
+        self.last = self.last.map(|(attempt, _)| (attempt, if is_copied { State::Copied } else { State::Kept }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_core::wire::crypt::NONCE;
+    use ed25519_compact::{KeyPair, Seed};
+
+    use super::*;
+    use crate::{
+        flash_model::Model,
+        provision::{MAX_IMAGE, Settings},
+        update::{Layout, MAX_ORDER, Record, SETTINGS_TRIAL, SettingsOrder, choose_settings},
+    };
+
+    type Flash<const WORD: usize> = Model<WORD, 4096, 8192>;
+    const PAGES: SettingsPages = SettingsPages { usual: 0, new: 4096 };
+
+    fn image(node_name: &str) -> Vec<u8> {
+        let mut image = [0; MAX_IMAGE];
+        let more = MoreSettings { update_keys: &[[1; 32]], ..MoreSettings::default() };
+        let len = Settings { node_name, ..Settings::default() }.encode_with(&more, &mut image).unwrap();
+        image[..len].to_vec()
+    }
+
+    /// Gives the board settings with this name.
+    fn send<F: NorFlash>(trial: &mut SettingsTrial, mut flash: F, attempt: u32, name: &str) -> Judgement {
+        let (pair, gossip) = (KeyPair::from_seed(Seed::new([1; 32])), [Key::new(&[2; 32]).unwrap()]);
+        let mut order = [0; MAX_ORDER];
+        let sign = |bytes: &[u8]| *pair.sk.sign(bytes, None);
+        let len = Parcel::encode(attempt, "a", &image(name), (&gossip[0], [3; NONCE]), sign, &mut order).unwrap();
+        let Some(SettingsOrder::Try(parcel)) = SettingsOrder::read(&order[..len]) else { panic!("it is one") };
+        let keys = [*pair.pk, [0; 32]];
+        let situation = Situation { board: "", layout: Layout::ESP32, slot: 0, record: Record::default(), keys };
+        trial.judge(&mut flash, parcel, "a", &gossip, &situation)
+    }
+
+    /// The name in the settings with which the board starts.
+    fn name<const WORD: usize>(flash: &Flash<WORD>, register: u32) -> &str {
+        let (usual, new) = flash.bytes.split_at(4096);
+        Settings::decode(choose_settings(usual, new, register).0).unwrap().node_name
+    }
+
+    /// A board that has the name `old`, and tries the name `new`.
+    fn on_trial<const WORD: usize>() -> Flash<WORD> {
+        let (mut flash, old) = (Flash::new(), image("old"));
+        flash.bytes[..old.len()].copy_from_slice(&old);
+        assert_eq!(send(&mut SettingsTrial::new(&mut &mut flash, PAGES, false), &mut flash, 1, "new"), Judgement::Try);
+        assert_eq!((name(&flash, SETTINGS_TRIAL), name(&flash, 0)), ("new", "old"));
+        flash
+    }
+
+    fn keep<const WORD: usize>(mut flash: Flash<WORD>) -> Flash<WORD> {
+        SettingsTrial::new(&mut &mut flash, PAGES, true).keep(&mut &mut flash);
+        flash
+    }
+
+    #[test]
+    fn a_power_cut_at_each_word_leaves_the_old_settings_or_the_new_ones() {
+        fn cut_each<const WORD: usize>() {
+            let tried = on_trial::<WORD>();
+            let kept = keep(tried.clone());
+            assert!(kept.bytes.starts_with(&image("new")));
+            for cut in 0..kept.work - tried.work {
+                let mut flash = keep(tried.clone().cut_after(cut));
+                flash.power_on();
+                let first = name(&flash, 0).to_owned();
+                assert!(first == "new" || first == "old" && (cut as usize) < 32 / WORD, "{first} after {cut} words");
+                SettingsTrial::new(&mut &mut flash, PAGES, false);
+                assert!(flash.bytes.starts_with(&image(&first)), "the next start ends the copy");
+            }
+        }
+        cut_each::<4>();
+        cut_each::<32>();
+    }
+
+    #[test]
+    fn the_only_whole_settings_are_not_erased() {
+        // The mark is written and the usual page is erased. Then that page cannot be written, also at the next start.
+        let mut flash = keep(on_trial::<4>().cut_after(8 + 1));
+        let mut trial = SettingsTrial::new(&mut &mut flash, PAGES, false);
+        flash.power_on();
+        assert_eq!(send(&mut trial, &mut flash, 2, "newer"), Judgement::Refused("flash is worn out"));
+        assert_eq!(name(&flash, 0), "new");
     }
 }
