@@ -162,6 +162,19 @@ impl<F: NorFlash> Updates<F> {
         self.is_on_trial() && Instant::now() >= Instant::MIN + TRIAL
     }
 
+    /// Restarts the board with its old release and settings if it is on trial, and else does nothing. Call it when the board finds
+    /// that nobody will be able to confirm it.
+    pub fn abandon_trial(&self) {
+        if self.is_on_trial() {
+            (self.firmware.restart)(None);
+        }
+    }
+
+    /// Whether the board has a key that can sign its updates.
+    pub fn has_keys(&self) -> bool {
+        self.firmware.keys != [[0; 32]; 2]
+    }
+
     /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent. The firmware can
     /// watch a key of its own by [`Link::watch_second`](crate::Link::watch_second).
     pub async fn run(mut self, link: Handle, inbox: &Inbox) -> ! {

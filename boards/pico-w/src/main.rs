@@ -9,10 +9,9 @@ use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
-    Board, Handle, Place,
-    provision::MoreSettings,
+    Board, Place,
     report::{BOARD, FIRMWARE, Reset},
-    update::{Inbox, Updates},
+    update::Updates,
 };
 use cyw43::{NetDriver, PowerManagementMode, SpiBus, State};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
@@ -127,11 +126,12 @@ async fn main(spawner: Spawner) {
     config.baudrate = 9600;
     let [sent, heard] = BUFFERS.take();
     let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
+    let updates = updates::prepare(page, on_trial);
     let settings = match settings::read(page).and_then(radio::check) {
         Ok(settings) => settings,
-        // A release that cannot read the settings must not stay.
-        Err(_) if updates::prepare(&[], on_trial).is_some_and(|updates| updates.is_on_trial()) => restart(),
         Err(why) => {
+            // A release that cannot read the settings must not stay.
+            updates.iter().for_each(Updates::abandon_trial);
             watchdog::fed_while(settings::serve(&mut port, store, &board, why)).await;
             // The end of the last answer is still in the UART, and a reset would lose it.
             while port.busy() {}
@@ -141,11 +141,8 @@ async fn main(spawner: Spawner) {
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
-    static INBOX: ConstStaticCell<Inbox> = ConstStaticCell::new(Inbox::new());
-    let start = Start { settings, board, reset, panic, store, inbox: INBOX.take() };
+    let start = Start { settings, board, reset, panic, store, inbox: shared::updates::inbox() };
     let pin = Input::new(chip.PIN_2, Pull::Up);
-    let keys = MoreSettings::decode(page).unwrap_or_default().update_keys;
-    let updates = if keys.is_empty() { None } else { updates::prepare(keys, on_trial) };
     spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
 
@@ -183,22 +180,7 @@ async fn lictor(
     pin: Input<'static>,
     updates: Option<Updates<Storage>>,
 ) {
-    if let Some(updates) = &updates {
-        watchdog::fed_while(updates::wait_for_network(updates, stack)).await;
-    }
-    let inbox = start.inbox;
-    let own = |lictor| {
-        own::start(spawner, lictor, pin);
-        if let Some(updates) = updates {
-            spawner.spawn(update(updates, lictor, inbox).expect("started once"));
-        }
-    };
-    thermometer::run(spawner, stack, LICTOR.take(), start, own).await
-}
-
-#[embassy_executor::task]
-async fn update(updates: Updates<Storage>, lictor: Handle, inbox: &'static Inbox) -> ! {
-    updates.run(lictor, inbox).await
+    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 #[embassy_executor::task]

@@ -1,14 +1,11 @@
 //! Updates over the network: what is particular to this chip.
 
-use agent_embedded::update::{Firmware, Layout, Notes, SettingsPages, Updates, choose_settings};
-use embassy_futures::select::{Either, select};
+use agent_embedded::update::{Firmware, Layout, SettingsPages, Updates, choose_settings};
 use embassy_rp::{
     peripherals::{FLASH, WATCHDOG},
     watchdog::Watchdog,
 };
-use embassy_time::Timer;
-use shared::{store, thermometer::Stack};
-use static_cell::ConstStaticCell;
+use shared::{store, updates};
 
 use crate::{FLASH_START, META, Storage};
 
@@ -22,29 +19,16 @@ pub fn settings(register: u32) -> (&'static [u8], bool) {
     choose_settings(page(usual.start), page(FLASH_START + SettingsPages::RP2040.new), register)
 }
 
-/// Prepares updates that one of `keys` has signed, if this firmware was built with the boot loader and so runs from a slot. Call
-/// it once.
-pub fn prepare(keys: &[[u8; 32]], tries_settings: bool) -> Option<Updates<Storage>> {
-    static NOTES: ConstStaticCell<Notes> = ConstStaticCell::new(Notes::new());
+/// Prepares updates with the keys in `page`, if this firmware was built with the boot loader and so runs from a slot. Call it once.
+pub fn prepare(page: &[u8], tries_settings: bool) -> Option<Updates<Storage>> {
     // SAFETY: only reads the address of the vector table.
     let vectors = unsafe { (*cortex_m::peripheral::SCB::PTR).vtor.read() };
     let slot = Layout::RP2040.slots.iter().position(|slot| FLASH_START + slot == vectors)?;
     // SAFETY: all users of the flash are tasks of one executor, and none waits while it uses the flash.
     let flash = Storage::new_blocking(unsafe { FLASH::steal() });
-    let keys = core::array::from_fn(|i| keys.get(i).copied().unwrap_or_default());
+    let keys = updates::keys(page);
     let firmware = Firmware { board: env!("CARGO_PKG_NAME"), meta: META, layout: Layout::RP2040, slot, keys, restart };
-    Some(Updates::new(firmware, flash, NOTES.take()).with_settings(SettingsPages::RP2040, tries_settings))
-}
-
-/// Waits for an address. A release on trial may be the reason why there is none, so the old one returns in time.
-pub async fn wait_for_network(updates: &Updates<Storage>, stack: Stack) {
-    while updates.is_on_trial() {
-        match select(stack.wait_config_up(), Timer::after_secs(10)).await {
-            Either::First(()) => return,
-            Either::Second(()) if updates.is_overdue() => restart(None),
-            Either::Second(()) => {}
-        }
-    }
+    Some(updates::prepare(firmware, flash).with_settings(SettingsPages::RP2040, tries_settings))
 }
 
 /// Restarts the chip. The boot loader reads `trial`.

@@ -2,9 +2,10 @@
 //!
 //! - [`thermometer`]: the application, a service and its checks; `commands` for it
 //! - [`settings`], [`serial`], [`entropy`], [`store`]: its settings, its sensor's values, its seed and its saved state
-//! - [`log`], [`events`]: log lines; [`last_words`]: where the firmware panicked; [`watchdog`]: when it is fed; `radio`: Wi-Fi
+//! - [`updates`]: new firmware and settings over the network
+//! - [`log`](mod@log), [`events`]: log lines; [`last_words`]: where the firmware panicked; [`watchdog`]: when it is fed; `radio`: Wi-Fi
 //! - for chips without a HAL: `tasks!`; `idle`, the executor's loop; `time`, the clock; `eth`, the network card;
-//!   `port`, the serial port; `irq`, interrupts and faults of Cortex-M; [`reg`], registers
+//!   `port`, the serial port; `irq`, interrupts and faults of Cortex-M; [`reg`](mod@reg), registers
 #![no_std]
 
 #[cfg(feature = "words")]
@@ -35,5 +36,5 @@ pub mod thermometer;
 #[cfg(feature = "bare")]
 pub mod time;
 #[cfg_attr(not(feature = "update"), path = "updates_disabled.rs")]
-mod updates;
+pub mod updates;
 pub mod watchdog;

@@ -49,6 +49,7 @@ fn download(order: &[u8]) -> Vec<Option<&[u8]>> {
 /// # Errors
 /// The board has restarted, with this in its register.
 fn read(updates: &mut Updates<&mut Flash>, values: &[Option<&[u8]>]) -> Result<(), Option<u32>> {
+    // The agent never reads anything itself.
     let inbox = Inbox::new();
     let mut task = pin!(async { updates.obey(Box::leak(Box::new(idle(None))), &inbox).await });
     // The task yields a few times before it waits for the next value.
@@ -115,4 +116,13 @@ fn a_board_without_a_page_for_new_settings_says_so() {
     assert_eq!(read(&mut board, &[Some(&order[..len])]), Ok(()));
     assert_eq!(said(&board), ["settings refused: it takes them by cable"]);
     assert_eq!(flash.work, 0);
+}
+
+#[test]
+fn only_a_trial_is_abandoned() {
+    let mut flash = Flash::new();
+    assert!(updates(&mut flash, 0).slots.begin_trial(17, 5).is_some());
+    let restarts =
+        [0, 1].map(|slot| catch_unwind(AssertUnwindSafe(|| updates(&mut flash, slot).abandon_trial())).is_err());
+    assert_eq!(restarts, [false, true]);
 }
