@@ -12,6 +12,7 @@ use agent_embedded::{
     Board, Place, Secure,
     report::{BOARD, FIRMWARE, Reset},
     tls::{self, TlsBuffers},
+    update::Updates,
 };
 use cortex_m::peripheral::SCB;
 use defmt_rtt as _; // carries the log lines
@@ -42,6 +43,8 @@ use static_cell::{ConstStaticCell, StaticCell};
 
 mod flash;
 mod own;
+mod token;
+mod updates;
 mod word;
 
 use flash::Careful;
@@ -53,9 +56,11 @@ bind_interrupts!(struct Irqs {
     USART3 => usart::BufferedInterruptHandler<USART3>;
 });
 
+// Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
     struct Memory {
-        members: 128, services: 8, checks: 16, connections: 2, queries: 4, outbox: 4096, stage: 2048, request: REQUEST_MIN,
+        members: 128, services: 8, checks: 16, connections: 3, queries: 4, outbox: 4096, stage: 2048, request: REQUEST_MIN,
+        watch: 128 + 4096,
     }
 }
 
@@ -122,6 +127,8 @@ async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
     let mut flash = Careful::new(chip.FLASH);
     let [_, page] = store::pages();
     let healed = flash.heal(page);
+    // A page that is still damaged cannot be read in place.
+    let updates = updates::prepare(if healed.is_ok() { settings::page() } else { &[] });
     let store = Store::new(Some(flash), word::BASE);
     // The serial port that the board's probe connects to USB.
     let mut config = usart::Config::default();
@@ -132,6 +139,8 @@ async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
     let settings = match healed.and_then(|()| settings::load()) {
         Ok(settings) => settings,
         Err(why) => {
+            // A release that cannot read the settings must not stay.
+            updates.iter().for_each(Updates::abandon_trial);
             watchdog::fed_while(settings::serve(port, store, &board, why)).await;
             SCB::sys_reset()
         }
@@ -155,11 +164,12 @@ async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
     );
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
-    let start = Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store, tls };
+    let inbox = shared::updates::inbox();
+    let start = Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store, inbox, tls };
     // The green LED.
     spawner.spawn(show(Output::new(chip.PB0, Level::Low, Speed::Low)).expect("started once"));
     let pin = ExtiInput::new(chip.PC13, chip.EXTI13, Pull::None, Irqs);
-    spawner.spawn(lictor(spawner, stack, start, pin).expect("started once"));
+    spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
     serial::listen(port).await
 }
 
@@ -174,8 +184,14 @@ async fn network(mut runner: thermometer::Network<Card>) -> ! {
 }
 
 #[embassy_executor::task]
-async fn lictor(spawner: Spawner, stack: thermometer::Stack, start: Start<Careful>, pin: ExtiInput<'static, Async>) {
-    thermometer::run(spawner, stack, LICTOR.take(), start, |lictor| own::start(spawner, lictor, pin)).await
+async fn lictor(
+    spawner: Spawner,
+    stack: thermometer::Stack,
+    start: Start<Careful>,
+    pin: ExtiInput<'static, Async>,
+    updates: Option<Updates<Careful>>,
+) {
+    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 /// Feeds the watchdog, which continues to run while a debugger has stopped the processor.

@@ -18,10 +18,15 @@ use crate::store::{self, Store};
 /// # Panics
 /// When called twice.
 pub fn load() -> Result<&'static Settings<'static>, &'static str> {
+    read(page())
+}
+
+/// The page that the board's memory.x keeps free for the settings.
+pub fn page() -> &'static [u8] {
     let [_, page] = store::pages();
     // SAFETY: the linker script keeps these bytes of flash free of everything else. Only a board without settings
     // writes them, and it restarts afterwards.
-    read(unsafe { core::slice::from_raw_parts(page.start as *const u8, page.len()) })
+    unsafe { core::slice::from_raw_parts(page.start as *const u8, page.len()) }
 }
 
 /// The board's settings.

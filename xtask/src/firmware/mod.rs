@@ -62,7 +62,7 @@ const PARTITIONS: &str = "partitions.csv";
 
 /// The end of the name of the firmware for the second slot.
 const SECOND: &str = "second.elf";
-/// The folder of the boot loader of boards with two slots, its target, and the variable with which `boards/build.rs` gets it.
+/// The folder of the boot loader of boards with two slots, its target in tests, and the variable with which `boards/build.rs` gets it.
 const BOOT: (&str, &str, &str) = ("boards/boot", "thumbv6m-none-eabi", "LICTOR_BOOT");
 
 /// The variable that names the folder with the files for the radio of a Pico W, and the end of the name under which their
@@ -244,7 +244,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         return Ok(elf);
     }
     let radio = if board.needs_radio { radio()? } else { None };
-    let boot = if board.has_slots { Some(boot_loader()?) } else { None };
+    let boot = board.boot.map(|features| boot_loader(board.target, features)).transpose()?;
 
     let path = folder.join("lock");
     let lock = fs::create_dir_all(&folder).and_then(|()| fs::File::create(&path));
@@ -252,7 +252,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         .and_then(|file| file.lock().map(|()| file))
         .map_err(|error| format!("cannot lock {}: {error}", path.display()))?;
     // The program only runs at the address for which it was linked.
-    let has_second = board.has_slots && [DEFAULT, FAULTY].contains(&features);
+    let has_second = boot.is_some() && [DEFAULT, FAULTY].contains(&features);
     let second = has_second.then(|| (elf.with_extension(SECOND), " for the second slot"));
     for (elf, slot) in [(elf.clone(), "")].into_iter().chain(second) {
         let (toolchain, args) = (Toolchain::find(board.target)?, &["build", "--release"]);
@@ -291,10 +291,10 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
     Ok(elf)
 }
 
-/// Builds the boot loader, and returns the path of its bytes.
-fn boot_loader() -> Result<PathBuf> {
-    let path = root().join(FOLDER).join("boot.bin");
-    let elf = build_boot(&["--bins"], "boot")?;
+/// Builds the boot loader for a chip, and returns the path of its bytes.
+fn boot_loader(target: &str, features: &str) -> Result<PathBuf> {
+    let path = root().join(FOLDER).join(format!("boot-{target}.bin"));
+    let elf = build_boot(target, &["--bins", "--features", features], "boot")?;
     write(&path, &elf::content(&elf).ok_or("the boot loader is damaged")?)?;
     Ok(path)
 }
@@ -303,17 +303,16 @@ fn boot_loader() -> Result<PathBuf> {
 fn build_boot_tests() -> Result<PathBuf> {
     let folder = root().join(FOLDER).join("boot");
     fs::create_dir_all(&folder).map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
-    write(&folder.join("boot.elf"), &build_boot(&["--bins"], "boot")?)?;
-    write(&folder.join("first.elf"), &build_boot(&["--examples"], "examples/image")?)?;
-    write(&folder.join("second.elf"), &build_boot(&["--examples", "--features", "second"], "examples/image")?)?;
+    write(&folder.join("boot.elf"), &build_boot(BOOT.1, &["--bins"], "boot")?)?;
+    write(&folder.join("first.elf"), &build_boot(BOOT.1, &["--examples"], "examples/image")?)?;
+    write(&folder.join("second.elf"), &build_boot(BOOT.1, &["--examples", "--features", "second"], "examples/image")?)?;
     Ok(folder)
 }
 
 /// Builds a part of `boards/boot`, and returns the ELF file `name`.
-fn build_boot(args: &[&str], name: &str) -> Result<Vec<u8>> {
-    let (folder, target, _) = BOOT;
+fn build_boot(target: &str, args: &[&str], name: &str) -> Result<Vec<u8>> {
     let mut build = Toolchain::find(target)?.cargo(target, "core", &["build", "--release"]);
-    in_folder(build.args(args), &root().join(folder), &root().join(SHARED_QUIET));
+    in_folder(build.args(args), &root().join(BOOT.0), &root().join(SHARED_QUIET));
     shell::step_quietly("boot loader", &mut build)?;
     read(&root().join(SHARED_QUIET).join(target).join("release").join(name))
 }

@@ -3,8 +3,10 @@
    The firmware itself writes the last five sectors of the flash, of 128 KB each: credentials, the agent's saved state
    (KEEP) and the settings. Each of the three has sectors of its own, because only whole sectors can be erased.
 
-   Erasing a sector takes one to two seconds. These sectors are in the flash's second bank and the program is in the
-   first one, so interrupts are handled meanwhile. Tasks wait, because the flash driver blocks. */
+   With the boot loader, ../build.rs divides FLASH into the boot loader, two records and two slots.
+
+   Erasing a sector takes one to two seconds. Tasks wait meanwhile, because the flash driver blocks. So do interrupts
+   whose code is in the same bank as the sector. The second bank begins at 0x08100000. */
 MEMORY
 {
   FLASH    : ORIGIN = 0x08000000, LENGTH = 1408K
