@@ -10,12 +10,12 @@ use core::{ops::Range, panic::PanicInfo};
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place,
-    provision::{MAX_IMAGE, MoreSettings},
+    provision::MoreSettings,
     report::{BOARD, FIRMWARE, Reset},
+    update::Updates,
 };
 use embassy_executor::Spawner;
 use embassy_time::Timer;
-use embedded_storage::ReadStorage;
 use esp_hal::{
     clock::CpuClock,
     gpio::{Input, InputConfig, Pull},
@@ -45,14 +45,17 @@ use static_cell::ConstStaticCell;
 mod led;
 mod own;
 mod station;
+mod updates;
 
 use station::Station;
 
 esp_bootloader_esp_idf::esp_app_desc!();
 
+// Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
     struct Memory {
-        members: 64, services: 4, checks: 8, connections: 2, queries: 2, outbox: 2048, stage: 2048, request: REQUEST_MIN,
+        members: 64, services: 4, checks: 8, connections: 3, queries: 2, outbox: 2048, stage: 2048, request: REQUEST_MIN,
+        watch: 128 + 4096,
     }
 }
 
@@ -72,6 +75,8 @@ const PAUSE: u64 = 5;
 
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
+    // This must stay the first line: if a new release crashes before it, the old one never returns.
+    let slot = updates::end_trial();
     let chip = esp_hal::init(esp_hal::Config::default().with_cpu_clock(CpuClock::max()));
     // The heap is for the radio's library. It consists of the RAM that only the boot loader has used, and 36 KB more.
     esp_alloc::heap_allocator!(#[ram(reclaimed)] size: 64 * 1024);
@@ -84,6 +89,11 @@ async fn main(spawner: Spawner) {
     watchdog.enable();
     spawner.spawn(guard(watchdog).expect("started once"));
     spawner.spawn(led::show(chip.RMT, chip.GPIO8).expect("started once"));
+
+    // From here on, every restart ends a trial of new settings.
+    let mut flash = FlashStorage::new(chip.FLASH);
+    let (page, on_trial) = updates::settings(&mut flash);
+    let updates = slot.map(|slot| updates::prepare(slot, page, on_trial));
 
     // The generator is random only while the analog-to-digital converter feeds it noise, or the radio is on.
     let noise = TrngSource::new(chip.RNG, chip.ADC1);
@@ -98,15 +108,16 @@ async fn main(spawner: Spawner) {
     };
     let card = interfaces.station;
     let board = Board { mac: card.mac_address(), seed: Some(seed), meta: META };
-    let mut flash = FlashStorage::new(chip.FLASH);
-    let page = page(&mut flash);
-    let store = Store { flash: Some(flash), keep: KEEP, settings: SETTINGS };
+    // What is saved belongs to the old settings, which may return.
+    let store = Store { flash: (!on_trial).then_some(flash), keep: KEEP, settings: SETTINGS };
     let config = uart::Config::default().with_baudrate(9600);
     let Ok(port) = Uart::new(chip.UART1, config) else { return defmt::error!("no serial port at 9600 baud") };
     let port = port.with_rx(chip.GPIO4).with_tx(chip.GPIO5).into_async();
     let settings = match settings::read(page).and_then(radio::check) {
         Ok(settings) => settings,
         Err(why) => {
+            // A release that cannot read the settings must not stay.
+            updates.iter().for_each(Updates::abandon_trial);
             watchdog::fed_while(settings::serve(port, store, &board, why)).await;
             system::software_reset()
         }
@@ -118,9 +129,10 @@ async fn main(spawner: Spawner) {
     };
     spawner.spawn(join(station).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
-    let start = Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store };
+    let start =
+        Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store, inbox: shared::updates::inbox() };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
-    spawner.spawn(lictor(spawner, stack, start, pin).expect("started once"));
+    spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
 
     let Ok(sensor) = TemperatureSensor::new(chip.TSENS, tsens::Config::default()) else {
@@ -143,8 +155,14 @@ async fn network(mut runner: thermometer::Network<Interface<'static>>) -> ! {
 }
 
 #[embassy_executor::task]
-async fn lictor(spawner: Spawner, stack: thermometer::Stack, start: Start<FlashStorage<'static>>, pin: Input<'static>) {
-    thermometer::run(spawner, stack, LICTOR.take(), start, |lictor| own::start(spawner, lictor, pin)).await
+async fn lictor(
+    spawner: Spawner,
+    stack: thermometer::Stack,
+    start: Start<FlashStorage<'static>>,
+    pin: Input<'static>,
+    updates: Option<Updates<FlashStorage<'static>>>,
+) {
+    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 #[embassy_executor::task]
@@ -159,16 +177,6 @@ async fn guard(mut watchdog: Rwdt) -> ! {
         watchdog::works().await;
         watchdog.feed();
     }
-}
-
-/// Reads the page of settings into RAM.
-fn page(flash: &mut FlashStorage<'static>) -> &'static [u8] {
-    static PAGE: ConstStaticCell<[u8; MAX_IMAGE]> = ConstStaticCell::new([0; MAX_IMAGE]);
-    let page = PAGE.take();
-    if flash.read(SETTINGS.start, page).is_err() {
-        defmt::error!("the flash cannot be read");
-    }
-    page
 }
 
 /// Why the chip started.
