@@ -9,6 +9,8 @@ use sha2::{Digest, Sha256};
 
 use crate::cli::input::bounded;
 
+/// The partitions of an ESP32 that say which of its slots starts.
+pub const UPDATE_PARTITIONS: [&str; 2] = ["otadata", "update"];
 /// Name of the file with the checksums of a firmware folder. It has the format of `sha256sum`.
 const SUMS: &str = "SHA256SUMS";
 /// Maximum length of a firmware file, with its debug information: 256 MiB.
@@ -89,6 +91,17 @@ pub fn partitions(firmware: &Path) -> Result<Option<PathBuf>, String> {
     }
     read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
     Ok(Some(path))
+}
+
+/// Whether a partition table has [`UPDATE_PARTITIONS`], so that its firmware can be updated over the network.
+///
+/// # Errors
+/// The same as for [`partitions`].
+pub fn has_slots(table: &Path) -> Result<bool, String> {
+    let bytes = read(table).map_err(|why| format!("Error in {}: {why}", table.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let has = |name: &&str| text.lines().any(|line| line.split(',').next().map(str::trim) == Some(name));
+    Ok(UPDATE_PARTITIONS.iter().all(has))
 }
 
 #[cfg(test)]
