@@ -4,6 +4,7 @@ pub(super) mod add;
 mod ask;
 pub(super) mod configure;
 pub(super) mod credentials;
+mod esp_image;
 mod files;
 mod firmware;
 pub(super) mod flash;

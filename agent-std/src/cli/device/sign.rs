@@ -12,7 +12,7 @@ use object::{
 use ring::signature::Ed25519KeyPair;
 use sha2::{Digest, Sha512};
 
-use super::{files::Files, firmware, key};
+use super::{esp_image, files::Files, firmware, key};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, single},
@@ -46,16 +46,30 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
-/// The boards that have two slots, and where the processor sees their flash.
-const BOARDS: [(&str, Layout, u32); 2] =
-    [("pico-w", Layout::RP2040, 0x1000_0000), ("w5500-evb-pico", Layout::RP2040, 0x1000_0000)];
+/// The boards that have two slots.
+const BOARDS: [(&str, Slots); 5] = [
+    ("esp32-c3", Slots::Mapped(esp_image::C3)),
+    ("esp32-c6", Slots::Mapped(esp_image::C6)),
+    ("nucleo-h743zi", Slots::Fixed(Layout::STM32H743, 0x0800_0000)),
+    ("pico-w", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
+    ("w5500-evb-pico", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
+];
+
+/// How a processor sees its slots.
+#[derive(Clone, Copy)]
+enum Slots {
+    /// In a flash that begins at this address. Each slot needs an image of its own.
+    Fixed(Layout, u32),
+    /// At the same address, so that one image runs in both.
+    Mapped(esp_image::Chip),
+}
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = single(&flags::values(matches, "args"), "Missing FOLDER argument")?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (board, release, key, out) = (needed("board")?, needed("release")?, needed("key")?, needed("out")?);
-    let Some(&(board, layout, flash)) = BOARDS.iter().find(|(name, ..)| *name == board) else {
+    let Some(&(board, slots)) = BOARDS.iter().find(|(name, ..)| *name == board) else {
         let names = BOARDS.map(|(name, ..)| name).join(", ");
         return Err(format!("{board:?} has no two slots for firmware: these boards have them: {names}").into());
     };
@@ -64,12 +78,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let next_key = flags::value(matches, "next-key").map(key::decode).transpose();
     let next_key = next_key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default();
     let key = key::read(key, &mut Files::new(context.input))?;
-    let mut images = Vec::new();
-    for (path, slot) in paths(Path::new(&folder), board)?.iter().zip(layout.slots) {
-        let wrong = |why| format!("Error in {}: {why}", path.display());
-        let program = firmware::read(path).map_err(wrong)?;
-        images.push(image(&program, flash + slot, layout.slot_len).map_err(wrong)?);
-    }
+    let images = images(Path::new(&folder), board, slots)?;
     let file = file(&key, board, release, &next_key, &images);
     std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
@@ -113,13 +122,36 @@ fn describe(image: &[u8]) -> Image {
     Image { len: image.len() as u32, hash }
 }
 
-/// The firmware for each slot. A folder is that of one board, or has prebuilt firmware for all.
-fn paths(folder: &Path, board: &str) -> Result<[PathBuf; 2], String> {
-    let named = |name: &str| ["elf", "second.elf"].map(|end| folder.join(format!("{name}.{end}")));
+/// The images of the firmware in `folder`.
+fn images(folder: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, String> {
+    fn convert(path: &Path, image: impl Fn(&[u8]) -> Result<Vec<u8>, String>) -> Result<Vec<u8>, String> {
+        firmware::read(path)
+            .and_then(|program| image(&program))
+            .map_err(|why| format!("Error in {}: {why}", path.display()))
+    }
+    match slots {
+        Slots::Fixed(layout, flash) => {
+            let paths = paths(folder, board, ["elf", "second.elf"])?.into_iter().zip(layout.slots);
+            paths.map(|(path, slot)| convert(&path, |program| image(program, flash + slot, layout.slot_len))).collect()
+        }
+        Slots::Mapped(chip) => {
+            let [path, table] = paths(folder, board, ["elf", "partitions.csv"])?;
+            // Firmware for one slot would never give way to the old release, nor load another one.
+            if !firmware::has_slots(&table)? {
+                return Err(format!("Error in {}: this firmware was not built for two slots", table.display()));
+            }
+            Ok(vec![convert(&path, |program| fitting(esp_image::image(program, chip)?, Layout::ESP32.slot_len))?])
+        }
+    }
+}
+
+/// The files of a firmware, whose names have these `ends`. A folder is that of one board, or has prebuilt firmware for all.
+fn paths(folder: &Path, board: &str, ends: [&str; 2]) -> Result<[PathBuf; 2], String> {
+    let named = |name: &str| ends.map(|end| folder.join(format!("{name}.{end}")));
     let found = [named("default"), named(board)].into_iter().find(|paths| paths.iter().all(|path| path.is_file()));
     found.ok_or_else(|| {
         format!(
-            "{} has no firmware for both slots of a {board}: `cargo xtask firmware build {board}` prints the path of a file in \
+            "{} has no firmware for both slots of the {board}: `cargo xtask firmware build {board}` prints the path of a file in \
              the right folder",
             folder.display()
         )
@@ -142,10 +174,17 @@ fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
         }
         image[at..end].copy_from_slice(bytes);
     }
+    if !starts_here {
+        return Err(format!("it was not built for the slot at {start:#x}"));
+    }
+    fitting(image, most)
+}
+
+/// The image, if it has at `most` so many bytes.
+fn fitting(image: Vec<u8>, most: u32) -> Result<Vec<u8>, String> {
     match image.len() <= most as usize {
-        _ if !starts_here => Err(format!("it was not built for the slot at {start:#x}")),
-        false => Err(format!("it has {} bytes, and a slot has {most}", image.len())),
         true => Ok(image),
+        false => Err(format!("it has {} bytes, and a slot has {most}", image.len())),
     }
 }
 
@@ -153,13 +192,14 @@ fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
 fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32], images: &[Vec<u8>]) -> Vec<u8> {
     let described: Vec<Image> = images.iter().map(|image| describe(image)).collect();
     let ticket = Ticket::encode(board, release, next_key, &described);
-    let ticket = ticket.expect("a board of the list has a short name, and two images");
+    let ticket = ticket.expect("a board of the list has a short name, and one or two images");
     [&ticket[..], key.sign(&ticket).as_ref(), &images.concat()].concat()
 }
 
 #[cfg(test)]
 mod tests {
     use agent_base::product::Product;
+    use agent_embedded::update::SettingsPages;
 
     use super::*;
     use crate::cli::tests::run_with;
@@ -232,6 +272,51 @@ mod tests {
         assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{ran:?}");
         assert!(std::fs::read(path("update")).unwrap().ends_with(b"abc"));
         assert!(sign("pico-w", "0").err.contains("a number from 1"));
-        assert!(sign("esp32-c3", "1").err.contains("pico-w"));
+        assert!(sign("lm3s6965evb", "1").err.contains("pico-w"));
+        std::fs::write(path("nucleo-h743zi.elf"), elf(&[(0x0800_0000, b"boot"), (0x0806_0000, b"d")])).unwrap();
+        std::fs::write(path("nucleo-h743zi.second.elf"), elf(&[(0x080e_0000, b"ef")])).unwrap();
+        assert_eq!(sign("nucleo-h743zi", "17").code, 0);
+        assert_eq!(std::fs::read(path("update")).unwrap()[Ticket::LEN..], *b"def");
+    }
+
+    const TABLES: [&str; 2] = [
+        include_str!("../../../../boards/esp32-c3/partitions.csv"),
+        include_str!("../../../../boards/esp32-c6/partitions.csv"),
+    ];
+
+    #[test]
+    fn an_esp32_gets_one_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, bytes: &[u8]| std::fs::write(folder.path().join(name), bytes).unwrap();
+        let images = || images(folder.path(), "esp32-c3", Slots::Mapped(esp_image::C3));
+        let program = esp_image::tests::elf(&[(0x3C00_0020, 256)]);
+        write("default.elf", &program);
+        write("default.partitions.csv", b"factory, app, factory, 0x10000, 0x3e0000\n");
+        assert!(images().unwrap_err().contains("not built for two slots"));
+        write("default.partitions.csv", TABLES[0].as_bytes());
+        assert_eq!(images(), Ok(vec![esp_image::image(&program, esp_image::C3).unwrap()]));
+        write("default.elf", &esp_image::tests::elf(&[(0x3C00_0020, 256), (0x3C00_0120, 1984 << 10)]));
+        assert!(images().unwrap_err().contains("a slot has 2031616"));
+    }
+
+    /// The boot loader reads the table, and the firmware has its places as constants.
+    #[test]
+    fn the_partitions_of_an_esp32_are_where_its_firmware_writes() {
+        let Layout { slots, slot_len, records } = Layout::ESP32;
+        let SettingsPages { usual, new } = SettingsPages::ESP32;
+        assert_eq!((TABLES[0], records[1] - records[0]), (TABLES[1], 0x1000));
+        for (name, start, len) in [
+            ("ota_0", slots[0], slot_len),
+            ("ota_1", slots[1], slot_len),
+            ("update", records[0], 0x2000),
+            ("new_settings", new, 0x1000),
+            ("settings", usual, 0x1000),
+            // Boards with one slot have their saved state and their settings here too.
+            ("keep", 0x3f_b000, 0x4000),
+            ("settings", 0x3f_f000, 0x1000),
+        ] {
+            let line = TABLES[0].lines().find(|line| line.starts_with(&format!("{name},"))).unwrap();
+            assert!(line.replace(' ', "").ends_with(&format!(",{start:#x},{len:#x}")), "{line}");
+        }
     }
 }
