@@ -58,7 +58,11 @@ pub(crate) const SPEC: Spec = Spec {
                     "count",
                     "How many boards may fail before the rollout stops. The default is 0.",
                 ),
-                flags::list("node", "name", "Only update this board. May be given several times."),
+                flags::list(
+                    "node",
+                    "name",
+                    "Only update this board, even if its release has a higher number. May be given several times.",
+                ),
             ])
         },
         run,
@@ -154,6 +158,24 @@ fn number(action: &Action, attempts: &mut BTreeMap<String, u32>) {
     if let Action::Try(name) = action {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32;
         attempts.entry(name.clone()).and_modify(|last| *last = now.max(*last + 1)).or_insert(now);
+    }
+}
+
+/// Whether a board gets an order for `release`. `is_named` says that `-node` has asked for it.
+///
+/// # Errors
+/// Why it does not get the release that it lacks.
+fn need(seen: &Seen, can_update: bool, release: u32, is_named: bool) -> Result<bool, &'static str> {
+    match seen {
+        _ if !can_update => Err("it accepts no updates: its settings have no update key, or its RPC goes through TLS"),
+        Seen { is_member: false, .. } => Err("it is no member now"),
+        _ if seen.release == release && seen.update.is_empty() => Ok(false),
+        // Only the board knows whether its emergency key has signed the release, which may then have any number.
+        _ if seen.release > release && !is_named => {
+            Err("it has a newer release: name it by -node if the emergency key has signed this one")
+        }
+        _ if seen.bad_checks.values().any(|state| *state > 1) => Err("it is not healthy now"),
+        _ => Ok(true),
     }
 }
 
@@ -291,20 +313,11 @@ impl Cluster<'_> {
             if !wanted.is_empty() && !wanted.contains(&name) {
                 continue;
             }
-            let why = match seen {
-                _ if !can_update => "it accepts no updates: its settings have no update key",
-                Seen { is_member: false, .. } => "it is no member now",
-                Seen { release, ref update, .. } if release == self.release.ticket.release() && update.is_empty() => {
-                    continue;
-                }
-                Seen { release, .. } if release > self.release.ticket.release() => "it has a newer release",
-                Seen { ref bad_checks, .. } if bad_checks.values().any(|state| *state > 1) => "it is not healthy now",
-                _ => {
-                    boards.insert(name);
-                    continue;
-                }
-            };
-            others.insert(name, why.to_owned());
+            match need(&seen, can_update, self.release.ticket.release(), wanted.contains(&name)) {
+                Ok(true) => drop(boards.insert(name)),
+                Ok(false) => {}
+                Err(why) => drop(others.insert(name, why.to_owned())),
+            }
         }
         Ok((boards, others))
     }
@@ -402,6 +415,14 @@ impl Cluster<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Whoever has stolen the everyday key can give boards the highest number.
+    #[test]
+    fn a_board_that_is_named_is_offered_a_lower_number() {
+        let seen = Seen { release: u32::MAX, is_member: true, ..Seen::default() };
+        assert!(need(&seen, true, 18, false).unwrap_err().starts_with("it has a newer release"));
+        assert_eq!((need(&seen, true, 18, true), need(&seen, true, u32::MAX, true)), (Ok(true), Ok(false)));
+    }
 
     #[test]
     fn a_share_of_the_boards_is_at_least_one() {
