@@ -57,11 +57,12 @@ impl Agent<'_> {
             }
             StreamInput::Data(data) => {
                 let us = identity(self.config, &self.node, self.pool.own_address().ip());
-                let (sync, local, dns) = (&mut self.sync, &mut self.local, &mut self.dns);
+                let (sync, local, dns, watch) = (&mut self.sync, &mut self.local, &mut self.dns, &mut self.watch);
                 self.session.on_data(now, data, &mut |task, item, _| match task {
                     Task::Sync(_) => sync.on_item(item, &us, local),
                     Task::LookUp(index) => dns.on_item(index, item),
-                    Task::Coordinate | Task::Watch => {}
+                    Task::Watch => watch.on_polled_item(item),
+                    Task::Coordinate => {}
                 })
             }
             StreamInput::Eof | StreamInput::Failed => self.session.on_end(),
@@ -88,7 +89,8 @@ impl Agent<'_> {
                         self.sync.on_reply(now, &mut self.rng, members, call, error, &mut self.local);
                     }
                     Task::LookUp(index) => self.dns.on_end(now, index, Some(error)),
-                    Task::Coordinate | Task::Watch => {}
+                    Task::Watch => self.on_poll_end(now, true),
+                    Task::Coordinate => {}
                 }
                 self.dns.unblock();
             }
@@ -112,7 +114,8 @@ impl Agent<'_> {
         match task {
             Task::Sync(_) => self.sync.on_failure(now, &mut self.rng, self.pool.size(), &mut self.local),
             Task::LookUp(index) => self.dns.on_end(now, index, None),
-            Task::Coordinate | Task::Watch => {}
+            Task::Watch => self.on_poll_end(now, false),
+            Task::Coordinate => {}
         }
         self.dns.unblock();
     }

@@ -10,6 +10,8 @@
 //! A watch has a connection of its own, because a server answers the calls on one connection in order. A registration
 //! on the same connection would have to wait until the key changes. A second key shares the connection and the memory of the
 //! first one: each read waits half as long, and the next one is for the other key.
+//!
+//! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others.
 
 use super::{
     Agent, CommandError, Event, StreamInput,
@@ -34,6 +36,8 @@ const WAIT: Duration = Duration::from_secs(50);
 const PATIENCE: Duration = Duration::from_micros(WAIT.as_micros() + WAIT.as_micros() / 16 + ANSWER.as_micros());
 /// 1 s: minimum time between two reads, so that a key that changes all the time does not keep a small board busy.
 const PAUSE: Duration = Duration::from_secs(1);
+/// 10 s: time between two reads of an agent that polls.
+const POLL: Duration = Duration::from_secs(10);
 /// 15 s, plus a random time of up to 15 s: the wait after a failure, as in anti-entropy.
 const RETRY: Duration = Duration::from_secs(15);
 
@@ -47,6 +51,17 @@ struct State {
 }
 
 const ABSENT: State = State { modified: 0, len: 0 };
+
+/// On which connection keys are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// By blocking reads on a connection of their own.
+    Waits,
+    /// On the connection of all other calls. If a read is under way there, its answer is not wanted any more.
+    Polls,
+    /// The same, and the answer to the read that is under way is wanted.
+    HasPolled,
+}
 
 /// What is known about a key.
 #[derive(Clone, Copy, Default)]
@@ -68,6 +83,8 @@ pub(super) struct Watch<'m> {
     known: [Known; 2],
     /// The key that was read last, or is being read: 0 or 1.
     turn: usize,
+    way: Way,
+    /// Its memory also holds the value if the agent polls.
     session: Session<'m>,
     /// When the next read is due.
     due: Instant,
@@ -87,6 +104,7 @@ impl<'m> Watch<'m> {
             second: "",
             known: [Known::default(); 2],
             turn: 0,
+            way: Way::Waits,
             session: Session::new(call, PATIENCE),
             due: now,
             arriving: ABSENT,
@@ -100,6 +118,13 @@ impl<'m> Watch<'m> {
 
     pub(super) fn server(&self) -> SocketAddr {
         self.session.server
+    }
+
+    /// Handles a part of the answer to a poll.
+    pub(super) fn on_polled_item(&mut self, item: &Item<'_>) {
+        if self.way == Way::HasPolled {
+            on_item(&mut self.arriving, item, self.session.memory());
+        }
     }
 
     /// Returns true once after each change that the application has to be told about.
@@ -129,10 +154,13 @@ impl<'m> Watch<'m> {
     fn begin(&mut self, now: Instant, key: usize) {
         self.known[key] = Known::default();
         (self.turn, self.news, self.due) = (1 - key, false, now);
+        if self.way == Way::HasPolled {
+            self.way = Way::Polls;
+        }
     }
 
-    fn on_answer(&mut self, now: Instant) {
-        let index = self.session.index();
+    /// Handles the end of an answer. The next read waits for a change after `index`.
+    fn on_answer(&mut self, now: Instant, index: u64) {
         let known = &mut self.known[self.turn];
         // The index is lower than before if another server answers and has older data, or if the servers were restored
         // from a snapshot. A wait for a change after the higher index could then last forever.
@@ -172,6 +200,16 @@ impl<'m> Agent<'m> {
         self.settle(now);
         Ok(())
     }
+
+    /// From now on, reads watched keys on the connection of all other calls to servers, one of them every ten seconds. This is for
+    /// drivers that can have only one such connection, for example because of the memory that TLS takes.
+    pub fn poll_watched_keys(&mut self, now: Instant) {
+        self.watch.way = Way::Polls;
+        // The first key has the next turn.
+        self.begin_watch(now, 1);
+        self.begin_watch(now, 0);
+        self.settle(now);
+    }
 }
 
 impl Agent<'_> {
@@ -200,25 +238,33 @@ impl Agent<'_> {
 
     /// The next deadline of the watch.
     pub(super) fn watch_due(&self) -> Instant {
+        self.watch.session.due().min(self.read_due())
+    }
+
+    /// When the next read can begin, as far as that is known now.
+    fn read_due(&self) -> Instant {
         let watch = &self.watch;
-        let asks = (watch.has(0) || watch.has(1)) && watch.session.is_free() && self.may_call();
-        watch.session.due().min(if asks { watch.due } else { Instant::END })
+        let (session, due) = match watch.way {
+            Way::Waits => (&watch.session, watch.due),
+            Way::Polls | Way::HasPolled => (&self.session, watch.due.max(self.call_after)),
+        };
+        if (watch.has(0) || watch.has(1)) && session.is_free() && self.may_call() { due } else { Instant::END }
     }
 
     /// Called after every input. Starts the next read if the last answer has been reported.
     pub(super) fn next_watch(&mut self, now: Instant) {
         let arrival = self.watch.session.on_timeout(now);
         self.on_watch_arrival(now, arrival);
-        let watch = &self.watch;
-        let has = [watch.has(0), watch.has(1)];
-        if has == [false; 2] || watch.news || !watch.session.is_free() || now < watch.due || !self.may_call() {
+        if self.watch.news || now < self.read_due() {
             return;
         }
-        let wait = if has == [true; 2] { WAIT / 2 } else { WAIT };
         let watch = &mut self.watch;
+        let (has, polls) = ([watch.has(0), watch.has(1)], watch.way != Way::Waits);
+        let wait = if has == [true; 2] { WAIT / 2 } else { WAIT };
         watch.turn = if has[1 - watch.turn] { 1 - watch.turn } else { watch.turn };
-        (watch.due, watch.arriving) = (now + PAUSE, ABSENT);
-        let Watch { key, key_len, second, known, turn, session, .. } = watch;
+        (watch.due, watch.arriving) = (now + if polls { POLL } else { PAUSE }, ABSENT);
+        let Watch { key, key_len, second, known, turn, way, session, .. } = watch;
+        let session = if polls { &mut self.session } else { session };
         let first = key.get(..*key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
         let us = identity(self.config, &self.node, self.pool.own_address().ip());
         let (seq, buffer) = session.request_buffer();
@@ -227,10 +273,31 @@ impl Agent<'_> {
         request::key_value(&mut w, &us.scope(""), if *turn == 0 { first } else { second }, known[*turn].index, wait);
         // The call does not fit into the lent memory, because the ACL token is too long. Only other settings help.
         let Some(len) = w.finish() else { return self.pause_watch(now) };
-        self.watch.session.begin(now, Task::Watch, len);
-        match self.watch.session.stream {
-            Some(slot) if self.watch.session.is_open() => self.streams.queue(slot, StreamOutput::Writable),
+        session.begin(now, Task::Watch, len);
+        if polls {
+            *way = Way::HasPolled;
+        }
+        match session.stream {
+            Some(slot) if session.is_open() => self.streams.queue(slot, StreamOutput::Writable),
+            _ if polls => self.connect(now),
             _ => self.connect_watch(now),
+        }
+    }
+
+    /// Handles the end of a poll: a server has answered it, or it is lost.
+    pub(super) fn on_poll_end(&mut self, now: Instant, is_answered: bool) {
+        if self.watch.way != Way::HasPolled {
+            return;
+        }
+        self.watch.way = Way::Polls;
+        match self.session.error() {
+            _ if !is_answered => self.pause_watch(now),
+            // With the index 0, the next read does not wait either.
+            "" => self.watch.on_answer(now, 0),
+            error => {
+                warn!("watch of {}: {}", self.watch.name(), error);
+                self.pause_watch(now);
+            }
         }
     }
 
@@ -263,7 +330,9 @@ impl Agent<'_> {
             Arrival::Nothing => {}
             Arrival::Closed => self.drop_watch(),
             Arrival::Again => self.connect_watch(now),
-            Arrival::Answered(_) if self.watch.session.error().is_empty() => self.watch.on_answer(now),
+            Arrival::Answered(_) if self.watch.session.error().is_empty() => {
+                self.watch.on_answer(now, self.watch.session.index())
+            }
             Arrival::Answered(_) => {
                 warn!("watch of {}: {}", self.watch.name(), self.watch.session.error());
                 self.pause_watch(now);

@@ -6,6 +6,7 @@ use super::{Agent, CommandError, Event, StreamInput};
 use crate::{
     net::{NOWHERE, SocketAddr},
     time::Instant,
+    wire::rpc::Item,
 };
 
 pub(super) struct Watch<'m>(PhantomData<&'m mut [u8]>);
@@ -22,6 +23,8 @@ impl<'m> Watch<'m> {
     pub(super) fn server(&self) -> SocketAddr {
         NOWHERE
     }
+
+    pub(super) fn on_polled_item(&mut self, _item: &Item<'_>) {}
 
     pub(super) fn take_news(&mut self) -> bool {
         false
@@ -44,6 +47,11 @@ impl Agent<'_> {
     pub fn watch_second(&mut self, _now: Instant, _key: &str) -> Result<(), CommandError> {
         Err(CommandError::invalid("this build cannot watch keys"))
     }
+
+    /// Reads watched keys on the connection of all other calls. This build watches none.
+    pub fn poll_watched_keys(&mut self, _now: Instant) {}
+
+    pub(super) fn on_poll_end(&mut self, _now: Instant, _is_answered: bool) {}
 
     pub(super) fn on_watch_input(&mut self, _now: Instant, _slot: u16, _input: StreamInput<'_>) {}
 

@@ -176,6 +176,12 @@ impl<'m> Session<'m> {
         self.request.get(..len).unwrap_or(self.request)
     }
 
+    /// The call's buffer, for a session that makes no calls.
+    #[cfg(feature = "watch")]
+    pub(crate) fn memory(&mut self) -> &mut [u8] {
+        self.request
+    }
+
     /// `Index` of the last answer.
     #[cfg(feature = "watch")]
     pub(crate) fn index(&self) -> u64 {

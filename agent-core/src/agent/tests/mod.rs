@@ -160,7 +160,7 @@ impl World {
                 Output::Close { id } => drop(self.open.remove(&id)),
                 Output::RunCheck { id, check, .. } => self.asked.push((id, check.key)),
                 Output::Event(Event::Watched { key, value, octets: len }) => {
-                    assert!(["a/b", "c"].contains(&key), "{key}");
+                    assert!(["a/b", "c", "d"].contains(&key), "{key}");
                     self.watched.push((value.map(|value| String::from_utf8(value.into()).unwrap()), len));
                 }
                 Output::Transmit { .. } | Output::Resume { .. } | Output::Resolve { .. } | Output::Event(_) => {}

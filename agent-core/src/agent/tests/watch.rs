@@ -99,3 +99,41 @@ fn two_keys_are_watched_in_turn() {
     world.run(secs(5));
     assert_eq!(std::mem::take(&mut world.watched), [(Some("bye".into()), 3)]);
 }
+
+#[test]
+fn an_agent_with_one_connection_polls() {
+    let mut world = World::new(true);
+    world.agent.poll_watched_keys(world.now);
+    world.agent.command(world.now, Command::Watch { key: "a/b" }).unwrap();
+    world.store(Some("one"), 5);
+    // It waits for a server.
+    world.run(secs(3));
+    world.meet_server();
+    world.run(secs(2));
+    assert_eq!(std::mem::take(&mut world.watched), [(Some("one".into()), 3)]);
+    let reads = |world: &World| -> Vec<_> {
+        world.server.calls.iter().filter(|(method, _)| method == "KVS.Get").map(|(_, args)| args.clone()).collect()
+    };
+    let before = reads(&world).len();
+    world.run(secs(60));
+    assert_eq!((reads(&world).len() - before, world.watched.len()), (6, 0), "the value is the same");
+    // The value has the memory of the watch, and not that of other calls.
+    world.store(Some(&"x".repeat(1000)), 6);
+    world.run(secs(10));
+    assert_eq!(std::mem::take(&mut world.watched), [(Some("x".repeat(384)), 1000)]);
+    // Another key is read at once. The answer about a key that was given up meanwhile is not reported.
+    world.agent.command(world.now, Command::Watch { key: "c" }).unwrap();
+    world.agent.command(world.now, Command::Watch { key: "d" }).unwrap();
+    world.pump();
+    assert_eq!(std::mem::take(&mut world.watched).len(), 1);
+    assert_eq!(reads(&world).last().unwrap()["Key"], "d");
+    // A refusal is not the end of the key.
+    world.server.errors.insert("KVS.Get", "Permission denied".into());
+    world.run(secs(60));
+    world.server.errors.clear();
+    world.store(Some("two"), 7);
+    world.run(secs(30));
+    assert_eq!(world.watched, [(Some("two".into()), 3)]);
+    assert!(reads(&world).iter().all(|args| args["MinQueryIndex"].as_u64().unwrap_or(0) == 0), "no read waits");
+    assert_eq!(world.dialled, 1);
+}
