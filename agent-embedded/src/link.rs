@@ -136,9 +136,11 @@ impl<'m> Link<'m> {
     }
 
     /// Uses TLS for RPC. A task must run [`tls::run`](crate::tls::run) for `secure`. Call this before the agent runs.
+    /// There is only one such connection, so that watched keys are [polled](Agent::poll_watched_keys).
     #[cfg(feature = "tls")]
     pub fn secure(&self, secure: &'m crate::Secure) {
         self.secure.set(Some(secure));
+        self.input(|agent, now| agent.poll_watched_keys(now));
     }
 
     /// Gives the agent a command. If the command takes time, [`Host::event`](crate::Host::event) reports its end.
@@ -150,11 +152,6 @@ impl<'m> Link<'m> {
     /// When called from within [`Link::look`] or a method of [`Host`](crate::Host).
     #[inline(always)] // see [`Agent::command`]
     pub fn command(&self, command: Command<'_>) -> Result<Ticket, CommandError> {
-        // A watch occupies a connection. With TLS there is only one connection, and all other calls need it.
-        #[cfg(feature = "tls")]
-        if matches!(command, Command::Watch { .. }) && self.secure.get().is_some() {
-            return Err(CommandError::Invalid("a board that has RPC go through TLS cannot watch a key"));
-        }
         let done = self.agent.borrow_mut().command(now(), command);
         self.kick.signal(());
         done
@@ -163,15 +160,11 @@ impl<'m> Link<'m> {
     /// Watches a second key, as [`Agent::watch_second`] says.
     ///
     /// # Errors
-    /// The agent has no memory to watch keys, or TLS for RPC.
+    /// The agent has no memory to watch keys.
     ///
     /// # Panics
     /// As [`Link::command`].
     pub fn watch_second(&self, key: &'m str) -> Result<(), CommandError> {
-        #[cfg(feature = "tls")]
-        if self.secure.get().is_some() {
-            return Err(CommandError::Invalid("a board that has RPC go through TLS cannot watch a key"));
-        }
         self.input(|agent, now| agent.watch_second(now, key))
     }
 

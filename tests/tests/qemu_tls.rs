@@ -119,6 +119,10 @@ fn trusts_its_server_alone() -> Result<()> {
     board.wait_for("TLS with server.dc1.consul: certificate, name and dates are right", HANDSHAKE_TIMEOUT);
     wait::until("the service", SETTLE_TIMEOUT, || server.shows_service("secured", "thermo"))?;
     wait::until("the sensor's check", SETTLE_TIMEOUT, || server.shows_check("secured", "temperature", "passing"))?;
+    // Its only connection also serves the key that it watches. This value is as long as a piece of an update.
+    board.wait_for("key thermo/message is not there", HANDSHAKE_TIMEOUT);
+    server.http.put("/v1/kv/thermo/message", &"x".repeat(4096))?;
+    board.wait_for("key thermo/message has 4096 bytes: xxx", HANDSHAKE_TIMEOUT);
     board.note_stack()?;
 
     for (number, name, credentials, why) in [

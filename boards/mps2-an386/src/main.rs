@@ -5,7 +5,7 @@
 #![no_std]
 #![no_main]
 
-use agent_core::agent::REQUEST_MIN;
+use agent_core::agent::{REQUEST_MIN, WATCH_MIN};
 use agent_embedded::{
     Board, Place, Secure,
     credentials::Credentials,
@@ -36,7 +36,8 @@ use uart::Uart0;
 
 agent_core::lictor_memory! {
     struct Memory {
-        members: 32, services: 4, checks: 8, connections: 2, queries: 4, outbox: 1024, stage: 1024, request: REQUEST_MIN,
+        members: 32, services: 4, checks: 8, connections: 3, queries: 4, outbox: 1024, stage: 1024, request: REQUEST_MIN,
+        watch: WATCH_MIN,
     }
 }
 

@@ -189,7 +189,7 @@ fn begin<M: Memory, F: NorFlash>(
     if settings.seeds.is_empty() {
         spawner.spawn(keep_company(stack, lictor).expect("started once"));
     }
-    // Boards without memory for it, without the feature `watch`, or with TLS refuse this command.
+    // Boards without memory for it or without the feature `watch` refuse this command.
     let _ = updates::watch(lictor, KEY);
     spawner.spawn(agent(runner, Ears::of(start)).expect("started once"));
     #[cfg(feature = "words")]

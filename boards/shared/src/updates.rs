@@ -55,12 +55,6 @@ pub async fn run<M: Memory, F: NorFlash>(
     mut updates: Option<Updates<F>>,
     own: impl FnOnce(Handle),
 ) {
-    // A board with TLS cannot watch the key with its orders.
-    #[cfg(feature = "tls")]
-    if let Some(updates) = updates.take_if(|updates| updates.has_keys() && start.tls.is_some()) {
-        crate::log!(warn, "no updates over the network: RPC goes through TLS");
-        updates.abandon_trial();
-    }
     if let Some(updates) = updates.take_if(|updates| !updates.has_keys()) {
         updates.abandon_trial();
     }

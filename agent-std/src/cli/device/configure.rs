@@ -113,10 +113,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let board = Board { client: Client::connect(context, matches)?, node, next, attempt };
     let failed = |error: ClientError| format!("Error sending settings: {error}");
     let before = board.tells(&board.node).map_err(failed)?.ok_or_else(|| {
-        format!(
-            "{} accepts no settings: it is no member now, its settings have no update key, or its RPC goes through TLS",
-            board.node
-        )
+        format!("{} accepts no settings: it is no member now, or its settings have no update key", board.node)
     })?;
     board.client.put(&key_of(&board.node), &[], order[..len].to_vec()).map_err(failed)?;
     context.say(&format!("{}: trying new settings", board.node));

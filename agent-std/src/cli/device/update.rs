@@ -167,7 +167,7 @@ fn number(action: &Action, attempts: &mut BTreeMap<String, u32>) {
 /// Why it does not get the release that it lacks.
 fn need(seen: &Seen, can_update: bool, release: u32, is_named: bool) -> Result<bool, &'static str> {
     match seen {
-        _ if !can_update => Err("it accepts no updates: its settings have no update key, or its RPC goes through TLS"),
+        _ if !can_update => Err("it accepts no updates: its settings have no update key"),
         Seen { is_member: false, .. } => Err("it is no member now"),
         _ if seen.release == release && seen.update.is_empty() => Ok(false),
         // Only the board knows whether its emergency key has signed the release, which may then have any number.
