@@ -74,6 +74,11 @@ impl Gateway {
         names.map(|name| &**name).filter(|name| self.node(name).is_some_and(|node| *node.id == *id))
     }
 
+    /// Whether the gateway has this node, but was not told that its device can be heard.
+    pub fn is_unheard(&self, name: &str) -> bool {
+        self.devices.get(name).is_some_and(|device| device.is_unheard)
+    }
+
     /// Whether another gateway looks after this node.
     pub fn is_elsewhere(&self, name: &str) -> bool {
         self.node(name).is_some_and(|node| self.is_others(node))

@@ -145,6 +145,9 @@ impl Announced {
         for device in self.devices.values_mut() {
             if device.is_elsewhere || device.node.as_ref().is_some_and(|node| catalog.is_elsewhere(node)) {
                 device.changed.get_or_insert(now);
+            } else if device.node.as_ref().is_some_and(|node| catalog.is_unheard(node)) {
+                // The gateway forgets nodes that its token cannot see for a moment. A dead device would never tell it again.
+                device.news.get_or_insert(false);
             }
         }
     }

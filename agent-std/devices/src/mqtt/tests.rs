@@ -98,6 +98,27 @@ fn a_promise_is_kept_by_states_and_by_nothing_else() {
     assert_eq!(bench.nodes(), [("meter", Status::Passing, 60)]);
 }
 
+#[test]
+fn a_dead_device_is_found_although_its_node_was_hidden_for_a_moment() {
+    let mut bench = Bench::new();
+    let mut config = entity("Meter", "0x02");
+    config["exp_aft"] = 600.into();
+    bench.write("homeassistant/sensor/meter/a/config", config);
+    bench.pass(2);
+    bench.write("0x02/state", 21);
+    bench.pass(2);
+    // It dies, and the next gateway never hears it. For a minute, its token may read nothing.
+    bench.kept.remove("0x02/state");
+    bench.take_over();
+    bench.pass(200);
+    assert_eq!(bench.nodes(), [("meter", Status::Passing, 600)]);
+    let hidden = std::mem::take(&mut bench.catalog);
+    bench.pass(60);
+    bench.catalog = hidden;
+    bench.pass(60 + 600 + 5);
+    assert_eq!(bench.nodes(), [("meter", Status::Critical, 600)]);
+}
+
 /// mosquitto writes all last wills when it is stopped, and keeps them.
 #[test]
 fn a_broker_that_is_stopped_makes_no_device_critical() {
