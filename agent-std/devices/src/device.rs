@@ -47,6 +47,8 @@ pub(crate) struct Device {
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard
     /// the device since.
     pub said: Option<Said>,
+    /// When it came.
+    pub heard: Duration,
     /// The count of the last accepted report. It stays when `said` is removed, so that no report is accepted twice.
     pub count: u32,
     /// When the promise began. `None` if another gateway watches it.
@@ -145,7 +147,7 @@ impl Said {
 impl Device {
     /// Takes a new report.
     pub fn hear(&mut self, now: Duration, count: u32, said: Said) {
-        self.count = count;
+        (self.count, self.heard) = (count, now);
         self.is_unwritten |= std::mem::take(&mut self.may_have_moved);
         if said.within == 0 && self.is_unwritten && self.node.is_none() {
             // Another gateway may have written the node that has to be removed.
@@ -167,6 +169,18 @@ impl Device {
                 && (gateway, start) == (&own.name, &own.start)
         };
         self.is_unwritten || !self.node.as_ref().is_some_and(is_known)
+    }
+
+    /// Whether the promise of the last report has ended. It may begin anew, but the report gets no younger: since then, the
+    /// device may have died, or reported to another gateway.
+    pub fn is_outdated(&self, now: Duration) -> bool {
+        let within = self.said.as_ref().map_or(0, |said| said.within);
+        within > 0 && now >= self.heard + Duration::from_secs(within.into())
+    }
+
+    /// Whether this gateway has a report that it could not write, and the node still names another one.
+    fn is_unclaimed(&self, own: &Own) -> bool {
+        !own.reads_broker && self.said.is_some() && self.node.as_ref().is_some_and(|node| node.gateway != own.name)
     }
 
     /// Whether the node belongs to a broker that no gateway reads any more.
@@ -200,7 +214,7 @@ impl Device {
         };
         // A node that was removed by hand does not come back before the device reports again.
         let late = self.node.as_ref().and_then(|node| self.silence(node, own, end));
-        let Some(said) = self.said.as_ref().filter(|_| now < end) else { return late };
+        let Some(said) = self.said.as_ref().filter(|_| now < end && !self.is_outdated(now)) else { return late };
         if self.has_news(own) {
             return Some((Duration::ZERO, News::Said));
         }
@@ -215,7 +229,7 @@ impl Device {
         if self.is_abandoned(own) {
             return is_passing.then_some((end, News::Late));
         }
-        if node.is_late() || self.is_unheard || self.is_unreadable(own) && !is_passing {
+        if node.is_late() || self.is_unheard || self.is_unclaimed(own) || self.is_unreadable(own) && !is_passing {
             return None;
         }
         if self.is_doubtful {
@@ -342,6 +356,9 @@ impl Device {
 
     /// Begins or ends watching the promise. `gateways` is `None` if they are not known yet.
     pub fn watch(&mut self, own: &Own, gateways: Option<&Gateways>, now: Duration) {
+        if self.is_unclaimed(own) && self.is_outdated(now) {
+            (self.said, self.since, self.is_unwritten) = (None, None, false);
+        }
         let is_ours = |node: &Entry| {
             node.gateway == own.name || gateways.is_some_and(|gateways| !gateways.work.contains(&*node.gateway))
         };

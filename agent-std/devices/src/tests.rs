@@ -11,7 +11,7 @@ use agent_embedded::sleeping::{Device, Exchange, Key, MAX_DATAGRAM, Memory, Prog
 use proptest::prelude::*;
 
 use crate::{
-    catalog::{Change, Entry},
+    catalog::{Change, Entry, LATE},
     device::{Gateways, Own},
     gateway::{Action, Gateway, WriteError},
     record::{KEYS, Record, RecordRow, Service},
@@ -421,6 +421,28 @@ fn a_gateway_that_sees_nothing_has_lost_its_rights() {
     assert!(bench.gateway.is_powerless());
     bench.node = node;
     bench.pass(60);
+    assert!(!bench.gateway.is_powerless());
+}
+
+#[test]
+fn an_old_report_does_not_revive_a_dead_device() {
+    let mut bench = Bench::new();
+    bench.report(Memory::default(), SAID);
+    bench.end(Ok(()));
+    // The gateway loses its rights, and sees nothing. Another one finds the device dead, and leaves its node as it is.
+    let node = bench.node.take().unwrap();
+    bench.gateway.take_others(bench.now, Gateways::default());
+    for _ in 0..60 {
+        bench.pass(10);
+        if !bench.changes.is_empty() {
+            bench.end(Err(WriteError::Refused("Permission denied".to_owned())));
+        }
+    }
+    bench.node = Some(Entry { status: Status::Critical, output: format!("{LATE}yesterday").into(), ..node });
+    for _ in 0..60 {
+        bench.pass(10);
+        assert!(bench.changes.is_empty(), "{:?}", bench.changes);
+    }
     assert!(!bench.gateway.is_powerless());
 }
 

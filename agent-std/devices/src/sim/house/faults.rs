@@ -24,16 +24,19 @@ impl World {
             0 | 1 => self.kill(),
             2 => self.catalog.leaderless_until = self.now + self.up_to(Duration::from_secs(30)),
             3 => self.refuse(),
-            _ => {
-                let number = self.random.below(DEVICES);
-                if !std::mem::replace(&mut self.sleepers[number].is_empty, true) {
-                    let time = self.up_to(DAY);
-                    self.after(time, Event::Battery(number));
-                }
-            }
+            _ => self.drain(),
         }
         let next = self.up_to(HOUR);
         self.after(next, Event::Fault);
+    }
+
+    /// The battery of a device is empty for some time.
+    fn drain(&mut self) {
+        let number = self.random.below(DEVICES);
+        if !std::mem::replace(&mut self.sleepers[number].is_empty, true) {
+            let time = self.up_to(DAY);
+            self.after(time, Event::Battery(number));
+        }
     }
 
     fn kill(&mut self) {
@@ -59,7 +62,10 @@ impl World {
         self.disturb(number);
         (self.stations[number].allowed_at, self.stations[number].is_deleted) =
             (self.now + time, self.random.below(2) == 0);
-        self.after(Duration::ZERO, Event::Watches(number, life));
+        // A change of a policy does not end the blocking queries of Consul. So the gateway may keep the records.
+        let notices = if self.random.below(2) == 0 { Duration::ZERO } else { time };
+        self.after(notices, Event::Watches(number, life));
+        (0..10).for_each(|_| self.drain());
     }
 
     /// Some seconds, minutes or hours.
@@ -102,6 +108,19 @@ impl World {
             let late = now.saturating_sub(sleeper.accepted + Duration::from_secs(sleeper.within.into()));
             assert!(late <= Duration::from_secs(2), "seed {seed}: {} is critical after {late:?}", change.name);
         }
+    }
+
+    /// A device is healthy again from now on, so it must have reported within its promise.
+    pub fn check_recovery(&self, change: &Change) {
+        let number: usize = change.name.trim_start_matches("device-").parse().unwrap();
+        let (World { seed, now, .. }, sleeper) = (self, &self.sleepers[number]);
+        let end = sleeper.spoke + Duration::from_secs(sleeper.within.into());
+        assert!(
+            *now < end + MINUTE,
+            "seed {seed}, {now:?}: {} is dead since {:?}, but recovers",
+            change.name,
+            sleeper.spoke
+        );
     }
 
     /// No device is healthy after its promise. This begins anew when the gateway is disturbed that watches it.

@@ -12,6 +12,7 @@ use std::{
 };
 
 use agent_core::rand::Rng;
+use agent_embedded::sleeping::Status;
 
 use super::{DAY, HOUR, MINUTE, catalog::Catalog};
 use crate::{
@@ -339,6 +340,7 @@ impl World {
         if back > Duration::ZERO {
             return self.after(back, Event::Apply(number, life, change));
         }
+        let was_ill = self.catalog.nodes.get(&*change.name).is_some_and(|node| node.status != Status::Passing);
         let result = match self.is_refused(number) {
             true if self.stations[number].is_deleted => Err(WriteError::Refused("ACL not found".to_owned())),
             true => Err(WriteError::Refused("Permission denied".to_owned())),
@@ -346,6 +348,9 @@ impl World {
         };
         if result.is_ok() && change.entry.is_late() {
             self.check_late(&change);
+        }
+        if result.is_ok() && was_ill && change.entry.status == Status::Passing {
+            self.check_recovery(&change);
         }
         let (way, is_lost) = (self.way(), self.has_faults && self.random.below(100) == 0);
         let result = if is_lost { Err(WriteError::Lost) } else { result };
