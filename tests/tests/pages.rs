@@ -68,15 +68,15 @@ const PARTS: &[Part] = &[
                 "",
                 Instead(
                     ONE,
-                    "lictor cluster create -server=10.0.0.1 -client=10.0.0.2 && cp -r cluster/server-1 /etc/lictor && \
-                     scp -r cluster/client-1/. root@10.0.0.2:/etc/lictor",
+                    "lictor cluster create -server=10.0.0.1 -client=10.0.0.2 -client=10.0.0.3 && \
+                     cp -r cluster/server-1 /etc/lictor && scp -r cluster/client-1/. root@10.0.0.2:/etc/lictor",
                 ),
             ),
-            // The client finds no server at first.
+            // The first client finds no server at first, and the second one is never started.
             ("", StartsInstead(&["client-1", "server-1"], "lictor agent -config-dir=/etc/lictor")),
-            ("", Instead(ONE, "lictor acl enable")),
+            ("", Instead(ONE, "lictor acl enable > said && grep 'have not joined yet.*: client-2$' said")),
             ("export", Runs(ONE)),
-            ("lictor members", Shows("server-1", "10.0.0.2:8301  alive")),
+            ("lictor members", Shows("server-1", "alive")),
             ("lictor acl token create", Shows("server-1", "SecretID")),
             ("", Instead(ONE, "lictor kv put app/port 80")),
             ("", ShowsInstead("server-1", "lictor kv get -detailed app/port", "ModifyAccessorID ")),

@@ -54,6 +54,9 @@ pub(crate) const SPEC: Spec = Spec {
 
 /// How long a new cluster may need for its first leader. It takes some seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a machine needs to join that was started before the servers. With the files of `cluster create`, it tries every
+/// two seconds.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The secret of the token for requests without a token.
 const ANONYMOUS_SECRET: &str = "anonymous";
 /// Time between two attempts.
@@ -135,7 +138,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if !new.is_empty() || !waiting.is_empty() {
         return hand_out(context, &new, &waiting);
     }
-    if allows { deny(context, &api, &folder, &members) } else { done(context, &api, &folder, machines.len()) }
+    if allows { deny(context, &api, &folder, &members) } else { done(context, &api, &folder, &machines) }
 }
 
 /// Returns the API with the management token of the folder, and the agents that this token may see.
@@ -301,10 +304,15 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member])
     Ok(())
 }
 
-fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: usize) -> Outcome {
+fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine]) -> Outcome {
     refusals::forget(api)?;
+    let missing = missing(api, machines);
     let (management, command) = (folder.join(MANAGEMENT), context.product.command());
-    context.say(&format!("ACLs are on, and {machines} agents have their tokens."));
+    context.say(&format!("ACLs are on, and {} agents have their tokens.", machines.len()));
+    if !missing.is_empty() {
+        let names = missing.join(", ");
+        context.say(&format!("These have not joined yet, and cannot register services until they do: {names}"));
+    }
     if let Some(address) = web_ui(api) {
         context.say(&format!("\nThe web UI is at {address}. Log in there with this token."));
     }
@@ -315,6 +323,18 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: usize) ->
         ));
     }
     Ok(())
+}
+
+/// Waits a moment for the machines that have not joined yet. Returns the names of those that are still missing.
+fn missing<'a>(api: &Api, machines: &'a [Machine]) -> Vec<&'a str> {
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    let mut missing: Vec<&str> = machines.iter().filter(|one| !one.is_here).map(|one| one.name.as_str()).collect();
+    while !missing.is_empty() && Instant::now() < deadline {
+        std::thread::sleep(RETRY_INTERVAL);
+        let members = api.list("/v1/agent/members", &[]).unwrap_or_default();
+        missing.retain(|name| members.iter().all(|member| text(member, "Name") != *name));
+    }
+    missing
 }
 
 /// Returns the address of the agent's web UI, if it is on.
