@@ -49,6 +49,9 @@ impl Publish {
         // Store the applied index first: a reader that sees the lease must see at least this state.
         self.lease.applied.store(status.applied_index, Ordering::Release);
         let until = node.lease().map_or(0, |lease| lease.until.as_micros() as u64);
+        // A change of the servers is published before any answer to it is read, so before another voter can decide anything.
+        let is_alone = until > 0 && node.servers().voters() == 1 && !node.servers().is_joint();
+        self.lease.is_alone.store(is_alone, Ordering::Release);
         self.lease.until_micros.store(until, Ordering::Release);
         let leadership =
             Leadership { term: status.term, leader: status.leader.clone(), is_self: status.role == Role::Leader };
@@ -265,6 +268,7 @@ mod tests {
         };
         publish.publish(&node);
         assert_ne!(lease.until_micros.load(Ordering::Acquire), 0);
+        assert!(!lease.is_alone.load(Ordering::Acquire), "consistent reads must ask the other voters");
         let (clock, tick, out) = (Clock::start(), Duration::from_millis(100), Outbox::default());
         let room = Room::new(Arc::new(crate::raft::faulty_disk::MemoryDisk::new(1)));
         let mut thread =
