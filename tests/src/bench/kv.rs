@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{
-    SIDES,
+    SIDES, in_turns,
     load::{self, Connection},
     proc::Usage,
     servers,
@@ -53,30 +53,31 @@ const NAMES: [Names; 2] = [
 /// When a cluster does not come up or refuses a request.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     for names in &NAMES {
-        for side in SIDES {
-            let servers = servers(side, names.servers, &json!({}))?;
+        let [ours, theirs] = SIDES.map(|side| servers(side, names.servers, &json!({})));
+        in_turns(&[ours?, theirs?], span, |side, servers, round, span| {
             let leader = servers[0].http.address();
             let value = "x".repeat(VALUE);
             let put = |connection: &mut Connection, thread, number| {
-                connection.request("PUT", &format!("/v1/kv/{thread}-{number}"), &value)
+                connection.request("PUT", &format!("/v1/kv/{round}-{thread}-{number}"), &value)
             };
             let mut times = load::during(span, leader, 1, put)?;
             times.sort_unstable();
             table.put(names.one, "ms", side, times[times.len() / 2].as_secs_f64() * 1e3);
 
             let rate = |count: usize| count as f64 / span.as_secs_f64();
-            let (count, work) = worked(&servers, || load::during(span, leader, MANY, put))?;
+            let (count, work) = worked(servers, || load::during(span, leader, MANY, put))?;
             table.put(names.many, "1/s", side, rate(count));
             table.put(names.work, "µs", side, work);
 
-            let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0", "");
+            let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0-0", "");
             table.put(names.reads, "1/s", side, rate(load::during(span, leader, MANY, read)?.len()));
             if let Some(follower) = servers.get(1) {
-                let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0?stale", "");
-                let (_, work) = worked(&servers, || load::during(span, follower.http.address(), FEW, read))?;
+                let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0-0?stale", "");
+                let (_, work) = worked(servers, || load::during(span, follower.http.address(), FEW, read))?;
                 table.put("3 servers, 16 readers: processor time of a stale GET at a follower", "µs", side, work);
             }
-        }
+            Ok(())
+        })?;
     }
     Ok(())
 }

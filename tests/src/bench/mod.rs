@@ -101,6 +101,22 @@ fn server(side: Program) -> Result<Agent> {
     Ok(servers(side, 1, &json!({}))?.remove(0))
 }
 
+/// Calls `measure` for both sides in turns, with what belongs to the side, the number of the round, and its share of `span`. The
+/// speed of a virtual machine changes from one minute to the next, and so both get the same.
+///
+/// # Errors
+///
+/// The first error of `measure`.
+fn in_turns<T>(
+    sides: &[T; 2],
+    span: Duration,
+    mut measure: impl FnMut(Program, &T, usize, Duration) -> Result<()>,
+) -> Result<()> {
+    const ROUNDS: usize = 7;
+    let turns = (0..ROUNDS).flat_map(|round| [(round, round % 2), (round, 1 - round % 2)]);
+    turns.into_iter().try_for_each(|(round, at)| measure(SIDES[at], &sides[at], round, span / ROUNDS as u32))
+}
+
 /// The milliseconds that have passed since `since`.
 fn millis(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e3

@@ -8,12 +8,13 @@ use std::{
 
 use serde_json::json;
 
-use super::{SIDES, load, proc::Usage, table::Table};
+use super::{SIDES, in_turns, load, proc::Usage, table::Table};
 use crate::{
     Result,
     cluster::{Agent, Role, SETTLE_TIMEOUT},
     dns::{self, RecordType},
     ports::Network,
+    subject::Program,
     wait,
 };
 
@@ -38,10 +39,13 @@ const READS: [(&str, &str); 5] = [
     ("names of all services", "/v1/catalog/services"),
 ];
 
+/// The service with ten instances.
+const TEN: &str = "ten.service.consul";
+
 /// DNS questions to the server: name of the figure, name and type.
 const QUESTIONS: [(&str, &str, RecordType); 4] = [
     ("DNS: address of a node", "node-1.node.consul", RecordType::A),
-    ("DNS: SRV of a service with 10 instances", "ten.service.consul", RecordType::Srv),
+    ("DNS: SRV of a service with 10 instances", TEN, RecordType::Srv),
     ("DNS: SRV of a service with 100 instances, cut to 512 bytes", "hundred.service.consul", RecordType::Srv),
     ("DNS: a name that does not exist", "nobody.service.consul", RecordType::A),
 ];
@@ -52,14 +56,8 @@ const QUESTIONS: [(&str, &str, RecordType); 4] = [
 ///
 /// When a cluster does not come up or refuses a request.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
-    for side in SIDES {
-        let network = Network::free(2)?;
-        let settings = json!({ "log_level": "warn" });
-        let mut server = Agent::start(network, 1, side, Role::Server(1), &settings)?;
-        server.ready()?;
-        let mut client = Agent::start(network, 2, side, Role::Client(1), &settings)?;
-        client.ready()?;
-        fill(&server)?;
+    let [ours, theirs] = SIDES.map(start);
+    in_turns(&[ours?, theirs?], span, |side, (server, client), _, span| {
         for (name, path) in READS {
             let paths: Vec<String> = (0..KEYS).map(|key| path.replace("NUMBER", &key.to_string())).collect();
             let before = Usage::of(server.id())?.cpu;
@@ -68,29 +66,30 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
             })?;
             table.put(name, "µs", side, (Usage::of(server.id())?.cpu - before) / times.len() as f64 * 1e6);
         }
-        let mut ask = |figure, agent: &Agent, name, kind| -> Result<()> {
+        let through_client = ("DNS through a client: SRV of a service with 10 instances", TEN, RecordType::Srv);
+        let asked = QUESTIONS.map(|question| (server, question)).into_iter().chain([(client, through_client)]);
+        for (agent, (figure, name, kind)) in asked {
             let before = Usage::of(agent.id())?.cpu;
             let answers = questions(agent.dns(), name, kind, span)?;
             table.put(figure, "µs", side, (Usage::of(agent.id())?.cpu - before) / answers as f64 * 1e6);
-            Ok(())
-        };
-        for (figure, name, kind) in QUESTIONS {
-            ask(figure, &server, name, kind)?;
         }
-        wait::until("DNS of the client", SETTLE_TIMEOUT, || {
-            match dns::ask(client.dns(), "ten.service.consul", RecordType::Srv)?.records.len() {
-                0 => Err("no instances".into()),
-                _ => Ok(()),
-            }
-        })?;
-        ask(
-            "DNS through a client: SRV of a service with 10 instances",
-            &client,
-            "ten.service.consul",
-            RecordType::Srv,
-        )?;
-    }
-    Ok(())
+        Ok(())
+    })
+}
+
+/// Starts a server with what is read, and a client.
+fn start(side: Program) -> Result<(Agent, Agent)> {
+    let network = Network::free(2)?;
+    let settings = json!({ "log_level": "warn" });
+    let mut server = Agent::start(network, 1, side, Role::Server(1), &settings)?;
+    server.ready()?;
+    let mut client = Agent::start(network, 2, side, Role::Client(1), &settings)?;
+    client.ready()?;
+    fill(&server)?;
+    wait::until("DNS of the client", SETTLE_TIMEOUT, || {
+        wait::check(!dns::ask(client.dns(), TEN, RecordType::Srv)?.records.is_empty(), || "no instances".to_owned())
+    })?;
+    Ok((server, client))
 }
 
 /// Writes the keys, a service with ten instances and one with a hundred.
