@@ -112,6 +112,12 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
         401 if failed.text.contains("ACL support disabled") && context.product == Product::Lictor => {
             Some(format!("the cluster does not check tokens yet: `{command} acl enable` turns that on, step by step"))
         }
+        500 if failed.text.contains("Connect must be enabled") => {
+            Some("the service mesh is off: set `connect { enabled = true }` on all servers, and restart them".to_owned())
+        }
+        500 if failed.text.contains("duplicate intention found") => {
+            Some("-replace overwrites it. Write the names as they stand there".to_owned())
+        }
         500 if failed.text.contains("No cluster leader") => Some(missing_leader(&failed.remote)),
         500 if failed.text.contains("No known Consul servers") => {
             Some("this client agent has found no server: check its retry_join, and port 8301 of the servers".to_owned())
@@ -141,6 +147,10 @@ fn missing_right(method: &Method, path: &str) -> Option<String> {
         ("event", "fire") => on("event", rest),
         ("session", _) => format!("session:{access}"),
         ("query", _) => format!("query:{access}"),
+        ("connect", "ca") => "operator:write".to_owned(),
+        ("connect", "intentions") if rest == "check" => "service:read on the destination".to_owned(),
+        ("connect", "intentions") if access == "read" => "intentions:read on the service".to_owned(),
+        ("connect", "intentions") => "intentions:write on the destination".to_owned(),
         ("agent", "service") => format!("service:{access}"),
         ("agent", "maintenance") => format!("node:{access}"),
         ("agent", _) => format!("agent:{access}"),

@@ -27,8 +27,16 @@ pub(super) fn bounded(source: &mut dyn Read, name: &str, most: u64) -> Result<Ve
 /// # Errors
 /// It cannot be read, is longer than 1 MiB, or is not text.
 pub(super) fn credentials(file: &Path, name: &str) -> Result<String, String> {
+    String::from_utf8(short(file, name)?).map_err(|_| format!("{name} is not text"))
+}
+
+/// Returns the bytes of a file that is no longer than one with credentials. Errors call it `name`.
+///
+/// # Errors
+/// It cannot be read, or is longer than 1 MiB.
+pub(super) fn short(file: &Path, name: &str) -> Result<Vec<u8>, String> {
     let mut opened = File::open(file).map_err(|error| format!("open {name}: {}", io_error_text(&error)))?;
-    String::from_utf8(bounded(&mut opened, name, CREDENTIALS)?).map_err(|_| format!("{name} is not text"))
+    bounded(&mut opened, name, CREDENTIALS)
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ pub fn of(product: Product, spec: &Spec) -> String {
             text.push_str("\nSubcommands:\n");
             list(&mut text, product, spec.path);
         }
+        CommandKind::Missing => {}
         CommandKind::Leaf { .. } => {
             let command = spec.command();
             let sections = if product == Product::Lictor { [OWN, HTTP] } else { [HTTP, OWN] };

@@ -82,6 +82,9 @@ fn rights_are_named_as_in_rules() {
         (Method::GET, "/v1/operator/raft/configuration", "operator:read"),
         (Method::PUT, "/v1/event/fire/deploy", "event:write on deploy"),
         (Method::PUT, "/v1/agent/reload", "agent:write"),
+        (Method::GET, "/v1/connect/ca/configuration", "operator:write"),
+        (Method::POST, "/v1/connect/intentions", "intentions:write on the destination"),
+        (Method::GET, "/v1/connect/intentions/check", "service:read on the destination"),
     ] {
         assert_eq!(missing_right(&method, path).as_deref(), Some(right), "{path}");
     }

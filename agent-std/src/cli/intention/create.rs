@@ -1,0 +1,205 @@
+//! `intention create`: creates or replaces intentions, from two names or from files.
+
+use agent_base::{go_json, text::uuid};
+use clap::ArgMatches;
+use hyper::Method;
+use serde_json::{Map, Value};
+
+use super::{ALL, DEFAULT, Intention, PATH, all, check::decide, named, path_of};
+use crate::cli::{
+    CommandKind, Spec,
+    client::Client,
+    context::{Context, Outcome},
+    flags, input,
+};
+
+pub(crate) const SPEC: Spec = Spec {
+    path: "intention create",
+    synopsis: "Create intentions for service connections.",
+    usage: "[options] SRC DST | -file FILE...",
+    about: "Allows connections from the service SRC to the service DST, or denies them with -deny. The name * stands for all \
+            services; put it in quotes, so that the shell leaves it alone.\n\n\
+            $ {cmd} intention create web db\n\n$ {cmd} intention create -deny '*' db\n\n\
+            With -file, each argument is a file with one intention in JSON; - is standard input.\n\n\
+            $ {cmd} intention create -file one.json two.json\n\n\
+            There is at most one intention for two names. -replace overwrites it, with its description and metadata.",
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            flags::http_and_server(command).args([
+                flags::switch("allow", "Allow the connections. This is the default."),
+                flags::switch("deny", "Deny the connections."),
+                flags::switch("file", "Read the intentions from the files that the arguments name."),
+                flags::list("meta", "value", "Metadata of the intention, as KEY=VALUE. May be repeated."),
+                flags::switch("replace", "Replace the intention for the same names, if there is one."),
+            ])
+        },
+        run,
+    },
+    ours: false,
+};
+
+/// Maximum length of standard input, in bytes. An intention with all the metadata that servers accept has 42 KB.
+const FILE_BYTES: u64 = 1 << 20;
+
+fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    let meta = flags::pairs(matches, "meta")?;
+    let (allow, deny) = (flags::is_on(matches, "allow"), flags::is_on(matches, "deny"));
+    if allow && deny {
+        return Err("Only one of -allow or -deny may be specified.".into());
+    }
+    let args = flags::values(matches, "args");
+    let intentions = if flags::is_on(matches, "file") {
+        if allow || deny || !meta.is_empty() {
+            context.hint("-allow, -deny and -meta have no effect on files, which have the fields Action and Meta");
+        }
+        args.iter().map(|file| from_file(context, file)).collect()
+    } else {
+        from_names(&args, if deny { "deny" } else { "allow" }, meta).map(|one| vec![one])
+    };
+    let intentions: Vec<Intention> = intentions.map_err(|error| format!("Error: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    for intention in intentions {
+        write(context, &client, &intention, flags::is_on(matches, "replace"))?;
+        // Only people read hints, so scripts do not pay for the requests.
+        if context.terminal.has_hints
+            && let Some(hint) = surprise(context, &client, &intention)
+        {
+            context.hint(&hint);
+        }
+    }
+    Ok(())
+}
+
+fn write(context: &mut Context<'_>, client: &Client, intention: &Intention, replace: bool) -> Outcome {
+    let (source, destination) = (intention.source(), intention.destination());
+    let old = if replace { named(client, &source, &destination) } else { Ok(None) };
+    let old = old.map_err(|error| {
+        format!(
+            "Error looking up intention for replacement with source {source:?} and destination {destination:?}: {error}"
+        )
+    })?;
+    let body = |intention: &Intention| serde_json::to_vec(intention).map_err(|error| error.to_string());
+    if let Some(old) = old {
+        let new = Intention { id: old.id.clone(), ..intention.clone() };
+        client.put(&path_of(&old.id), &[], body(&new)?).map_err(|error| {
+            format!("Error replacing intention with source {source:?} and destination {destination:?}: {error}")
+        })?;
+        // Consul prints nothing here.
+        context.hint(&format!("{old} was replaced by {new}"));
+        return Ok(());
+    }
+    client
+        .ask(Method::POST, PATH, &[], body(intention)?)
+        .map_err(|error| format!("Error creating intention {:?}: {error}", intention.to_string()))?;
+    context.say(&format!("Created: {intention}"));
+    Ok(())
+}
+
+fn from_names(args: &[String], action: &str, meta: Vec<(String, String)>) -> Result<Intention, String> {
+    let [source, destination] = args else {
+        return Err("Must specify two arguments: source and destination".to_owned());
+    };
+    let split = |side: &str, text: &str| match text.split_once('/').unwrap_or(("", text)) {
+        (_, name) if name.contains('/') => Err(format!("Invalid intention {side}: target can contain at most one '/'")),
+        (namespace, name) => Ok((namespace.to_owned(), name.to_owned())),
+    };
+    let (source_namespace, source_name) = split("source", source)?;
+    let (destination_namespace, destination_name) = split("destination", destination)?;
+    Ok(Intention {
+        source_namespace,
+        source_name,
+        destination_namespace,
+        destination_name,
+        source_type: "consul".to_owned(),
+        action: action.to_owned(),
+        meta: Some(meta.into_iter().collect()),
+        ..Intention::default()
+    })
+}
+
+fn from_file(context: &mut Context<'_>, file: &str) -> Result<Intention, String> {
+    let bytes = match file {
+        "-" => input::bounded(context.input, "standard input", FILE_BYTES)?,
+        _ => input::short(file.as_ref(), file)?,
+    };
+    parse(&bytes).map_err(|why| format!("{file}: {why}"))
+}
+
+/// Reads an intention as Go does: the case of a field's name does not matter, and `null` means that it is missing.
+fn parse(bytes: &[u8]) -> Result<Intention, String> {
+    let text = agent_config::load::encoding::decode(bytes)?;
+    let given: Value = serde_json::from_str(&text).map_err(|error| go_json::sentence(text.as_bytes(), &error))?;
+    let (Value::Object(given), Ok(Value::Object(known))) = (given, serde_json::to_value(Intention::default())) else {
+        return Err("a file must have one intention, which is an object in JSON".to_owned());
+    };
+    let field = |(name, value): (String, Value)| {
+        let name = known.keys().find(|known| known.eq_ignore_ascii_case(&name))?;
+        (!value.is_null()).then(|| (name.clone(), value))
+    };
+    let fields: Map<String, Value> = given.into_iter().filter_map(field).collect();
+    serde_json::from_value(fields.into()).map_err(|error| error.to_string())
+}
+
+/// Returns why a new intention does less than people expect, if that is certain.
+fn surprise(context: &Context<'_>, client: &Client, new: &Intention) -> Option<String> {
+    let is_foreign = |namespace: &&String| !["", DEFAULT, ALL].contains(&namespace.as_str());
+    if let Some(namespace) = [&new.source_namespace, &new.destination_namespace].into_iter().find(is_foreign) {
+        return Some(format!(
+            "this intention never matches: {namespace:?} is read as a namespace, and no service is in it"
+        ));
+    }
+    if new.destination_name == ALL {
+        return overruled(new, &all(client).ok()?);
+    }
+    // No intention names a random caller.
+    let is_open =
+        new.action == "allow" && new.source_name != ALL && decide(client, &uuid(), &new.destination()).ok()?.allowed;
+    is_open.then(|| {
+        format!(
+            "{} also accepts callers that no intention names. `{} intention create -deny '*' NAME` closes a service to them",
+            new.destination(),
+            context.product.command()
+        )
+    })
+}
+
+/// Says which intention beats one for all destinations although it does not name the source: the destination counts
+/// first.
+fn overruled(new: &Intention, others: &[Intention]) -> Option<String> {
+    let is_pair = |destination: &str| {
+        others.iter().any(|one| {
+            one.source().eq_ignore_ascii_case(&new.source()) && one.destination().eq_ignore_ascii_case(destination)
+        })
+    };
+    let stronger = others.iter().find(|one| {
+        let destination = one.destination();
+        let is_exact = !destination.contains(['*', '/']);
+        one.source() == ALL && is_exact && one.action != new.action && !is_pair(&destination)
+    })?;
+    Some(format!("{stronger} is stronger, because it names its destination. It also decides for {}", new.source()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_read_as_people_write_them() {
+        let text = "\u{feff}{\"sourcename\": \"a\", \"DestinationName\": \"b\", \"ACTION\": \"deny\", \"Description\": null, \"x\": 1}";
+        assert_eq!(parse(text.as_bytes()).unwrap().to_string(), "a => b (deny)");
+        assert!(parse(b"[{}]").unwrap_err().starts_with("a file must have one intention"));
+        assert_eq!(parse(b"{").unwrap_err(), "unexpected end of JSON input");
+    }
+
+    #[test]
+    fn a_named_destination_overrules_a_named_source() {
+        let rule = |source: &str, destination: &str, action| {
+            from_names(&[source.to_owned(), destination.to_owned()], action, Vec::new()).unwrap()
+        };
+        let new = rule("web", "*", "deny");
+        let hint = overruled(&new, &[new.clone(), rule("*", "db", "allow")]).unwrap();
+        assert!(hint.starts_with("* => db (allow) is stronger"), "{hint}");
+        assert_eq!(overruled(&new, &[rule("*", "db", "deny"), rule("*", "*", "allow")]), None);
+        assert_eq!(overruled(&new, &[rule("web", "db", "deny"), rule("*", "db", "allow")]), None);
+    }
+}
