@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The router and the replies are our own implementation, because clients rely on Go's rules for paths, methods and
-//! headers. There is no service mesh. Requests for missing features are refused with an error that names the feature.
+//! headers. Requests for missing features are refused with an error that names the feature.
 
 pub mod local;
 
@@ -23,6 +23,7 @@ mod listener;
 mod log_stream;
 pub mod metrics;
 mod options;
+mod own_request;
 mod params;
 mod read;
 mod reply;
@@ -45,6 +46,7 @@ use agent_rpc::Rpc;
 pub use cache::Cache;
 pub use listener::{Listener, serve};
 pub use options::Options;
+pub use own_request::OwnAnswer;
 pub use secure::serve_secured;
 
 /// The API: everything a handler may use. Cheap to clone.
