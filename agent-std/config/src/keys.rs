@@ -10,6 +10,7 @@ use super::{
     RawWatch,
     acl::AclKeys,
     auto_encrypt::AutoEncryptKeys,
+    connect::ConnectKeys,
     dns::DnsConfig,
     gossip::GossipKeys,
     lictor::Lictor,
@@ -31,7 +32,7 @@ use crate::{
 
 pub(super) const NO_ACLS: &str = "ACLs are off, as in Consul without acl.enabled: everything is allowed";
 const NO_GRPC: &str = "there is no gRPC, by which Envoy proxies get their configuration";
-const NO_MESH: &str = "there is no service mesh";
+const NO_ENVOY: &str = "only Envoy and the proxies of old versions of Consul would use it";
 const HAS_VOTE: &str = "this server votes like all others";
 const GONE: &str = "port 8400 is gone since Consul 0.8: commands use ports.http and addresses.http";
 
@@ -121,6 +122,10 @@ settings! {
         alt_domain: String;
         /// Certificates that servers sign for clients.
         auto_encrypt: AutoEncryptKeys;
+        /// The service mesh.
+        connect: ConnectKeys;
+        /// Whether services may connect to each other if no intention decides: `allow` or `deny`.
+        default_intention_policy: String;
         /// Address to listen on for RPC, and for gossip unless it has an address of its own.
         bind_addr: Option<String>;
         /// Let this server elect itself as the leader.
@@ -308,9 +313,6 @@ settings! {
         ignored("check_deregister_interval_min", Text),
         ignored("check_reap_interval", Text),
         key("cloud", Block(CLOUD)).warn(ON, "there is no connection to HashiCorp's cloud"),
-        key("connect", Block(CONNECT)),
-        key("default_intention_policy", Text)
-            .refuse(|value, _| value == "deny", "there is no service mesh to keep it: leave it out"),
         ignored("disable_anonymous_signature", Bool),
         key("disable_coordinates", Bool).warn(ON, "distances to other members are measured nevertheless"),
         key("disable_host_node_id", Bool).warn(OFF, "the node id is random, and kept in the data directory"),
@@ -321,7 +323,7 @@ settings! {
         key("enable_debug", Bool).warn(ON, "the agent has no profiles under /debug/pprof"),
         key("experiments", List(&Text)).warn(ON, "there are no such experiments"),
         key("feature_gates", Block(&[key("bootstrap", Anything)])).warn(ON, "there are no such features"),
-        key("global_registry", Anything).warn(ON, NO_MESH),
+        key("global_registry", Anything).warn(ON, "Lictor has no registry of the service mesh's resources"),
         ignored("license_path", Text),
         key("locality", Block(&[key("region", Text), key("zone", Text)])).warn(ON, "nearness is measured, not configured"),
         key("non_voting_server", Bool).warn(ON, HAS_VOTE),
@@ -385,17 +387,19 @@ settings! {
         serf_wan: i64 = 8302;
         /// RPC of servers.
         server: i64 = 8300;
+        /// The last port that a sidecar gets if it does not name one.
+        sidecar_max_port: i64 = 21_255;
+        /// The first of these ports.
+        sidecar_min_port: i64 = 21_000;
     }
     unused {
-        key("expose_max_port", Int).warn(|value, _| is_on(value) && *value != 21_755, NO_MESH),
-        key("expose_min_port", Int).warn(|value, _| is_on(value) && *value != 21_500, NO_MESH),
+        key("expose_max_port", Int).warn(|value, _| is_on(value) && *value != 21_755, NO_ENVOY),
+        key("expose_min_port", Int).warn(|value, _| is_on(value) && *value != 21_500, NO_ENVOY),
         key("grpc", Int).warn(ON, NO_GRPC),
         key("grpc_tls", Int).warn(ON, NO_GRPC),
-        key("proxy_max_port", Int).warn(|value, _| is_on(value) && *value != 20_255, NO_MESH),
-        key("proxy_min_port", Int).warn(|value, _| is_on(value) && *value != 20_000, NO_MESH),
+        key("proxy_max_port", Int).warn(|value, _| is_on(value) && *value != 20_255, NO_ENVOY),
+        key("proxy_min_port", Int).warn(|value, _| is_on(value) && *value != 20_000, NO_ENVOY),
         key("rpc", Int).warn(ON, GONE),
-        key("sidecar_max_port", Int).warn(|value, _| is_on(value) && *value != 21_255, NO_MESH),
-        key("sidecar_min_port", Int).warn(|value, _| is_on(value) && *value != 21_000, NO_MESH),
     }
 }
 
@@ -443,15 +447,6 @@ const CLOUD: &[crate::schema::Key] = &[
     key("hostname", Text),
     key("resource_id", Text),
     key("scada_address", Text),
-];
-
-const CONNECT: &[crate::schema::Key] = &[
-    ignored("ca_config", Anything),
-    ignored("ca_provider", Text),
-    ignored("enable_mesh_gateway_wan_federation", Bool),
-    ignored("enable_serverless_plugin", Bool),
-    key("enabled", Bool).warn(ON, NO_MESH),
-    ignored("test_ca_leaf_root_change_spread", Text),
 ];
 
 const RAFT_LOG: &[crate::schema::Key] = &[

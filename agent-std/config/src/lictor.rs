@@ -21,6 +21,9 @@ settings! {
         /// The [gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members with another label, or
         /// without one, are ignored.
         label: String;
+        /// Makes the agent [the proxy of all its sidecars](mesh.md#the-agent-as-proxy), so that no process is needed for
+        /// each.
+        proxies: bool;
         /// Number of calls per second that a server accepts from one address, except from other servers of the
         /// datacenter. Further calls wait.
         rpc_calls_per_client: Option<NonZeroU32>

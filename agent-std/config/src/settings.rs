@@ -12,7 +12,9 @@ use agent_core::config::Timing;
 
 use super::{
     Acl, Broker, DeviceGateway, GivenSettings, Keys, Listen, Ports, Rate, Recursor, RpcLimits, acl,
-    addresses_and_ports, definitions, devices, dns,
+    addresses_and_ports,
+    connect::{self, Mesh},
+    definitions, devices, dns,
     gossip::{self, GossipKey},
     limits,
     load::{Definitions, Loaded},
@@ -121,6 +123,8 @@ pub struct Settings {
     pub acl: Acl,
     /// TLS settings.
     pub tls: Tls,
+    /// Settings of the service mesh.
+    pub mesh: Mesh,
     /// Where this agent hears devices that sleep, if it is a gateway for them (`lictor.devices`).
     pub devices: Option<DeviceGateway>,
     /// The MQTT broker whose devices this agent adds to the catalog (`lictor.devices.mqtt`).
@@ -195,6 +199,8 @@ impl Settings {
         let mut found = ErrorList { values: later, ..ErrorList::default() };
         let primary_datacenter = primary.map_or(keys.datacenter.clone(), |name| name.to_ascii_lowercase());
         validate::datacenter("primary_datacenter", &primary_datacenter)?;
+        let is_primary = primary_datacenter.eq_ignore_ascii_case(&keys.datacenter);
+        let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings)?;
         let web = web::resolve(&keys, dev, &mut found, &mut warnings)?;
         let tagged_addresses = node::addresses(&keys, advertised, &mut found)?;
         let allowed_members = node::allowed(&keys)?;
@@ -259,6 +265,7 @@ impl Settings {
             recursors,
             acl,
             tls,
+            mesh,
             devices,
             mqtt,
             warnings,

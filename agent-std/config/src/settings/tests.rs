@@ -39,7 +39,7 @@ fn files_as_people_write_them() {
             ports { grpc = 8502 grpc_tls = -1 }
             performance { raft_multiplier = 1 }
             "#,
-            &["ports.grpc", "connect.enabled"][..],
+            &["ports.grpc"][..],
         ),
         // A file that sets everything to off, as it is by default.
         (
@@ -116,7 +116,6 @@ fn protection_is_refused_by_name() {
             json!({"limits": {"request_limits": {"mode": "enforcing", "read_rate": 100, "write_rate": -1}}}),
             "limits.request_limits",
         ),
-        (json!({"default_intention_policy": "deny"}), "default_intention_policy"),
     ] {
         let why = resolve(settings).unwrap_err();
         assert!(why.contains(&format!("config key {key} is not implemented yet by lictor")), "{why}");

@@ -1,0 +1,140 @@
+//! The block `connect` and `default_intention_policy`: the settings of the service mesh.
+
+use std::time::Duration;
+
+use agent_base::ca_config::{CaConfig, check_provider};
+use serde_json::Value;
+
+use crate::{
+    Keys,
+    schema::{
+        One, Setting,
+        Shape::{self, Bool},
+        ignored, key, settings,
+    },
+    unsupported::ON,
+};
+
+/// Settings of the service mesh.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mesh {
+    /// Whether this server signs certificates of services and takes intentions. Clients leave that to their servers.
+    pub enabled: bool,
+    /// `ca_config`: the leader stores this unless the cluster has a configuration of its authority.
+    pub ca_config: CaConfig,
+    /// `default_intention_policy`: whether a connection is allowed if no intention decides. `None` if it is not set.
+    pub allows_by_default: Option<bool>,
+    /// After a new root has begun to sign, each certificate is renewed at a random moment within this time.
+    pub renewal_spread: Duration,
+}
+
+settings! {
+    /// `connect`, as written.
+    pub struct ConnectKeys {
+        /// The first configuration of the certificate authority.
+        ca_config: Written;
+        /// Who has the key of the authority.
+        ca_provider: String;
+        /// Turns the service mesh on.
+        enabled: Option<bool>;
+        /// The time within which certificates are renewed after the root has changed.
+        test_ca_leaf_root_change_spread: Duration = Duration::from_secs(30) => zero_is_default;
+    }
+    unused {
+        key("enable_mesh_gateway_wan_federation", Bool).warn(ON, "there are no mesh gateways"),
+        ignored("enable_serverless_plugin", Bool),
+    }
+}
+
+/// `ca_config` as it was written. It may contain a private key, which no debug output shows.
+#[derive(Clone, Debug, Default)]
+pub struct Written(CaConfig);
+
+impl Setting for Written {
+    const SHAPE: Shape = Shape::Value;
+
+    fn read(value: &Value, _: Self, _: One<'_>) -> Self {
+        // HCL has a list for a block.
+        let blocks = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        Written(CaConfig::new(blocks.iter().filter_map(Value::as_object).flat_map(Clone::clone)))
+    }
+}
+
+/// Checks the settings. `is_primary` says whether the agent is in the primary datacenter.
+///
+/// # Errors
+/// A setting is wrong, or promises that the key of the authority is kept elsewhere.
+pub(super) fn resolve(
+    keys: &Keys,
+    (dev, server): (bool, bool),
+    is_primary: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Mesh, String> {
+    let connect = &keys.connect;
+    let allows_by_default = match keys.default_intention_policy.as_str() {
+        "" => None,
+        "allow" => Some(true),
+        "deny" => Some(false),
+        other => return Err(format!("default_intention_policy must be \"allow\" or \"deny\", and is {other:?}")),
+    };
+    // A mesh of its own would ignore the intentions of the primary datacenter, which promise protection everywhere.
+    if server && !is_primary && connect.enabled == Some(true) {
+        warnings.push(
+            "config key connect.enabled has no effect: the service mesh only works in the primary datacenter"
+                .to_owned(),
+        );
+    }
+    let enabled = server && is_primary && connect.enabled.unwrap_or(dev);
+    let ca_config = if enabled { connect.ca_config.0.clone() } else { CaConfig::default() };
+    if enabled && !connect.ca_provider.is_empty() {
+        check_provider(&connect.ca_provider).map_err(|why| format!("connect.ca_provider: {why}"))?;
+    }
+    ca_config.rules().map_err(|why| format!("connect.ca_config: {why}"))?;
+    Ok(Mesh { enabled, ca_config, allows_by_default, renewal_spread: connect.test_ca_leaf_root_change_spread })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::load::Loaded;
+
+    fn read(keys: Value, (dev, server): (bool, bool), is_primary: bool) -> (Result<Mesh, String>, Vec<String>) {
+        let mut warnings = Vec::new();
+        (resolve(&Loaded::from_json(keys).unwrap().keys, (dev, server), is_primary, &mut warnings), warnings)
+    }
+
+    #[test]
+    fn servers_of_the_primary_datacenter_have_the_mesh() {
+        let on = || json!({"connect": {"enabled": true}});
+        let is_on = |keys, role, is_primary| read(keys, role, is_primary).0.unwrap().enabled;
+        assert!(is_on(on(), (false, true), true) && is_on(json!({}), (true, true), true));
+        assert!(!is_on(json!({}), (false, true), true) && !is_on(on(), (false, false), true));
+        assert!(!is_on(json!({"connect": {"enabled": false}}), (true, true), true));
+        let (mesh, warnings) = read(on(), (false, true), false);
+        assert!(!mesh.unwrap().enabled && warnings[0].contains("only works in the primary datacenter"));
+    }
+
+    #[test]
+    fn a_key_that_should_be_elsewhere_is_refused_by_name() {
+        let vault = || json!({"connect": {"enabled": true, "ca_provider": "vault", "ca_config": {"token": "xyzzy"}}});
+        let why = read(vault(), (false, true), true).0.unwrap_err();
+        assert!(why.starts_with("connect.ca_provider: CA provider \"vault\" is not implemented"), "{why}");
+        // Clients often share a file with their servers, and have no use for the setting.
+        assert!(read(vault(), (false, false), true).0.is_ok());
+        assert!(!format!("{:?}", Loaded::from_json(vault()).unwrap().keys).contains("xyzzy"));
+    }
+
+    #[test]
+    fn values_are_checked() {
+        let with = |config: Value| json!({"connect": {"enabled": true, "ca_config": config}});
+        let mesh = read(with(json!([{"leaf_cert_ttl": "6h"}])), (false, true), true).0.unwrap();
+        assert_eq!(mesh.ca_config.rules().unwrap().leaf_lifetime, Duration::from_secs(6 * 3600));
+        let why = read(with(json!({"leaf_cert_ttl": "1m"})), (false, true), true).0.unwrap_err();
+        assert!(why.starts_with("connect.ca_config: leaf cert TTL"), "{why}");
+        let policy = |word: &str| read(json!({"default_intention_policy": word}), (false, false), true).0;
+        assert_eq!(policy("deny").unwrap().allows_by_default, Some(false));
+        assert!(policy("no").unwrap_err().contains("must be \"allow\" or \"deny\""));
+    }
+}
