@@ -15,6 +15,7 @@ mod explain;
 pub mod failures;
 pub mod files;
 mod incoming;
+pub mod mesh;
 mod outgoing;
 mod reload;
 mod roots;

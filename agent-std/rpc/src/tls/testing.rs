@@ -9,7 +9,7 @@ use agent_config::{
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    date_time_ymd,
+    SanType, date_time_ymd,
 };
 use rustls::ServerConfig;
 use serde_json::{Value, json};
@@ -95,6 +95,48 @@ impl Authority {
     /// Returns the TLS state that results from these settings.
     pub fn security(&self, own: &str, more: Value) -> Security {
         Security::new(&self.settings(own, more)).unwrap()
+    }
+}
+
+/// The trust domain of [`MeshAuthority`].
+pub const TRUST_DOMAIN: &str = "11111111-2222-3333-4444-555555555555.consul";
+
+/// The authority of a service mesh in the datacenter `dc1`.
+pub struct MeshAuthority {
+    /// Its certificate in PEM.
+    pub root: String,
+    params: CertificateParams,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl MeshAuthority {
+    /// Creates an authority with this common name.
+    pub fn new(name: &str) -> Self {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        MeshAuthority {
+            root: params.self_signed(&key).unwrap().pem(),
+            issuer: Issuer::new(params.clone(), key),
+            params,
+        }
+    }
+
+    /// Returns a certificate that is valid until the end of `year`, and its key. Both are PEM.
+    pub fn leaf(&self, service: &str, year: i32) -> (String, String) {
+        let mut params = CertificateParams::default();
+        let uri = format!("spiffe://{TRUST_DOMAIN}/ns/default/dc/dc1/svc/{service}");
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
+        params.extended_key_usages = SERVER.to_vec();
+        params.not_after = date_time_ymd(year, 12, 31);
+        let key = KeyPair::generate().unwrap();
+        (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
+    }
+
+    /// Returns a certificate in PEM by which this authority vouches for `other`.
+    pub fn cross_sign(&self, other: &MeshAuthority) -> String {
+        other.params.signed_by(other.issuer.key(), &self.issuer).unwrap().pem()
     }
 }
 

@@ -1,0 +1,57 @@
+//! Reads which service a certificate names.
+
+use agent_base::url::unescape;
+use rustls_pki_types::CertificateDer;
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer as _};
+
+/// What a leaf says about its owner.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ServiceId {
+    /// `spiffe://DOMAIN/ns/default/dc/DATACENTER/svc/SERVICE`, as it is in the certificate.
+    pub uri: String,
+    /// The trust domain.
+    pub domain: String,
+    /// The datacenter.
+    pub datacenter: String,
+    /// The name of the service.
+    pub service: String,
+    /// The certificate's serial number, in hex with colons.
+    pub serial: String,
+}
+
+impl ServiceId {
+    /// Reads a certificate without verifying it.
+    ///
+    /// # Errors
+    /// It does not name exactly one service. With two URIs, programs would disagree about its owner.
+    pub(super) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
+        let unreadable = || "its certificate cannot be read".to_owned();
+        let (_, read) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
+        let names = read.subject_alternative_name().map_err(|_| unreadable())?;
+        let mut uris = Vec::new();
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
+            match name {
+                GeneralName::URI(uri) => uris.push(*uri),
+                GeneralName::Invalid(..) => return Err(unreadable()),
+                _ => {}
+            }
+        }
+        let [uri] = uris[..] else {
+            return Err(format!("its certificate has {} URIs, and must have exactly one", uris.len()));
+        };
+        let id = ServiceId::parse(uri, read.raw_serial_as_string()).filter(|_| !read.is_ca());
+        id.ok_or_else(|| format!("its certificate is for {uri}, which is no service"))
+    }
+
+    /// Refuses other namespaces: no intention matches them, so they would get past a denial.
+    pub(super) fn parse(uri: &str, serial: String) -> Option<Self> {
+        let path = uri.strip_prefix("spiffe://").filter(|path| !path.contains(['?', '#']))?;
+        let [domain, "ns", "default", "dc", datacenter, "svc", service] = path.split('/').collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let decoded = |part| unescape(part, false).ok().filter(|part| !part.is_empty());
+        let (datacenter, service) = (decoded(datacenter)?, decoded(service)?);
+        Some(ServiceId { uri: uri.to_owned(), domain: domain.to_owned(), datacenter, service, serial })
+    }
+}
