@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     driver::{AgentKind, Handle},
-    watches,
+    proxy, watches,
 };
 
 /// What the servers need.
@@ -70,7 +70,11 @@ impl ApiParts<'_> {
         if let Some(audit) = self.audit(tasks)? {
             options = options.with_audit(audit);
         }
-        self.serve_web(http, https, &Api { options: Arc::new(options), ..api }, tasks);
+        let api = Api { options: Arc::new(options), ..api };
+        if config.lictor.proxies {
+            tasks.spawn(proxy::in_agent::run(api.clone(), local.clone()));
+        }
+        self.serve_web(http, https, &api, tasks);
         self.serve_dns(dns, rpc, gate)
     }
 

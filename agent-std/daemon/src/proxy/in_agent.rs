@@ -1,0 +1,115 @@
+//! The agent as the proxy of all its services of the kind `connect-proxy` (`lictor.proxies`).
+//!
+//! Each proxy has only the rights of its registration's token, as it would have in a process of its own.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use agent_api::http::{self, local::LocalAgent as _};
+use agent_base::{BoxFuture, model::NodeService};
+use bytes::Bytes;
+use hyper::Response;
+use tokio::{
+    sync::watch,
+    task::{AbortHandle, JoinSet},
+};
+
+use super::{
+    LOG,
+    api::{Agent, Api, Request},
+    config::Config,
+};
+use crate::local::Local;
+
+/// The proxy of one registration.
+struct Sidecar {
+    registration: NodeService,
+    config: watch::Sender<Option<Config>>,
+    token: watch::Sender<String>,
+    task: AbortHandle,
+}
+
+/// Starts, changes and stops proxies as the agent's registrations change. `api` must enforce ACLs.
+pub(crate) async fn run(api: http::Api, local: Arc<Local>) {
+    let settings = &api.settings;
+    let host = if settings.bind_addr.is_unspecified() { settings.advertise_addr } else { settings.bind_addr };
+    let (mut changes, mut tasks) = (local.changes(), JoinSet::new());
+    let mut sidecars: BTreeMap<String, Sidecar> = BTreeMap::new();
+    loop {
+        changes.borrow_and_update();
+        // Nothing is registered meanwhile, so that no proxy gets the token of a later registration with its ID.
+        let unchanged = local.shared.persisted.lock().await;
+        let (mut registrations, tokens) = (local.services().await, tokens(&local).await);
+        drop(unchanged);
+        let Some(mut tokens) = tokens else { return };
+        registrations.retain(|_, service| is_wanted(service));
+        for (id, sidecar) in sidecars.extract_if(.., |id, _| !registrations.contains_key(id)) {
+            log::info!(target: LOG, "stopped: proxy={id:?}");
+            sidecar.task.abort();
+        }
+        while tasks.try_join_next().is_some() {}
+        for (id, registration) in registrations {
+            let Some(token) = tokens.remove(&id) else { continue };
+            let sidecar = sidecars.entry(id).or_insert_with(|| {
+                let (config, token) = (watch::Sender::new(None), watch::Sender::new(String::new()));
+                let agent = OwnAgent { api: api.clone(), token: token.subscribe() };
+                let task = tasks.spawn(super::run(Api(Arc::new(agent)), config.subscribe()));
+                Sidecar { registration: NodeService::default(), config, token, task }
+            });
+            sidecar.token.send_if_modified(|before| std::mem::replace(before, token) != *before);
+            if sidecar.registration != registration {
+                match read(&registration).and_then(|config| config.bound_to(&[host.to_string()])) {
+                    Ok(config) => drop(sidecar.config.send_replace(Some(config))),
+                    Err(why) => log::error!(target: LOG, "the registration {} cannot be used: {why}", registration.id),
+                }
+                sidecar.registration = registration;
+            }
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// `connect proxy -register` registers only where it listens. There is nothing to run for that, and its port is taken.
+fn is_wanted(service: &NodeService) -> bool {
+    let proxy = &service.proxy;
+    let has_upstreams = proxy.upstreams.as_ref().is_some_and(|upstreams| !upstreams.is_empty());
+    service.kind == "connect-proxy"
+        && (proxy.local_service_port != 0 || has_upstreams || !proxy.destination_service_id.is_empty())
+}
+
+fn read(registration: &NodeService) -> Result<Config, String> {
+    Config::of(&serde_json::to_value(registration).map_err(|error| error.to_string())?)
+}
+
+/// Returns the token of each service by its ID. It is empty if the service has none. `None`: the agent stops.
+async fn tokens(local: &Local) -> Option<BTreeMap<String, String>> {
+    let all = local.handle.with(|agent, _| {
+        agent.local().services().map(|service| (service.id().to_owned(), service.token().to_owned())).collect()
+    });
+    all.await.ok()
+}
+
+/// This agent, with the token of one registration. If that is empty, the default token counts.
+struct OwnAgent {
+    api: http::Api,
+    token: watch::Receiver<String>,
+}
+
+impl Agent for OwnAgent {
+    /// `Cache-Control` is not needed: this agent runs a cached query again when its answer is five seconds old.
+    fn ask<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Response<Bytes>, String>> {
+        Box::pin(async move {
+            let mut tokens = self.token.clone();
+            let token = tokens.borrow_and_update().clone();
+            let answer = tokio::select! {
+                answer = self.api.ask_own(request.method.clone(), &request.target, &token, request.body.clone()) => answer,
+                // The read begins again with the new token, for which the agent has other answers and indexes.
+                Ok(()) = tokens.changed(), if request.blocks => return Err("its token has changed".to_owned()),
+            };
+            let head = Response::builder().status(answer.status);
+            let head = if answer.index > 0 { head.header("x-consul-index", answer.index) } else { head };
+            head.body(answer.body).map_err(|error| error.to_string())
+        })
+    }
+}

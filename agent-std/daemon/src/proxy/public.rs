@@ -1,0 +1,155 @@
+//! Connections from other services: the handshake, the judgement, and only then the proxy's own service.
+
+use std::{sync::Arc, time::Duration};
+
+use agent_base::{connect::Stream, logging::Seldom};
+use agent_rpc::tls::mesh::ServiceId;
+use tokio::{
+    net::TcpStream,
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::{sleep, timeout},
+};
+
+use super::{
+    Address, Proxy,
+    callers::Admission,
+    relay::relay,
+    socket::{self, Socket},
+};
+
+/// Maximum number of connections of one listener that are not judged yet. Each may take 64 KB for a message of its
+/// handshake. Further ones wait in the system's backlog.
+pub(super) const MAX_HANDSHAKES: usize = if cfg!(test) { 32 } else { 1024 };
+/// While others wait for room, a handshake has only this long. So silent connections cannot keep callers out for the
+/// whole `handshake_timeout_ms`.
+const CROWDED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The room of a connection that is not judged yet.
+pub(super) type Handshake = OwnedSemaphorePermit;
+
+/// The side of a public listener.
+pub(super) struct Public {
+    proxy: Arc<Proxy>,
+    local: Address,
+    handshakes: Arc<Semaphore>,
+    is_crowded: watch::Sender<bool>,
+    /// Each kind of failure has its own lines in the log, so that strangers cannot hide the others.
+    failed_handshakes: Seldom,
+    refusals: Seldom,
+    local_failures: Seldom,
+}
+
+impl Public {
+    pub fn new(proxy: Arc<Proxy>, local: Address) -> Self {
+        Public {
+            proxy,
+            local,
+            handshakes: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
+            is_crowded: watch::Sender::new(false),
+            failed_handshakes: Seldom::new(),
+            refusals: Seldom::new(),
+            local_failures: Seldom::new(),
+        }
+    }
+
+    /// Waits until another handshake may begin.
+    pub async fn room(&self) -> Option<Handshake> {
+        let is_crowded = self.handshakes.available_permits() == 0;
+        self.is_crowded.send_if_modified(|before| std::mem::replace(before, is_crowded) != is_crowded);
+        self.handshakes.clone().acquire_owned().await.ok()
+    }
+
+    /// Serves a connection until it ends, or until its caller is denied.
+    pub async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        handshake: Option<Handshake>,
+        handshake_timeout: Duration,
+        connect_timeout: Duration,
+    ) {
+        socket::prepare(&stream);
+        let mut socket = Socket::new(stream);
+        // An open connection does not keep the memory that its first steps need.
+        let is_refused = match Box::pin(self.open(&mut socket, handshake, handshake_timeout, connect_timeout)).await {
+            Ok((mut caller, mut local, admission)) => tokio::select! {
+                biased;
+                () = admission.revoked() => true,
+                () = relay(&mut caller, &mut local) => false,
+            },
+            Err(Failure::Refused) => true,
+            Err(Failure::Handshake) => false,
+        };
+        if is_refused {
+            socket.reset();
+        }
+    }
+
+    async fn open<'a>(
+        &self,
+        socket: &'a mut Socket,
+        handshake: Option<Handshake>,
+        handshake_timeout: Duration,
+        connect_timeout: Duration,
+    ) -> Result<(Box<dyn Stream + 'a>, TcpStream, Admission), Failure> {
+        let from = socket.peer();
+        let crowded = async {
+            sleep(CROWDED_TIMEOUT).await;
+            let _ = self.is_crowded.subscribe().wait_for(|is_crowded| *is_crowded).await;
+        };
+        let accepted = tokio::select! {
+            accepted = timeout(handshake_timeout, self.handshake(socket)) => {
+                accepted.unwrap_or_else(|_| Err("it has not finished within handshake_timeout_ms".to_owned()))
+            }
+            () = crowded => Err(format!("it is slow, and {MAX_HANDSHAKES} handshakes are under way")),
+        };
+        let (stream, caller) = match accepted {
+            Ok(accepted) => accepted.ok_or(Failure::Handshake)?,
+            Err(why) => {
+                self.warn(&self.failed_handshakes, format!("a handshake has failed: from={from} error={why:?}"));
+                return Err(Failure::Handshake);
+            }
+        };
+        let admission = self.proxy.callers.admit(&self.proxy, &caller).await.map_err(|why| {
+            let caller = &caller.service;
+            self.warn(&self.refusals, format!("a caller is refused: caller={caller:?} from={from} reason={why:?}"));
+            Failure::Refused
+        })?;
+        drop(handshake);
+        let local = self.connect(connect_timeout).await.map_err(|why| {
+            let text = format!("the service cannot be reached: address={} error={why:?}", self.local);
+            self.warn(&self.local_failures, text);
+            Failure::Refused
+        })?;
+        Ok((stream, local, admission))
+    }
+
+    /// Returns `None` if the other side closes without a word, as the sidecar's check does.
+    async fn handshake<'a>(&self, socket: &'a mut Socket) -> Result<Option<(Box<dyn Stream + 'a>, ServiceId)>, String> {
+        if !socket.begins().await {
+            return Ok(None);
+        }
+        let Proxy { identity, api, service, .. } = &*self.proxy;
+        let (stream, caller) = identity.current(api, service).await?.accept(socket).await?;
+        Ok(Some((Box::new(stream), caller)))
+    }
+
+    async fn connect(&self, limit: Duration) -> Result<TcpStream, String> {
+        if self.local.port == 0 {
+            return Err("its registration has no port".to_owned());
+        }
+        let late = |_| "no answer within local_connect_timeout_ms".to_owned();
+        timeout(limit, socket::connect(&self.local)).await.map_err(late)?
+    }
+
+    fn warn(&self, kind: &Seldom, text: String) {
+        super::warn(kind, &self.proxy.service, &text);
+    }
+}
+
+/// Why a connection is not passed on. It is in the log.
+enum Failure {
+    /// The alert of TLS, if there is one, has told the other side.
+    Handshake,
+    /// The other side believes that it is connected.
+    Refused,
+}

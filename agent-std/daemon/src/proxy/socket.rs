@@ -1,0 +1,105 @@
+//! The TCP connections of a proxy.
+
+use std::{
+    io::{self, IoSlice},
+    mem::MaybeUninit,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use agent_base::{connect::keep_alive, text::io_error_text};
+use bytes::{Buf as _, Bytes};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+
+use super::{Address, relay::CHUNK};
+
+/// A connection below TLS. rustls reads 4 KB at a time, so this reads more with each system call and keeps the rest.
+/// It has no buffer while it is idle.
+pub(super) struct Socket {
+    stream: TcpStream,
+    ahead: Bytes,
+}
+
+/// Connects to an address, or to any address of a host name.
+pub(super) async fn connect(address: &Address) -> Result<TcpStream, String> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
+    stream.inspect(prepare).map_err(|error| io_error_text(&error))
+}
+
+/// Sets the options that every connection has. It also works without them.
+pub(super) fn prepare(stream: &TcpStream) {
+    // The programs at both ends have already decided when to send.
+    let _ = stream.set_nodelay(true);
+    let _ = keep_alive(stream);
+}
+
+impl Socket {
+    pub fn new(stream: TcpStream) -> Self {
+        Socket { stream, ahead: Bytes::new() }
+    }
+
+    /// Waits for the first byte. Returns false if the connection ends without one.
+    pub async fn begins(&self) -> bool {
+        matches!(self.stream.peek(&mut [0]).await, Ok(1..))
+    }
+
+    /// The address of the other side, for the log.
+    pub fn peer(&self) -> String {
+        self.stream.peer_addr().map_or_else(|_| "unknown".to_owned(), |address| address.to_string())
+    }
+
+    /// Makes the connection end with a reset, so that the other side cannot take it for a half-closed one.
+    pub fn reset(&self) {
+        let _ = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.ahead.is_empty() {
+            let mut space = [MaybeUninit::uninit(); CHUNK];
+            let mut read = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut read))?;
+            let (now, later) = read.filled().split_at(read.filled().len().min(buf.remaining()));
+            buf.put_slice(now);
+            self.ahead = Bytes::copy_from_slice(later);
+        } else if self.ahead.len() <= buf.remaining() {
+            buf.put_slice(&std::mem::take(&mut self.ahead));
+        } else {
+            let count = buf.remaining();
+            buf.put_slice(&self.ahead[..count]);
+            self.ahead.advance(count);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
