@@ -4,7 +4,10 @@
 use std::sync::{Arc, Mutex};
 
 use agent_base::text::io_error_text;
-use agent_daemon::http_client::{Endpoint, endpoint};
+use agent_daemon::{
+    http_client::{Endpoint, endpoint},
+    proxy::RemoteAgent,
+};
 use agent_rpc::tls::{WebOptions, WebTls};
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -125,6 +128,12 @@ impl Client {
     #[must_use]
     pub fn with_progress(self, progress: ProgressBar) -> Self {
         Client { progress, ..self }
+    }
+
+    /// Returns the same agent for a proxy, which keeps its connections open.
+    pub(super) fn into_agent(self) -> RemoteAgent {
+        let Remote { endpoint, token, basic_auth, .. } = self.remote;
+        RemoteAgent::new(endpoint, token, basic_auth)
     }
 
     /// Sends a GET request and decodes the answer.

@@ -1,6 +1,7 @@
 //! `connect`: the commands of the service mesh. Those that need Envoy only say what to use instead.
 
 pub(super) mod ca;
+pub(super) mod proxy;
 
 use super::{CommandKind, Spec};
 
