@@ -55,6 +55,22 @@ impl Agent<'_> {
         self.finish_command(now, done.map(|()| None)).map(drop)
     }
 
+    /// Like [`Command::Register`], for a service that takes part in the service mesh. `fields` is a msgpack map with
+    /// any of `Kind`, `Proxy`, `Connect` and `LocallyRegisteredAsSidecar`, as `Catalog.Register` carries them.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. Nothing was changed.
+    #[cfg(feature = "mesh")]
+    pub fn register_in_mesh(
+        &mut self,
+        now: Instant,
+        def: &crate::local::ServiceDef<'_>,
+        fields: &[u8],
+    ) -> Result<(), CommandError> {
+        let done = self.local.register_with(now, &mut self.rng, def, crate::local::mesh::MeshFields::of(fields)?);
+        self.finish_command(now, done.map(|()| None)).map(drop)
+    }
+
     fn set_address(&mut self, now: Instant, address: SocketAddr) -> Result<Ticket, CommandError> {
         let moves = address != self.pool.own_address();
         let done = self.pool.set_address(now, address);

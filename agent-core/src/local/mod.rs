@@ -5,6 +5,7 @@
 //! service.rs   record and view of a service             ├─ tables and one arena (arena.rs), all lent
 //! check.rs     the same of a check, and its runs        │
 //! slot.rs      what both have in common                 ┘
+//! mesh.rs      the fields of a record that only services in the service mesh have
 //! target.rs    the other side of TCP and HTTP checks
 //! state.rs     health and output of checks as they change, and when a service that stays critical is removed
 //! sync.rs      anti-entropy: what differs from the catalog, and which call comes next (rpc.md §7)
@@ -19,6 +20,7 @@ mod arena;
 mod check;
 pub(crate) mod due;
 mod log_lines;
+pub(crate) mod mesh;
 mod register;
 mod service;
 mod slot;

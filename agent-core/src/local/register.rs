@@ -7,7 +7,9 @@ use super::{
     CHECK, CheckDef, CheckType, HTTP, Key, Local, MAX_ID, ServiceDef, Slot, TCP, Url,
     arena::Arena,
     check::{self, Plan, STATE},
-    id_key, service,
+    id_key,
+    mesh::MeshFields,
+    service,
     slot::{alone, flag},
 };
 use crate::{
@@ -37,6 +39,17 @@ impl Local<'_> {
     /// # Errors
     /// `Invalid` says what is wrong with the definition, `Full` which region has no room. Nothing was changed.
     pub fn register(&mut self, now: Instant, rng: &mut Rng, def: &ServiceDef<'_>) -> Result<(), CommandError> {
+        self.register_with(now, rng, def, MeshFields::NONE)
+    }
+
+    /// Like [`Local::register`], for a service whose record has these fields, too.
+    pub(crate) fn register_with(
+        &mut self,
+        now: Instant,
+        rng: &mut Rng,
+        def: &ServiceDef<'_>,
+        mesh: MeshFields<'_>,
+    ) -> Result<(), CommandError> {
         let id = if def.id.is_empty() { def.name } else { def.id };
         if def.name.is_empty() {
             return Err(CommandError::invalid("Missing service name"));
@@ -48,7 +61,7 @@ impl Local<'_> {
         if def.tags.len() > 0xffff || def.meta.len() > 64 {
             return Err(CommandError::invalid("too many tags or metadata entries"));
         }
-        self.put(now, rng, Some(def), id, def.checks, flag::SERVICE_TOKEN)
+        self.put(now, rng, Some((def, mesh)), id, def.checks, flag::SERVICE_TOKEN)
     }
 
     /// Registers or replaces a check. A replaced check keeps its state and output.
@@ -77,7 +90,7 @@ impl Local<'_> {
         &mut self,
         now: Instant,
         rng: &mut Rng,
-        service: Option<&ServiceDef<'_>>,
+        service: Option<(&ServiceDef<'_>, MeshFields<'_>)>,
         id: &str,
         checks: &[CheckDef<'_>],
         flags: u16,
@@ -89,8 +102,8 @@ impl Local<'_> {
         // The first pass checks that everything is valid and fits, the second one writes it.
         for &writes in &[false, true] {
             let (mut bytes, mut new) = (0, [0; 2]);
-            if let Some(def) = service {
-                let emit = |w: &mut Writer<'_>| service::emit(w, def, id);
+            if let Some((def, mesh)) = service {
+                let emit = move |w: &mut Writer<'_>| service::emit(w, def, id, mesh);
                 let (len, record) = measure(&emit);
                 if len - record > self.record_limit {
                     return Err(CommandError::Full("a call's buffer"));
@@ -106,7 +119,7 @@ impl Local<'_> {
             for (nth, def) in checks.iter().enumerate() {
                 // Defaults as in Consul (http.md §5 "Defaults").
                 let (mut ids, mut name) = match service {
-                    Some(service) => (["service:", id], ["Service '", service.name, "' check"]),
+                    Some((service, _)) => (["service:", id], ["Service '", service.name, "' check"]),
                     None => ([def.name, ""], [def.id, "", ""]),
                 };
                 let mut own = Text::<MAX_ID>::EMPTY;

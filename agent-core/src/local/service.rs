@@ -2,6 +2,7 @@
 
 use super::{
     ServiceDef, Slot,
+    mesh::MeshFields,
     slot::{field, flag, number, text, token},
 };
 use crate::wire::{
@@ -76,6 +77,13 @@ impl<'a> Service<'a> {
         field(self.record, "EnableTagOverride").and_then(|mut value| value.bool().ok()).unwrap_or(false)
     }
 
+    /// The msgpack map that the catalog gets. It includes the fields that were given to
+    /// [`Agent::register_in_mesh`](crate::agent::Agent::register_in_mesh).
+    #[cfg(feature = "mesh")]
+    pub fn record(&self) -> &'a [u8] {
+        super::slot::alone(self.record)
+    }
+
     /// Its own ACL token, which must never be shown. If this is empty, the agent's token is used.
     pub fn token(&self) -> &'a str {
         token(self.block)
@@ -96,12 +104,13 @@ impl<'a> Service<'a> {
 /// Writes the block of `def` with the id `id`, and returns where its record begins. Empty containers are written too,
 /// as in Consul. Default weights are written because the server would otherwise add them, and every comparison would
 /// find a difference.
-pub(super) fn emit(w: &mut Writer<'_>, def: &ServiceDef<'_>, id: &str) -> usize {
+pub(super) fn emit(w: &mut Writer<'_>, def: &ServiceDef<'_>, id: &str, mesh: MeshFields<'_>) -> usize {
     w.text(def.token);
     let record = w.len();
     let keys =
         keys!("Address", "EnableTagOverride", "ID", "Meta", "Port", "Service", "TaggedAddresses", "Tags", "Weights");
-    let mut entries = Entries::new(w, keys);
+    let (count, more) = mesh.entries();
+    let mut entries = Entries::and(w, keys, count);
     pairs(entries.text(def.address).bool(def.enable_tag_override).text(id).value(), def.meta);
     let addresses = entries.uint(def.port.into()).text(def.name).value();
     addresses.map(def.tagged_addresses.len());
@@ -114,5 +123,8 @@ pub(super) fn emit(w: &mut Writer<'_>, def: &ServiceDef<'_>, id: &str) -> usize 
     def.tags.iter().for_each(|tag| tags.text(tag));
     let (passing, warning) = if def.weights == (0, 0) { (1, 1) } else { def.weights };
     Entries::new(entries.value(), keys!("Passing", "Warning")).uint(passing.into()).uint(warning.into());
+    if count > 0 {
+        w.bytes(more);
+    }
     record
 }

@@ -95,3 +95,40 @@ fn a_new_leader_gets_waiting_registrations_soon() {
         assert_eq!(world.server.take_methods().contains(&"Register".into()), announced);
     }
 }
+
+#[cfg(feature = "mesh")]
+#[test]
+fn a_proxy_is_written_again_only_if_the_catalog_differs() {
+    use serde_json::json;
+
+    use crate::rpc::fake::pack;
+
+    let mut world = World::new(true);
+    let def = ServiceDef { name: "proxy", port: 80, ..ServiceDef::default() };
+    let deep = (0..20).fold(json!(1), |inner, _| json!({ "a": inner }));
+    let upstream = json!({ "DestinationName": "db", "Config": { "limits": { "most": 5 }, "deep": deep } });
+    let fields = json!({ "Kind": "connect-proxy", "Proxy": { "Upstreams": [upstream] } });
+    for wrong in [json!({ "ID": "other" }), json!([])] {
+        assert!(world.agent.register_in_mesh(world.now, &def, &pack(&wrong)).is_err(), "{wrong}");
+    }
+    world.agent.register_in_mesh(world.now, &def, &pack(&fields)).unwrap();
+    world.meet_server();
+    world.run(secs(5));
+    let written = world.server.services["proxy"].clone();
+    assert_eq!((&written["Kind"], &written["Proxy"]), (&fields["Kind"], &fields["Proxy"]));
+
+    // Servers add empty fields.
+    let stored = world.server.services.get_mut("proxy").unwrap();
+    stored["Connect"] = json!({ "Native": false, "SidecarService": null });
+    stored["Proxy"]["Upstreams"][0]["MeshGateway"] = json!({ "Mode": "" });
+    world.server.take_methods();
+    world.run(secs(300));
+    let methods = world.server.take_methods();
+    assert!(methods.iter().any(|it| it == "NodeServiceList") && methods.iter().all(|it| it != "Register"));
+
+    for (path, value) in [("/Kind", json!("")), ("/Proxy/Upstreams/0/Config/limits/most", json!(6))] {
+        *world.server.services.get_mut("proxy").unwrap().pointer_mut(path).unwrap() = value;
+        world.run(secs(300));
+        assert_eq!(world.server.services["proxy"], written, "{path}");
+    }
+}

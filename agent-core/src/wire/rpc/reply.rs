@@ -19,7 +19,10 @@ use crate::{
 
 /// Maximum number of nested containers around a value that we need. The deepest such value is inside six: reply,
 /// NodeServices, Services, service, TaggedAddresses, entry (rpc.md §9 "Streaming decoder"). Two levels are spare.
-const DEPTH: usize = 8;
+const DEPTH: usize = if cfg!(feature = "mesh") { 4 + MESH_DEPTH } else { 8 };
+/// Number of nested containers in a service's `Proxy` that are compared. The settings of an upstream are inside four:
+/// Proxy, Upstreams, upstream, Config. The service itself is the fourth container of a reply.
+const MESH_DEPTH: usize = 8;
 
 /// A reply is two values.
 const VALUES: u8 = 2;
@@ -114,6 +117,9 @@ pub(super) enum Place {
     Field,
     /// A value that is part of [`Digest::apart`], with everything inside it.
     Apart,
+    /// Like `Field`, but empty and zero values never count: servers return fields of `Proxy` that nobody has given.
+    #[cfg(feature = "mesh")]
+    Mesh,
     /// The key of a map's entry.
     Key,
     /// Not wanted.
@@ -131,7 +137,7 @@ const fn sign(path: u64) -> u32 {
     (path >> 32) as u32
 }
 
-const ENTRIES: [(u32, Place); 42] = [
+const ENTRIES: &[(u32, Place)] = &[
     entry(Place::Top, "Error", Place::Error),
     entry(Place::Top, "Seq", Place::Seq),
     entry(Place::Top, "Index", Place::Index),
@@ -166,6 +172,12 @@ const ENTRIES: [(u32, Place); 42] = [
     entry(Place::Record, "Meta", Place::Field),
     entry(Place::Record, "TaggedAddresses", Place::Field),
     entry(Place::Record, "Weights", Place::Field),
+    #[cfg(feature = "mesh")]
+    entry(Place::Record, "Kind", Place::Field),
+    #[cfg(feature = "mesh")]
+    entry(Place::Record, "Proxy", Place::Mesh),
+    #[cfg(feature = "mesh")]
+    entry(Place::Record, "Connect", Place::Mesh),
     entry(Place::Record, "CheckID", Place::Id),
     entry(Place::Record, "Name", Place::Field),
     entry(Place::Record, "Status", Place::Field),
@@ -328,6 +340,13 @@ impl Reply {
         self.stack.get_mut(top)
     }
 
+    /// Counts the containers around the current value that are in `Proxy` or `Connect`. Our own record has fewer other
+    /// containers around it than the one in a reply, and both must be compared to the same depth.
+    #[cfg(feature = "mesh")]
+    fn mesh_depth(&self) -> usize {
+        self.stack.iter().take(self.depth.into()).filter(|level| level.place == Place::Mesh).count()
+    }
+
     fn on_head(&mut self, head: Head) -> Result<(), Error> {
         if self.skip > 0 {
             self.skip = (self.skip - 1).saturating_add(head.values());
@@ -355,6 +374,8 @@ impl Reply {
             Kind::Raw => return Ok(()),
             Kind::Map | Kind::Array => {
                 let is_compared = matches!(place, Place::Field | Place::Apart);
+                #[cfg(feature = "mesh")]
+                let is_compared = is_compared || (place == Place::Mesh && self.mesh_depth() < MESH_DEPTH);
                 let is_known = (place as u8) < Place::Error as u8;
                 match self.stack.get_mut(usize::from(self.depth)) {
                     Some(level) if is_known || is_compared => {
@@ -395,6 +416,8 @@ impl Reply {
             Place::Records => Place::Record,
             Place::Entries => Place::Entry,
             Place::Field | Place::Apart => place,
+            #[cfg(feature = "mesh")]
+            Place::Mesh => place,
             _ => {
                 let sign = sign(self.hash);
                 SIGNS.iter().position(|&known| known == sign).map_or(Place::Skip, |nth| PLACES[nth])
@@ -445,6 +468,8 @@ impl Reply {
                     *part = part.wrapping_add(finish(hash));
                 }
             }
+            #[cfg(feature = "mesh")]
+            Place::Mesh if !zero => self.digest.fields = self.digest.fields.wrapping_add(finish(hash)),
             _ => {}
         }
         self.place = Place::Skip;
