@@ -29,7 +29,26 @@ const PROXY: Shape = Fields(&[
     ("DestinationServiceID", Text),
     ("LocalServiceAddress", Text),
     ("LocalServicePort", Number),
-    ("MeshGateway", Fields(&[("Mode", Text)])),
+    ("Upstreams", List(&UPSTREAM)),
+    ("MeshGateway", MESH_GATEWAY),
+    ("Expose", Fields(&[("Checks", Bool), ("Paths", List(&EXPOSED))])),
+]);
+const MESH_GATEWAY: Shape = Fields(&[("Mode", Text)]);
+const UPSTREAM: Shape = Fields(&[
+    ("DestinationType", Text),
+    ("DestinationNamespace", Text),
+    ("DestinationName", Text),
+    ("Datacenter", Text),
+    ("LocalBindAddress", Text),
+    ("LocalBindPort", Number),
+    ("MeshGateway", MESH_GATEWAY),
+]);
+const EXPOSED: Shape = Fields(&[
+    ("ListenerPort", Number),
+    ("Path", Text),
+    ("LocalPathPort", Number),
+    ("Protocol", Text),
+    ("ParsedFromCheck", Bool),
 ]);
 
 /// A node.

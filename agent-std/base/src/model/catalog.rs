@@ -5,6 +5,10 @@ use serde_json::Value;
 
 use super::{HealthCheck, Map, QueryMeta, QueryOptions, QuerySource, is_zero};
 
+mod mesh;
+
+pub use mesh::*;
+
 /// A node of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -72,9 +76,9 @@ pub struct NodeService {
     pub weights: Option<Weights>,
     /// Whether the tags in the catalog take precedence over the agent's tags.
     pub enable_tag_override: bool,
-    /// Proxy configuration. It is only stored for others, because this program runs no proxies.
+    /// Proxy configuration.
     pub proxy: Proxy,
-    /// Settings for the service mesh, only stored for others.
+    /// Settings for the service mesh.
     pub connect: Connect,
     /// Whether the agent created the service from the sidecar definition of another service. Only that agent uses this
     /// field, and Consul's JSON does not have it.
@@ -131,82 +135,6 @@ pub struct Weights {
 impl Weights {
     /// The weights that servers use if a registration has none.
     pub const ONE: Weights = Weights { passing: 1, warning: 1 };
-}
-
-/// Proxy configuration.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Proxy {
-    /// Name of the service behind the proxy.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub destination_service_name: String,
-    /// Id of the instance behind the proxy.
-    #[serde(skip_serializing_if = "is_zero", rename = "DestinationServiceID")]
-    pub destination_service_id: String,
-    /// Address at which that instance listens.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub local_service_address: String,
-    /// Port at which that instance listens.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub local_service_port: i64,
-    /// The proxy's own settings, in any form.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub config: Option<Map<Value>>,
-    /// Services that are called through the proxy, in any form.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upstreams: Option<Vec<Value>>,
-    /// Mesh gateway mode.
-    pub mesh_gateway: MeshGateway,
-    /// Paths that can be reached without the mesh.
-    pub expose: Expose,
-    /// Fields of later versions.
-    #[serde(flatten, deserialize_with = "later")]
-    pub later: LaterFields,
-}
-
-#[cfg(any(test, feature = "testing"))]
-impl Proxy {
-    /// Returns a configuration with this many nested containers, at least two.
-    pub fn nested(levels: u32) -> Self {
-        let inner = (2..levels).fold(serde_json::json!([]), |inner, _| serde_json::json!([inner]));
-        Proxy { config: Some([("a".to_owned(), inner)].into()), ..Proxy::default() }
-    }
-}
-
-/// Mesh gateway mode.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct MeshGateway {
-    /// Mode.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub mode: String,
-}
-
-/// Paths that can be reached without the mesh.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Expose {
-    /// Whether the paths of the service's checks are exposed.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub checks: bool,
-    /// Exposed paths, in any form.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub paths: Option<Vec<Value>>,
-}
-
-/// Settings of a service for the service mesh.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Connect {
-    /// Whether the service supports the mesh's TLS itself.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub native: bool,
-    /// Definition of a sidecar, in any form.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sidecar_service: Option<Value>,
-    /// Fields of later versions.
-    #[serde(flatten, deserialize_with = "later")]
-    pub later: LaterFields,
 }
 
 /// A service together with the fields of its node, but without its checks.

@@ -47,7 +47,7 @@ fn require_rights(may: &dyn Authorizer, request: &RegisterRequest, state: &State
     let new = request.service.as_ref();
     if let Some(service) = new {
         // The new service may replace one with the same id and another name.
-        let names = [Some(service.service.as_str()), known_name(&service.id)];
+        let names = [Some(service.service.as_str()), known_name(&service.id), service.destination()];
         names.into_iter().flatten().try_for_each(|name| may.require(Access::Write, Resource::Service(name)))?;
     }
     for check in checks().filter(|check| !check.service_id.is_empty()) {
@@ -229,7 +229,7 @@ pub(crate) fn matching_instances<'a>(
     args: &ServiceRequest,
 ) -> (u64, Vec<(&'a NodeEntry, &'a ServiceRecord)>) {
     let wanted = |(node, service): &(&NodeEntry, &ServiceRecord)| {
-        // There is no service mesh, so no ingress gateway serves this service.
+        // Gateways need Envoy, so no ingress gateway serves this service.
         !args.ingress
             && has_meta(node.node.meta.as_ref(), args.node_meta_filters.as_ref())
             && has_tags(service, args)
@@ -242,7 +242,7 @@ pub(crate) fn matching_instances<'a>(
     }
     if args.connect {
         let mesh = all().filter(|(_, service)| {
-            (service.kind() == "connect-proxy" && service.stands_for().eq_ignore_ascii_case(&args.service_name))
+            (service.kind() == CONNECT_PROXY && service.stands_for().eq_ignore_ascii_case(&args.service_name))
                 || (service.is_native() && service.name().eq_ignore_ascii_case(&args.service_name))
         });
         return (state.catalog_index(), mesh.filter(wanted).collect());

@@ -190,13 +190,14 @@ fn size_of_read(may: &dyn Authorizer, op: &TxnOp, state: &State, most: usize) ->
 }
 
 /// Whether a token may change a service. An operation names a service by its ID, and the service that has this ID now
-/// may have another name. So the token needs the rights for both names.
+/// may have another name. So the token needs the rights for both names, and for the destination of a proxy.
 fn may_change_service(may: &dyn Authorizer, op: &TxnServiceOp, state: &State) -> bool {
     let given = op.service.service.as_str();
     let id = if op.service.id.is_empty() { given } else { &op.service.id };
     let known = state.node(&op.node).and_then(|entry| entry.services.get(id)).map(|service| service.name());
     let given = Some(given).filter(|name| !name.is_empty() || known.is_none());
-    given.into_iter().chain(known).all(|name| may.allows(Access::Write, Resource::Service(name)))
+    let mut names = given.into_iter().chain(known).chain(op.service.destination());
+    names.all(|name| may.allows(Access::Write, Resource::Service(name)))
 }
 
 /// Whether a token may change a check. A check of a service needs the right to change the service, any other the right

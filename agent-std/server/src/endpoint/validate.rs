@@ -1,10 +1,8 @@
 //! Validation that Consul lacks. It refuses oversized or malformed names, ids, keys and metadata before they are
-//! replicated. Otherwise every server would store them, and every client would have to handle them.
+//! replicated. Otherwise every server would store them, and every client would have to handle them. Proxies and
+//! gateways are checked as Consul does it.
 
 use std::collections::BTreeSet;
-
-use agent_base::config_entry::MAX_DEPTH;
-use serde_json::Value;
 
 use super::*;
 
@@ -74,32 +72,10 @@ fn service(service: &NodeService) -> Result<(), String> {
     name("service name", &service.service)?;
     name("service ID", &service.id)?;
     name("service address", &service.address)?;
-    let Proxy { config, upstreams, expose, .. } = &service.proxy;
-    levels("Proxy.Config", config.iter().flat_map(|config| config.values()))?;
-    levels("Proxy.Upstreams", upstreams.iter().flatten())?;
-    levels("Proxy.Expose.Paths", expose.paths.iter().flatten())?;
-    levels("Connect", &service.connect.sidecar_service)?;
-    let later = [&service.later, &service.proxy.later, &service.connect.later];
-    later.into_iter().flatten().try_for_each(|(name, value)| levels(name, [value]))?;
+    service.check_depth()?;
+    service.check_mesh()?;
     // Consul's servers stop when they read a snapshot with service metadata that breaks these rules.
     service.meta.as_ref().map_or(Ok(()), agent_config::meta::check)
-}
-
-/// Checks the nesting depth of a field that may contain any JSON. `values` are the parts of the field. Answers and
-/// snapshots add levels of their own, and their readers have a limit.
-fn levels<'a>(what: &str, values: impl IntoIterator<Item = &'a Value>) -> Result<(), String> {
-    fn fits(value: &Value, levels: u32) -> bool {
-        let Some(below) = levels.checked_sub(1) else { return false };
-        match value {
-            Value::Array(items) => items.iter().all(|item| fits(item, below)),
-            Value::Object(map) => map.values().all(|inner| fits(inner, below)),
-            _ => true,
-        }
-    }
-    match values.into_iter().all(|value| fits(value, MAX_DEPTH - 1)) {
-        true => Ok(()),
-        false => Err(format!("{what} has more than {MAX_DEPTH} levels: use fewer")),
-    }
 }
 
 fn check(check: &HealthCheck) -> Result<(), String> {

@@ -38,7 +38,8 @@ async fn queries_for_the_mesh_return_proxies() {
     let (server, _) = fake_consensus::server();
     let rpc = Rpc::new(server);
     let proxy = Proxy { destination_service_name: "web".into(), ..<_>::default() };
-    let sidecar = NodeService { kind: "connect-proxy".into(), service: "sidecar".into(), proxy, ..<_>::default() };
+    let sidecar =
+        NodeService { kind: "connect-proxy".into(), service: "sidecar".into(), port: 1, proxy, ..<_>::default() };
     for request in [web("n1", "v1"), RegisterRequest { service: Some(sidecar), ..web("n1", "") }] {
         let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
     }
@@ -53,6 +54,32 @@ async fn queries_for_the_mesh_return_proxies() {
     let nameless = QueryExecuteRemoteRequest { connect: true, ..<_>::default() };
     let reply: QueryExecuteReply = rpc.call("PreparedQuery.ExecuteRemote", &nameless).await.unwrap();
     assert_eq!(reply.nodes, Some(vec![]));
+}
+
+#[tokio::test]
+async fn a_proxy_must_be_valid_and_needs_the_right_to_its_destination() {
+    let (server, _) = fake_consensus::server();
+    let rpc = Rpc::new(fake_consensus::guarded_by(&server, std::sync::Arc::new(fake_consensus::Mine)));
+    let upstreams = |upstream| Some(vec![upstream]);
+    for (destination, upstreams, why) in [
+        ("mine", upstreams(serde_json::json!({"destination_name": "db", "local_bind_port": 1})), None),
+        ("other", None, Some("Permission denied")),
+        ("", None, Some("Proxy.DestinationServiceName must be non-empty")),
+        ("mine", upstreams(serde_json::json!({"DestinationName": "db"})), Some("local bind port cannot be zero")),
+    ] {
+        let proxy = Proxy { destination_service_name: destination.into(), upstreams, ..<_>::default() };
+        let service =
+            NodeService { kind: CONNECT_PROXY.into(), service: "mine-proxy".into(), port: 1, proxy, ..<_>::default() };
+        let request = RegisterRequest { service: Some(service.clone()), token: "mine".into(), ..web("mine", "") };
+        let registered = rpc.call::<_, Empty>("Catalog.Register", &request).await.err().map(|error| error.to_string());
+        let op = serde_json::json!({"Service": {"Verb": "set", "Node": "mine", "Service": service}});
+        let request = serde_json::json!({"Datacenter": "dc1", "Token": "mine", "Ops": [op]});
+        let done: TxnReply = rpc.call("Txn.Apply", &request).await.unwrap();
+        for error in [registered, done.errors.unwrap_or_default().pop().map(|error| error.what)] {
+            assert_eq!(error.is_some(), why.is_some(), "{destination}: {error:?}");
+            assert!(error.unwrap_or_default().contains(why.unwrap_or_default()), "{why:?}");
+        }
+    }
 }
 
 #[tokio::test]
