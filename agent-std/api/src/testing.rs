@@ -146,7 +146,7 @@ impl LocalAgent for Local {
             port: service.port.into(),
             meta: Some(service.meta.clone().into_iter().collect()),
             weights: Some(Weights { passing: service.weights.0.into(), warning: service.weights.1.into() }),
-            ..NodeService::default()
+            ..service.mesh.clone().into_service()
         };
         self.services.lock().unwrap().insert(service.id.clone(), known);
         self.changes.send_modify(|count| *count += 1);

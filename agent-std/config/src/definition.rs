@@ -5,12 +5,16 @@
 //! same before the first step.
 
 mod check;
+mod mesh;
 mod raw_check;
 mod service;
+mod sidecar;
 mod url;
 
 pub use check::{
     Check, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, SCRIPT_TIMEOUT, UnsupportedKind, remote_scripts_off,
 };
+pub use mesh::Mesh;
 pub use raw_check::RawCheck;
 pub use service::{RawService, Service};
+pub use sidecar::{owner_id, sidecar_id};

@@ -5,10 +5,20 @@ use agent_base::config_entry::ConfigEntry;
 use super::{Keys, problems::ErrorList};
 use crate::definition::{Check, Service};
 
-/// The services: those of `services`, and then those of `service`.
+/// The services: those of `services`, and then those of `service`. Each is followed by its sidecar, if it has one.
 pub(super) fn services(keys: &Keys, found: &mut ErrorList) -> Vec<Service> {
-    let raw = keys.services.iter().chain(&keys.service).cloned().enumerate();
-    raw.filter_map(|(index, raw)| found.keep(raw.resolve().map_err(|why| format!("service[{index}]: {why}")))).collect()
+    let mut services: Vec<Service> = Vec::new();
+    for (index, raw) in keys.services.iter().chain(&keys.service).cloned().enumerate() {
+        let Some(mut service) = found.keep(raw.resolve().map_err(|why| format!("service[{index}]: {why}"))) else {
+            continue;
+        };
+        // The last definition of a service decides whether it has a sidecar.
+        services.retain(|earlier| earlier.sidecar_of() != Some(&service.id));
+        let sidecar = service.take_sidecar();
+        services.push(service);
+        services.extend(sidecar);
+    }
+    services
 }
 
 /// The checks of the node, and those that name a service.

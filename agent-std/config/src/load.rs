@@ -122,7 +122,6 @@ pub fn read_all(sources: &Sources) -> Result<Loaded, String> {
         let name = format!("flags-{number}.hcl");
         merge(&mut merged, read_one(&name, text.as_bytes(), Format::Hcl, &mut warnings)?);
     }
-    warnings.extend(definitions.about_mesh());
     Ok(Loaded { warnings, definitions, ..Loaded::from_json(merged)? })
 }
 

@@ -5,7 +5,6 @@
 //! files are left as they are, and never read again.
 
 use std::{
-    collections::HashSet,
     fs,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -91,23 +90,13 @@ pub(super) fn take_over(config: &Settings) {
 
 /// Reads Consul's files. Those that cannot be used are logged and left out.
 fn read(data_dir: &Path) -> Vec<Entry> {
-    let (mut entries, mut sidecars) = (Vec::new(), HashSet::new());
+    let mut entries = Vec::new();
     each(&data_dir.join("services"), |file: ServiceFile| {
-        let is_sidecar = file.locally_registered_as_sidecar;
-        let service = service(file)?;
-        // There is no service mesh here, so a registration over HTTP creates no sidecars either.
-        if is_sidecar {
-            sidecars.insert(service.id);
-        } else {
-            entries.push(Entry::Service(service));
-        }
+        entries.push(Entry::Service(service(file)?));
         Ok(())
     });
     each(&data_dir.join("checks"), |file: CheckFile| {
-        let check = check(file)?;
-        if !sidecars.contains(&check.service_id) {
-            entries.push(Entry::Check(check));
-        }
+        entries.push(Entry::Check(check(file)?));
         Ok(())
     });
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -143,10 +132,12 @@ fn definition<T: DeserializeOwned>(keys: &'static [Key], fields: Map<String, Val
     T::deserialize(&value).map_err(|_| "a field has the wrong type".to_owned())
 }
 
-fn service(ServiceFile { token, mut service, .. }: ServiceFile) -> Result<Service, String> {
+fn service(ServiceFile { token, mut service, locally_registered_as_sidecar }: ServiceFile) -> Result<Service, String> {
     let name = service.remove("Service").unwrap_or_default();
     service.extend([("Name".to_owned(), name), ("Token".to_owned(), token)]);
-    definition::<RawService>(schema::SERVICE, service)?.resolve()
+    let mut service = definition::<RawService>(schema::SERVICE, service)?.resolve()?;
+    service.mesh.is_sidecar = locally_registered_as_sidecar;
+    Ok(service)
 }
 
 fn check(CheckFile { token, mut check, chk_type }: CheckFile) -> Result<Check, String> {
@@ -220,11 +211,14 @@ mod tests {
         let load = || persisted_registrations::PersistedRegistrations::new(&config).load();
         take_over(&config);
         let entries = load();
-        let [Entry::Service(web), Entry::Check(node), Entry::Check(alive), Entry::Check(page), Entry::Ttl(report)] =
-            &entries[..]
-        else {
+        let [Entry::Service(web), Entry::Service(sidecar), checks @ .., Entry::Ttl(report)] = &entries[..] else {
             panic!("{entries:?}")
         };
+        let [Entry::Check(node), Entry::Check(alive), Entry::Check(listening), Entry::Check(page)] = checks else {
+            panic!("{checks:?}")
+        };
+        assert_eq!((sidecar.sidecar_of(), sidecar.port, &listening.service_id), (Some("web-1"), 21_000, &sidecar.id));
+        assert_eq!((&*sidecar.mesh.kind, &*sidecar.mesh.proxy.destination_service_name), ("connect-proxy", "web"));
         assert_eq!(
             (&*web.id, &*web.name, web.port, web.weights, web.token.expose()),
             ("web-1", "web", 80, (5, 2), "t")

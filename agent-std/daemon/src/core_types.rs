@@ -6,8 +6,9 @@ use agent_api::http::local::Member;
 use agent_base::{
     member::MemberInfo,
     model::{HealthCheck, NodeService, ServiceAddress, Weights},
+    msgpack,
 };
-use agent_config::definition::{Check, CheckKind, Obstacle, Service};
+use agent_config::definition::{Check, CheckKind, Mesh, Obstacle, Service};
 use agent_core::{
     checks::Health,
     local::{self as core_local, CheckDef, ServiceDef},
@@ -105,8 +106,14 @@ pub(super) fn service(service: &core_local::Service<'_>) -> NodeService {
         port: service.port().into(),
         weights: Some(Weights { passing: passing.into(), warning: warning.into() }),
         enable_tag_override: service.enable_tag_override(),
-        ..NodeService::default()
+        ..mesh(service).into_service()
     }
+}
+
+/// Returns the part that a service has in the service mesh.
+pub(super) fn mesh(service: &core_local::Service<'_>) -> Mesh {
+    // The record was written from this type.
+    msgpack::from_slice(service.record()).unwrap_or_default()
 }
 
 fn check(node: &str, check: &core_local::Check<'_>, service: Option<core_local::Service<'_>>) -> HealthCheck {

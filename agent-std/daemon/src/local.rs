@@ -25,7 +25,7 @@ use agent_base::{
 };
 use agent_config::{
     Settings,
-    definition::{Check, Service},
+    definition::{Check, Service, sidecar_id},
 };
 use agent_core::{
     agent::{Agent, Command, CommandError},
@@ -43,7 +43,7 @@ use super::{
     events::{EventMessage, Troubles, listen},
     join,
     last_results::LastResults,
-    persisted_registrations::{Entry, PersistedRegistrations, Report},
+    persisted_registrations::{Entry, EntryKind, PersistedRegistrations, Report},
     registrations::{self, Configured},
     wan::Wan,
 };
@@ -292,16 +292,19 @@ impl LocalAgent for Local {
     fn register_service(&self, mut service: Service, replace: bool) -> BoxFuture<'_, Result<(), LocalError>> {
         Box::pin(async move {
             let mut persisted = self.shared.persisted.lock().await;
-            self.put_service(service.clone(), replace).await?;
-            self.show_at_once(service.checks.iter().map(|check| check.id.clone()).collect()).await?;
+            let sidecar = self.sidecar_from(&mut service).await?;
+            self.put_with_sidecar(service.clone(), sidecar.clone(), replace).await?;
+            // The sidecar is written first. Without the file of its service, it is removed at the next start.
+            let both = || sidecar.iter().chain([&service]);
+            self.show_at_once(both().flat_map(|it| &it.checks).map(|check| check.id.clone()).collect()).await?;
             if replace {
-                persisted.take_back(|check| check.service_id == service.id);
+                persisted.take_back(|check| both().any(|it| check.service_id == it.id));
+            }
+            if replace || (sidecar.is_none() && persisted.has(&(EntryKind::Service, sidecar_id(&service.id)))) {
                 self.tidy(&mut persisted).await;
             }
-            let checks = std::mem::take(&mut service.checks);
-            persisted.put(Entry::Service(service)).await?;
-            for check in checks {
-                persisted.put(Entry::Check(check)).await?;
+            for entry in both().flat_map(registrations::entries) {
+                persisted.put(entry).await?;
             }
             Ok(())
         })

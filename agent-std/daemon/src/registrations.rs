@@ -11,6 +11,7 @@ use std::{
 };
 
 use agent_api::http::local::LocalError;
+use agent_base::msgpack;
 use agent_config::{
     DeviceGateway, Settings,
     definition::{Check, CheckKind, Obstacle, Service},
@@ -35,6 +36,9 @@ use super::{
 };
 use crate::driver::{AgentKind, Handle, HostJob, Notice, Script, Scripts, Stopped};
 
+mod sidecar_ports;
+mod sidecars;
+
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
 /// has run for the first time.
 const DEREGISTER_MIN: Duration = Duration::from_secs(60);
@@ -55,19 +59,22 @@ impl Local {
         let mut known = self.configured.lock().await;
         let mut persisted = self.shared.persisted.lock().await;
         self.shared.results.load(&self.config);
-        log_invalid_definitions(&self.config.definitions, "it is left out");
-        let services = Settings { checks: Vec::new(), ..(*self.config).clone() };
-        self.add(&services, &self.config.definitions, &mut known).await;
         let mut entries = persisted.load();
+        sidecars::aim_checks(&mut entries, &self.config);
+        let config = &*self.with_sidecars(&self.config, sidecar_ports::of_entries(&entries)).await;
+        log_invalid_definitions(&config.definitions, "it is left out");
+        let services = Settings { checks: Vec::new(), ..config.clone() };
+        self.add(&services, &config.definitions, &mut known).await;
         // As in Consul, definitions in the configuration take precedence.
-        let defined = defined(&self.config);
+        let mut defined = defined(config);
+        defined.extend(sidecars::replaced(&entries, &defined));
         persisted.retain(|key| !defined.contains(key)).await;
         entries.retain(|entry| persisted.has(&entry.key()));
         let (services, rest) = entries.into_iter().partition(|entry| matches!(entry, Entry::Service(_)));
         self.restore(services).await;
         // The services of these checks may have been registered over HTTP.
-        self.add(&self.config, &self.config.definitions, &mut known).await;
-        self.restore_checks(&self.config, &mut persisted, rest).await;
+        self.add(config, &config.definitions, &mut known).await;
+        self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
     }
 
@@ -78,10 +85,12 @@ impl Local {
             let file = file.map(|file| format!("{file}: ")).unwrap_or_default();
             log::error!("{file}{kind} {id:?} is not registered: {error}");
         };
-        for service in &config.services {
-            let entries = entries(service);
+        let mut services = config.services.iter().peekable();
+        while let Some(service) = services.next() {
+            let sidecar = services.next_if(|next| next.mesh.is_sidecar);
+            let entries: Vec<Entry> = iter::once(service).chain(sidecar).flat_map(entries).collect();
             if entries.iter().any(|entry| known.get(&entry.key()) != Some(entry)) {
-                match self.put_service(self.with_token(service), false).await {
+                match self.put_with_sidecar(self.with_token(service), sidecar.cloned(), false).await {
                     Ok(()) => known.extend(entries.into_iter().map(|entry| (entry.key(), entry))),
                     Err(error) => refused("service", &service.id, from.file_of_service(&service.id), error),
                 }
@@ -180,13 +189,14 @@ impl Local {
                 "Service name will not be discoverable via DNS: use 1 to 63 letters, digits and dashes: service={name:?}"
             );
         }
+        let mesh = msgpack::to_vec(&service.mesh).map_err(|error| LocalError::Failed(error.to_string()))?;
         service.checks.iter_mut().for_each(raise_deregister_time);
         let jobs: Vec<HostCheck> = service.checks.iter().map(|check| self.add_job(check)).collect();
         let keys = service.checks.iter().zip(&jobs).map(|(check, job)| (check.id.clone(), job.key)).collect();
         let states: Vec<_> =
             service.checks.iter().zip(&jobs).map(|(check, job)| self.first_state(check, job)).collect();
         let put = move |agent: &mut Agent<'_>, now| {
-            with_service(&service, &jobs, |def| agent.command(now, Command::Register(def)).map(|_| ()))?;
+            with_service(&service, &jobs, |def| agent.register_in_mesh(now, def, &mesh))?;
             for ((check, job), state) in service.checks.iter().zip(&jobs).zip(&states) {
                 begin_with(agent, now, check, job, state.as_ref())?;
             }
@@ -380,7 +390,7 @@ pub(super) fn log_invalid_definitions(definitions: &Definitions, consequence: &s
 }
 
 /// Returns an entry for the service without its checks, and one for each check.
-fn entries(service: &Service) -> Vec<Entry> {
+pub(super) fn entries(service: &Service) -> Vec<Entry> {
     let alone = Service { checks: Vec::new(), ..service.clone() };
     iter::once(Entry::Service(alone)).chain(service.checks.iter().cloned().map(Entry::Check)).collect()
 }
@@ -428,8 +438,9 @@ impl Live {
     }
 }
 
-/// Removes the jobs and files of services and checks that the core does not have.
+/// Removes the sidecars, jobs and files of services and checks that the core does not have.
 async fn tidy(handle: &Handle<AgentKind>, scripts: &Scripts, shared: &Shared, persisted: &mut PersistedRegistrations) {
+    sidecars::remove_orphans(handle).await;
     let Ok(live) = Live::of(handle).await else { return };
     shared.keys.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, key| {
         let stays = live.checks.contains(id);

@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use agent_base::url;
-use agent_config::load::{self, Format};
+use agent_config::{
+    load::{self, Format},
+    schema::{self, Problems, Spelling},
+};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -264,8 +267,26 @@ fn from_files(paths: &[String]) -> Result<Vec<Value>, String> {
             services.push(one);
         }
     }
-    services.iter_mut().for_each(load::as_from_file);
+    services.iter_mut().for_each(for_http);
     Ok(services)
+}
+
+/// Changes the definition in a file to the body of a request that means the same.
+fn for_http(service: &mut Value) {
+    // In a file, a list of blocks such as `upstreams` may be a single block. The agent names what is wrong with others.
+    let mut regular = service.clone();
+    if schema::check(schema::SERVICE, Spelling::Hcl, &mut regular) == Problems::default() {
+        *service = regular;
+    }
+    load::as_from_file(service);
+    // Consul 1.8.7 takes only this spelling over HTTP.
+    for path in ["/proxy", "/connect/sidecar_service/proxy"] {
+        if let Some(Value::Object(proxy)) = service.pointer_mut(path)
+            && let Some(gateway) = proxy.remove("mesh_gateway")
+        {
+            proxy.insert("MeshGateway".to_owned(), gateway);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -375,6 +396,20 @@ mod tests {
         std::fs::write(&file, text).unwrap();
         let services = from_files(&[file.path().display().to_string()]).unwrap();
         assert_eq!(services, [json!({"name": "x", "checks": [{"ttl": "6s"}, {"ttl": "7s"}, {"ttl": "5s"}]})]);
+    }
+
+    #[test]
+    fn a_sidecar_in_a_file_is_sent_as_agents_take_it() {
+        let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+        let proxy = r#"proxy { mesh_gateway { mode = "none" } upstreams { destination_name = "db" } }"#;
+        let sidecar = format!("sidecar_service {{ weights {{ passing = 2 }} {proxy} }}");
+        std::fs::write(&file, format!(r#"service {{ name = "web" connect {{ {sidecar} }} }}"#)).unwrap();
+        let services = from_files(&[file.path().display().to_string()]).unwrap();
+        let wanted = json!({
+            "weights": {"passing": 2, "warning": 1},
+            "proxy": {"MeshGateway": {"mode": "none"}, "upstreams": [{"destination_name": "db"}]},
+        });
+        assert_eq!(services[0]["connect"]["sidecar_service"], wanted);
     }
 
     #[test]

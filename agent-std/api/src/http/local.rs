@@ -126,7 +126,7 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn itself(&self) -> BoxFuture<'_, Itself>;
     /// Members of the LAN pool, or of the WAN pool (none on a client).
     fn members(&self, wan: bool) -> BoxFuture<'_, Vec<Member>>;
-    /// Registered services by id. Indexes, proxy and connect parts are not shown.
+    /// Registered services by id, without indexes. A sidecar is a service of its own.
     fn services(&self) -> BoxFuture<'_, Map<NodeService>>;
     /// Registered checks by id, with their latest state.
     fn checks(&self) -> BoxFuture<'_, Map<HealthCheck>>;
@@ -134,9 +134,9 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>>;
     /// A number that changes with every change of services, checks or events; for blocking reads.
     fn changes(&self) -> watch::Receiver<u64>;
-    /// Registers or replaces a service and its checks. With `replace`, its other checks are removed.
+    /// Registers or replaces a service, its checks and its sidecar. With `replace`, its other checks are removed.
     fn register_service(&self, service: Service, replace: bool) -> BoxFuture<'_, Result<(), LocalError>>;
-    /// Removes a service and its checks. It is no error if the service is unknown.
+    /// Removes a service, its checks and its sidecar. It is no error if the service is unknown.
     fn deregister_service(&self, id: String) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Registers or replaces a check.
     fn register_check(&self, check: Check) -> BoxFuture<'_, Result<(), LocalError>>;

@@ -2,10 +2,14 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use agent_base::model::{NodeService, is_zero};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::{Check, RawCheck};
+use super::{
+    Check, Mesh, RawCheck,
+    mesh::{RawConnect, RawProxy, warning_of_kind},
+};
 use crate::{
     meta,
     secret::{self, Secret},
@@ -37,6 +41,12 @@ pub struct Service {
     pub token: Secret,
     /// The checks of the service, with their ids and names filled in.
     pub checks: Vec<Check>,
+    /// Its part in the service mesh.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub mesh: Mesh,
+    /// The sidecar that is registered together with the service. It is stored as a service of its own.
+    #[serde(skip)]
+    pub sidecar: Option<Box<Service>>,
 }
 
 impl Service {
@@ -54,6 +64,8 @@ impl Service {
             enable_tag_override: false,
             token: Secret::default(),
             checks: Vec::new(),
+            mesh: Mesh::default(),
+            sidecar: None,
         }
     }
 }
@@ -62,25 +74,25 @@ impl Service {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct RawService {
-    id: Option<String>,
-    name: Option<String>,
-    tags: Option<Vec<String>>,
-    address: Option<String>,
+    pub(super) id: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) tags: Option<Vec<String>>,
+    pub(super) address: Option<String>,
     port: Option<i64>,
-    meta: Option<BTreeMap<String, String>>,
+    pub(super) meta: Option<BTreeMap<String, String>>,
     tagged_addresses: Option<BTreeMap<String, RawAddress>>,
     weights: Option<RawWeights>,
     enable_tag_override: Option<bool>,
     token: Secret,
-    kind: Option<String>,
+    pub(super) kind: Option<String>,
     check: Option<RawCheck>,
     checks: Option<Vec<RawCheck>>,
     ports: Option<Vec<RawPort>>,
     socket_path: Option<String>,
     locality: Option<Value>,
     ai: Option<Value>,
-    proxy: Option<Value>,
-    connect: Option<Value>,
+    pub(super) proxy: RawProxy,
+    connect: RawConnect,
 }
 
 /// One of several named ports.
@@ -107,13 +119,6 @@ struct RawWeights {
 }
 
 impl RawService {
-    /// Whether the service takes part in a service mesh. Lictor has no mesh and registers such a service like any
-    /// other.
-    pub fn is_meshed(&self) -> bool {
-        let kind = self.kind.as_ref().is_some_and(|kind| !kind.is_empty());
-        kind || is_said(&self.proxy) || is_said(&self.connect)
-    }
-
     /// Warnings for the owner of the service, about settings that Lictor accepts but ignores.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -134,6 +139,10 @@ impl RawService {
         }
         let checks = self.check.iter().chain(self.checks.iter().flatten());
         warnings.extend(checks.flat_map(RawCheck::warnings));
+        warnings.extend(warning_of_kind(self.kind.as_deref().unwrap_or_default()));
+        warnings.extend(self.proxy.warnings());
+        let of_sidecar = self.connect.sidecar_service.iter().flat_map(|sidecar| sidecar.warnings());
+        warnings.extend(of_sidecar.map(|warning| format!("sidecar_service: {warning}")));
         warnings
     }
 
@@ -149,6 +158,11 @@ impl RawService {
     /// # Errors
     /// Returns Consul's message for the first problem (http.md §5, "Register errors").
     pub fn resolve(self) -> Result<Service, String> {
+        self.resolve_as(false)
+    }
+
+    /// Like [`RawService::resolve`]. A sidecar needs no port, because the agent chooses one.
+    pub(super) fn resolve_as(self, is_sidecar: bool) -> Result<Service, String> {
         let given = self.default_port().unwrap_or(0);
         let name = self.name.unwrap_or_default();
         if name.is_empty() {
@@ -190,7 +204,11 @@ impl RawService {
             })
             .collect();
         let weights = self.weights.map_or(Ok((1, 1)), weights)?;
-        Ok(Service {
+        let mut mesh =
+            Mesh { kind: self.kind.unwrap_or_default(), proxy: self.proxy.resolve()?, is_sidecar, ..Mesh::default() };
+        mesh.connect.native = self.connect.native;
+        check_mesh(&mesh, port, self.connect.sidecar_service.as_deref())?;
+        let mut service = Service {
             checks: checks?,
             id,
             name,
@@ -202,8 +220,27 @@ impl RawService {
             weights,
             enable_tag_override: self.enable_tag_override.unwrap_or(false),
             token: self.token,
-        })
+            mesh,
+            sidecar: None,
+        };
+        if let Some(raw) = self.connect.sidecar_service {
+            let sidecar = raw.resolve_sidecar(&service).map_err(|why| format!("Invalid SidecarService: {why}"))?;
+            service.sidecar = Some(Box::new(sidecar));
+        }
+        Ok(service)
     }
+}
+
+/// Applies the rules that the catalog has for proxies, gateways and the definitions of sidecars.
+fn check_mesh(mesh: &Mesh, port: u16, sidecar: Option<&RawService>) -> Result<(), String> {
+    let port = port.max(mesh.is_sidecar.into());
+    let mut service = NodeService { port: port.into(), ..mesh.clone().into_service() };
+    service.connect.sidecar_service = sidecar.map(|sidecar| {
+        let nested = sidecar.connect.sidecar_service.as_ref().map(|_| json!({}));
+        json!({ "ID": sidecar.id, "Connect": { "SidecarService": nested } })
+    });
+    service.check_depth()?;
+    service.check_mesh()
 }
 
 /// Whether a block has anything in it.
@@ -257,14 +294,11 @@ mod tests {
     #[test]
     fn unsupported_settings_cause_warnings() {
         let raw = |text: &str| serde_json::from_str::<RawService>(text).unwrap();
-        let proxy = raw(r#"{"name":"p","kind":"connect-proxy","proxy":{"destination_service_name":"web"},"port":1}"#);
-        assert!(proxy.is_meshed() && raw(r#"{"name":"a","connect":{"native":true}}"#).is_meshed());
-        assert_eq!(proxy.resolve().unwrap().port, 1);
         let ports = r#"{"name":"a","ports":[{"name":"admin","port":1},{"name":"http","port":80,"default":true}]}"#;
         assert_eq!(raw(ports).warnings(), ["lictor gives a service one port: admin 1 cannot be found"]);
         assert_eq!(raw(ports).resolve().unwrap().port, 80);
         let one = raw(r#"{"name":"a","ports":[{"name":"http","port":80}],"checks":[{"ttl":"1s"}]}"#);
-        assert!(one.warnings().is_empty() && !one.is_meshed());
+        assert!(one.warnings().is_empty());
         assert_eq!(one.resolve().unwrap().port, 80);
         let check = r#"{"ttl":"1s","failures_before_warning":2,"failures_before_critical":3}"#;
         assert_eq!(raw(&format!(r#"{{"name":"a","socket_path":"/x","check":{check}}}"#)).warnings().len(), 2);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::reasons;
 use crate::{
-    definition::{RawCheck, RawService, Service},
+    definition::{RawCheck, RawService, Service, sidecar_id},
     schema::{self, Spelling},
 };
 
@@ -21,8 +21,6 @@ pub struct Definitions {
     files: BTreeMap<(DefinitionKind, String), String>,
     /// Kinds and ids of those that were left out.
     wrong: BTreeSet<(DefinitionKind, String)>,
-    /// Names of services with settings for a service mesh.
-    meshed: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +66,13 @@ impl Definitions {
     /// Whether a definition of the check with this id was left out.
     pub fn refused_check(&self, id: &str) -> bool {
         self.wrong.contains(&(DefinitionKind::Check, id.to_owned()))
+    }
+
+    /// Records that the service with this id is left out, for a cause that only the running agent can find.
+    pub fn refuse_service(&mut self, id: &str, why: &str) {
+        let file = self.file_of_service(id).map(|file| format!("{file}: ")).unwrap_or_default();
+        self.refused.push(format!("{file}service {id:?}: {why}"));
+        self.mark_wrong(DefinitionKind::Service, id.to_owned());
     }
 
     /// Takes the definitions out of a file's settings, and returns the valid ones.
@@ -130,24 +135,31 @@ impl Definitions {
             }
             Err(why) => {
                 self.refused.push(format!("{named}: {}", cut(why)));
-                self.wrong.extend(id.map(|id| (kind, id)));
+                id.into_iter().for_each(|id| self.mark_wrong(kind, id));
             }
         }
+    }
+
+    fn mark_wrong(&mut self, kind: DefinitionKind, id: String) {
+        if kind == DefinitionKind::Service {
+            self.wrong.insert((kind, sidecar_id(&id)));
+        }
+        self.wrong.insert((kind, id));
     }
 
     fn service(&mut self, position: &Position<'_>, mut value: Value) -> Result<(Value, Vec<String>), String> {
         position.check(schema::SERVICE, &mut value)?;
         as_from_file(&mut value);
         let raw = RawService::deserialize(&value).map_err(|error| error.to_string())?;
-        let (mut notes, is_meshed) = (raw.warnings(), raw.is_meshed());
-        let Service { id, name, checks, .. } = raw.resolve()?;
-        if is_meshed {
-            self.meshed.push(name);
-        }
-        notes.extend(self.note(DefinitionKind::Service, id, position.file));
-        for check in checks {
-            notes.extend(check.obstacle().map(|it| format!("check {:?} stays critical. {}", check.id, it.why)));
-            notes.extend(self.note(DefinitionKind::Check, check.id, position.file));
+        let mut notes = raw.warnings();
+        // Consul's list of problems has several lines, and the log has one for each message.
+        let service = raw.resolve().map_err(|why| why.trim_end().replace("\n\t*", " *"))?;
+        for Service { id, checks, .. } in service.and_sidecar() {
+            notes.extend(self.note(DefinitionKind::Service, id.clone(), position.file));
+            for check in checks {
+                notes.extend(check.obstacle().map(|it| format!("check {:?} stays critical. {}", check.id, it.why)));
+                notes.extend(self.note(DefinitionKind::Check, check.id.clone(), position.file));
+            }
         }
         Ok((value, notes))
     }
@@ -167,20 +179,15 @@ impl Definitions {
         let warning = |before: String| format!("its id {id:?} is taken in {before}, too: the last definition counts");
         self.files.insert((kind, id.clone()), file.to_owned()).map(warning)
     }
-
-    /// Returns one warning about all services with settings for a service mesh.
-    pub(super) fn about_mesh(&self) -> Option<String> {
-        (!self.meshed.is_empty()).then(|| {
-            let names = self.meshed.join(", ");
-            format!("lictor has no service mesh: proxy and connect have no effect on the services {names}")
-        })
-    }
 }
 
 /// Gives the definition of a service what distinguishes those in files from those that come over HTTP.
 pub fn as_from_file(service: &mut Value) {
     default_weights(service);
     put_check_last(service);
+    if let Some(sidecar) = service.pointer_mut("/connect/sidecar_service") {
+        as_from_file(sidecar);
+    }
 }
 
 /// If the definition of a service has a block `weights`, adds the weights that are missing there. Only definitions in files

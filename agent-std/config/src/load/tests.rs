@@ -147,7 +147,7 @@ fn long_causes_are_truncated() {
 
 #[test]
 fn definitions_that_are_taken_with_a_warning() {
-    let mesh = r#"{"name": "p", "kind": "connect-proxy"}"#;
+    let mesh = r#"{"name": "p", "kind": "ingress-gateway"}"#;
     let twice = r#"{"name": "web", "check": {"http": "http://u:word@x:y/", "interval": "1s"}}"#;
     let text = format!(r#"{{"services": [{mesh}, {{"name": "web"}}, {twice}]}}"#);
     let directory = Directory::new("warned", &[("a.json", &text)]);
@@ -156,7 +156,7 @@ fn definitions_that_are_taken_with_a_warning() {
         let found = loaded.warnings.iter().any(|warning| wanted.iter().all(|part| warning.contains(part)));
         assert!(found, "{wanted:?}: {:?}", loaded.warnings);
     };
-    has(&["no service mesh", " p"]);
+    has(&["services[0] \"p\"", "needs Envoy"]);
     has(&["a.json: services[2] \"web\"", "its id \"web\" is taken in", "the last definition counts"]);
     has(&["services[2] \"web\"", "\"service:web\" stays critical", "invalid port"]);
     assert!(loaded.warnings.len() == 3 && !format!("{:?}", loaded.warnings).contains("word"));

@@ -53,8 +53,14 @@ const WEIGHTS: &[Key] = &[key("passing", Int), key("warning", Int)];
 
 const MESH_GATEWAY: &[Key] = &[key("mode", Text)];
 
-const EXPOSED: &[Key] =
-    &[key("listener_port", Int), key("path", Text), key("local_path_port", Int), key("protocol", Text)];
+const EXPOSED: &[Key] = &[
+    key("listener_port", Int),
+    key("path", Text),
+    key("local_path_port", Int),
+    key("protocol", Text),
+    // Consul's client library always sends this field.
+    key("parsed_from_check", Bool),
+];
 
 const UPSTREAM: &[Key] = &[
     key("config", Anything),
@@ -114,7 +120,11 @@ const COMMON: &[Key] = &[
     not_yet("partition", "\"default\""),
 ];
 
-const CONNECT: &[Key] = &[key("connect", Block(&[key("native", Bool), key("sidecar_service", Block(COMMON))]))];
+const CONNECT: &[Key] = &[key("connect", Block(&[key("native", Bool), key("sidecar_service", Block(SIDECAR))]))];
+
+/// A sidecar cannot have a sidecar. The key is known, so that the error can say this.
+const NESTED: &[Key] = &[key("connect", Block(&[key("native", Bool), key("sidecar_service", Block(COMMON))]))];
+const SIDECAR: &[Key] = &join::<{ COMMON.len() + NESTED.len() }>(COMMON, NESTED);
 
 /// The keys of a service definition.
 pub const SERVICE: &[Key] = &join::<{ COMMON.len() + CONNECT.len() }>(COMMON, CONNECT);

@@ -72,9 +72,17 @@ impl Local {
     pub(in super::super) async fn apply_definitions(&self, config: &Settings) -> Result<(), LocalError> {
         let mut known = self.configured.lock().await;
         let mut persisted = self.shared.persisted.lock().await;
-        log_invalid_definitions(&config.definitions, "what was registered before stays as it is");
         // An item from a file may have been registered again over HTTP. It then stays when the file no longer has it.
         known.retain(|key, _| !persisted.has(key));
+        let mut ports = self.ports().await?;
+        // The ports of services that are no longer in the files are free.
+        ports.retain(|id, _| {
+            !known.contains_key(&(EntryKind::Service, id.clone()))
+                || config.definitions.refused_service(id)
+                || config.services.iter().any(|service| service.id == *id)
+        });
+        let config = &*self.with_sidecars(config, ports).await;
+        log_invalid_definitions(&config.definitions, "what was registered before stays as it is");
         let defined = defined(config);
         let stays = |(key, entry): &(&Key, &Entry)| {
             let service = match entry {
@@ -96,9 +104,14 @@ impl Local {
         }
         let gone: Vec<Key> = known.iter().filter(|entry| !stays(entry)).map(|(key, _)| key.clone()).collect();
         for (kind, id) in gone {
-            match kind {
-                EntryKind::Service => self.remove_service(id).await?,
-                EntryKind::Check | EntryKind::Ttl => self.remove_check(id).await?,
+            let owner = match known.get(&(kind, id.clone())) {
+                Some(Entry::Service(service)) => service.sidecar_of(),
+                _ => None,
+            };
+            match (kind, owner.filter(|owner| defined.contains(&(kind, (*owner).to_owned())))) {
+                (EntryKind::Service, Some(owner)) => self.remove_sidecar_of(owner).await?,
+                (EntryKind::Service, None) => self.remove_service(id).await?,
+                (EntryKind::Check | EntryKind::Ttl, _) => self.remove_check(id).await?,
             }
         }
         let live = Live::of(&self.handle).await.map_err(|stopped| LocalError::Failed(stopped.to_string()))?;

@@ -22,6 +22,8 @@ use crate::{
     recursors,
 };
 
+mod sidecars;
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn config(folder: &Path, settings: Value) -> Settings {

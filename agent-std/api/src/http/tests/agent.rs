@@ -23,6 +23,8 @@ use tokio::{
 
 use crate::{http::local::Question, testing::Bench};
 
+mod proxies;
+
 #[tokio::test]
 async fn services() {
     let bench = Bench::start().await;

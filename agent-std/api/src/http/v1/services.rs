@@ -3,12 +3,16 @@
 use agent_base::{
     filter::shape,
     go_duration,
-    model::{CRITICAL, HealthCheck, Map, NodeService, PASSING, ServiceAddress, WARNING, Weights},
+    model::{
+        CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, Map, NodeService, PASSING, Proxy, ServiceAddress,
+        WARNING, Weights,
+    },
 };
 use agent_config::{
-    definition::{RawService, remote_scripts_off},
+    definition::{RawService, Service, remote_scripts_off},
     load, schema,
 };
+use agent_rpc::authorizer::Authorizer;
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
@@ -25,7 +29,7 @@ const MAINTENANCE: &str = "_service_maintenance:";
 const REASON: &str =
     "Maintenance mode is enabled for this service, but no reason was provided. This is a default message.";
 
-/// A service as agents show it: without Raft indexes and without settings for the service mesh.
+/// A service as agents show it: without Raft indexes, and with settings for the service mesh only where they count.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Shown {
@@ -44,10 +48,19 @@ struct Shown {
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     content_hash: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy: Option<Proxy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connect: Option<Connect>,
 }
 
 impl From<NodeService> for Shown {
-    fn from(service: NodeService) -> Self {
+    fn from(mut service: NodeService) -> Self {
+        let is_proxy = service.kind == CONNECT_PROXY || GATEWAY_KINDS.contains(&service.kind.as_str());
+        // The catalog shows the empty fields of an upstream, and agents do not.
+        for upstream in service.proxy.upstreams.iter_mut().flatten().filter_map(Value::as_object_mut) {
+            upstream.retain(|_, value| !value.is_null() && *value != "");
+        }
         Shown {
             kind: service.kind,
             id: service.id,
@@ -60,6 +73,8 @@ impl From<NodeService> for Shown {
             weights: service.weights.unwrap_or(Weights::ONE),
             enable_tag_override: service.enable_tag_override,
             content_hash: String::new(),
+            proxy: is_proxy.then_some(service.proxy),
+            connect: service.connect.native.then_some(service.connect),
         }
     }
 }
@@ -110,13 +125,17 @@ fn content_hash(shown: &Shown) -> String {
     format!("{hash:016x}")
 }
 
-/// Renames `CheckID` to `ID` in the checks of a service. Consul accepts both names, but only there.
+/// Renames `CheckID` to `ID` in the checks of a service and of its sidecar. Consul accepts both names, but only there.
 fn check_ids(service: &mut serde_json::Value) {
     let Some(fields) = service.as_object_mut() else { return };
     for (name, value) in fields.iter_mut() {
         let checks = match (name.to_ascii_lowercase().as_str(), value) {
             ("check", check) => std::slice::from_mut(check),
             ("checks", serde_json::Value::Array(checks)) => checks.as_mut_slice(),
+            ("connect" | "sidecarservice" | "sidecar_service", inner) => {
+                check_ids(inner);
+                continue;
+            }
             _ => continue,
         };
         for check in checks.iter_mut().filter_map(serde_json::Value::as_object_mut) {
@@ -143,27 +162,42 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     check_ids(&mut value);
     load::parse_body(schema::SERVICE, &mut value).map_err(failed)?;
     let raw = RawService::deserialize(&value).map_err(|error| failed(error.to_string()))?;
-    let (warnings, is_meshed) = (raw.warnings(), raw.is_meshed());
+    let warnings = raw.warnings();
     let mut service = raw.resolve().map_err(HttpError::bad)?;
-    let script = service.checks.iter().any(|check| check.kind.runs_program());
+    let script = service.and_sidecar().flat_map(|it| &it.checks).any(|check| check.kind.runs_program());
     if script && !api.settings.enable_script_checks {
         return Err(HttpError::new(500, remote_scripts_off(api.settings.enable_local_script_checks)));
     }
     let may = &*api.authorizer(ask).await?;
-    may_write(may, Resource::Service(&service.name))?;
-    if let Some(known) = api.local.services().await.get(&service.id) {
-        may_write(may, Resource::Service(&known.service))?;
+    let known = api.local.services().await;
+    may_register(may, &service, &known)?;
+    match service.sidecar.as_deref() {
+        Some(sidecar) if sidecar.token.is_empty() => may_register(may, sidecar, &known)?,
+        Some(sidecar) => {
+            let own = ApiRequest { token: sidecar.token.expose().to_owned(), ..ask.clone() };
+            may_register(&*api.authorizer(&own).await?, sidecar, &known)?;
+        }
+        None => {}
     }
     api.lend_token(ask, &mut service.token);
     warnings.iter().for_each(|warning| log::warn!("service {:?}: {warning}", service.id));
-    if is_meshed {
-        log::warn!("service {:?}: lictor has no service mesh: proxy and connect have no effect", service.id);
-    }
-    service.checks.iter().for_each(warn_of_obstacle);
+    service.and_sidecar().flat_map(|it| &it.checks).for_each(warn_of_obstacle);
     // Without a value, the parameter has the same effect as with `true`.
     let replace = ask.params.has(REPLACE) && matches!(ask.params.first(REPLACE), "" | "true");
     api.local.register_service(service, replace).await?;
     Ok(Reply::empty())
+}
+
+/// Checks the rights for the name of a service, for that of the one that it replaces, and for the destination of a proxy.
+fn may_register(
+    may: &dyn Authorizer,
+    service: &Service,
+    known: &Map<NodeService>,
+) -> std::result::Result<(), HttpError> {
+    let replaced = known.get(&service.id).map(|known| &known.service);
+    let destination = (service.mesh.kind == CONNECT_PROXY).then_some(&service.mesh.proxy.destination_service_name);
+    let mut names = [&service.name].into_iter().chain(replaced).chain(destination);
+    names.try_for_each(|name| may_write(may, Resource::Service(name)))
 }
 
 pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> Result {

@@ -1,0 +1,232 @@
+//! The keys `kind`, `proxy` and `connect` of a service definition.
+
+use agent_base::{
+    merge::merge,
+    model::{CONNECT_PROXY, Connect, Expose, GATEWAY_KINDS, Map, MeshGateway, NodeService, Proxy, is_zero},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::RawService;
+
+/// The part that a service has in the service mesh. It is serialized with the names that the catalog has for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Mesh {
+    /// [`NodeService::kind`]
+    #[serde(skip_serializing_if = "is_zero")]
+    pub kind: String,
+    /// [`NodeService::proxy`]
+    #[serde(skip_serializing_if = "is_zero")]
+    pub proxy: Proxy,
+    /// [`NodeService::connect`], without the definition of a sidecar.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub connect: Connect,
+    /// Whether the service was made from the `sidecar_service` of another one, and is removed with it.
+    #[serde(skip_serializing_if = "is_zero", rename = "LocallyRegisteredAsSidecar")]
+    pub is_sidecar: bool,
+}
+
+impl Mesh {
+    /// Returns a service that has only these fields.
+    pub fn into_service(self) -> NodeService {
+        let Mesh { kind, proxy, connect, is_sidecar } = self;
+        NodeService { kind, proxy, connect, locally_registered_as_sidecar: is_sidecar, ..NodeService::default() }
+    }
+}
+
+/// `connect`, as it was written.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RawConnect {
+    pub native: bool,
+    pub sidecar_service: Option<Box<RawService>>,
+}
+
+/// `proxy`, as it was written.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RawProxy {
+    pub destination_service_name: String,
+    pub destination_service_id: String,
+    pub local_service_address: String,
+    pub local_service_port: i64,
+    config: Value,
+    upstreams: Vec<RawUpstream>,
+    mesh_gateway: RawGateway,
+    expose: RawExpose,
+    // These keys are newer than Consul 1.8.
+    envoy_extensions: Value,
+    local_service_ports: Value,
+    local_service_socket_path: String,
+    mode: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct RawUpstream {
+    destination_type: String,
+    destination_namespace: String,
+    destination_name: String,
+    datacenter: String,
+    local_bind_address: String,
+    local_bind_port: i64,
+    config: Value,
+    mesh_gateway: RawGateway,
+    // These keys are newer than Consul 1.8.
+    destination_partition: String,
+    destination_peer: String,
+    destination_port: String,
+    local_bind_socket_path: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct RawGateway {
+    mode: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct RawExpose {
+    checks: bool,
+    paths: Vec<RawPath>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct RawPath {
+    listener_port: i64,
+    path: String,
+    local_path_port: i64,
+    protocol: String,
+}
+
+/// Returns the warning about a kind of service that nothing here can run.
+pub(super) fn warning_of_kind(kind: &str) -> Option<String> {
+    match kind {
+        "" | CONNECT_PROXY => None,
+        _ if GATEWAY_KINDS.contains(&kind) => {
+            Some(format!("it is registered, but the kind {kind} needs Envoy, which lictor does not configure"))
+        }
+        _ => Some(format!("its kind {kind:?} has no effect in lictor")),
+    }
+}
+
+impl RawProxy {
+    /// Warnings about settings that Lictor accepts but does not apply.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let is_said = |value: &Value| !value.is_null() && *value != json!([]) && *value != json!({});
+        let is_gateway = |gateway: &RawGateway| !matches!(gateway.mode.as_str(), "" | "none");
+        let gateways = self.upstreams.iter().map(|upstream| &upstream.mesh_gateway);
+        let for_envoy = [
+            ("expose", self.expose.checks || !self.expose.paths.is_empty()),
+            ("mesh_gateway", gateways.chain([&self.mesh_gateway]).any(is_gateway)),
+            ("envoy_extensions", is_said(&self.envoy_extensions)),
+            ("mode \"transparent\"", self.is_transparent()),
+        ];
+        let newer = [
+            ("local_service_ports", is_said(&self.local_service_ports)),
+            ("local_service_socket_path", !self.local_service_socket_path.is_empty()),
+        ];
+        let given = |(name, is_given): (&'static str, bool)| is_given.then_some(name);
+        let for_envoy = for_envoy.into_iter().filter_map(given);
+        let left_out = self.upstreams.iter().filter_map(|upstream| {
+            let key = upstream.obstacle(self.is_transparent())?;
+            Some(format!("the upstream {:?} is left out: lictor has no {key}", upstream.destination_name))
+        });
+        for_envoy
+            .map(|name| format!("{name} has no effect: it needs Envoy, which lictor does not configure"))
+            .chain(newer.into_iter().filter_map(given).map(|name| format!("{name} has no effect in lictor")))
+            .chain(left_out)
+            .collect()
+    }
+
+    fn is_transparent(&self) -> bool {
+        self.mode == "transparent"
+    }
+
+    /// Returns the settings as Consul's catalog shows them. [`NodeService::check_mesh`] has the rules for them.
+    pub(super) fn resolve(self) -> Result<Proxy, String> {
+        let is_transparent = self.is_transparent();
+        let upstreams = self.upstreams.into_iter().filter(|upstream| upstream.obstacle(is_transparent).is_none());
+        let upstreams: Vec<Value> = upstreams.map(RawUpstream::resolve).collect::<Result<_, _>>()?;
+        let paths: Vec<Value> = self.expose.paths.into_iter().map(RawPath::resolve).collect();
+        Ok(Proxy {
+            destination_service_name: self.destination_service_name,
+            destination_service_id: self.destination_service_id,
+            local_service_address: self.local_service_address,
+            local_service_port: port("local_service_port", self.local_service_port)?,
+            config: config(self.config)?,
+            upstreams: Some(upstreams).filter(|upstreams| !upstreams.is_empty()),
+            mesh_gateway: MeshGateway { mode: self.mesh_gateway.mode },
+            expose: Expose { checks: self.expose.checks, paths: Some(paths).filter(|paths| !paths.is_empty()) },
+            ..Proxy::default()
+        })
+    }
+}
+
+impl RawUpstream {
+    /// Names the feature of a later Consul that this upstream needs. Without it, calls would reach another service.
+    fn obstacle(&self, is_transparent: bool) -> Option<&'static str> {
+        let has_port = self.local_bind_port != 0;
+        let needed = [
+            ("destination_peer", !self.destination_peer.is_empty()),
+            ("destination_partition", !matches!(self.destination_partition.as_str(), "" | "default")),
+            ("destination_port", !self.destination_port.is_empty()),
+            ("local_bind_socket_path", !has_port && !self.local_bind_socket_path.is_empty()),
+            ("transparent proxy", !has_port && is_transparent),
+        ];
+        needed.into_iter().find_map(|(name, is_needed)| is_needed.then_some(name))
+    }
+
+    fn resolve(self) -> Result<Value, String> {
+        let kind = if self.destination_type.is_empty() { "service" } else { &self.destination_type };
+        let mut upstream = json!({
+            "DestinationType": kind,
+            "DestinationName": self.destination_name,
+            "Datacenter": self.datacenter,
+            "LocalBindPort": port("local_bind_port", self.local_bind_port)?,
+            "Config": config(self.config)?,
+            "MeshGateway": MeshGateway { mode: self.mesh_gateway.mode },
+        });
+        add(&mut upstream, "DestinationNamespace", self.destination_namespace);
+        add(&mut upstream, "LocalBindAddress", self.local_bind_address);
+        Ok(upstream)
+    }
+}
+
+impl RawPath {
+    fn resolve(self) -> Value {
+        let mut path = json!({ "ListenerPort": self.listener_port, "Path": self.path, "ParsedFromCheck": false });
+        add(&mut path, "LocalPathPort", self.local_path_port);
+        add(&mut path, "Protocol", self.protocol);
+        path
+    }
+}
+
+/// Adds a field that Consul leaves out while it is zero.
+fn add<T: Default + PartialEq + Into<Value>>(object: &mut Value, name: &str, value: T) {
+    if !is_zero(&value) {
+        object[name] = value.into();
+    }
+}
+
+fn port(name: &str, number: i64) -> Result<i64, String> {
+    u16::try_from(number).map(i64::from).map_err(|_| format!("Invalid {name} {number}: use 1 to 65535"))
+}
+
+/// Returns the settings in a block `config`. In HCL, a block that is given several times is a list.
+fn config(given: Value) -> Result<Option<Map<Value>>, String> {
+    let blocks = match given {
+        Value::Null => Vec::new(),
+        Value::Array(blocks) => blocks,
+        block => vec![block],
+    };
+    let mut all = json!({});
+    blocks.into_iter().for_each(|block| merge(&mut all, block));
+    match all {
+        Value::Object(all) => Ok((!all.is_empty()).then(|| all.into_iter().collect())),
+        _ => Err("Invalid config of a proxy or upstream: it must be a map".to_owned()),
+    }
+}
