@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent_tests::{
-    scenario::{cli, rpc},
+    scenario::{cli, rpc, sidecars},
     subject::Program,
 };
 
@@ -25,6 +25,16 @@ fn lictor_servers_serve_a_consul_client() {
 #[test]
 fn lictor_servers_lose_nothing_with_their_leader() {
     rpc::leader_dies(Program::Lictor).unwrap();
+}
+
+#[test]
+fn a_consul_server_gets_the_sidecars_of_a_lictor_client() {
+    sidecars::reach_the_catalog(Program::Consul, Program::Lictor).unwrap();
+}
+
+#[test]
+fn a_lictor_server_gets_the_sidecars_of_a_lictor_client() {
+    sidecars::reach_the_catalog(Program::Lictor, Program::Lictor).unwrap();
 }
 
 #[test]

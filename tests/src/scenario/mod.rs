@@ -22,6 +22,7 @@ pub mod rejoin;
 pub mod rights;
 pub mod rpc;
 pub mod servers;
+pub mod sidecars;
 pub mod snapshot;
 pub mod tls;
 
