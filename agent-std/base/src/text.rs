@@ -72,12 +72,17 @@ pub fn io_error_text(error: &io::Error) -> String {
 
 /// Encodes a certificate in PEM.
 pub fn pem(der: &[u8]) -> String {
-    let (body, mut text) = (STANDARD.encode(der), "-----BEGIN CERTIFICATE-----\n".to_owned());
+    pem_of("CERTIFICATE", der)
+}
+
+/// Encodes anything in PEM. `label` says what it is, such as `PRIVATE KEY`.
+pub fn pem_of(label: &str, der: &[u8]) -> String {
+    let (body, mut text) = (STANDARD.encode(der), format!("-----BEGIN {label}-----\n"));
     for start in (0..body.len()).step_by(64) {
         text += &body[start..body.len().min(start + 64)];
         text.push('\n');
     }
-    text + "-----END CERTIFICATE-----\n"
+    format!("{text}-----END {label}-----\n")
 }
 
 #[cfg(test)]

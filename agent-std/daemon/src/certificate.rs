@@ -140,7 +140,7 @@ mod tests {
         let server = Server::new(ServerConfig { certificates, ..config });
         let port = TcpListener::bind((HOME, 0)).await.unwrap();
         let address = port.local_addr().unwrap();
-        tasks.spawn(leader::authority::run(server.clone(), security.clone()));
+        tasks.spawn(leader::authority::run(server.clone()));
         tasks.spawn(listener::serve(port, server, agent_config::RpcLimits::default(), security));
         ServerInfo { name: "s".into(), address }
     }

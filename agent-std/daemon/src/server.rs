@@ -198,6 +198,8 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         session_ttl_min: config.session_ttl_min,
         acls,
         certificates: config.tls.auto_encrypt.allow_tls.then(|| security.clone()),
+        mesh: config.mesh.clone(),
+        domain: config.domain.clone(),
     });
     let token = watch::Sender::new(config.acl.tokens.strongest().clone());
     if config.dev {
@@ -210,8 +212,8 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         tasks.spawn(leader::acl::run(server.clone()));
         tasks.spawn(agent_server::primary_tokens::renew(server.clone()));
     }
-    if config.tls.auto_encrypt.allow_tls {
-        tasks.spawn(leader::authority::run(server.clone(), security.clone()));
+    if config.tls.auto_encrypt.allow_tls || config.mesh.enabled {
+        tasks.spawn(leader::authority::run(server.clone()));
     }
     tasks.spawn(agent_server::listener::serve(tcp, server.clone(), config.rpc_limits, security));
     let flaps = Arc::<AtomicU32>::default();

@@ -15,7 +15,7 @@ use agent_base::{
     config_entry::ConfigEntry,
     model::{AutopilotConfig, KeyringResponse},
 };
-use agent_config::{Settings, load::Loaded};
+use agent_config::{Mesh, Settings, load::Loaded};
 use agent_rpc::{
     self, Pool, Router, RpcError,
     authorizer::{Access, AllowAll, Authorizer, Resource, Tokens},
@@ -25,7 +25,7 @@ use agent_store::{
     raft::{Server, Suffrage},
     state::Store,
 };
-use tokio::{net::TcpStream, sync::watch};
+use tokio::{net::TcpStream, sync::watch, task::JoinSet};
 
 use crate::{
     acl::{published_keys::Fetch, tokens::ServerTokens},
@@ -167,6 +167,8 @@ pub fn server_of(datacenter: &str) -> (crate::server::Server, Arc<FakeConsensus>
         session_ttl_min: Duration::from_secs(10),
         acls: None,
         certificates: None,
+        mesh: Default::default(),
+        domain: "consul".into(),
     };
     (crate::server::Server::new(config), consensus)
 }
@@ -190,6 +192,16 @@ pub fn with_providers(settings: serde_json::Value, mut acl: serde_json::Value, f
     let acls = Arc::new(ServerTokens::new(&settings, Arc::clone(server.store()), fetch));
     let tokens = Arc::clone(&acls) as Arc<dyn Tokens>;
     crate::server::Server::new(ServerConfig { acls: Some(acls), ..beside(&server, tokens) })
+}
+
+/// Creates another server with the same store that has the service mesh, and the task that looks after its authority.
+pub fn with_mesh(server: &crate::server::Server, mesh: Mesh) -> (crate::server::Server, JoinSet<()>) {
+    let config = &server.shared.config;
+    let (mesh, acls) = (Mesh { enabled: true, ..mesh }, config.acls.clone());
+    let server = crate::server::Server::new(ServerConfig { mesh, acls, ..beside(server, Arc::clone(&config.tokens)) });
+    let mut tasks = JoinSet::new();
+    tasks.spawn(crate::leader::authority::run(server.clone()));
+    (server, tasks)
 }
 
 /// Creates another server with the same store that checks tokens.
@@ -216,6 +228,8 @@ pub fn beside(server: &crate::server::Server, tokens: Arc<dyn Tokens>) -> Server
         session_ttl_min: config.session_ttl_min,
         acls: None,
         certificates: None,
+        mesh: Default::default(),
+        domain: "consul".into(),
     }
 }
 

@@ -10,6 +10,7 @@ pub mod listener;
 pub mod primary_tokens;
 pub mod server;
 pub mod session_expiry;
+mod signing;
 pub mod snapshot;
 mod subscribe;
 #[cfg(test)]

@@ -18,7 +18,7 @@ use agent_base::{
         SnapshotRequest,
     },
 };
-use agent_config::secret::Secret;
+use agent_config::{Mesh, secret::Secret};
 use agent_rpc::{
     Caller, CatalogPart, Pool, Reply, Router, RpcError, UnencodedArgs,
     args::Args,
@@ -27,7 +27,6 @@ use agent_rpc::{
     tls::Security,
 };
 use agent_store::{
-    authority::Authority,
     consensus::{Consensus, ConsensusError},
     state::{
         AclChange, Store,
@@ -41,7 +40,8 @@ use tokio::sync::Semaphore;
 pub(crate) use self::outcome::{CallError, Freshness, Lock, Unanswered, outcome};
 use super::{endpoint, snapshot};
 use crate::{
-    acl::tokens::ServerTokens, leader::Members, session_expiry::SessionExpiry, subscribe::view::FollowedServices,
+    acl::tokens::ServerTokens, leader::Members, session_expiry::SessionExpiry, signing::Signing,
+    subscribe::view::FollowedServices,
 };
 
 /// Sends a user event to the LAN pool: its name, and its payload as encoded by the agent that fires it. The error says
@@ -84,6 +84,10 @@ pub struct ServerConfig {
     pub acls: Option<Arc<ServerTokens>>,
     /// The TLS settings, if this server signs agents' certificates (`auto_encrypt.allow_tls`).
     pub certificates: Option<Security>,
+    /// The settings of the service mesh.
+    pub mesh: Mesh,
+    /// The domain of the cluster's DNS names. Certificates for them could pass for a server's.
+    pub domain: String,
 }
 
 /// A server. Cheap to clone.
@@ -109,6 +113,8 @@ pub(super) struct Shared {
     pub snapshots: snapshot::SnapshotSlots,
     /// The services to which agents have subscribed.
     pub followed: FollowedServices,
+    /// The certificates that this server has signed.
+    pub signing: Signing,
 }
 
 impl Server {
@@ -124,6 +130,7 @@ impl Server {
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
                 followed: FollowedServices::default(),
+                signing: Signing::default(),
             }),
         }
     }
@@ -214,11 +221,6 @@ impl Server {
     /// Like [`Server::propose`], for a change of ACLs.
     pub async fn propose_acls(&self, change: AclChange) -> Result<(), RpcError> {
         self.propose_bytes(change.encode()?).await.map(drop)
-    }
-
-    /// Like [`Server::propose`], for a new authority that signs agents' certificates.
-    pub async fn propose_authority(&self, authority: &Authority) -> Result<(), RpcError> {
-        self.propose_bytes(authority.encode()?).await.map(drop)
     }
 
     async fn propose_bytes(&self, bytes: Vec<u8>) -> Result<Outcome, RpcError> {

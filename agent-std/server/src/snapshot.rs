@@ -156,6 +156,8 @@ impl Server {
             known_leader: view.leader.is_some() || view.is_leader,
             consistency_level: String::new(),
         };
+        // Agents replace their own certificates by themselves. Only for the mesh is the key worth the risk.
+        let state = if self.shared.config.mesh.enabled { state } else { state.without_authorities().into() };
         let written = tokio::task::spawn_blocking(move || {
             let mut out = Spool::new()?;
             archive::write(meta, now.as_secs(), |to| state.write_consul(index, to), &mut out)?;

@@ -380,6 +380,8 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
             session_ttl_min: Duration::from_secs(10),
             acls: None,
             certificates: None,
+            mesh: Default::default(),
+            domain: "consul".into(),
         });
         let task = tokio::spawn(listener::serve(listener, server.clone(), RpcLimits::default(), <_>::default()));
         (Rpc::new(server), raft, task)

@@ -206,7 +206,9 @@ async fn certificates_of_the_cluster_are_for_clients() {
     let cluster = authority::Authority::new("c".into(), GoTime::now()).unwrap();
     let client = files.security("", json!({"auto_encrypt": {"tls": true}}));
     let (key, request) = authority::request("n", "dc1", &[], &[]).unwrap();
-    let issued = cluster.sign(&authority::Request::read(&request).unwrap(), "consul", GoTime::now()).unwrap();
+    let issued = cluster
+        .sign(&authority::Request::read(&request).unwrap(), "consul", Duration::from_secs(3600), GoTime::now())
+        .unwrap();
     client.show(&issued.cert_pem, key.into(), false).unwrap();
     let why = bench.ping(&pool(&client)).await.unwrap_err();
     assert!(why.contains("does not trust the authority of our certificate"), "{why}");

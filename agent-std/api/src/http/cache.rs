@@ -1,9 +1,9 @@
 //! The agent's cache for requests with `?cached`. It behaves like that of Consul 1.8.7, with which it was compared (see
 //! "Agent caching" in Consul's documentation).
 //!
-//! - [`Refresh::Followed`] is for services and for the instances of a service. A blocking read in the background keeps
-//!   the entry up to date. `Cache-Control` has no effect. `Age` is the time since the servers were lost, and 0 while
-//!   they answer.
+//! - [`Refresh::Followed`] is for services, their instances, intentions and roots. A blocking read in the background
+//!   keeps the entry up to date. `Cache-Control` has no effect. `Age` is the time since the servers were lost, and 0
+//!   while they answer.
 //! - [`Refresh::Plain`] is for datacenters and prepared queries. Nothing keeps the entry up to date. `Cache-Control`
 //!   may contain `max-age`, `must-revalidate` and `stale-if-error`. `Age` is the time since the answer was read.
 //!
@@ -30,6 +30,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},
 };
+
+use super::leaves::Leaves;
 
 /// Maximum number of entries. Each may keep a blocking read open at a server.
 const MAX_ENTRIES: usize = 1024;
@@ -109,6 +111,8 @@ pub struct Counts {
 #[derive(Clone, Default)]
 pub struct Cache {
     table: Arc<Mutex<Table>>,
+    /// The certificates of services.
+    pub(super) leaves: Leaves,
 }
 
 #[derive(Default)]
@@ -280,8 +284,10 @@ impl Cache {
             let ask = ask_again(Arc::downgrade(&self.table), rpc.clone(), key, shared.latest.clone());
             tokio::spawn(GivingWay::new(Box::pin(ask)));
         }
+        // Once the servers are known to be away, nobody waits for them. Each connection in the mesh would be late.
+        let patience = if shared.latest.borrow().lost.is_some() { Duration::ZERO } else { MAX_CONFIRMATION_WAIT };
         let settled = async { shared.news.wait_for(Latest::is_settled).await.map(|latest| latest.clone()) };
-        if let Ok(Ok(latest)) = timeout(MAX_CONFIRMATION_WAIT, settled).await {
+        if let Ok(Ok(latest)) = timeout(patience, settled).await {
             return latest;
         }
         shared.latest.send_modify(|latest| {

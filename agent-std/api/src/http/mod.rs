@@ -19,6 +19,7 @@ mod compression;
 mod connection;
 mod cross_site;
 mod fast_json;
+mod leaves;
 mod listener;
 mod log_stream;
 pub mod metrics;

@@ -6,9 +6,10 @@ use agent_base::{
     go_duration, long_work,
     model::{
         AllConfigEntriesReply, CaRootsReply, CheckServiceNodesReply, ConfigEntriesReply, ConfigEntryReply,
-        CoordinatesReply, DirEntriesReply, HealthChecksReply, KeysReply, Map, Nanos, NodeServiceListReply,
-        NodeServicesReply, NodesReply, QueriesReply, QueryExecuteReply, QueryExplainReply, QueryMeta, QueryOptions,
-        QuerySource, ServiceNodesReply, ServicesReply, SessionsReply, TxnReadReply,
+        CoordinatesReply, DirEntriesReply, DiscoveryChainReply, HealthChecksReply, IntentionMatchesReply,
+        IntentionsReply, KeysReply, Map, Nanos, NodeServiceListReply, NodeServicesReply, NodesReply, QueriesReply,
+        QueryExecuteReply, QueryExplainReply, QueryMeta, QueryOptions, QuerySource, ServiceNodesReply, ServicesReply,
+        SessionsReply, TxnReadReply,
     },
     msgpack,
 };
@@ -56,7 +57,10 @@ indexed!(
     ConfigEntryReply,
     CoordinatesReply,
     DirEntriesReply,
+    DiscoveryChainReply,
     HealthChecksReply,
+    IntentionMatchesReply,
+    IntentionsReply,
     KeysReply,
     NodeServiceListReply,
     NodeServicesReply,
@@ -106,6 +110,20 @@ impl Api {
         }
         let asked = options(self, ask)?;
         let wish = wish(ask, &asked)?;
+        let read = Box::pin(self.cached(method, kind, asked, &wish, args)).await;
+        let (reply, from) = read.map_err(|error| HttpError { indexed: true, ..error.into() })?;
+        Ok((reply, Some(from)))
+    }
+
+    /// Answers a read from the agent's cache. Of the options, only the token and the filter count.
+    pub(super) async fn cached<A: Serialize, R: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        kind: cache::Refresh,
+        asked: QueryOptions,
+        wish: &cache::Accepts,
+        args: impl Fn(QueryOptions) -> A + Send + Sync + 'static,
+    ) -> Result<(R, cache::From), RpcError> {
         // As in Consul, any server may answer a request that is cached.
         let base =
             QueryOptions { token: asked.token, filter: asked.filter, allow_stale: true, ..QueryOptions::default() };
@@ -121,12 +139,9 @@ impl Api {
                 Ok(bytes)
             }),
         };
-        let read = async {
-            let (reply, from) = self.cache.read(&self.rpc, call, kind, &wish).await?;
-            long_work::begins_with(reply.len()).await;
-            Ok::<_, RpcError>((msgpack::from_slice(&reply)?, Some(from)))
-        };
-        Box::pin(read).await.map_err(|error| HttpError { indexed: true, ..error.into() })
+        let (reply, from) = self.cache.read(&self.rpc, call, kind, wish).await?;
+        long_work::begins_with(reply.len()).await;
+        Ok((msgpack::from_slice(&reply)?, from))
     }
 
     /// Makes a call that cannot block. Requests with `?cached` are answered from the agent's cache.

@@ -42,6 +42,9 @@ pub enum Endpoint {
     AgentCheckUpdate,
     AgentCheckWarn,
     AgentChecks,
+    AgentConnectAuthorize,
+    AgentConnectLeaf,
+    AgentConnectRoots,
     AgentForceLeave,
     AgentHealthId,
     AgentHealthName,
@@ -75,15 +78,18 @@ pub enum Endpoint {
     CatalogServices,
     ConfigEntries,
     ConfigEntry,
+    ConnectConfiguration,
     ConnectRoots,
     ConnectIntention,
     ConnectIntentionCheck,
+    ConnectIntentionExact,
     ConnectIntentionMatch,
     ConnectIntentions,
     CoordinateDatacenters,
     CoordinateNode,
     CoordinateNodes,
     CoordinateUpdate,
+    DiscoveryChain,
     EventFire,
     EventList,
     HealthChecks,
@@ -163,7 +169,7 @@ impl Endpoint {
     /// Whether requests to this endpoint are about one namespace. As in Consul, any other than `default` is refused
     /// here, and ignored elsewhere.
     pub fn has_namespace(self) -> bool {
-        const FAMILIES: [&str; 16] = [
+        const FAMILIES: [&str; 19] = [
             "/v1/acl/auth-method",
             "/v1/acl/binding-rule",
             "/v1/acl/login",
@@ -172,10 +178,13 @@ impl Endpoint {
             "/v1/acl/role",
             "/v1/acl/token",
             "/v1/agent/check",
+            "/v1/agent/connect/ca/leaf/",
             "/v1/agent/health/",
             "/v1/agent/service",
             "/v1/catalog/",
             "/v1/config",
+            "/v1/connect/intentions",
+            "/v1/discovery-chain/",
             "/v1/health/",
             "/v1/internal/ui/",
             "/v1/kv/",
@@ -236,7 +245,9 @@ pub(super) const TABLE: &[Entry] = &[
     ("/v1/agent/check/update/", &["PUT"], Endpoint::AgentCheckUpdate),
     ("/v1/agent/check/warn/", &["PUT"], Endpoint::AgentCheckWarn),
     ("/v1/agent/checks", &["GET"], Endpoint::AgentChecks),
-    ("/v1/agent/connect/ca/roots", &["GET"], Endpoint::ConnectRoots),
+    ("/v1/agent/connect/authorize", &["POST"], Endpoint::AgentConnectAuthorize),
+    ("/v1/agent/connect/ca/leaf/", &["GET"], Endpoint::AgentConnectLeaf),
+    ("/v1/agent/connect/ca/roots", &["GET"], Endpoint::AgentConnectRoots),
     ("/v1/agent/force-leave/", &["PUT"], Endpoint::AgentForceLeave),
     ("/v1/agent/health/service/id/", &["GET"], Endpoint::AgentHealthId),
     ("/v1/agent/health/service/name/", &["GET"], Endpoint::AgentHealthName),
@@ -268,15 +279,18 @@ pub(super) const TABLE: &[Entry] = &[
     ("/v1/catalog/services", &["GET"], Endpoint::CatalogServices),
     ("/v1/config", &["PUT"], Endpoint::ConfigEntry),
     ("/v1/config/", &["GET", "DELETE"], Endpoint::ConfigEntries),
+    ("/v1/connect/ca/configuration", &["GET", "PUT"], Endpoint::ConnectConfiguration),
     ("/v1/connect/ca/roots", &["GET"], Endpoint::ConnectRoots),
-    ("/v1/connect/intentions", &["GET"], Endpoint::ConnectIntentions),
-    ("/v1/connect/intentions/", &["GET"], Endpoint::ConnectIntention),
+    ("/v1/connect/intentions", &["GET", "POST"], Endpoint::ConnectIntentions),
+    ("/v1/connect/intentions/", &["GET", "PUT", "DELETE"], Endpoint::ConnectIntention),
     ("/v1/connect/intentions/check", &["GET"], Endpoint::ConnectIntentionCheck),
+    ("/v1/connect/intentions/exact", &["GET", "PUT", "DELETE"], Endpoint::ConnectIntentionExact),
     ("/v1/connect/intentions/match", &["GET"], Endpoint::ConnectIntentionMatch),
     ("/v1/coordinate/datacenters", &["GET"], Endpoint::CoordinateDatacenters),
     ("/v1/coordinate/node/", &["GET"], Endpoint::CoordinateNode),
     ("/v1/coordinate/nodes", &["GET"], Endpoint::CoordinateNodes),
     ("/v1/coordinate/update", &["PUT"], Endpoint::CoordinateUpdate),
+    ("/v1/discovery-chain/", &["GET", "POST"], Endpoint::DiscoveryChain),
     ("/v1/event/fire/", &["PUT"], Endpoint::EventFire),
     ("/v1/event/list", &["GET"], Endpoint::EventList),
     ("/v1/health/checks/", &["GET"], Endpoint::HealthChecks),
@@ -316,15 +330,8 @@ pub(super) const TABLE: &[Entry] = &[
 /// Consul's endpoints that we do not have yet. Requests to them are refused with an error that names the path.
 const MISSING: &[&str] = &["/v1/internal/", "/v1/operator/"];
 
-/// Endpoints of the service mesh and of profiling, which are always off here. Status and text are the same as on a
-/// Consul agent where these features are off. Some of these paths can be read, and are in [`TABLE`] too.
-const OFF: &[(&str, u16, &str)] = &[
-    ("/debug/pprof/", 401, "ACL support disabled"),
-    ("/v1/agent/connect/", 500, MESH),
-    ("/v1/connect/", 500, MESH),
-    ("/v1/discovery-chain/", 500, MESH),
-];
-const MESH: &str = "Connect must be enabled in order to use this endpoint";
+/// The endpoints of Go's profiler, which is always off here.
+const PROFILER: &str = "/debug/pprof/";
 
 /// Where a request goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -370,11 +377,10 @@ pub fn route(raw: &str, allow_unprintable: bool) -> Route {
         None if TABLE.iter().any(|(known, ..)| known.strip_suffix('/') == Some(&path)) => {
             Route::Redirect(url::escape_path(&format!("{path}/")))
         }
-        None => match off(&path) {
-            Some((status, why)) => Route::Off(status, why),
-            None if MISSING.iter().any(|known| path.starts_with(known)) => Route::Missing,
-            None => Route::Unknown,
-        },
+        // This is the answer of a Consul agent without `enable_debug`.
+        None if path.starts_with(PROFILER) => Route::Off(401, "ACL support disabled"),
+        None if MISSING.iter().any(|known| path.starts_with(known)) => Route::Missing,
+        None => Route::Unknown,
     }
 }
 
@@ -387,11 +393,6 @@ fn longest(path: &str) -> Option<&'static Entry> {
     let end = path.match_indices('/').nth(SLASHES - 1).map_or(path.len(), |(at, _)| at + 1);
     let prefixes = path[..end].rmatch_indices('/').map(|(at, _)| &path[..=at]);
     std::iter::once(path).chain(prefixes).find_map(|prefix| KNOWN.get(prefix).copied())
-}
-
-/// Returns status and text of the answer to requests for a feature that is off. `path` is the endpoint's.
-pub(super) fn off(path: &str) -> Option<(u16, &'static str)> {
-    OFF.iter().find(|(known, ..)| path.starts_with(known)).map(|&(_, status, why)| (status, why))
 }
 
 /// Removes `//`, `.` and `..` like Go's `path.Clean`, but preserves a final slash.
@@ -474,7 +475,6 @@ mod tests {
         assert_eq!(route("/v1/operator/area", false), Route::Missing);
         assert_eq!(route("/v1/acl/nope", false), Route::Unknown);
         assert!(found("/v1/acl/token/x/clone").0.is_acl() && !found("/v1/agent/self").0.is_acl());
-        assert!(matches!(route("/v1/connect/ca/configuration", false), Route::Off(500, _)));
         assert_eq!(route("/debug/pprof/heap", false), Route::Off(401, "ACL support disabled"));
         assert_eq!(route("/v1/kv/%01", false), Route::Bad);
         assert!(matches!(route("/v1/kv/%01", true), Route::Found { .. }));

@@ -24,8 +24,8 @@ use log::Level;
 use super::{
     Api, Options, audit, body_limits, compression, metrics,
     params::Params,
-    reply::{Body, HttpError, Reply, render},
-    router::{Endpoint, Route, off, route},
+    reply::{Body, Reply, render},
+    router::{Endpoint, Route, route},
     ui::{Location, PageInfo},
     v1, would_refuse,
 };
@@ -208,12 +208,7 @@ async fn receive(
             let text = format!("{} is not implemented yet by lictor", parts.uri.path());
             return answered(Reply::text(501, text));
         }
-        Route::Off(status, why) => {
-            // Consul asks its servers first, so its answer has index headers.
-            let indexed = parts.uri.path().starts_with("/v1/discovery-chain/");
-            let error = HttpError { indexed, ..HttpError::new(status, why) };
-            return answered(error.into());
-        }
+        Route::Off(status, why) => return answered(Reply::text(status, why)),
         Route::Unknown => return outside(Reply::empty().with_status(404)),
         Route::Bad => return outside(Reply::empty().with_status(400)),
     };
@@ -233,10 +228,6 @@ async fn receive(
         return Received::Answered(finish(settings, reply, json(settings.dev)));
     }
     if !methods.contains(&parts.method.as_str()) {
-        // Without a service mesh, its lists are empty, and nothing can be added to them.
-        if let Some((status, why)) = off(endpoint.path()) {
-            return answered(HttpError::new(status, why).into());
-        }
         let reply = Reply::text(405, format!("method {} not allowed", parts.method)).with_header("Allow", allow());
         return answered(reply);
     }

@@ -266,7 +266,9 @@ pub struct QueryOptions {
 
 /// Reads nil as zero. Our decoder usually does this, but flattened fields go through serde's own buffer, which does
 /// not.
-fn nil_is_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+pub(super) fn nil_is_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 

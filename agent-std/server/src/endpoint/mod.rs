@@ -8,7 +8,9 @@ mod blocking_query;
 mod catalog;
 mod config_entry;
 mod coordinate;
+mod discovery_chain;
 mod health;
+mod intention;
 mod internal;
 mod keyring;
 mod kv;
@@ -61,7 +63,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
     {
         return answer;
     }
-    if shared.config.certificates.is_some()
+    if method.starts_with("ConnectCA.")
         && let Some(answer) = authority::dispatch(call)
     {
         return answer;
@@ -132,9 +134,12 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "FederationState.ListMeshGateways" => {
             Box::pin(unsupported::none(call, "DatacenterNodes", || EmptyField::Map(Map::new())))
         }
-        "Intention.Check" => Box::pin(unsupported::intention_check(call)),
-        "Intention.List" => Box::pin(unsupported::none(call, "Intentions", || EmptyField::List(Vec::new()))),
-        "Intention.Match" => Box::pin(unsupported::intention_match(call)),
+        "DiscoveryChain.Get" if shared.config.mesh.enabled => Box::pin(discovery_chain::get(call)),
+        "Intention.Apply" => Box::pin(intention::apply(call)),
+        "Intention.Check" => Box::pin(intention::check(call)),
+        "Intention.Get" => Box::pin(intention::get(call)),
+        "Intention.List" => Box::pin(intention::list(call)),
+        "Intention.Match" => Box::pin(intention::matching(call)),
         "Internal.GatewayServiceDump" => Box::pin(unsupported::behind_gateway(call, "Dump")),
         _ => unsupported::refused(call).unwrap_or_else(|| Box::pin(ready(Err(no_such_method(method))))),
     }
@@ -359,7 +364,7 @@ macro_rules! with_meta {
     )*};
 }
 
-use with_meta; // for the replies in `acl`
+use with_meta; // for replies in other files
 
 reads!(
     DcRequest,
@@ -377,6 +382,8 @@ reads!(
     QuerySpecificRequest,
     ConfigEntryQuery,
     ServiceConfigRequest,
+    IntentionQuery,
+    DiscoveryChainRequest,
     AclTokenReadRequest,
     AclTokenListRequest,
     AclBatchRequest,
@@ -392,6 +399,7 @@ writes!(
     CoordinateRequest,
     TxnRequest,
     ConfigEntryRequest,
+    IntentionRequest,
     AclTokenRequest,
     AclSetRequest,
     AclDeleteRequest,

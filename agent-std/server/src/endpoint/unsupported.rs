@@ -1,12 +1,10 @@
-//! Methods for features that are off: the service mesh, which Lictor does not have, and ACLs if they are disabled. The
-//! answers are those of a Consul 1.8.7 server. Client agents match these texts and continue to work.
-
-use serde::Deserialize;
+//! Methods for features that are off: the service mesh and ACLs if they are disabled, and gateways, which Lictor does
+//! not have. The answers are those of a Consul 1.8.7 server. Client agents match these texts and continue to work.
 
 use super::*;
 
 const ACLS_ARE_OFF: &str = "ACL support disabled";
-const MESH_IS_OFF: &str = "Connect must be enabled in order to use this endpoint";
+pub(super) const MESH_IS_OFF: &str = "Connect must be enabled in order to use this endpoint";
 
 /// Methods that require one of the two features. The other methods below return an answer anyway.
 const REFUSED: &[(&str, &[&str])] = &[
@@ -60,8 +58,6 @@ const REFUSED: &[(&str, &[&str])] = &[
             "ConnectCA.SignIntermediate",
             "DiscoveryChain.Get",
             "FederationState.Apply",
-            "Intention.Apply",
-            "Intention.Get",
         ],
     ),
 ];
@@ -122,70 +118,6 @@ pub(super) async fn behind_gateway(call: Call<'_>, field: &'static str) -> CallR
         Ok((1, nothing(field, EmptyField::Nil(()))))
     };
     call.read(|_| Vec::new(), query).await
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct IntentionRequest {
-    datacenter: String,
-    r#match: Option<Match>,
-    check: Option<IntentionCheck>,
-    #[serde(flatten)]
-    options: QueryOptions,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Match {
-    entries: Option<Vec<MatchEntry>>,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct MatchEntry {
-    name: String,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct IntentionCheck {
-    destination_name: String,
-}
-
-impl ReadArgs for IntentionRequest {
-    fn datacenter(&self) -> &str {
-        &self.datacenter
-    }
-
-    fn options(&self) -> &QueryOptions {
-        &self.options
-    }
-}
-
-/// Returns an empty list of intentions for each requested name.
-pub(super) async fn intention_match(call: Call<'_>) -> CallResult {
-    let query = |context: &ReadContext<'_>, args: &IntentionRequest| {
-        let asked: Vec<_> = args.r#match.iter().flat_map(|wanted| &wanted.entries).flatten().collect();
-        if asked.iter().any(|entry| !entry.name.is_empty() && !context.may.allows_intention(Access::Read, &entry.name))
-        {
-            return Err(CallError::refused("Permission denied"));
-        }
-        Ok((1, nothing("Matches", EmptyField::List(vec![(); asked.len()]))))
-    };
-    call.read(|_| Vec::new(), query).await
-}
-
-/// Says whether services may connect to each other where no intention decides. That depends on the default policy.
-pub(super) async fn intention_check(call: Call<'_>) -> CallResult {
-    let args: &IntentionRequest = &call.decode()?;
-    let local = || async move {
-        let name = args.check.as_ref().map_or("", |check| &check.destination_name);
-        let may = call.shared.authorizer(&args.options.token)?;
-        may.require(Access::Read, Resource::Service(name)).map_err(CallError::from)?;
-        let allowed = call.shared.config.acls.as_ref().is_none_or(|acls| acls.allows_by_default());
-        Ok(Reply::new(Map::from([("Allowed".to_owned(), allowed)])))
-    };
-    call.shared.answer(&args.datacenter, Freshness::of(&args.options), call.method, call.args, local).await
 }
 
 /// Reports that ACL replication is off.

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use agent_base::msgpack;
 use agent_rpc::tls::{Security, testing};
-use agent_store::authority::{Authority, request};
+use agent_store::{
+    authority::{Authority, request},
+    state::command::Command,
+};
 use serde::de::DeserializeOwned;
 
 use super::*;
@@ -16,7 +19,7 @@ use crate::{
 /// Creates a server that signs certificates for agents with the token `mine`.
 async fn signing() -> Server {
     let (server, _) = fake_consensus::server();
-    server.propose_authority(&Authority::new("c".into(), GoTime::now()).unwrap()).await.unwrap();
+    server.propose(Command::Authority(Box::new(Authority::new("c".into(), GoTime::now()).unwrap()))).await.unwrap();
     let files = testing::Authority::usual();
     let certificates = Some(Security::new(&json(&files)).unwrap());
     Server::new(ServerConfig { certificates, ..fake_consensus::beside(&server, Arc::new(Mine)) })

@@ -5,10 +5,10 @@ pub(super) mod ca;
 pub(super) mod cert;
 
 mod files;
-mod key;
 
 use std::time::{Duration, SystemTime};
 
+use agent_store::authority::key;
 use clap::ArgMatches;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
 use sha2::{Digest as _, Sha256};

@@ -1,9 +1,12 @@
-//! The authorities that sign agents' certificates. They are not part of archives, because otherwise anyone with an
-//! archive could sign certificates.
+//! The authorities that sign the certificates of services and agents, and their configuration.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use agent_base::model::GoTime;
+use agent_base::{
+    ca_config::{CaConfig, PROVIDER},
+    model::{CaConfiguration, GoTime},
+};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Refusal,
@@ -12,10 +15,22 @@ use super::{
 };
 use crate::authority::Authority;
 
+/// A change of the authorities or of their configuration. The leader works it out, see [`crate::authority::rotation`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuthorityChange {
+    /// The [index](State::authorities_index) of what is changed. If there was another change since, this one is refused.
+    pub index: u64,
+    /// The new configuration, if it changes.
+    pub config: Option<CaConfig>,
+    /// All authorities. The first one signs.
+    pub authorities: Vec<Authority>,
+}
+
 impl Change {
     /// Stores a new authority. If two leaders have created one at the same time, only the first one is stored.
     pub fn authority(&mut self, authority: Authority) -> Result<(), Refusal> {
-        let now = GoTime::from_unix(std::time::Duration::from_millis(self.unix_millis));
+        let now = self.now();
         let known = &self.state.authorities;
         if known.first().is_some_and(|newest| !newest.is_due(now)) {
             return Err(Refusal::new("there is an authority for certificates of agents already"));
@@ -23,32 +38,90 @@ impl Change {
         let next = Arc::new(Authority { create_index: self.index, ..authority });
         let valid = known.iter().filter(|known| known.ends > now).cloned();
         self.state.authorities = std::iter::once(next).chain(valid).collect();
-        self.touch(authority_topic());
+        self.touch(Topic::Authorities);
         Ok(())
+    }
+
+    /// Replaces the authorities and their configuration.
+    pub fn authorities(&mut self, change: AuthorityChange) -> Result<(), Refusal> {
+        if change.index != self.state.authorities_index() {
+            return Err(Refusal::new("the authority was changed at the same time: try again"));
+        }
+        let index = self.index;
+        let created = |known: u64| if known > 0 { known } else { index };
+        if let Some(config) = change.config {
+            let known = self.state.ca_configuration();
+            let create_index = created(known.create_index);
+            self.state.ca_configuration =
+                Some(Arc::new(CaConfiguration { config, create_index, modify_index: index, ..known }));
+        }
+        let stored = |new: Authority| Arc::new(Authority { create_index: created(new.create_index), ..new });
+        self.state.authorities = change.authorities.into_iter().map(stored).collect();
+        self.state.indexes.authorities = index;
+        self.touch(Topic::Authorities);
+        Ok(())
+    }
+
+    /// Decides which authorities the state of an archive gets. If the archive has none, the current ones stay. If it
+    /// has, they are retired, so that certificates stay valid until they are renewed.
+    pub(super) fn keep_authorities(&self, restored: &mut State) {
+        let known = &self.state.authorities;
+        if restored.authorities.is_empty() {
+            restored.authorities = Arc::clone(known);
+            restored.ca_configuration.clone_from(&self.state.ca_configuration);
+            return;
+        }
+        let is_gone = |own: &&Arc<Authority>| restored.authorities.iter().all(|new| new.certificate != own.certificate);
+        let retired = known.iter().filter(is_gone).map(|own| Arc::new(own.retire(self.now())));
+        restored.authorities = restored.authorities.iter().cloned().chain(retired).collect();
+    }
+
+    fn now(&self) -> GoTime {
+        GoTime::from_unix(Duration::from_millis(self.unix_millis))
     }
 }
 
 impl State {
-    /// Returns the authorities for agents' certificates. The first one signs, and all of them are trusted.
+    /// Returns the authorities. The first one signs, and all of them are trusted.
     pub fn authorities(&self) -> &Arc<[Arc<Authority>]> {
         &self.authorities
     }
 
-    /// Adds an authority from a snapshot, which has the newest first.
+    /// Index of the last change of the authorities or of their configuration.
+    pub fn authorities_index(&self) -> u64 {
+        self.authorities.first().map_or(0, |active| active.create_index).max(self.indexes.authorities)
+    }
+
+    /// Whether an operator, the settings or an archive have configured the authority.
+    pub fn has_ca_configuration(&self) -> bool {
+        self.ca_configuration.is_some()
+    }
+
+    /// Returns the configuration of the authority, with its secrets, or the default if none is stored.
+    pub fn ca_configuration(&self) -> CaConfiguration {
+        let index = self.authorities.first().map_or(0, |active| active.create_index);
+        self.ca_configuration.as_deref().cloned().unwrap_or_else(|| CaConfiguration {
+            provider: PROVIDER.to_owned(),
+            config: CaConfig::default().with_defaults(),
+            create_index: index,
+            modify_index: index,
+            ..CaConfiguration::default()
+        })
+    }
+
+    /// Returns this state without the authorities and their configuration, for an archive that needs no keys.
+    pub fn without_authorities(&self) -> State {
+        State { authorities: Arc::default(), ca_configuration: None, ..self.clone() }
+    }
+
+    /// Adds an authority from a snapshot, which has the one that signs first.
     pub(super) fn load_authority(&mut self, authority: Authority) {
         self.authorities = self.authorities.iter().cloned().chain([Arc::new(authority)]).collect();
     }
 }
 
-/// The topic that a new authority touches. It is a session that cannot exist, see [`acl_topic`](super::acl_topic).
-pub fn authority_topic() -> Topic {
-    Topic::Session("authorities".into())
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use agent_base::model::ByteString;
 
     use super::*;
@@ -61,7 +134,7 @@ mod tests {
             key: ByteString(vec![3]),
             begins: GoTime::from_unix(Duration::from_secs(1)),
             ends: GoTime::from_unix(Duration::from_secs(ends)),
-            create_index: 0,
+            ..Authority::default()
         }
     }
 

@@ -7,14 +7,14 @@
 use agent_base::{
     metrics::Time,
     model::{
-        AutopilotRequest, ConfigEntryChange, CoordinateRequest, DeregisterRequest, KvsRequest, QueryRequest,
-        RegisterRequest, SessionRequest, TxnOp, TxnReply,
+        AutopilotRequest, ConfigEntryChange, CoordinateRequest, DeregisterRequest, IntentionRequest, KvsRequest,
+        QueryRequest, RegisterRequest, SessionRequest, TxnOp, TxnReply,
     },
     msgpack,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Refusal, RestorePiece, acl::AclChange};
+use super::{AuthorityChange, Refusal, RestorePiece, acl::AclChange};
 use crate::authority::Authority;
 
 /// Format version of all kinds below.
@@ -35,6 +35,8 @@ const RESTORE: u8 = 9;
 const CONFIG_ENTRY: u8 = 10;
 const ACL: u8 = 11;
 const AUTHORITY: u8 = 12;
+const INTENTION: u8 = 13;
+const AUTHORITIES: u8 = 14;
 
 /// A change of the store.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,8 +64,12 @@ pub enum Command {
     /// Changes policies, roles, tokens, auth methods and binding rules. The secrets of the changed tokens are included,
     /// because servers must know them.
     Acl(Box<AclChange>),
-    /// Stores the next certificate authority.
+    /// Stores the first certificate authority. Earlier versions also stored its successors in this way.
     Authority(Box<Authority>),
+    /// Changes an intention. The id of a new one is chosen before the command is logged.
+    Intention(Box<IntentionRequest>),
+    /// Replaces the certificate authorities and their configuration. Private keys are included.
+    Authorities(Box<AuthorityChange>),
 }
 
 /// A log entry does not contain a command that this program can read.
@@ -98,12 +104,14 @@ impl Command {
             Command::Coordinates(updates) => updates.iter_mut().for_each(|update| update.token.clear()),
             Command::Query(request) => request.token.clear(),
             Command::Autopilot(request) => request.token.clear(),
+            Command::Intention(request) => request.token.clear(),
             Command::Register(_)
             | Command::Txn(_)
             | Command::Restore(_)
             | Command::ConfigEntry(_)
             | Command::Acl(_)
-            | Command::Authority(_) => {}
+            | Command::Authority(_)
+            | Command::Authorities(_) => {}
         }
         match &self {
             Command::Register(request) => registration(request),
@@ -118,6 +126,8 @@ impl Command {
             Command::ConfigEntry(change) => with(CONFIG_ENTRY, change),
             Command::Acl(change) => with(ACL, change),
             Command::Authority(authority) => with(AUTHORITY, authority),
+            Command::Intention(request) => with(INTENTION, request),
+            Command::Authorities(change) => with(AUTHORITIES, change),
         }
     }
 
@@ -143,6 +153,8 @@ impl Command {
             (VERSION, CONFIG_ENTRY) => Command::ConfigEntry(body_of(body)?),
             (VERSION, ACL) => Command::Acl(body_of(body)?),
             (VERSION, AUTHORITY) => Command::Authority(body_of(body)?),
+            (VERSION, INTENTION) => Command::Intention(body_of(body)?),
+            (VERSION, AUTHORITIES) => Command::Authorities(body_of(body)?),
             (version, kind) => return Err(CommandError::Unknown { version, kind }),
         })
     }
@@ -204,7 +216,7 @@ pub struct Outcome {
     pub error: String,
     /// Whether a conditional operation was applied, such as `cas`, `delete-cas`, `lock` or `unlock`.
     pub done: bool,
-    /// Id of the session or prepared query.
+    /// Id of the session, prepared query or intention.
     pub text: String,
     /// Result of the transaction.
     pub txn: Option<TxnReply>,

@@ -17,11 +17,13 @@
 //! | 22 | configuration entry, as a request to write it | configuration entries; unknown kinds: see [`OpaqueRecord`] |
 //! | 17, 19, 23, 25, 27 | ACL token, policy, role, binding rule, auth method | the same |
 //! | 11 | mark of the first ACL token, from before Consul 1.4 | index of the ACL bootstrap |
-//! | 12 | intention | stored as it is, see [`OpaqueRecord`] |
-//! | others up to 43 | mesh, federation, ACLs from before 1.4, records of newer versions | only counted by name |
+//! | 12 | intention | intentions |
+//! | 13, 14, 15 | root, key and configuration of the certificate authority | the same, see `authority` |
+//! | others up to 43 | federation, ACLs from before 1.4, records of newer versions | only counted by name |
 //!
 //! Lock delays are not part of the format. After a restore, keys can be locked at once.
 
+mod authority;
 mod load;
 
 use std::{
@@ -44,6 +46,7 @@ const TOMBSTONE: u8 = 5;
 const COORDINATES: u8 = 6;
 const QUERY: u8 = 7;
 const AUTOPILOT: u8 = 9;
+pub(super) const INTENTION: u8 = 12;
 const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
 
@@ -229,6 +232,8 @@ impl State {
         self.acl.tokens().try_for_each(|token| out.put(acl::TOKEN, &**token))?;
         self.acl.auth_methods().try_for_each(|method| out.put(acl::AUTH_METHOD, &**method))?;
         self.acl.binding_rules().try_for_each(|rule| out.put(acl::BINDING_RULE, &**rule))?;
+        self.intentions.iter().try_for_each(|intention| out.put(INTENTION, &**intention))?;
+        authority::write(self, &mut out)?;
         for OpaqueRecord { kind, value } in self.opaque.iter() {
             out.0.write_all(&[&[*kind], &value.0[..]].concat())?;
         }
@@ -241,6 +246,7 @@ impl State {
         out.index("acl-tokens", tables.acl_tokens)?;
         out.index("checks", tables.checks)?;
         out.index("config-entries", tables.config_entries)?;
+        out.index("connect-intentions", tables.intentions)?;
         out.index("coordinates", tables.coordinates)?;
         out.index("kvs", tables.kv)?;
         out.index("nodes", tables.nodes)?;

@@ -8,8 +8,8 @@
 //!
 //! - Tables: `tables` defines them, `records` has the compact form of services and checks, `instances` finds services
 //!   by name, and `transitions` has earlier statuses of checks.
-//! - Writes: `catalog`, `kv`, `session`, `coordinate`, `query`, `config_entry`, `autopilot`, `acl` and
-//!   `txn`.
+//! - Writes: `catalog`, `kv`, `session`, `coordinate`, `query`, `config_entry`, `autopilot`, `acl`,
+//!   `authority`, `intention` and `txn`.
 //! - Reads: `read` and `watch`.
 //! - Formats: `command` is the content of the log, `persist` the snapshot, and `consul` the content of Consul's
 //!   archives. `restore` replaces the state with an archive. `persist` and `command` also read the formats of earlier
@@ -24,6 +24,7 @@ mod config_entry;
 mod consul;
 mod coordinate;
 mod instances;
+mod intention;
 mod kv;
 mod listed;
 mod machine;
@@ -46,7 +47,7 @@ use agent_base::{
     long_work,
     model::{DirEntry, TxnOp, TxnReply},
 };
-pub use authority::authority_topic;
+pub use authority::AuthorityChange;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
 pub use machine::Machine;
@@ -127,6 +128,10 @@ impl Store {
         let outcome = match command {
             Command::Acl(acls) => Outcome::of(change.acl(*acls)),
             Command::Authority(authority) => Outcome::of(change.authority(*authority)),
+            Command::Authorities(all) => Outcome::of(change.authorities(*all)),
+            Command::Intention(request) => {
+                Outcome::of_text(change.intention(&request.op, request.intention.unwrap_or_default()))
+            }
             Command::Register(request) => Outcome::of(change.register(*request)),
             Command::Deregister(request) => {
                 change.deregister(&request);

@@ -178,7 +178,8 @@ impl State {
             Interest::Topic(Topic::Queries) => self.queries.len(),
             Interest::Topic(Topic::ConfigEntries) => self.config_entries.len(),
             Interest::Topic(topic @ Topic::Session(_)) if *topic == acl_topic() => self.acl.tokens().take(LONG).count(),
-            Interest::Topic(Topic::Session(_)) => 1,
+            Interest::Topic(Topic::Intentions) => self.intentions.len(),
+            Interest::Topic(Topic::Session(_) | Topic::Authorities) => 1,
         }
     }
 

@@ -73,8 +73,10 @@ impl Change {
         state.indexes.offset = index - raft_index;
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
-        // Archives do not contain the authorities, and agents' certificates must stay valid.
-        state.authorities = Arc::clone(&self.state.authorities);
+        self.keep_authorities(&mut state);
+        if !state.authorities.is_empty() {
+            state.indexes.authorities = index;
+        }
         self.state = state;
         Ok(Ok(true))
     }
@@ -111,6 +113,8 @@ impl State {
             tables.coordinates,
             tables.queries,
             tables.config_entries,
+            tables.intentions,
+            self.authorities_index(),
             tables.acl_tokens,
             tables.acl_policies,
             tables.acl_roles,

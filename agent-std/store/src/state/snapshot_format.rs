@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     RestorePiece,
-    consul::OpaqueRecord,
+    consul::{self, OpaqueRecord},
     records::{ById, CheckRecord, ServiceRecord},
     tables::{Indexes, Name, NodeEntry, State, Tombstone, fold},
     transitions::Transition,
@@ -54,6 +54,8 @@ const ACL_TOKEN: u8 = 15;
 const ACL_AUTH_METHOD: u8 = 16;
 const ACL_BINDING_RULE: u8 = 17;
 const AUTHORITY: u8 = 18;
+const INTENTION: u8 = 19;
+const CA_CONFIGURATION: u8 = 20;
 
 /// A snapshot cannot be restored. The store has not changed.
 #[derive(Debug, thiserror::Error)]
@@ -135,6 +137,8 @@ impl State {
         self.acl.auth_methods().try_for_each(|method| out.record(ACL_AUTH_METHOD, &**method))?;
         self.acl.binding_rules().try_for_each(|rule| out.record(ACL_BINDING_RULE, &**rule))?;
         self.authorities.iter().try_for_each(|authority| out.record(AUTHORITY, &**authority))?;
+        self.ca_configuration.iter().try_for_each(|config| out.record(CA_CONFIGURATION, &**config))?;
+        self.intentions.iter().try_for_each(|intention| out.record(INTENTION, &**intention))?;
         let staged = self.staged.iter().flat_map(|staged| staged.pieces.iter().map(|bytes| (&staged.id, bytes)));
         for (number, (id, bytes)) in staged.enumerate() {
             let bytes = ByteString(bytes.to_vec());
@@ -232,11 +236,13 @@ fn take(state: &mut State, kind: u8, body: &[u8]) -> Result<(), RestoreError> {
         }
         AUTOPILOT => state.autopilot = Some(Arc::new(body_of::<AutopilotConfig>(body)?)),
         OPAQUE => {
-            // Earlier versions also stored configuration entries and ACLs without decoding them.
+            // Earlier versions also stored configuration entries, ACLs and intentions without decoding them.
             let mut opaque = Vec::new();
             for record in body_of::<Vec<OpaqueRecord>>(body)? {
                 let (kind, value) = (record.kind, &record.value.0);
-                if !state.load_config_record(kind, value) && !state.load_acl_record(kind, value)? {
+                if kind == consul::INTENTION {
+                    state.load_intention(msgpack::from_record(value)?);
+                } else if !state.load_config_record(kind, value) && !state.load_acl_record(kind, value)? {
                     opaque.push(record);
                 }
             }
@@ -250,6 +256,8 @@ fn take(state: &mut State, kind: u8, body: &[u8]) -> Result<(), RestoreError> {
         ACL_AUTH_METHOD => state.load_auth_method(body_of(body)?),
         ACL_BINDING_RULE => state.load_binding_rule(body_of(body)?),
         AUTHORITY => state.load_authority(body_of(body)?),
+        INTENTION => state.load_intention(body_of(body)?),
+        CA_CONFIGURATION => state.ca_configuration = Some(Arc::new(body_of(body)?)),
         STAGED => {
             let piece: RestorePiece = body_of(body)?;
             let staged = Arc::make_mut(state.staged.get_or_insert_default());

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use agent_base::{
     config_entry::ConfigEntry,
-    model::{AutopilotConfig, Coordinate, DirEntry, Node, PreparedQuery, Session},
+    model::{AutopilotConfig, CaConfiguration, Coordinate, DirEntry, Node, PreparedQuery, Session},
 };
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -15,6 +15,7 @@ use super::{
     config_entry::EntryKey,
     consul::OpaqueRecord,
     instances::ServiceEntry,
+    intention::Intentions,
     records::{ById, CheckRecord, ServiceRecord},
     transitions::Transition,
     watch::Topic,
@@ -46,6 +47,8 @@ pub(super) struct Indexes {
     pub coordinates: u64,
     pub queries: u64,
     pub config_entries: u64,
+    pub authorities: u64,
+    pub intentions: u64,
     pub acl_tokens: u64,
     pub acl_policies: u64,
     pub acl_roles: u64,
@@ -140,10 +143,12 @@ pub struct State {
     pub(super) autopilot: Option<Arc<AutopilotConfig>>,
     /// The ACL tables.
     pub(super) acl: AclTables,
-    /// The authorities that sign agents' certificates. The first one is the newest.
+    /// The authorities that sign certificates. The first one does so now.
     pub(super) authorities: Arc<[Arc<Authority>]>,
-    /// Records from Consul's archives that this program does not use, such as intentions. Only another archive replaces
-    /// them.
+    /// Their configuration. `None` means the defaults.
+    pub(super) ca_configuration: Option<Arc<CaConfiguration>>,
+    pub(super) intentions: Intentions,
+    /// Records from Consul's archives that this program does not use. Only another archive replaces them.
     pub(super) opaque: Arc<[OpaqueRecord]>,
     /// Id of the restore that created this state. It is not part of snapshots, because only the caller that waits for
     /// the restore needs it.

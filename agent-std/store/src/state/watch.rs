@@ -36,6 +36,10 @@ pub enum Topic {
     Queries,
     /// Any configuration entry.
     ConfigEntries,
+    /// The certificate authorities, and their configuration.
+    Authorities,
+    /// Any intention.
+    Intentions,
 }
 
 /// What a blocking read waits for. Prefixes must stay the last variant, because `take_prefixes` relies on the order.

@@ -83,8 +83,8 @@ fn agent(settings: &Settings, own: &Settings, node_id: &str) -> Value {
         "RejoinAfterLeave": settings.rejoin_after_leave,
         "EnableDebug": false, "DisableUpdateCheck": true, "DisableAnonymousSignature": true, "DisableHostNodeID": true,
         "DisableCoordinates": false, "DisableRemoteExec": settings.disable_remote_exec,
-        "ConnectEnabled": false, "EnableCentralServiceConfig": false, "PrimaryGateways": [], "SegmentName": "",
-        "Segments": [],
+        "ConnectEnabled": settings.connect.enabled.unwrap_or(settings.dev), "EnableCentralServiceConfig": false,
+        "PrimaryGateways": [], "SegmentName": "", "Segments": [],
         "Logging": {
             "LogLevel": settings.log_level.as_str(), "LogJSON": settings.log_json,
             "EnableSyslog": logging.syslog.is_some(),

@@ -12,6 +12,7 @@ mod event;
 mod gossip_query;
 mod health;
 mod host;
+mod intentions;
 mod internal;
 mod keyring;
 mod kv;
@@ -76,6 +77,9 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentCheckUpdate => Box::pin(checks::update(api, ask)),
         Endpoint::AgentCheckWarn => Box::pin(checks::set(api, ask, Warning)),
         Endpoint::AgentChecks => Box::pin(checks::list(api, ask)),
+        Endpoint::AgentConnectAuthorize => Box::pin(intentions::authorize(api, ask)),
+        Endpoint::AgentConnectLeaf => Box::pin(connect::leaf(api, ask)),
+        Endpoint::AgentConnectRoots => Box::pin(connect::cached_roots(api, ask)),
         Endpoint::AgentForceLeave => Box::pin(agent::force_leave(api, ask)),
         Endpoint::AgentHealthId => Box::pin(services::health_by_id(api, ask)),
         Endpoint::AgentHealthName => Box::pin(services::health_by_name(api, ask)),
@@ -108,14 +112,17 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::ConfigEntries => Box::pin(config::below(api, ask)),
         Endpoint::ConfigEntry => Box::pin(config::put(api, ask)),
         Endpoint::ConnectRoots => Box::pin(connect::roots(api, ask)),
-        Endpoint::ConnectIntention => Box::pin(mesh::intention(api, ask)),
-        Endpoint::ConnectIntentionCheck => Box::pin(mesh::check(api, ask)),
-        Endpoint::ConnectIntentionMatch => Box::pin(mesh::matching(api, ask)),
-        Endpoint::ConnectIntentions => Box::pin(mesh::intentions(api, ask)),
+        Endpoint::ConnectConfiguration => Box::pin(connect::configuration(api, ask)),
+        Endpoint::ConnectIntention => Box::pin(intentions::by_id(api, ask)),
+        Endpoint::ConnectIntentionCheck => Box::pin(intentions::check(api, ask)),
+        Endpoint::ConnectIntentionExact => Box::pin(intentions::exact(api, ask)),
+        Endpoint::ConnectIntentionMatch => Box::pin(intentions::matching(api, ask)),
+        Endpoint::ConnectIntentions => Box::pin(intentions::all(api, ask)),
         Endpoint::CoordinateDatacenters => Box::pin(coordinate::datacenters(api)),
         Endpoint::CoordinateNode => Box::pin(coordinate::node(api, ask)),
         Endpoint::CoordinateNodes => Box::pin(coordinate::nodes(api, ask)),
         Endpoint::CoordinateUpdate => Box::pin(coordinate::update(api, ask)),
+        Endpoint::DiscoveryChain => Box::pin(mesh::discovery_chain(api, ask)),
         Endpoint::EventFire => Box::pin(event::fire(api, ask)),
         Endpoint::EventList => Box::pin(event::list(api, ask)),
         Endpoint::HealthChecks => Box::pin(health::checks(api, ask)),

@@ -35,6 +35,9 @@ pub(in crate::http) fn missing(endpoint: Endpoint, ask: &ApiRequest, node: &str)
             let is_node = body.service_id.is_empty();
             Some(if is_node { spelled(Access::Write, Resource::Node(&body.node)) } else { "service:write".to_owned() })
         }
+        Endpoint::ConnectIntention | Endpoint::ConnectIntentionExact | Endpoint::ConnectIntentions => {
+            Some(if ask.method == Method::GET { "intentions:read" } else { "intentions:write" }.to_owned())
+        }
         Endpoint::SessionDestroy => Some("session:write".to_owned()),
         Endpoint::Query => Some(if ask.method == Method::GET { "query:read" } else { "query:write" }.to_owned()),
         _ => None,
@@ -55,7 +58,8 @@ pub(in crate::http) fn needed<'a>(
         Endpoint::AutopilotConfiguration | Endpoint::AutopilotHealth | Endpoint::RaftConfiguration => {
             (access, Resource::Operator)
         }
-        Endpoint::RaftPeer => (Access::Write, Resource::Operator),
+        Endpoint::RaftPeer | Endpoint::ConnectConfiguration => (Access::Write, Resource::Operator),
+        Endpoint::AgentConnectLeaf => (Access::Write, Resource::Service(&ask.rest)),
         Endpoint::SessionCreate => (Access::Write, Resource::Session(node)),
         Endpoint::EventFire => (Access::Write, Resource::Event(&ask.rest)),
         Endpoint::Snapshot => (Access::Write, Resource::Everything),
@@ -79,7 +83,13 @@ pub(in crate::http) fn is_privileged(endpoint: Endpoint, method: &Method) -> boo
         Endpoint::AclAuthorize | Endpoint::AclTranslate => false,
         // These answers can contain the secrets of tokens.
         Endpoint::AclToken | Endpoint::AclList => true,
-        Endpoint::AutopilotConfiguration | Endpoint::ConfigEntries | Endpoint::ConfigEntry => method != Method::GET,
+        Endpoint::AutopilotConfiguration
+        | Endpoint::ConfigEntries
+        | Endpoint::ConfigEntry
+        | Endpoint::ConnectConfiguration
+        | Endpoint::ConnectIntention
+        | Endpoint::ConnectIntentionExact
+        | Endpoint::ConnectIntentions => method != Method::GET,
         _ => endpoint.is_acl() && method != Method::GET,
     }
 }

@@ -3,17 +3,20 @@
 use std::{
     io::{self, Read},
     sync::Arc,
+    time::Duration,
 };
 
 use agent_base::{
-    model::{AutopilotConfig, ByteString, ConfigEntryRequest, DirEntry, NodeCoordinate, PreparedQuery, Session},
+    model::{
+        AutopilotConfig, ByteString, ConfigEntryRequest, DirEntry, GoTime, NodeCoordinate, PreparedQuery, Session,
+    },
     msgpack::{self, Boundary},
 };
 use serde::de::DeserializeOwned;
 
 use super::{
-    AUTOPILOT, ArchiveStateError, CONFIG_ENTRY, COORDINATES, Header, INDEX, Idle, IndexRecord, KEY, OpaqueRecord,
-    QUERY, REGISTRATION, Registration, SESSION, TOMBSTONE,
+    AUTOPILOT, ArchiveStateError, CONFIG_ENTRY, COORDINATES, Header, INDEX, INTENTION, Idle, IndexRecord, KEY,
+    OpaqueRecord, QUERY, REGISTRATION, Registration, SESSION, TOMBSTONE, authority,
 };
 use crate::state::{
     records::HasId as _,
@@ -21,14 +24,11 @@ use crate::state::{
 };
 
 /// Kinds of records that Consul has and this store does not, with names to show to the operator.
-const NOT_HELD: [(u8, &str); 27] = [
+const NOT_HELD: [(u8, &str); 24] = [
     (1, "deregistration"),
     (4, "legacy ACL"),
     (8, "transaction"),
     (10, "network area"),
-    (13, "Connect CA root"),
-    (14, "Connect CA provider state"),
-    (15, "Connect CA configuration"),
     (18, "ACL token deletion"),
     (20, "ACL policy deletion"),
     (21, "Connect CA leaf index"),
@@ -50,8 +50,8 @@ const NOT_HELD: [(u8, &str); 27] = [
     (42, "resource"),
     (43, "virtual address change"),
 ];
-/// Kinds of records that are stored without being decoded, so that an archive for Consul contains them again.
-const KEPT: [(u8, &str); 2] = [(12, "intention"), (CONFIG_ENTRY, "configuration entry of a later version")];
+/// The kind of configuration entry in which Consul has its intentions since 1.9.
+const NEWER_INTENTIONS: &[u8] = b"service-intentions";
 /// Pieces of a command that was too long for one entry of Consul's raft log. The record is empty unless such a command
 /// was being written when the archive was saved.
 const CHUNKING: u8 = 29;
@@ -144,6 +144,7 @@ struct Loading {
     state: State,
     sessions: Vec<Session>,
     services: Vec<(String, u64)>,
+    authority: authority::Found,
     idle: Idle,
     opaque: Vec<OpaqueRecord>,
     unix_millis: u64,
@@ -188,6 +189,10 @@ impl Loading {
                 self.state.queries.insert(query.id.as_str().into(), query.into());
             }
             AUTOPILOT => self.state.autopilot = Some(body::<AutopilotConfig>(at, kind, value)?.into()),
+            INTENTION => self.state.load_intention(body(at, kind, value)?),
+            authority::ROOT => self.authority.roots.push(body(at, kind, value)?),
+            authority::KEY => self.authority.keys.push(body(at, kind, value)?),
+            authority::CONFIGURATION => self.authority.configuration = Some(body(at, kind, value)?),
             INDEX => self.index(body(at, kind, value)?),
             CHUNKING if value != CHUNKS_OF_NOTHING => {
                 return Err(wrong("an entry of many pieces was under way; save the archive once more".into()));
@@ -199,17 +204,19 @@ impl Loading {
                 kind,
                 error,
             })? => {}
-            _ => {
-                let named = |names: &[(u8, &'static str)]| {
-                    names.iter().find(|(known, _)| *known == kind).map(|(_, name)| *name)
+            // It is stored without being decoded, so that an archive for Consul contains it again.
+            CONFIG_ENTRY => {
+                let name = match value.windows(NEWER_INTENTIONS.len()).any(|part| part == NEWER_INTENTIONS) {
+                    true => "intentions of Consul 1.9 or later",
+                    false => "configuration entry of a later version",
                 };
-                if let Some(name) = named(&KEPT) {
-                    self.opaque.push(OpaqueRecord { kind, value: ByteString(value.to_vec()) });
-                    *self.idle.kept.entry(name).or_default() += 1;
-                } else {
-                    let name = named(&NOT_HELD).ok_or(ArchiveStateError::Kind { at, kind })?;
-                    *self.idle.not_held.entry(name).or_default() += 1;
-                }
+                self.opaque.push(OpaqueRecord { kind, value: ByteString(value.to_vec()) });
+                *self.idle.kept.entry(name).or_default() += 1;
+            }
+            _ => {
+                let known = NOT_HELD.iter().find(|(known, _)| *known == kind);
+                let (_, name) = known.ok_or(ArchiveStateError::Kind { at, kind })?;
+                *self.idle.not_held.entry(name).or_default() += 1;
             }
         }
         Ok(())
@@ -252,6 +259,7 @@ impl Loading {
             "acl-tokens" => tables.acl_tokens = value,
             "checks" => tables.checks = value,
             "config-entries" => tables.config_entries = value,
+            "connect-intentions" => tables.intentions = tables.intentions.max(value),
             "coordinates" => tables.coordinates = value,
             // Readers of keys see one index for both tables.
             "kvs" | "tombstones" => tables.kv = tables.kv.max(value),
@@ -274,6 +282,10 @@ impl Loading {
         }
         for (name, index) in self.services {
             self.state.load_service_index(&name, index);
+        }
+        let now = GoTime::from_unix(Duration::from_millis(self.unix_millis));
+        if let Err(name) = self.authority.load(&mut self.state, now) {
+            self.idle.not_held.insert(name, 1);
         }
         self.state.opaque = self.opaque.into();
         self.state.close_bootstrap();

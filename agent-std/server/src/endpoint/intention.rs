@@ -1,0 +1,252 @@
+//! `Intention`: which service may connect to which. As in Consul, intentions can be read while the mesh is off.
+
+use agent_base::{
+    spiffe::NAMESPACE,
+    text::{is_uuid, several, uuid},
+};
+use agent_store::acl_hash;
+
+use super::{unsupported::MESH_IS_OFF, *};
+
+/// Maximum length of a description, and of a value in `Meta`, in bytes. These limits are Consul's.
+const LONGEST_TEXT: usize = 512;
+/// Maximum length of a key in `Meta`, in bytes.
+const LONGEST_KEY: usize = 128;
+/// Maximum number of pairs in `Meta`.
+const MOST_PAIRS: usize = 64;
+
+with_meta!(IntentionMatchesReply);
+
+impl ReadReply for IntentionsReply {
+    const SHAPE: Option<&'static Shape> = Some(&INTENTION);
+
+    fn meta(&mut self) -> &mut QueryMeta {
+        &mut self.meta
+    }
+
+    fn keep(&mut self, filter: &Filter) {
+        self.intentions.iter_mut().for_each(|all| all.retain(|intention| filter.matches(intention)));
+    }
+}
+
+/// The fields of an intention that filters can use.
+const INTENTION: Shape = Shape::Fields(&[
+    ("ID", Shape::Text),
+    ("Description", Shape::Text),
+    ("SourceNS", Shape::Text),
+    ("SourceName", Shape::Text),
+    ("DestinationNS", Shape::Text),
+    ("DestinationName", Shape::Text),
+    ("SourceType", Shape::Text),
+    ("Action", Shape::Text),
+    ("Meta", Shape::Map(&Shape::Text)),
+    ("Precedence", Shape::Number),
+]);
+
+impl AclFilter for IntentionsReply {
+    fn remove_unreadable(&mut self, may: &dyn Authorizer) {
+        self.intentions.iter_mut().for_each(|all| all.retain(|intention| sees(may, intention)));
+    }
+}
+
+/// Whoever may ask about a name sees all rules that apply to it.
+impl AclFilter for IntentionMatchesReply {
+    fn remove_unreadable(&mut self, _: &dyn Authorizer) {}
+}
+
+fn sees(may: &dyn Authorizer, intention: &Intention) -> bool {
+    [&intention.source_name, &intention.destination_name].iter().any(|name| may.allows_intention(Access::Read, name))
+}
+
+fn require(is_allowed: bool) -> Result<(), CallError> {
+    if is_allowed { Ok(()) } else { Err(CallError::refused("Permission denied")) }
+}
+
+fn interests<A>(_: &A) -> Vec<Interest> {
+    vec![topic(Topic::Intentions)]
+}
+
+/// Returns Consul's error for a text that cannot be the ID of an intention.
+fn check_id(id: &str) -> Result<(), String> {
+    let why = if id.len() == 36 { "Invalid UUID" } else { "UUID must be 36 characters" };
+    if is_uuid(id) { Ok(()) } else { Err(format!("failed intention lookup: index error: {why}")) }
+}
+
+pub(super) async fn apply(call: Call<'_>) -> CallResult {
+    let prepare = |args: &IntentionRequest, may: &dyn Authorizer| {
+        if !call.shared.config.mesh.enabled {
+            return Err(CallError::refused(MESH_IS_OFF));
+        }
+        let (op, given) = (args.op.as_str(), args.intention.clone().unwrap_or_default());
+        let may_write =
+            |intention: &Intention| require(may.allows_intention(Access::Write, &intention.destination_name));
+        if matches!(op, "update" | "delete") {
+            check_id(&given.id).map_err(|why| CallError::refused(format!("Intention lookup failed: {why}")))?;
+            let verb = if op == "update" { "modify" } else { "delete" };
+            let gone = || CallError::refused(format!("Cannot {verb} non-existent intention: '{}'", given.id));
+            // Otherwise, a rule about one destination could be taken away by whoever may write those of another.
+            may_write(call.shared.config.store.state().intention(&given.id).ok_or_else(gone)?)?;
+        }
+        let intention = match op {
+            "delete" => Intention { id: given.id, ..Intention::default() },
+            "create" if !given.id.is_empty() => {
+                return Err(CallError::refused("ID must be empty when creating a new intention"));
+            }
+            "create" | "update" => {
+                may_write(&given)?;
+                let id = if op == "create" { uuid() } else { given.id.to_lowercase() };
+                completed(Intention { id, ..given }).map_err(CallError::refused)?
+            }
+            _ => return Err(CallError::refused(format!("Invalid Intention operation: {op}"))),
+        };
+        let change = IntentionRequest { op: op.to_owned(), intention: Some(intention), ..IntentionRequest::default() };
+        Ok(Command::Intention(Box::new(change)))
+    };
+    call.write(prepare, |outcome| outcome.text).await
+}
+
+/// Checks an intention, and fills in all that its writer does not decide.
+fn completed(mut intention: Intention) -> Result<Intention, String> {
+    for (text, default) in [
+        (&mut intention.source_ns, NAMESPACE),
+        (&mut intention.destination_ns, NAMESPACE),
+        (&mut intention.source_type, SOURCE_TYPE),
+    ] {
+        if text.is_empty() {
+            default.clone_into(text);
+        }
+    }
+    let problems = problems(&intention);
+    if !problems.is_empty() {
+        return Err(several(&problems));
+    }
+    let now = GoTime::now();
+    intention.meta.get_or_insert_default();
+    let hash = {
+        let (rule, meta) = (intention.to_string(), intention.meta.iter().flatten());
+        let meta = meta.flat_map(|(key, value)| [key.as_str(), value]);
+        Some(acl_hash::of([rule.as_str(), &intention.description].into_iter().chain(meta)))
+    };
+    let precedence = intention.precedence_of_names();
+    Ok(Intention { precedence, hash, created_at: now, updated_at: now, create_index: 0, modify_index: 0, ..intention })
+}
+
+/// Returns what is wrong with an intention, in Consul's words and order.
+fn problems(intention: &Intention) -> Vec<String> {
+    let sides = [
+        ("Source", &intention.source_ns, &intention.source_name),
+        ("Destination", &intention.destination_ns, &intention.destination_name),
+    ];
+    let unnamed = sides.iter().filter(|(.., name)| name.is_empty());
+    let mut problems: Vec<String> = unnamed.map(|(side, ..)| format!("{side}Name must be set")).collect();
+    for (side, namespace, name) in sides {
+        for (field, text) in [("NS", namespace), ("Name", name)] {
+            if text != WILDCARD && text.contains(WILDCARD) {
+                problems.push(format!("{side}{field}: wildcard character '*' cannot be used with partial values"));
+            }
+        }
+        if namespace == WILDCARD && name != WILDCARD {
+            problems.push(format!("{side}Name: exact value cannot follow wildcard namespace"));
+        }
+    }
+    if intention.description.len() > LONGEST_TEXT {
+        problems.push(format!("Description exceeds maximum length {LONGEST_TEXT}"));
+    }
+    let meta = || intention.meta.iter().flatten();
+    if meta().count() > MOST_PAIRS {
+        problems.push(format!("Meta exceeds maximum element count {MOST_PAIRS}"));
+    }
+    for (key, value) in meta().take(MOST_PAIRS) {
+        if key.len() > LONGEST_KEY {
+            problems.push(format!("Meta key {key:?} exceeds maximum length {LONGEST_KEY}"));
+        }
+        if value.len() > LONGEST_TEXT {
+            problems.push(format!("Meta value for key {key:?} exceeds maximum length {LONGEST_TEXT}"));
+        }
+    }
+    if ![ALLOW, DENY].contains(&intention.action.as_str()) {
+        problems.push("Action must be set to 'allow' or 'deny'".to_owned());
+    }
+    if intention.source_type != SOURCE_TYPE {
+        problems.push("SourceType must be set to 'consul'".to_owned());
+    }
+    problems
+}
+
+pub(super) async fn get(call: Call<'_>) -> CallResult {
+    call.read(interests, |context, args: &IntentionQuery| {
+        check_id(&args.intention_id).map_err(CallError::refused)?;
+        let found =
+            context.state.intention(&args.intention_id).ok_or_else(|| CallError::refused(INTENTION_NOT_FOUND))?;
+        require(sees(context.may, found))?;
+        let reply = IntentionsReply { intentions: Some(vec![found.clone()]), meta: QueryMeta::default() };
+        Ok((context.state.intentions_index(), reply))
+    })
+    .await
+}
+
+pub(super) async fn list(call: Call<'_>) -> CallResult {
+    call.read(interests, |context, _: &DcRequest| {
+        let intentions = Some(context.state.intentions().into_iter().cloned().collect());
+        Ok((context.state.intentions_index(), IntentionsReply { intentions, meta: QueryMeta::default() }))
+    })
+    .await
+}
+
+/// Returns the intentions that apply to each of the names. Agents judge callers with these.
+pub(super) async fn matching(call: Call<'_>) -> CallResult {
+    call.read(interests, |context, args: &IntentionQuery| {
+        let wanted = args.r#match.clone().unwrap_or_default();
+        let names = wanted.entries.unwrap_or_default();
+        require(names.iter().all(|entry| context.may.allows_intention(Access::Read, &entry.name)))?;
+        // Consul's agents do not know `default_intention_policy`. They obey it because it looks like an intention.
+        let mesh = &context.shared.config.mesh;
+        let with_default = wanted.with_default || mesh.enabled && mesh.allows_by_default.is_some();
+        let last = with_default.then(|| Intention::by_default(by_default(context.shared)));
+        let of_name = |name: &IntentionName| {
+            let found = match wanted.r#type.as_str() {
+                "source" => context.state.intentions_from(name),
+                "destination" => context.state.intentions_to(name),
+                other => return Err(CallError::refused(format!("invalid intention match type: {other}"))),
+            };
+            let all: Vec<Intention> = found.into_iter().chain(&last).cloned().collect();
+            Ok(Some(all).filter(|all| !all.is_empty()))
+        };
+        let matches = names.iter().map(of_name).collect::<Result<_, _>>()?;
+        Ok((context.state.intentions_index(), IntentionMatchesReply { matches, meta: QueryMeta::default() }))
+    })
+    .await
+}
+
+/// Says whether one service may connect to another.
+pub(super) async fn check(call: Call<'_>) -> CallResult {
+    let args: &IntentionQuery = &call.decode()?;
+    let freshness = call.shared.freshness(&args.options);
+    let local = || async move {
+        call.shared.may_read(freshness).await?;
+        let check = args.check.clone().unwrap_or_default();
+        let may = &*call.shared.authorizer(&args.options.token)?;
+        require(may.reads(Resource::Service(&check.destination_name)))?;
+        if !["", SOURCE_TYPE].contains(&check.source_type.as_str()) {
+            return Err(CallError::refused(format!("unsupported SourceType: {:?}", check.source_type)).into());
+        }
+        let named = |namespace: String, name| IntentionName {
+            namespace: if namespace.is_empty() { NAMESPACE.to_owned() } else { namespace },
+            name,
+        };
+        let source = named(check.source_ns, check.source_name);
+        let state = call.shared.config.store.state();
+        let candidates = state.intentions_to(&named(check.destination_ns, check.destination_name));
+        Ok(Reply::new(match candidates.into_iter().find(|intention| intention.is_from(&source)) {
+            Some(rule) if sees(may, rule) => rule.verdict(),
+            Some(rule) => IntentionVerdict { reason: String::new(), ..rule.verdict() },
+            None => by_default(call.shared),
+        }))
+    };
+    call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
+}
+
+fn by_default(shared: &Shared) -> IntentionVerdict {
+    let acls = shared.config.acls.as_ref().map(|acls| acls.allows_by_default());
+    IntentionVerdict::by_default(shared.config.mesh.allows_by_default, acls)
+}
