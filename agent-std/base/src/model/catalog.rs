@@ -109,6 +109,7 @@ impl NodeService {
         self.tags.get_or_insert_default();
         self.tagged_addresses.take_if(|map| map.is_empty());
         self.locally_registered_as_sidecar = false;
+        self.proxy.for_json();
     }
 }
 
@@ -222,6 +223,7 @@ impl ServiceNode {
     pub fn for_json(&mut self) {
         self.service_tags.get_or_insert_default();
         self.service_meta.get_or_insert_default();
+        self.service_proxy.for_json();
         self.service_tagged_addresses.take_if(|map| map.is_empty());
     }
 }

@@ -45,6 +45,22 @@ pub struct Proxy {
     pub later: LaterFields,
 }
 
+impl Proxy {
+    /// Leaves out the empty fields of upstreams that Consul's agents and servers send, but its HTTP API does not show.
+    pub(super) fn for_json(&mut self) {
+        for upstream in self.upstreams.iter_mut().flatten().filter_map(Value::as_object_mut) {
+            upstream.retain(|key, value| matches!(key.as_str(), "Datacenter" | "Config") || !is_empty(value));
+            if let Some(Value::Object(gateway)) = upstream.get_mut("MeshGateway") {
+                gateway.retain(|_, value| !is_empty(value));
+            }
+        }
+    }
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.is_null() || value.as_str() == Some("")
+}
+
 #[cfg(any(test, feature = "testing"))]
 impl Proxy {
     /// Returns a configuration with this many nested containers, at least two.
@@ -261,5 +277,28 @@ fn levels<'a>(what: &str, values: impl IntoIterator<Item = &'a Value>) -> Result
     match values.into_iter().all(|value| fits(value, MAX_DEPTH - 1)) {
         true => Ok(()),
         false => Err(format!("{what} has more than {MAX_DEPTH} levels: use fewer")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_upstream_from_a_consul_agent_is_shown_as_consul_shows_it() {
+        let sent = json!({
+            "Config": null, "Datacenter": "", "DestinationName": "db", "DestinationNamespace": "", "IngressHosts": null,
+            "DestinationType": "service", "LocalBindAddress": "", "LocalBindPort": 9191, "MeshGateway": {"Mode": ""},
+        });
+        let proxy = Proxy { upstreams: Some(vec![sent]), ..Proxy::default() };
+        let mut service = NodeService { proxy, ..NodeService::default() };
+        service.for_json();
+        let shown = json!({
+            "DestinationType": "service", "DestinationName": "db", "Datacenter": "", "LocalBindPort": 9191,
+            "Config": null, "MeshGateway": {},
+        });
+        assert_eq!(service.proxy.upstreams, Some(vec![shown]));
     }
 }
