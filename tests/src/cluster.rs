@@ -278,6 +278,11 @@ impl Agent {
         Ok(String::from_utf8(output.stdout)?)
     }
 
+    /// The program that it runs.
+    pub fn kind(&self) -> Program {
+        self.kind
+    }
+
     /// Its process id.
     pub fn id(&self) -> u32 {
         self.process.id()

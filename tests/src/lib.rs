@@ -18,6 +18,7 @@
 //! hosts         machines with addresses of their own
 //! http          an agent's HTTP API as JSON
 //! issuer        signs tokens for logins, and publishes its keys
+//! mesh          services of the mesh, and their proxies
 //! names         sets the addresses of a host name for a process
 //! npm           packages from npm that only tests use
 //! pages         runs the commands of the documentation
@@ -59,6 +60,7 @@ pub mod hostile;
 pub mod hosts;
 pub mod http;
 pub mod issuer;
+pub mod mesh;
 pub mod names;
 pub mod npm;
 pub mod pages;

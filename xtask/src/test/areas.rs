@@ -77,6 +77,7 @@ pub const PROGRAMS: &[Program] = &[
     program("sleeping_mqtt", Peers, 40),
     program("subscribe", Servers, 20),
     program("mdns", Peers, 20),
+    program("mesh_proxy", Peers, 20),
     program("mixed_pools", Servers, 100),
     // It is only downloaded with `--long`.
     Program { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
