@@ -12,6 +12,7 @@ pub mod lists;
 pub mod load;
 pub mod loss;
 pub mod proc;
+pub mod proxy;
 pub mod reads;
 pub mod restore;
 pub mod start;

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 
 use agent_tests::{
     Result,
-    bench::{Plan, catalog, failover, gossip, idle, kv, lists, reads, restore, start, table::Table, watch},
+    bench::{Plan, catalog, failover, gossip, idle, kv, lists, proxy, reads, restore, start, table::Table, watch},
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 10] = [
+const PARTS: [Part; 11] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -20,6 +20,7 @@ const PARTS: [Part; 10] = [
     ("lists", |table, plan| lists::run(table, plan.nodes)),
     ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
+    ("proxy", |table, plan| proxy::run(table, plan.load)),
     ("gossip", |table, plan| gossip::run(table, plan.members, plan.idle, plan.rounds)),
 ];
 
