@@ -1,6 +1,6 @@
 //! Reads which service a certificate names.
 
-use agent_base::url::unescape;
+use agent_base::spiffe::{NAMESPACE, SpiffeId, Subject};
 use rustls_pki_types::CertificateDer;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer as _};
 
@@ -45,13 +45,10 @@ impl ServiceId {
 
     /// Refuses other namespaces: no intention matches them, so they would get past a denial.
     pub(super) fn parse(uri: &str, serial: String) -> Option<Self> {
-        let path = uri.strip_prefix("spiffe://").filter(|path| !path.contains(['?', '#']))?;
-        let [domain, "ns", "default", "dc", datacenter, "svc", service] = path.split('/').collect::<Vec<_>>()[..]
-        else {
-            return None;
-        };
-        let decoded = |part| unescape(part, false).ok().filter(|part| !part.is_empty());
-        let (datacenter, service) = (decoded(datacenter)?, decoded(service)?);
-        Some(ServiceId { uri: uri.to_owned(), domain: domain.to_owned(), datacenter, service, serial })
+        let SpiffeId { trust_domain: domain, subject } = SpiffeId::parse(uri).ok()?;
+        let Subject::Service { namespace, datacenter, name: service } = subject else { return None };
+        // Consul's `authorize` would end the name at a query or a fragment.
+        let is_plain = namespace == NAMESPACE && !uri.contains(['?', '#']);
+        is_plain.then(|| ServiceId { uri: uri.to_owned(), domain, datacenter, service, serial })
     }
 }
