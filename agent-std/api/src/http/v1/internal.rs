@@ -2,6 +2,7 @@
 //! `services` are those of Consul. The [lists](agent_rpc::listing) are our own.
 
 mod keys;
+mod mesh;
 mod node_list_cache;
 mod servers;
 mod summary;
@@ -166,6 +167,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     match ask.rest.as_str() {
         "keys" => return keys::keys(api, ask).await,
         "leader" => return servers::leader(api, ask).await,
+        "mesh" => return mesh::state(api, ask).await,
         "servers" => return servers::list(api, ask).await,
         _ => {}
     }
