@@ -46,6 +46,9 @@ async fn commands_use_the_api() {
     let (code, _, err) = command(&bench, &["force-leave", "zz"]).await;
     let why = "Error force leaving: Unexpected response code: 500 (agent: No node found with name 'zz')\n";
     assert_eq!((code, err.as_str()), (1, why));
+    for method in ["ConnectCA.Roots", "DiscoveryChain.Get"] {
+        bench.cluster.answer(method, Ok(json!({})));
+    }
     assert_eq!(command(&bench, &["members", "-status=failed"]).await, (2, String::new(), String::new()));
     assert!(command(&bench, &["members"]).await.1.starts_with("Node  Address         Status  Type"));
     assert_eq!(command(&bench, &["join", "a"]).await, out("Successfully joined cluster by contacting 1 nodes.\n"));

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     CommandKind, Spec,
     client::Client,
+    connect::ca::warn_of_end,
     context::{Context, Failure, Outcome},
     flags,
     table::{columns, row},
@@ -106,6 +107,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         _ if flags::is_on(matches, "detailed") => context.say(&(detailed(&members) + &troubles(&members))),
         _ => context.say(&(coloured(&context.terminal, &standard(&members)) + &troubles(&members))),
     }
+    warn_of_end(context, &client);
     Ok(())
 }
 

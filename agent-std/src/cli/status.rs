@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
+    connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
     flags,
     members::trouble_lines,
@@ -106,6 +107,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
         false => text(&read(leader)?, &read::<Servers>(servers)?.rows, &read(overview)?),
     });
+    warn_of_end(context, &client);
     if has_leader { Ok(()) } else { Err(Failure::Code(1)) }
 }
 

@@ -1,8 +1,8 @@
 //! `connect ca`: the configuration of the authority that signs the certificates of services.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::go_json;
+use agent_base::{go_json, model::GoTime};
 use agent_config::load::encoding;
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,11 @@ pub(crate) const SET: Spec = Spec {
 const PATH: &str = "/v1/connect/ca/configuration";
 /// The fields of a configuration in the HTTP API.
 const FIELDS: [&str; 6] = ["Provider", "Config", "State", "ForceWithoutCrossSigning", "CreateIndex", "ModifyIndex"];
+
+/// How long before the end of the root people are warned, in days.
+const WARNING_DAYS: u64 = 30;
+/// How long a command waits for the end of the root after it has printed its result. A server far away needs that long.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The fields that Consul's command shows, in its order.
 #[derive(Default, Deserialize, Serialize)]
@@ -142,6 +147,30 @@ fn parse(bytes: &[u8]) -> Result<Map<String, Value>, String> {
     }
 }
 
+/// Warns on standard error if the root ends soon: servers do not replace the operator's own certificate, and Consul's
+/// replace none. Says nothing if that is not known at once.
+pub(crate) fn warn_of_end(context: &mut Context<'_>, client: &Client) {
+    let ends = client.run(async |remote| {
+        let answer = tokio::time::timeout(PATIENCE, remote.get("/v1/internal/ui/list/mesh", &[])).await.ok()?.ok()?;
+        GoTime::parse_rfc3339(serde_json::from_slice::<Value>(answer.body()).ok()?["RootEnds"].as_str()?)
+    });
+    if let Some(when) = ends.and_then(|ends| near_end(ends, GoTime::now())) {
+        context.complain(&format!(
+            "Warning: the root certificate of the cluster's authority {when}. No certificate that it has signed is valid \
+             after that. `{} connect ca set-config` replaces it",
+            context.product.command()
+        ));
+    }
+}
+
+/// Says when a certificate ends, if that is soon or in the past.
+fn near_end(ends: GoTime, now: GoTime) -> Option<String> {
+    if ends <= now {
+        return Some(format!("has ended at {ends}"));
+    }
+    (ends <= now.plus(Duration::from_secs(WARNING_DAYS * 86_400).into())).then(|| format!("ends at {ends}"))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -155,6 +184,15 @@ mod tests {
             serde_json::from_value::<Roots>(json!({ "Roots": roots })).unwrap().has_next()
         };
         assert!(has_next(12) && !has_next(5));
+    }
+
+    #[test]
+    fn the_warning_begins_30_days_before_the_end() {
+        let time = |text| GoTime::parse_rfc3339(text).unwrap();
+        let at = |now| near_end(time("2030-01-31T12:00:00Z"), time(now));
+        assert_eq!(at("2030-01-01T11:59:59Z"), None);
+        assert_eq!(at("2030-01-01T12:00:00Z").unwrap(), "ends at 2030-01-31T12:00:00Z");
+        assert_eq!(at("2030-02-01T00:00:00Z").unwrap(), "has ended at 2030-01-31T12:00:00Z");
     }
 
     #[test]
