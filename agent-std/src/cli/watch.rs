@@ -49,7 +49,7 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text(
                     "service",
                     "string",
-                    "The service to watch. For type service, and optional for type checks.",
+                    "The service to watch. For the types service and connect_leaf, and optional for type checks.",
                 ),
                 flags::switch("shell", "Run the child with the shell in SHELL, or /bin/sh. The default is true."),
                 flags::text("state", "string", "The state of checks to watch. Optional for type checks."),
@@ -61,7 +61,7 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text(
                     "type",
                     "string",
-                    "What to watch: key, keyprefix, services, nodes, service, checks or event.",
+                    "What to watch: key, keyprefix, services, nodes, service, checks, event, connect_roots or connect_leaf.",
                 ),
             ])
         },
@@ -81,9 +81,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Err(Refusal::Missing(_)) => return Err(format!("Type {kind} is not supported in the CLI tool").into()),
     };
     let client = Client::connect(context, matches)?;
-    let _: Value = client
-        .get("/v1/agent/self", &[])
-        .map_err(|error| format!("Error querying {} agent: {error}", context.product.name()))?;
+    // The token of a service may have its certificate, but rarely the right to read the agent.
+    let probe = match &plan.view {
+        View::ConnectRoots | View::ConnectLeaf(_) => path(&plan.view, &mut Vec::new()),
+        _ => "/v1/agent/self".to_owned(),
+    };
+    let _: Value =
+        client.get(&probe, &[]).map_err(|error| format!("Error querying {} agent: {error}", context.product.name()))?;
     let args = flags::values(matches, "args");
     let shell = matches.get_one::<bool>("shell").copied().unwrap_or(true);
     client.run(async |remote| {
@@ -221,30 +225,7 @@ impl Source for Remote {
         let text = index.to_string();
         // Without an index, the answer comes at once.
         let mut query: Vec<(&str, &str)> = if index > 0 { vec![("index", &text)] } else { Vec::new() };
-        let path = match &plan.view {
-            View::Key(key) => format!("/v1/kv/{}", escape_path(key)),
-            View::KeyPrefix(prefix) => {
-                query.push(("recurse", ""));
-                format!("/v1/kv/{}", escape_path(prefix))
-            }
-            View::Services => "/v1/catalog/services".to_owned(),
-            View::Nodes => "/v1/catalog/nodes".to_owned(),
-            View::Service { name, tags, passing_only } => {
-                query.extend(tags.iter().map(|tag| ("tag", tag.as_str())));
-                if *passing_only {
-                    query.push(("passing", "1"));
-                }
-                format!("/v1/health/service/{}", escape_path(name))
-            }
-            View::ChecksOf(service) => format!("/v1/health/checks/{}", escape_path(service)),
-            View::ChecksIn(state) => format!("/v1/health/state/{}", escape_path(state)),
-            View::Event(name) => {
-                if !name.is_empty() {
-                    query.push(("name", name));
-                }
-                "/v1/event/list".to_owned()
-            }
-        };
+        let path = path(&plan.view, &mut query);
         let answer: Response<Bytes> = self.get(&path, &query).await.map_err(|error| error.to_string())?;
         let index = index_of(&answer);
         if answer.status().as_u16() == 404 && matches!(plan.view, View::Key(_) | View::KeyPrefix(_)) {
@@ -252,6 +233,36 @@ impl Source for Remote {
         }
         let body = succeeded(answer).map_err(|error| error.to_string())?;
         Ok((index, Some(body.into())))
+    }
+}
+
+/// Returns the path at which the HTTP API has `view`, and adds its parameters to `query`.
+fn path<'a>(view: &'a View, query: &mut Vec<(&str, &'a str)>) -> String {
+    match view {
+        View::Key(key) => format!("/v1/kv/{}", escape_path(key)),
+        View::KeyPrefix(prefix) => {
+            query.push(("recurse", ""));
+            format!("/v1/kv/{}", escape_path(prefix))
+        }
+        View::Services => "/v1/catalog/services".to_owned(),
+        View::Nodes => "/v1/catalog/nodes".to_owned(),
+        View::Service { name, tags, passing_only } => {
+            query.extend(tags.iter().map(|tag| ("tag", tag.as_str())));
+            if *passing_only {
+                query.push(("passing", "1"));
+            }
+            format!("/v1/health/service/{}", escape_path(name))
+        }
+        View::ChecksOf(service) => format!("/v1/health/checks/{}", escape_path(service)),
+        View::ChecksIn(state) => format!("/v1/health/state/{}", escape_path(state)),
+        View::Event(name) => {
+            if !name.is_empty() {
+                query.push(("name", name));
+            }
+            "/v1/event/list".to_owned()
+        }
+        View::ConnectRoots => "/v1/agent/connect/ca/roots".to_owned(),
+        View::ConnectLeaf(service) => format!("/v1/agent/connect/ca/leaf/{}", escape_path(service)),
     }
 }
 
@@ -279,7 +290,8 @@ mod tests {
                 "Failed to parse passingonly flag: strconv.ParseBool: parsing \"maybe\": invalid syntax"
             }),
             (&["-type=event", "-stale"], "Invalid parameters: [stale]"),
-            (&["-type=connect_roots"], "Type connect_roots is not supported in the CLI tool"),
+            (&["-type=connect_leaf"], "Must specify a single service to watch"),
+            (&["-type=agent_service"], "Type agent_service is not supported in the CLI tool"),
         ] {
             let ran = consul(&[&["watch"], args].concat());
             assert_eq!((ran.code, ran.err), (1, format!("{why}\n")));

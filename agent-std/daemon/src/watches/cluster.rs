@@ -4,10 +4,15 @@
 use std::time::Duration;
 
 use agent_api::http::{Api, local::REMOTE_EXEC_EVENT};
-use agent_base::model::{
-    CheckServiceNodesReply, ChecksInStateRequest, DcRequest, DirEntriesReply, HealthChecksReply, KeyRequest,
-    NodesReply, QueryOptions, ServiceRequest, ServicesReply,
+use agent_base::{
+    model::{
+        CheckServiceNodesReply, ChecksInStateRequest, DcRequest, DirEntriesReply, HealthChecksReply, KeyRequest,
+        NodesReply, QueryOptions, ServiceRequest, ServicesReply,
+    },
+    url::{escape_path, escape_query},
 };
+use bytes::Bytes;
+use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -32,6 +37,17 @@ impl Cluster {
         args: impl Serialize + Send + Sync,
     ) -> Result<R, String> {
         self.api.rpc.call(method, &args).await.map_err(|error| error.to_string())
+    }
+
+    /// Reads `what` below `/v1/agent/connect/ca/`, where the agent keeps and renews certificates. The servers check the
+    /// token when they sign, and the agent gives a certificate only to the token that it was signed for.
+    async fn certificates(&self, what: &str, plan: &Plan, index: u64) -> Result<IndexedJson, String> {
+        let target = format!("/v1/agent/connect/ca/{what}?index={index}&dc={}", escape_query(&plan.datacenter));
+        let answer = Box::pin(self.api.ask_own(Method::GET, &target, plan.token.expose(), Bytes::new())).await;
+        match answer.status {
+            200 => Ok((answer.index, Some(answer.body.into()))),
+            _ => Err(String::from_utf8_lossy(&answer.body).into_owned()),
+        }
     }
 
     /// Returns the agent's events with this name as soon as there is a new one, or after `wait`. An empty name stands
@@ -121,6 +137,8 @@ impl Source for Cluster {
                 checks(self.call("Health.ChecksInState", request).await?)
             }
             View::Event(name) => self.events(name, index, wait).await,
+            View::ConnectRoots => self.certificates("roots", plan, index).await?,
+            View::ConnectLeaf(name) => self.certificates(&format!("leaf/{}", escape_path(name)), plan, index).await?,
         })
     }
 }

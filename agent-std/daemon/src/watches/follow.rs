@@ -1,6 +1,6 @@
 //! Follows one watch: repeats its request, and returns the changes.
 
-use std::{future::Future, time::Duration};
+use std::{fmt, future::Future, time::Duration};
 
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -30,12 +30,21 @@ pub trait Source: Sync {
 }
 
 /// A change, for a handler.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Change {
     /// Index of the answer: `CONSUL_INDEX`.
     pub index: u64,
     /// Compact JSON without a line feed.
     pub json: String,
+    /// Whether the JSON has a private key. A handler may repeat its input, so its output is not logged then.
+    pub is_secret: bool,
+}
+
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let json = if self.is_secret { "hidden" } else { &self.json };
+        f.debug_struct("Change").field("index", &self.index).field("json", &json).finish()
+    }
 }
 
 /// A watch and what it has seen.
@@ -118,7 +127,7 @@ impl Follower {
         if self.seen.replace(digest) == Some(digest) {
             return Ok(None);
         }
-        Ok(Some(Change { index, json }))
+        Ok(Some(Change { index, json, is_secret: matches!(self.plan.view, View::ConnectLeaf(_)) }))
     }
 }
 
@@ -217,7 +226,7 @@ mod tests {
             Script::new(vec![list(&[]), list(&[one]), lost, list(&[one]), list(&[one, two]), list(&[one, two])]);
         let changes = changes(&mut follower(json!({"type": "event", "name": "deploy"})), &source).await;
         assert_eq!(changes.len(), 3);
-        assert_eq!(changes[0], Change { index: 1, json: "[]".into() });
+        assert_eq!(changes[0], Change { index: 1, json: "[]".into(), is_secret: false });
         assert!(changes[1].json.contains(one) && changes[2].json.contains(two) && !changes[2].json.contains(one));
     }
 }

@@ -150,6 +150,8 @@ pub fn shown(view: &View, body: Option<&[u8]>) -> Result<String, serde_json::Err
         }
         View::ChecksOf(_) | View::ChecksIn(_) => written(&read::<Vec<Check>>(body)?),
         View::Event(_) => written(&read::<Vec<Event>>(body)?),
+        // Consul runs no handlers for these, so they get all that the agent says.
+        View::ConnectRoots | View::ConnectLeaf(_) => written(&read::<Value>(body)?),
     }
 }
 

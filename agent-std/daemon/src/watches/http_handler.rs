@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::{
     follow::Change,
-    handler::OutputTail,
+    handler::{HIDDEN_OUTPUT, OutputTail},
     plan::{single, switch, text, texts},
 };
 use crate::http_client::{Endpoint, basic, exchange};
@@ -125,7 +125,7 @@ impl Hook {
         let answer = exchange(&endpoint, request).await?;
         let mut kept = OutputTail::default();
         kept.push(answer.body());
-        Ok((answer.status().as_u16(), kept.text()))
+        Ok((answer.status().as_u16(), if change.is_secret { HIDDEN_OUTPUT.to_owned() } else { kept.text() }))
     }
 }
 
@@ -206,6 +206,16 @@ mod tests {
 
     #[tokio::test]
     async fn the_request_is_consuls() {
+        assert_eq!(refused(false).await, "fail");
+    }
+
+    #[tokio::test]
+    async fn the_answer_to_a_private_key_is_not_kept() {
+        assert_eq!(refused(true).await, HIDDEN_OUTPUT);
+    }
+
+    /// Sends a change to a server that refuses it, and checks the request. Returns the output for the log.
+    async fn refused(is_secret: bool) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let config = json!({
             "path": format!("http://{}/x?y=1", listener.local_addr().unwrap()), "method": "PUT",
@@ -221,11 +231,13 @@ mod tests {
             stream.write_all(b"HTTP/1.1 500 no\r\nContent-Length: 4\r\n\r\nfail").await.unwrap();
             String::from_utf8(request).unwrap().to_lowercase()
         };
-        let (request, answer) = tokio::join!(server, hook.send(Change { index: 13, json: "{}".into() }));
-        assert_eq!(answer, Ok((500, "fail".to_owned())));
+        let (request, answer) = tokio::join!(server, hook.send(Change { index: 13, json: "{}".into(), is_secret }));
+        let (status, output) = answer.unwrap();
+        assert_eq!(status, 500);
         assert!(request.starts_with("put /x?y=1 http/1.1\r\n"), "{request}");
         for line in ["content-type: application/json", "x-consul-index: 13", "x-foo: bar", "x-foo: baz", "x-one: 1"] {
             assert!(request.contains(&format!("\r\n{line}\r\n")), "{line} in {request}");
         }
+        output
     }
 }

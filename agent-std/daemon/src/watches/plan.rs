@@ -27,6 +27,10 @@ pub enum View {
     ChecksIn(String),
     /// User events with this name. An empty name means all events.
     Event(String),
+    /// The roots of the service mesh's authority.
+    ConnectRoots,
+    /// The certificate of this service, with its private key.
+    ConnectLeaf(String),
 }
 
 /// What a watch looks at, and how it asks the cluster.
@@ -102,7 +106,11 @@ impl Plan {
                 _ => return Err("Cannot specify service and state".into()),
             },
             "event" => View::Event(text(&mut params, "name")?),
-            mesh if mesh.starts_with("connect_") => return Err(Refusal::Missing("there is no service mesh")),
+            "connect_roots" => View::ConnectRoots,
+            "connect_leaf" => View::ConnectLeaf(required("service")?),
+            mesh if mesh.starts_with("connect_") => {
+                return Err(Refusal::Missing("the service mesh only has the types connect_roots and connect_leaf"));
+            }
             "agent_service" => return Err(Refusal::Missing("one service of the agent cannot be watched yet")),
             _ => return Err(format!("Unsupported watch type: {kind}").into()),
         };
@@ -187,6 +195,8 @@ mod tests {
             (json!({"type": "checks", "state": "critical"}), View::ChecksIn("critical".into())),
             (json!({"type": "checks", "service": "web"}), View::ChecksOf("web".into())),
             (json!({"type": "event"}), View::Event(String::new())),
+            (json!({"type": "connect_roots"}), View::ConnectRoots),
+            (json!({"type": "connect_leaf", "service": "web"}), View::ConnectLeaf("web".into())),
         ] {
             assert_eq!(read(params).unwrap().view, view);
         }
@@ -202,6 +212,7 @@ mod tests {
             (json!({"type": "key"}), "Must specify a single key to watch"),
             (json!({"type": "keyprefix"}), "Must specify a single prefix to watch"),
             (json!({"type": "service"}), "Must specify a single service to watch"),
+            (json!({"type": "connect_leaf"}), "Must specify a single service to watch"),
             (json!({"type": "checks", "service": "a", "state": "b"}), "Cannot specify service and state"),
             (json!({"type": "event", "stale": true}), "Invalid parameters: [stale]"),
             (json!({"type": "key", "key": "a", "name": "z", "prefix": "x"}), "Invalid parameters: [name prefix]"),
@@ -212,6 +223,6 @@ mod tests {
         ] {
             assert_eq!(read(params), Err(why.into()));
         }
-        assert_eq!(read(json!({"type": "connect_roots"})), Err(Refusal::Missing("there is no service mesh")));
+        assert!(matches!(read(json!({"type": "connect_proxy_config"})), Err(Refusal::Missing(_))));
     }
 }

@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn unsupported_watches_do_not_stop_the_agent() {
-        let written = raw(json!({"type": "connect_roots", "args": ["a"]}));
+        let written = raw(json!({"type": "agent_service", "args": ["a"]}));
         let watch = Watch::read(&written);
         assert!(matches!(watch.state, State::Never(_)), "{watch:?}");
         assert_eq!(check(&[written]), Ok(()));
