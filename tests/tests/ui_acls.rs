@@ -1,5 +1,5 @@
 //! The web UI in clusters whose ACLs deny by default. Tokens, policies and roles can be created, changed and deleted.
-//! The secret of a token is only shown on request, and is never part of a URL.
+//! The secret of a token is only shown on request, and is never part of a URL. Intentions can be edited, too.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -29,7 +29,8 @@ fn settings(tokens: &Value) -> Value {
 /// server.
 fn cluster(kind: Program) -> Result<Vec<Agent>> {
     let network = Network::free(2)?;
-    let own = settings(&json!({"master": ROOT, "agent": ROOT}));
+    let mut own = settings(&json!({"master": ROOT, "agent": ROOT}));
+    own["connect"] = json!({"enabled": true});
     let mut agents = vec![Agent::start(network, 1, kind, Role::Server(1), &own)?];
     agents[0].ready()?;
     if kind == Program::Consul {
@@ -349,4 +350,91 @@ fn nothing_stays_of_a_token_that_is_gone() {
     browser.sees(&["ACLs are on: log in"]).unwrap();
     hides(new);
     browser.ends_well(http, REFUSED).unwrap();
+}
+
+fn intentions_are_edited_and_explained(kind: Program) {
+    /// Text that would open a dialog if it were interpreted as markup.
+    const MARKUP: &str = "<img src=x onerror=alert(1)>";
+    let agents = cluster(kind).unwrap();
+    let http = &agents[agents.len() - 1].http;
+    let path = format!("/v1/connect/intentions?token={ROOT}");
+    let browser = Browser::start().unwrap();
+    let open = |page: &str| browser.open(http, &format!("/ui/dc1/{page}")).unwrap();
+    let fill = |name: &str, value: &str| browser.fill(&format!("main input[name={name}]"), value).unwrap();
+    let ask = |source: &str, destination: &str, answer: &[&str]| {
+        fill("source", source);
+        fill("destination", destination);
+        browser.click("Check").unwrap();
+        browser.sees(answer).unwrap();
+    };
+    let create = |source: &str| {
+        browser.click("New intention").unwrap();
+        fill("SourceName", source);
+        fill("DestinationName", "db");
+        fill("Description", "reads orders");
+        browser.click("Create").unwrap();
+    };
+
+    open("intentions");
+    browser.sees(&["ACLs are on: log in", "could not find out"]).unwrap();
+    fill("token", ROOT);
+    browser.click("Log in").unwrap();
+    browser.sees(&["There are no intentions", "connections are denied."]).unwrap();
+    create("web");
+    browser.sees(&["web → db", "allow", "reads orders"]).unwrap();
+    for (source, destination, action) in [(MARKUP, "*", "allow"), ("*", "db", "deny")] {
+        let one =
+            json!({"SourceName": source, "DestinationName": destination, "Action": action, "Meta": {"team": "a"}});
+        http.post(&path, &one.to_string()).unwrap();
+    }
+    browser.sees(&["* → db", MARKUP]).unwrap();
+    let order = browser.run("return [...document.querySelectorAll('tbody a')].map((one) => one.textContent)").unwrap();
+    assert_eq!(order, json!(["web → db", "* → db", format!("{MARKUP} → *")]));
+
+    ask("db", "web", &["db may not call web.", "No intention fits, so the default applies."]);
+    ask(MARKUP, "db", &["may not call db.", "This intention decides: * → db"]);
+    ask("web", "db", &["web may call db.", "This intention decides: web → db"]);
+    assert_eq!(browser.run("return document.images.length").unwrap(), json!(0));
+    browser.keep_picture("intentions").unwrap();
+    if kind == Program::Lictor {
+        assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+    }
+
+    // A refusal keeps what was typed.
+    create("web");
+    browser.sees(&["duplicate intention found"]).unwrap();
+    browser.click("Close").unwrap();
+    fill("SourceName", "api");
+    browser.click("Create").unwrap();
+    browser.click("api → db").unwrap();
+    browser.confirm("Delete").unwrap();
+    browser.wait("return document.querySelectorAll('tbody tr').length === 3").unwrap();
+
+    browser.click("* → db").unwrap();
+    browser.sees(&["Precedence", "team"]).unwrap();
+    browser.run("document.querySelector('input[value=allow]').click()").unwrap();
+    if kind == Program::Lictor {
+        assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+    }
+    browser.click("Save").unwrap();
+    ask("api", "db", &["api may call db."]);
+    let all = http.get(&path).unwrap();
+    let changed = list(&all).iter().find(|one| one["SourceName"] == "*").unwrap();
+    assert_eq!((&changed["Action"], &changed["Meta"]), (&json!("allow"), &json!({"team": "a"})));
+
+    let instance = json!({"Node": "n1", "Address": "10.0.0.1", "Service": {"Service": "web", "Port": 80}});
+    http.put(&format!("/v1/catalog/register?token={ROOT}"), &instance.to_string()).unwrap();
+    open("services/web/intentions");
+    browser.sees(&["1 of 1 healthy", "web → db", "* → db"]).unwrap();
+    browser.ends_well(http, REFUSED).unwrap();
+}
+
+#[test]
+fn intentions_are_edited_and_explained_with_our_server() {
+    intentions_are_edited_and_explained(Program::Lictor);
+}
+
+#[test]
+fn intentions_are_edited_and_explained_with_consuls_server() {
+    intentions_are_edited_and_explained(Program::Consul);
 }

@@ -75,7 +75,7 @@ fn each_address_has_its_page() {
         ("dc1/sessions", &["No sessions."]),
         ("dc1/queries", &["There are no prepared queries"]),
         ("dc1/acls", &["ACLs are off"]),
-        ("dc1/intentions", &["no service mesh"]),
+        ("dc1/intentions", &["The service mesh is off", "connect { enabled = true }"]),
         ("dc1/peers", &["no cluster peering"]),
         ("settings", &["This page uses no token.", "ACLs are off"]),
         ("setting", &["This page uses no token."]),
@@ -269,12 +269,15 @@ fn what_has_gone_is_removed() {
 
 #[test]
 fn pages_that_only_read_offer_no_change() {
-    let agent = server(&json!({"lictor": {"ui_read_only": true}})).unwrap();
+    let agent = server(&json!({"lictor": {"ui_read_only": true}, "connect": {"enabled": true}})).unwrap();
     let http = &agent.http;
     register(http, "critical", "gone").unwrap();
     http.put("/v1/kv/a", "1").unwrap();
+    http.post("/v1/connect/intentions", r#"{"SourceName": "a", "DestinationName": "b", "Action": "deny"}"#).unwrap();
     let browser = Browser::start().unwrap();
     for (path, shown) in [
+        ("intentions", "a → b"),
+        ("intentions/default:a:default:b", "Precedence"),
         ("overview", "HTTP check"),
         ("nodes/n1", "HTTP check"),
         ("services/web", "web-1"),
@@ -284,7 +287,7 @@ fn pages_that_only_read_offer_no_change() {
         browser.open(http, &format!("/ui/dc1/{path}")).unwrap();
         browser.sees(&["Read only", shown]).unwrap();
         let page = browser.text().unwrap();
-        for button in ["Deregister", "Delete", "New key", "Import", "Save", "maintenance"] {
+        for button in ["Deregister", "Delete", "New key", "New intention", "Import", "Save", "maintenance"] {
             assert!(!page.contains(button), "{path}: {page}");
         }
     }

@@ -65,7 +65,7 @@ let state = { received: 0, began: 0 };
 /** @type {string[]} */
 let datacenters = [];
 /** Pages that the menu only has if there is something on them. Most clusters have none of it. */
-const RARE = ['boards', 'devices'];
+const RARE = ['intentions', 'boards', 'devices'];
 const filled = new Set(RARE.filter((name) => chosen.get(name) === 'yes'));
 /** What the agent knows about the servers while there is no leader. @type {{Since: number, Failed: string[]} | undefined} */
 let leaderless;
@@ -398,8 +398,8 @@ call('catalog/datacenters').then(({ value }) => {
 // This request takes as long as the one for the page's own data, so it is sent later.
 setTimeout(() => {
   for (const name of RARE) {
-    call(`internal/ui/list/${name}`, { limit: 1, stale: '1' }).then(({ value }) => {
-      filled[value.Total > 0 ? 'add' : 'delete'](name);
+    call(`internal/ui/list/${name === 'intentions' ? 'mesh' : name}`, { limit: 1, stale: '1' }).then(({ value }) => {
+      filled[value.Total > 0 || value.Enabled ? 'add' : 'delete'](name);
       chosen.set(name, filled.has(name) ? 'yes' : '');
       draw();
     }, () => {});

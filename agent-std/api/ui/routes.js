@@ -19,6 +19,7 @@ const LATER = {
   bulk: () => import('./later/bulk.js'),
   devices: () => import('./later/devices.js'),
   folder: () => import('./later/folder.js'),
+  intentions: () => import('./later/intentions.js'),
   key: () => import('./later/key.js'),
   queries: () => import('./later/queries.js'),
   search: () => import('./later/search.js'),
@@ -55,6 +56,7 @@ export function find(view) {
       return overview(view);
     case 'services': {
       if (!name) return services(view);
+      if (rest[0] === 'intentions' && rest.length === 2) return [dc, ...rest];
       // Consul's versions have different addresses for instances. Some of their pages are sections here.
       const [place, id] = rest[0] === 'instances' ? rest.slice(1) : rest;
       return service(view, name, id ? { node: place, id } : undefined, id ? undefined : rest[0]);
@@ -65,6 +67,8 @@ export function find(view) {
       return keyPage(view);
     case 'acls':
       return later(view, 'acls', titles.acls, (make) => make(view, name, rest.join('/')));
+    case 'intentions':
+      return later(view, kind, titles[kind], (make) => make(view, name));
     case 'boards':
     case 'devices':
     case 'queries':

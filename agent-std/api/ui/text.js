@@ -56,6 +56,8 @@ export const titles = {
   nodes: 'Nodes',
   boards: 'Boards',
   devices: 'Devices',
+  intentions: 'Intentions',
+  intention: 'Intention',
   kv: 'Keys',
   acls: 'ACLs',
   tokens: 'Tokens',
@@ -73,7 +75,6 @@ export const titles = {
 
 /** Why there is no page for some addresses of Consul's web UI. @type {Record<string, string>} */
 const LACKING = {
-  intentions: 'Lictor has no service mesh, and so no intentions.',
   peers: 'Lictor has no cluster peering.',
 };
 
@@ -122,6 +123,7 @@ export const say = {
     ['g then n', 'nodes'],
     ['g then b', 'boards'],
     ['g then d', 'devices'],
+    ['g then i', 'intentions'],
     ['g then k', 'keys'],
     ['↑ ↓', 'in a table: the row above or below'],
     ['?', 'these keys'],
@@ -240,6 +242,23 @@ export const say = {
   importNames: 'Its keys are written under the names that they have there.',
   noJson: (/** @type {string} */ file, /** @type {string} */ why) => `${file} is no JSON: ${why}`,
   noExport: (/** @type {string} */ file) => `${file} is no export of keys: that is a list of objects with “key”, “flags” and “value”, the value in base64.`,
+
+  // Intentions.
+  meshOff: 'The service mesh is off in this datacenter, so intentions have no effect. This setting on all servers of the primary datacenter turns it on:',
+  firstDecides: 'The first intention that fits a connection decides.',
+  unnamed: (/** @type {boolean} */ allowed) => `Between services that no intention names, connections are ${allowed ? 'allowed' : 'denied'}.`,
+  unknownDefault: 'Without one, the default applies, which this page could not find out.',
+  noIntentions: 'There are no intentions that the token in use may see. This command lets web call db:',
+  noIntentionsHere: 'No intention concerns this service.',
+  mayCall: 'May one service call another?',
+  decidedBy: 'This intention decides:',
+  noRule: 'No intention fits, so the default applies.',
+  unknownRule: 'This page could not find out which intention decides.',
+  intentionGone: 'There is no such intention, or the token in use may not see it.',
+  source: ['Source', 'The service that calls. * stands for all services.'],
+  destination: ['Destination', 'The service that is called. * stands for all services.'],
+  description: ['Description', 'Why this intention is there, for your colleagues.'],
+  deleteIntention: (/** @type {string} */ name) => `Shall “${name}” be deleted? Then a weaker intention decides, or the default.`,
 
   // ACLs.
   aclsOff: 'ACLs are off in this datacenter: there are no tokens, policies and roles.',

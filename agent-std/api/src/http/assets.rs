@@ -32,6 +32,7 @@ const FILES: &[(&str, &[u8])] = files![
     "later/bulk.js",
     "later/devices.js",
     "later/folder.js",
+    "later/intentions.js",
     "later/key.js",
     "later/queries.js",
     "later/search.js",

@@ -1,8 +1,8 @@
-// One service, or one of its instances: checks, changes and DNS names.
+// One service, or one of its instances: checks, changes, intentions and DNS names.
 
 import { Failure, agent, chosen, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, output, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, tags, worst } from '../parts.js';
+import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, output, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
 
@@ -42,16 +42,17 @@ export default function service(view, name, only, opened) {
       const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status === 'passing');
       // Instances also fail with the checks of their nodes.
       const failing = all.filter((/** @type {any} */ one) => here(one) && (only || one.Checks.some((/** @type {any} */ check) => check.Status !== 'passing')));
-      const [own, ofNodes, members, troubled] = await Promise.all([
+      const [own, ofNodes, members, troubled, rules] = await Promise.all([
         historyOrNull(view.read('health/transitions', { service: name, registrations: 1, stale: '1' })),
         failing.length ? historyOrNull(view.read('health/transitions', { node: failing.slice(0, DATED).map((/** @type {any} */ one) => one.Node.Node), registrations: 1, stale: '1' })) : [],
         view.dc !== agent.dc || all.filter(here).every(lives) ? null : view.read('agent/members').catch(() => null),
         view.read('internal/ui/list/servers').then(({ Rows }) => Rows, () => []),
+        only ? null : concerning(view, name),
       ]);
       const history = own && [...own, ...(ofNodes ?? []).filter((/** @type {any} */ one) => !one.ServiceID)].sort((a, b) => b.UnixMillis - a.UnixMillis);
-      return { history, members, troubled };
+      return { history, members, troubled, rules };
     },
-    draw(all, { history, members, troubled }) {
+    draw(all, { history, members, troubled, rules }) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
@@ -69,11 +70,42 @@ export default function service(view, name, only, opened) {
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
         section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, short(one.Name)), ' on ', short(one.Node)]) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),
+        rules && (rules.length > 0 || opened === 'intentions') && section('intentions', titles.intentions, rules.length ? intentionTable(view, rules) : h('p', { class: 'dim' }, say.noIntentionsHere), { open: true }),
         section('dns', 'DNS', [h('p', null, copied(dns)), agent.dns && h('p', null, copied(`dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`))], { open: opened === 'dns' }),
       ];
     },
   };
 }
+
+/** The intentions for connections to a service and from it, or null if they are not known. @param {import('../main.js').View} view @param {string} name */
+async function concerning(view, name) {
+  // The servers would take the first part of such a name for a namespace.
+  if (name.includes('/') || view.local.mayNotAsk) return null;
+  try {
+    const sides = await Promise.all(['destination', 'source'].map((by) => view.read('connect/intentions/match', { by, name, stale: '1' })));
+    const all = sides.flatMap((found) => Object.values(found)[0] ?? []);
+    return [...new Map(all.map((one) => [one.ID, one])).values()].sort(byPrecedence);
+  } catch (error) {
+    // The agent logs each refusal, so one is enough.
+    view.local.mayNotAsk = error instanceof Failure && error.status === 403;
+    return null;
+  }
+}
+
+/** The source and the destination of an intention, with their namespaces unless these are the default one. @param {any} one */
+export const ends = (one) => ['Source', 'Destination'].map((end) => (one[`${end}NS`] === 'default' ? '' : `${one[`${end}NS`]}/`) + one[`${end}Name`]);
+
+/** Sorts intentions, the strongest first. @param {any} a @param {any} b */
+export const byPrecedence = (a, b) => b.Precedence - a.Precedence || a.SourceName.localeCompare(b.SourceName) || a.DestinationName.localeCompare(b.DestinationName);
+
+/** Intentions as a table. @param {import('../main.js').View} view @param {any[]} all */
+export const intentionTable = (view, all) =>
+  firstRows(all, 'intentions', view, (rows) => table(titles.intentions, ['Source → destination', 'Action', 'Precedence', 'Description'], rows, (one) => one.ID, (one) => [
+    h('a', { href: view.link([view.dc, 'intentions', one.ID]) }, short(ends(one)[0]), ' → ', short(ends(one)[1])),
+    status(one.Action === 'allow' ? 'passing' : 'critical', one.Action),
+    [h('span', { class: 'unit' }, 'precedence '), one.Precedence],
+    short(one.Description ?? ''),
+  ], { class: 'rows intentions' }));
 
 /** Says so if the servers refuse what the agent of an instance tells them, for example because its token was deleted. @param {any} one @param {any[]} troubled what gossip knows about members with a problem */
 function refusal({ Node: node, Service: own, Checks: checks }, troubled) {
