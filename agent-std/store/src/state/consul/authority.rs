@@ -20,12 +20,24 @@ pub(super) const ROOT: u8 = 13;
 pub(super) const KEY: u8 = 14;
 pub(super) const CONFIGURATION: u8 = 15;
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct RootRecord {
+/// A root as it is written.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct WrittenRoot {
     rotated_out_at: GoTime,
     #[serde(flatten)]
     root: CaRoot,
+}
+
+/// What is read of a root. All else follows from its certificate.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct RootRecord {
+    active: bool,
+    root_cert: String,
+    rotated_out_at: GoTime,
+    create_index: u64,
+    modify_index: u64,
 }
 
 /// What Consul's built-in provider knows of a root.
@@ -69,10 +81,10 @@ impl Found {
         }
         configuration.config = configuration.config.respelled();
         configuration.config.rules().map_err(|_| "Connect CA with an invalid configuration")?;
-        self.roots.sort_by_key(|record| !record.root.active);
+        self.roots.sort_by_key(|record| !record.active);
         let mut all = Vec::new();
-        for RootRecord { rotated_out_at, root } in &self.roots {
-            let retired = Some(*rotated_out_at).filter(|time| !root.active && *time != GoTime::default());
+        for root in &self.roots {
+            let retired = Some(root.rotated_out_at).filter(|time| !root.active && *time != GoTime::default());
             let own = self.keys.iter().find(|key| retired.is_none() && key.root_cert.trim() == root.root_cert.trim());
             let key = own.map(|own| key::parse(&own.private_key)).transpose();
             let key = key.map_err(|_| "Connect CA with a key on the curve P-224 or P-521")?;
@@ -88,10 +100,10 @@ impl Found {
                 None => authority.retire(now),
             }));
         }
-        if !self.roots.first().is_some_and(|record| record.root.active) {
+        if !self.roots.first().is_some_and(|record| record.active) {
             return Err("Connect CA without an active root");
         }
-        let indexes = self.roots.iter().map(|record| record.root.modify_index);
+        let indexes = self.roots.iter().map(|record| record.modify_index);
         state.indexes.authorities = indexes.fold(configuration.modify_index, u64::max);
         state.authorities = all.into();
         state.ca_configuration = Some(Arc::new(configuration));
@@ -105,7 +117,7 @@ pub(super) fn write(state: &State, out: &mut Records<'_>) -> io::Result<()> {
     let configuration = state.ca_configuration();
     for (at, authority) in state.authorities.iter().enumerate() {
         let root = authority.shown(at == 0);
-        if !authority.key.0.is_empty() {
+        if root.active || authority.published.is_some() {
             let record = KeyRecord {
                 id: if root.active { id_of_key(&configuration.config) } else { root.id.clone() },
                 private_key: pem_of("PRIVATE KEY", &authority.key.0),
@@ -113,12 +125,9 @@ pub(super) fn write(state: &State, out: &mut Records<'_>) -> io::Result<()> {
                 create_index: root.create_index,
                 modify_index: root.modify_index,
             };
-            // Earlier versions did not retire an authority, but trusted it to its end.
-            if root.active || authority.published.is_some() {
-                out.put(KEY, &record)?;
-            }
+            out.put(KEY, &record)?;
         }
-        out.put(ROOT, &RootRecord { rotated_out_at: authority.retired.unwrap_or_default(), root })?;
+        out.put(ROOT, &WrittenRoot { rotated_out_at: authority.retired.unwrap_or_default(), root })?;
     }
     out.put(CONFIGURATION, &ConfigurationRecord { cluster_id: active.cluster.clone(), configuration })?;
     out.index("connect-ca-roots", state.authorities_index())
