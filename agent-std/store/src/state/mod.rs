@@ -237,4 +237,6 @@ impl Store {
 }
 
 #[cfg(test)]
+mod mesh_tests;
+#[cfg(test)]
 mod tests;

@@ -65,21 +65,36 @@ fn an_archive_of_consul_is_read() {
 }
 
 #[test]
-fn ignored_records_are_counted_and_intentions_are_stored() {
+fn the_authority_and_the_intentions_of_consul_apply_here() {
     let (state, idle) = state_of(&vector("acl-and-mesh.tgz"));
     assert_eq!(state.kv("k").1.unwrap().value, Some("v".into()));
-    for name in ["Connect CA root", "Connect CA configuration"] {
-        assert!(idle.not_held.contains_key(name), "{name}: {idle:?}");
-    }
-    assert_eq!(idle.kept.keys().collect::<Vec<_>>(), [&"intention"]);
+    assert_eq!(idle, Idle { not_held: Counts::from([("federation state", 1)]), kept: Counts::new() });
+    assert_eq!((state.intentions()[0].source_name.as_str(), state.intentions_index()), ("web", 19));
+    let root = state.authorities()[0].shown(true);
+    assert_eq!(root.id, "e0:b3:b9:5b:90:81:b5:ee:dc:3e:b0:5b:fe:55:ff:a8:b2:a7:66:51");
+    assert!(root.signing_key_id.starts_with("d4:b9:68:11:") && root.signing_key_id.ends_with(":a7:d7:36"));
+    assert_eq!((root.serial_number, root.external_trust_domain.as_str()), (10, "38bd5140-f97c-7d0b-9fbe-e3f639bd908a"));
+    let has_key = |state: &State| bytes(state).windows(11).any(|part| part == b"PRIVATE KEY");
+    assert!(has_key(&state) && !has_key(&state.without_authorities()));
     // These records survive a snapshot of our own and a new archive in Consul's format.
     let mut image = Vec::new();
     state.write_snapshot(&mut image).unwrap();
     let store = Store::default();
     store.restore(&mut &image[..]).unwrap();
     let (again, still) = State::read_consul(&mut &bytes(&store.state())[..], 1).unwrap();
-    assert_eq!((&again.opaque, still.kept), (&state.opaque, idle.kept));
+    assert_eq!((again.authorities(), still), (state.authorities(), Idle::default()));
     assert_eq!(bytes(&again), bytes(&state));
+}
+
+#[test]
+fn an_authority_whose_key_is_elsewhere_is_left_out() {
+    let mut archive = bytes(&state_of(&vector("acl-and-mesh.tgz")).0);
+    let provider = b"\xa8Provider\xa6consul";
+    let at = archive.windows(provider.len()).position(|part| part == provider).unwrap();
+    archive.splice(at..at + provider.len(), *b"\xa8Provider\xa5vault");
+    let (state, idle) = State::read_consul(&mut &archive[..], 1).unwrap();
+    assert_eq!(idle.not_held, Counts::from([("Connect CA whose key is in Vault or at AWS", 1)]));
+    assert!(state.authorities().is_empty() && !state.has_ca_configuration() && state.intentions().len() == 1);
 }
 
 #[test]
@@ -153,7 +168,7 @@ fn entries_stored_without_decoding_are_used() {
     let store = Store::default();
     store.restore(&mut &image[..]).unwrap();
     let (archive, idle) = State::read_consul(&mut &bytes(&before)[..], 1).unwrap();
-    assert_eq!(idle.kept, Counts::from([("configuration entry of a later version", 1)]));
+    assert_eq!(idle.kept, Counts::from([("intentions of Consul 1.9 or later", 1)]));
     for state in [&*store.state(), &archive] {
         let kinds: Vec<&str> = state.config_entries("").map(|entry| entry.kind()).collect();
         assert_eq!((kinds, &*state.opaque), (vec!["proxy-defaults", "service-defaults"], &opaque[2..]));
