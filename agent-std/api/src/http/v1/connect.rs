@@ -2,7 +2,6 @@
 
 use agent_base::{
     model::{CaConfiguration, CaConfigurationRequest, CaRoot, CaRootsReply, DcRequest, GoTime},
-    spiffe::SpiffeId,
     text::parse_bool,
 };
 use hyper::Method;
@@ -88,10 +87,6 @@ pub(super) async fn leaf(api: &Api, ask: &ApiRequest) -> Result {
     }
     // The servers only see a token when a certificate is signed, and it may have lost its right since.
     api.authorizer(ask).await?.require(Access::Write, Resource::Service(name))?;
-    if name.contains('/') {
-        let id = SpiffeId::of_service("", &datacenter, name);
-        return Err(HttpError::new(500, format!("SPIFFE ID is not in the expected format: {id}")));
-    }
     let wanted = Wanted { datacenter, service: name.clone(), token: ask.token.clone() };
     let (leaf, hit) = leaves::get(api, wanted, options.min_query_index, wait_here(&options)).await?;
     let issued = &leaf.issued;

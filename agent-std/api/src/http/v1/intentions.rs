@@ -192,7 +192,7 @@ pub(super) async fn matching(api: &Api, ask: &ApiRequest) -> Result {
     Ok(marked(Reply::read(&ask.params.all("name").zip(lists).collect::<BTreeMap<_, _>>(), &reply.meta), from))
 }
 
-/// Returns whether one service may connect to another.
+/// Returns whether one service may connect to another. With `?explain`, the answer also names the rule that decides.
 pub(super) async fn check(api: &Api, ask: &ApiRequest) -> Result {
     let (source, destination) = (named(ask, "source")?, named(ask, "destination")?);
     let check = IntentionCheck {
@@ -209,7 +209,9 @@ pub(super) async fn check(api: &Api, ask: &ApiRequest) -> Result {
     let query = IntentionQuery { datacenter, check: Some(check), options, ..IntentionQuery::default() };
     let verdict: IntentionVerdict = api.rpc.call("Intention.Check", &query).await?;
     let is_default = !verdict.reason.is_empty() && !verdict.reason.starts_with(IntentionVerdict::MATCHED);
-    Ok(Reply::json(&if is_default { by_default(api, Some(verdict)) } else { verdict }))
+    let verdict = if is_default { by_default(api, Some(verdict)) } else { verdict };
+    let reason = if ask.params.has("explain") { verdict.reason } else { String::new() };
+    Ok(Reply::json(&IntentionVerdict { reason, ..verdict }))
 }
 
 /// Returns what applies without an intention: what the servers say, unless this agent is set to deny. Consul's servers
