@@ -8,6 +8,7 @@ mod datacenters;
 mod leader;
 mod limits;
 mod locks;
+mod mesh;
 mod rights;
 mod snapshots;
 mod subscriptions;

@@ -116,11 +116,16 @@ const REFUSED: &[&str] = &[
     "PreparedQuery.Explain",
     "Session.Apply",
 ];
-/// Methods that need other arguments. The tests below call them.
+/// Methods that need other arguments. The tests below call them, or those of the service mesh.
 const OTHERS: &[&str] = &[
     "ConfigEntry.Apply",
     "ConfigEntry.Delete",
+    "DiscoveryChain.Get",
+    "Intention.Apply",
     "Intention.Check",
+    "Intention.Get",
+    "Intention.List",
+    "Intention.Match",
     "KVS.Apply",
     "KVS.Get",
     "PreparedQuery.Get",
@@ -137,8 +142,6 @@ const OPEN: &[&str] = &[
     "FederationState.Get",
     "FederationState.List",
     "FederationState.ListMeshGateways",
-    "Intention.List",
-    "Intention.Match",
     "Status.Leader",
     "Status.Peers",
     "Status.Ping",
@@ -384,7 +387,7 @@ async fn disabled_features_answer_as_in_consul() {
     }
     for (method, part) in [
         ("Intention.List", r#""Intentions":[]"#),
-        ("Intention.Check", r#"{"Allowed":true}"#),
+        ("Intention.Check", r#"{"Allowed":true,"#),
         ("FederationState.Get", r#""State":null"#),
         ("FederationState.ListMeshGateways", r#""DatacenterNodes":{}"#),
         ("Internal.GatewayServiceDump", r#""Index":1"#),

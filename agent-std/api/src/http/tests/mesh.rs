@@ -1,5 +1,6 @@
-//! Tests of reads about the service mesh, which Lictor does not have. The answers are those of Consul without Connect.
+//! Tests of requests about the service mesh while it is off. The answers are those of Consul without Connect.
 
+use hyper::Method;
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -41,9 +42,9 @@ async fn lists_of_the_mesh_are_empty() {
 
 #[tokio::test]
 async fn intentions_cannot_be_created() {
-    let answer = Bench::start().await.send("POST", "/v1/connect/intentions", "{}").await;
+    let answer = server_api().0.ask_own(Method::POST, "/v1/connect/intentions", "", "{}".into()).await;
     let why = "Connect must be enabled in order to use this endpoint";
-    assert_eq!((answer.status, answer.body.as_str()), (500, why));
+    assert_eq!((answer.status, &answer.body[..]), (500, why.as_bytes()));
 }
 
 /// Consul's servers may have intentions. An agent shows them as its servers send them.
@@ -52,6 +53,7 @@ async fn intentions_of_other_servers_are_shown() {
     let bench = Bench::start().await;
     let intention = json!({"ID": "i", "SourceName": "a", "DestinationName": "b", "Action": "allow", "Hash": "x"});
     bench.cluster.answer("Intention.List", Ok(json!({"Intentions": [intention], "Index": 7})));
+    bench.cluster.answer("Intention.Get", Ok(json!({"Intentions": [intention], "Index": 7})));
     let answer = bench.get("/v1/connect/intentions").await;
     assert_eq!((&answer.json()[0]["Action"], answer.header("x-consul-index")), (&json!("allow"), "7"));
     assert_eq!(bench.get("/v1/connect/intentions/i").await.json()["SourceName"], "a");

@@ -8,6 +8,7 @@ mod cross_site;
 mod internal;
 mod large_answers;
 mod mesh;
+mod mesh_on;
 mod metrics;
 mod rights;
 mod transport;
