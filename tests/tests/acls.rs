@@ -1,7 +1,7 @@
 //! Tests ACLs in clusters of complete agents.
 
 use agent_tests::{
-    scenario::{acls, logins, lost_rights, rights},
+    scenario::{acls, logins, lost_rights, mesh_answers, rights},
     subject::Program,
 };
 
@@ -58,4 +58,19 @@ fn logins_of_consul_follow_the_keys_of_a_url() {
 #[test]
 fn foreign_tokens_cause_few_requests() {
     logins::bound_requests_for_keys().unwrap();
+}
+
+#[test]
+fn tokens_may_do_in_the_mesh_what_consul_allows() {
+    mesh_answers::match_the_rights(Program::Lictor, Program::Lictor).unwrap();
+}
+
+#[test]
+fn tokens_may_do_the_same_in_the_mesh_through_a_client_of_consul() {
+    mesh_answers::match_the_rights(Program::Lictor, Program::Consul).unwrap();
+}
+
+#[test]
+fn tokens_may_do_the_same_in_the_mesh_of_consuls_servers() {
+    mesh_answers::match_the_rights(Program::Consul, Program::Lictor).unwrap();
 }

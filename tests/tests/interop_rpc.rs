@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent_tests::{
-    scenario::{cli, rpc, sidecars},
+    scenario::{cli, mesh_answers, rpc, sidecars},
     subject::Program,
 };
 
@@ -51,4 +51,19 @@ fn the_real_command_line_works_through_a_lictor_leaders_death() {
 fn idle_servers_write_nothing() {
     // Many periodic tasks that could write run every 30 s, so the test must take longer.
     cli::idle_servers_write_nothing(Program::Lictor, Duration::from_secs(35)).unwrap();
+}
+
+#[test]
+fn the_mesh_answers_as_consul_does() {
+    mesh_answers::match_the_recording(Program::Lictor, Program::Lictor).unwrap();
+}
+
+#[test]
+fn the_mesh_answers_so_through_a_client_of_consul() {
+    mesh_answers::match_the_recording(Program::Lictor, Program::Consul).unwrap();
+}
+
+#[test]
+fn the_mesh_of_consuls_servers_answers_so_through_our_client() {
+    mesh_answers::match_the_recording(Program::Consul, Program::Lictor).unwrap();
 }

@@ -265,7 +265,7 @@ impl Cli<'_> {
         self.says(&["kv", "get"], &["kept"], &["yes\n"])
     }
 
-    /// There is no service mesh: nothing can be configured, and there are no intentions.
+    /// The service mesh is off: nothing can be configured, and there are no intentions.
     fn finds_no_mesh(&self) -> Result<()> {
         let commands: [(&[&str], &str); 4] = [
             (&["connect", "ca", "get-config"], "Connect must be enabled"),

@@ -14,6 +14,8 @@ pub mod linear;
 pub mod logins;
 pub mod lost_rights;
 pub mod member;
+pub mod mesh_answers;
+pub mod mesh_authority;
 pub mod mixed;
 pub mod mixed_consul;
 pub mod pool;

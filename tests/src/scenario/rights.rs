@@ -31,7 +31,10 @@ const OWN: [&str; 5] = [
 ];
 
 /// Other requests that Consul answers differently, with its answers. `docs/consul-users.md` has them too.
-const DIFFERENT: [(&str, &str); 1] = [
+const DIFFERENT: [(&str, &str); 2] = [
+    // Consul leaves this to the servers, which do not know the recovery token. It goes on to hand out a certificate after
+    // the token has lost its right.
+    ("GET /v1/agent/connect/ca/leaf/web service", "-?--+-+?+"),
     // Consul lets everybody register a node again if nothing about it changes. But each time, that adds an entry to the
     // Raft log of all servers.
     (r#"PUT /v1/catalog/register node {"Node":"far","Address":"127.0.0.1"}"#, "+?+++++?+"),
@@ -43,11 +46,11 @@ const RECOVERY: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e12";
 const NOBODY: &str = "5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e13";
 
 /// All resources that rules can be about.
-const RESOURCES: [&str; 10] =
-    ["acl", "agent", "event", "key", "keyring", "node", "operator", "query", "service", "session"];
+const RESOURCES: [&str; 11] =
+    ["acl", "agent", "event", "intention", "key", "keyring", "node", "operator", "query", "service", "session"];
 
 /// Requests that fill the catalog and the stores before the test: method, path and body.
-const WORLD: [(&str, &str, &str); 11] = [
+const WORLD: [(&str, &str, &str); 12] = [
     (
         "PUT",
         "/v1/catalog/register",
@@ -72,15 +75,20 @@ const WORLD: [(&str, &str, &str); 11] = [
     ("PUT", "/v1/config", r#"{"Kind":"service-defaults","Name":"web"}"#),
     ("PUT", "/v1/acl/role", r#"{"Name":"first"}"#),
     ("POST", "/v1/query", r#"{"Name":"first","Service":{"Service":"web"}}"#),
+    ("POST", "/v1/connect/intentions", r#"{"SourceName":"first","DestinationName":"web","Action":"allow"}"#),
     ("PUT", "/v1/event/fire/deploy", ""),
 ];
 
 /// Paths whose answers are empty at first. The test waits until they show something.
 const LATE: [&str; 3] = ["/v1/event/list", "/v1/health/node/one", "/v1/coordinate/nodes"];
 
+const NEW_INTENTION: &str = r#"{"SourceName":"{new}","DestinationName":"web","Action":"deny"}"#;
+
 /// The objects for words in braces: the word, the method, path and body that create one, and the field of the answer
 /// that identifies it. If the field is empty, the object's new name identifies it.
-const OBJECTS: [(&str, &str, &str, &str, &str); 12] = [
+const OBJECTS: [(&str, &str, &str, &str, &str); 14] = [
+    ("{caller}", "POST", "/v1/connect/intentions", NEW_INTENTION, ""),
+    ("{intention}", "POST", "/v1/connect/intentions", NEW_INTENTION, "ID"),
     ("{check}", "PUT", "/v1/agent/check/register", r#"{"ID":"{new}","Name":"x","TTL":"1h"}"#, ""),
     (
         "{check-of-web}",
@@ -134,6 +142,10 @@ pub fn match_the_table(kind: Program) -> Result<()> {
             found += &format!("{line}\n");
             continue;
         }
+        // Consul would take `exact` for an ID.
+        if kind == Program::Consul && request.contains("/intentions/exact") {
+            continue;
+        }
         let answers = asker.ask(request)?;
         if answers != wanted(kind, known, request) {
             different += &format!("{answers} {request}\n");
@@ -173,6 +185,7 @@ impl Asker {
     fn start(kind: Program) -> Result<Self> {
         let settings = json!({
             "node_name": "one", "encrypt": KEY, "performance": {"raft_multiplier": 1, "leave_drain_time": "1ms"},
+            "connect": {"enabled": true},
             "acl": {
                 "enabled": true, "default_policy": "deny",
                 "tokens": {"master": ROOT, "agent": ROOT, "agent_master": RECOVERY},
@@ -217,6 +230,7 @@ impl Asker {
     fn with_access<'a>(&mut self, access: &str, resources: impl Iterator<Item = &'a &'a str>) -> Result<String> {
         let rule = |resource: &&str| match *resource {
             "acl" | "keyring" | "operator" => format!("{resource} = \"{access}\"\n"),
+            "intention" => format!("service_prefix \"\" {{ policy = \"deny\" intentions = \"{access}\" }}\n"),
             _ => format!("{resource}_prefix \"\" {{ policy = \"{access}\" }}\n"),
         };
         let rules: String = resources.map(rule).collect();
@@ -261,7 +275,9 @@ impl Asker {
         let mut word = || words.next().unwrap_or_default();
         let (method, path, resources, body) = (word(), word(), word(), word());
         let resources: Vec<&str> = resources.split(',').filter(|resource| RESOURCES.contains(resource)).collect();
-        let others = self.with_access("write", RESOURCES.iter().filter(|resource| !resources.contains(resource)))?;
+        // The right to intentions only stands alone in the lines about it.
+        let others = RESOURCES.iter().filter(|resource| !resources.contains(resource) && **resource != "intention");
+        let others = self.with_access("write", others)?;
         let (reads, writes) =
             (self.with_access("read", resources.iter())?, self.with_access("write", resources.iter())?);
         let [nodes, service] = self.identities.clone();
