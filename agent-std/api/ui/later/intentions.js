@@ -67,7 +67,7 @@ async function unnamed(view) {
 async function decide(view, source, destination) {
   try {
     const [{ Allowed: allowed, Reason: reason }, rules] = await Promise.all([
-      view.read(`${PATH}/check`, { source, destination }),
+      view.read(`${PATH}/check`, { source, destination, explain: '1' }),
       view.read(`${PATH}/match`, { by: 'destination', name: destination }).then((found) => Object.values(found)[0] ?? [], () => undefined),
     ]);
     // Without a reason the servers are Consul's, which compare the source with regard to case.

@@ -34,7 +34,8 @@ pub(super) struct Decision {
 
 /// Asks whether `source` may connect to `destination`.
 pub(super) fn decide(client: &Client, source: &str, destination: &str) -> Result<Decision, ClientError> {
-    client.get(&format!("{PATH}/check"), &[("source", source), ("destination", destination), ("source-type", "consul")])
+    let query = [("source", source), ("destination", destination), ("source-type", "consul"), ("explain", "1")];
+    client.get(&format!("{PATH}/check"), &query)
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
