@@ -87,7 +87,8 @@ impl Service {
             let (kind, name) =
                 name.strip_suffix(".query").map_or(("service", &**name), |name| ("prepared_query", name));
             json!({
-                "DestinationType": kind, "DestinationName": name, "LocalBindAddress": ip, "LocalBindPort": address.port(),
+                "DestinationType": kind, "DestinationName": name,
+                "LocalBindAddress": ip, "LocalBindPort": address.port(),
             })
         };
         // Without an address, Consul's proxy would listen on all, and Consul's agent checks 127.0.0.1.

@@ -1,5 +1,7 @@
 //! Tests the proxies of the service mesh: ours as a command and inside the agent, with those of the real Consul.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 use std::{
     io::Read as _,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},

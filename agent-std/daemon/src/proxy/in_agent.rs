@@ -102,8 +102,9 @@ impl Agent for OwnAgent {
         Box::pin(async move {
             let mut tokens = self.token.clone();
             let token = tokens.borrow_and_update().clone();
+            let asked = self.api.ask_own(request.method.clone(), &request.target, &token, request.body.clone());
             let answer = tokio::select! {
-                answer = self.api.ask_own(request.method.clone(), &request.target, &token, request.body.clone()) => answer,
+                answer = asked => answer,
                 // The read begins again with the new token, for which the agent has other answers and indexes.
                 Ok(()) = tokens.changed(), if request.blocks => return Err("its token has changed".to_owned()),
             };

@@ -19,9 +19,9 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     synopsis: "Runs a proxy of the service mesh",
     usage: "[options]",
     about: "Speaks the mesh's TLS for a service that knows nothing of it, until it is told to stop. It passes on the \
-            callers that intentions allow, and offers each upstream on a local port. The token needs service:write for \
-            the service, and read access to its upstreams and their nodes.\n\nThe settings are those of a registered \
-            sidecar:\n\n$ {cmd} connect proxy -sidecar-for web\n\nOr flags give them. This calls db in the name of web, \
+            callers that intentions allow, and offers each upstream on a local port. The token needs service:write \
+            for the service, and read access to its upstreams and their nodes.\n\nThe settings are those of a \
+            registered sidecar:\n\n$ {cmd} connect proxy -sidecar-for web\n\nOr flags give them. This calls db in the name of web, \
             from port 9191:\n\n$ {cmd} connect proxy -service web -upstream db:9191\n\nThis lets others call db, which \
             listens on port 5432:\n\n$ {cmd} connect proxy -service db -service-addr 127.0.0.1:5432 -listen :8443 \
             -register",
@@ -64,6 +64,8 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     ours: false,
 };
 
+/// The address of a service or an upstream for which only a port is given.
+const LOOPBACK: &str = "127.0.0.1";
 /// The flags that configure a proxy without a registration.
 const OWN_SETTINGS: [&str; 5] = ["service", "listen", "service-addr", "upstream", "register-id"];
 
@@ -132,8 +134,6 @@ fn source(context: &Context<'_>, matches: &ArgMatches) -> Result<Source, String>
     let register = registers.then(|| format!("{service}-proxy{suffix}"));
     Ok(Source::Flags { service, listeners, register })
 }
-
-const LOOPBACK: &str = "127.0.0.1";
 
 /// Reads `NAME[.TYPE]:[ADDRESS:]PORT`.
 fn upstream(text: &str) -> Result<(Address, Route), String> {
