@@ -87,15 +87,18 @@ struct Slot {
     failure: Option<(Instant, RpcError)>,
 }
 
-/// All certificates, each with the time of its last use. Cheap to clone.
+/// A slot, and the time of its last use.
+type Entry = (watch::Sender<Slot>, Instant);
+
+/// All certificates. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Leaves(Arc<Mutex<HashMap<Wanted, (watch::Sender<Slot>, Instant)>>>);
+pub(super) struct Leaves(Arc<Mutex<HashMap<Wanted, Entry>>>);
 
 impl Leaves {
     fn slot(&self, wanted: &Wanted) -> watch::Sender<Slot> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= MAX_LEAVES && !all.contains_key(wanted) {
-            let rank = |(slot, used): &(watch::Sender<Slot>, Instant)| (slot.borrow().leaf.is_some(), *used);
+            let rank = |(slot, used): &Entry| (slot.borrow().leaf.is_some(), *used);
             // Requests that are refused leave no certificate, so they cannot push others out.
             let oldest = all.iter().min_by_key(|(_, entry)| rank(entry)).map(|(wanted, _)| wanted.clone());
             all.retain(|wanted, _| Some(wanted) != oldest.as_ref());

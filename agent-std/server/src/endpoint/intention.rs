@@ -14,6 +14,8 @@ const LONGEST_TEXT: usize = 512;
 const LONGEST_KEY: usize = 128;
 /// Maximum number of pairs in `Meta`.
 const MOST_PAIRS: usize = 64;
+/// Maximum number of names in one `Match`. The answer may have all intentions for each of them.
+const MOST_NAMES: usize = 256;
 
 with_meta!(IntentionMatchesReply);
 
@@ -198,6 +200,9 @@ pub(super) async fn matching(call: Call<'_>) -> CallResult {
     call.read(interests, |context, args: &IntentionQuery| {
         let wanted = args.r#match.clone().unwrap_or_default();
         let names = wanted.entries.unwrap_or_default();
+        if names.len() > MOST_NAMES {
+            return Err(CallError::refused(format!("intentions can be matched for {MOST_NAMES} names at most")));
+        }
         require(names.iter().all(|entry| context.may.allows_intention(Access::Read, &entry.name)))?;
         // Consul's agents do not know `default_intention_policy`. They obey it because it looks like an intention.
         let mesh = &context.shared.config.mesh;

@@ -115,6 +115,16 @@ async fn a_default_that_denies_counts_wherever_it_is_set() {
 }
 
 #[tokio::test]
+async fn requests_beyond_the_limits_are_refused() {
+    let (api, _tasks) = agent(Mesh::default(), json!({}));
+    let status = async |target: String| ask(&api, Method::GET, &target, Value::Null).await.0;
+    let leaf = |length| format!("/v1/agent/connect/ca/leaf/{}", "a".repeat(length));
+    assert_eq!([status(leaf(1024)).await, status(leaf(1025)).await], [200, 400]);
+    let matching = |count| format!("/v1/connect/intentions/match?by=source{}", "&name=a".repeat(count));
+    assert_eq!([status(matching(256)).await, status(matching(257)).await], [200, 500]);
+}
+
+#[tokio::test]
 async fn secrets_of_consuls_servers_are_hidden_and_stay() {
     let bench = Bench::start().await;
     let stored = json!({"Provider": "vault", "Config": {"Token": "xyzzy", "Address": "a"}});

@@ -16,6 +16,9 @@ use crate::http::{
     reply::Body,
 };
 
+/// Maximum length of the name in a certificate, in bytes. The agent keeps thousands of certificates.
+const LONGEST_NAME: usize = 1024;
+
 /// The roots as answers show them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -84,6 +87,11 @@ pub(super) async fn leaf(api: &Api, ask: &ApiRequest) -> Result {
     let (name, datacenter, options) = (&ask.rest, api.datacenter(ask), options(api, ask)?);
     if name.is_empty() {
         return Err(HttpError::new(500, "URI must be either service or agent"));
+    }
+    if name.len() > LONGEST_NAME {
+        return Err(HttpError::bad(format!(
+            "Bad request: the name of a service may have {LONGEST_NAME} bytes at most"
+        )));
     }
     // The servers only see a token when a certificate is signed, and it may have lost its right since.
     api.authorizer(ask).await?.require(Access::Write, Resource::Service(name))?;
