@@ -87,9 +87,11 @@ impl State {
         &self.authorities
     }
 
-    /// Index of the last change of the authorities or of their configuration.
+    /// Index of the last change of the authorities or of their configuration. A restore counts as one. All servers
+    /// must find the same index, also those whose snapshot is from a version that did not store it.
     pub fn authorities_index(&self) -> u64 {
-        self.authorities.first().map_or(0, |active| active.create_index).max(self.indexes.authorities)
+        let created = self.authorities.first().map_or(0, |active| active.create_index);
+        created.max(self.indexes.authorities).max(self.indexes.restored)
     }
 
     /// Whether an operator, the settings or an archive have configured the authority.

@@ -1,15 +1,16 @@
 //! Tests of the store's part in the service mesh: its formats, and the order of intentions.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use agent_base::{
     ca_config::CaConfig,
     model::{ByteString, GoTime, Intention, IntentionName, IntentionRequest, Map},
     msgpack,
 };
+use flate2::{Compression, write::GzEncoder};
 
 use super::{
-    AuthorityChange, State, Store,
+    AuthorityChange, RestorePiece, State, Store,
     command::{Command, Outcome},
     consul::{INTENTION, OpaqueRecord},
 };
@@ -96,6 +97,22 @@ fn a_change_of_the_authority_needs_the_latest_index() {
     let (store, command) = (Store::default(), Command::Authorities(Box::new(change())).encode().unwrap());
     assert_eq!(error(&store, 1, &command), "");
     assert_eq!(error(&store, 2, &command), "the authority was changed at the same time: try again");
+}
+
+/// A server that replays a restore and one that has loaded an earlier version's snapshot must accept the same change.
+#[test]
+fn the_index_of_the_authority_is_the_same_after_a_restore_of_any_version() {
+    let known = Authority { create_index: 4, ..change().authorities.remove(0) };
+    let before = State { authorities: [known.into()].into(), ..State::default() };
+    let mut packed = GzEncoder::new(Vec::new(), Compression::none());
+    State::default().write_snapshot(&mut packed).unwrap();
+    let piece = RestorePiece { last: true, octets: packed.finish().unwrap().into(), ..RestorePiece::default() };
+    let replayed = Store { state: Arc::new(before.clone()).into(), ..Store::default() };
+    assert_eq!(error(&replayed, 9, &Command::Restore(piece).encode().unwrap()), "");
+    let mut loaded = before;
+    loaded.indexes.restored = 9;
+    assert_eq!((replayed.state().authorities_index(), loaded.authorities_index()), (9, 9));
+    assert_eq!(replayed.state().authorities(), loaded.authorities());
 }
 
 #[test]

@@ -74,9 +74,6 @@ impl Change {
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
         self.keep_authorities(&mut state);
-        if !state.authorities.is_empty() {
-            state.indexes.authorities = index;
-        }
         self.state = state;
         Ok(Ok(true))
     }
