@@ -8,6 +8,7 @@ use std::{
 };
 
 use agent_base::model::GoTime;
+use agent_base::spiffe::SpiffeId;
 use agent_rpc::{
     Pool,
     tls::{
@@ -195,6 +196,26 @@ async fn raft_is_for_servers() {
         assert_eq!(heard.is_none(), is_admitted, "{own}: {heard:?}");
     }
     assert!(bench.heard().await.contains("raft is for servers: its certificate is not a server's"));
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_service_is_no_agents() {
+    let files = Authority::usual();
+    let bench = Bench::start(files.security("server", json!({"verify_incoming": true}))).await;
+    let cluster = authority::Authority::new("c".into(), GoTime::now()).unwrap();
+    bench.security.trust(vec![cluster.certificate.0.clone().into()]).unwrap();
+    let (key, request) = authority::service_request(&SpiffeId::of_service("c.consul", "dc1", "web")).unwrap();
+    let request = authority::Request::read(&request).unwrap();
+    let issued = cluster.sign(&request, "consul", Duration::from_secs(3600), GoTime::now()).unwrap();
+    let client = files.security("", json!({"auto_encrypt": {"tls": true}}));
+    client.show(&issued.cert_pem, authority::key::parse(&key).unwrap().into(), false).unwrap();
+    bench.ping(&pool(&client)).await.unwrap_err();
+    let heard = async {
+        while !bench.heard().await.contains("its certificate is that of a service in the mesh") {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, heard).await.expect("the server says why");
 }
 
 /// Certificates that the cluster signs are for clients only, even without `verify_server_hostname`.

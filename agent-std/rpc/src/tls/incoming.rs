@@ -3,14 +3,14 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use rustls::{ServerConfig, client::verify_server_name, server::ParsedCertificate};
-use rustls_pki_types::{ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{Security, explain, failures::OpenedBy};
+use super::{Current, Security, explain, failures::OpenedBy, mesh::ServiceId};
 
 /// How long a rejected client may still read the reason.
 const REJECTION_LINGER: Duration = Duration::from_secs(1);
@@ -39,8 +39,14 @@ impl Security {
     /// # Errors
     /// See [`explain()`]: this server has no certificate, or the client's certificate is rejected.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<IncomingTls<S>> {
-        let Some(config) = self.current().rpc.clone() else { return Err(no_certificate()) };
-        begin(config, stream).await
+        let current = self.current();
+        let Some(config) = current.rpc.clone() else { return Err(no_certificate()) };
+        let stream = begin(config, stream).await?;
+        // The authority of `auto_encrypt` also signs for the service mesh.
+        if of_cluster(&current, &stream).is_some_and(|certificate| ServiceId::of(certificate).is_ok()) {
+            return Err(io::Error::other("its certificate is that of a service in the mesh, and not an agent's"));
+        }
+        Ok(stream)
     }
 
     /// Performs the TLS handshake with an agent that has no certificate yet.
@@ -80,17 +86,14 @@ impl Security {
     /// The peer's certificate is not a server's certificate.
     pub fn admits_raft<S>(&self, stream: &IncomingTls<S>) -> io::Result<()> {
         let current = self.current();
-        let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        if let (Some(of_files), Some((first, others))) = (&current.of_files, shown.split_first())
-            && of_files.verify_client_cert(first, others, UnixTime::now()).is_err()
-        {
+        if of_cluster(&current, stream).is_some() {
             return Err(io::Error::other("its certificate is one that auto_encrypt gives to clients"));
         }
         if !current.given.tls.internal_rpc.verify_incoming || !current.verify_server_hostname {
             return Ok(());
         }
         let name = current.name_in(&current.given.datacenter);
-        let certificate = shown.first();
+        let certificate = stream.get_ref().1.peer_certificates().unwrap_or_default().first();
         let is_servers = certificate.is_some_and(|certificate| {
             let wanted = ServerName::try_from(name.as_str());
             let parsed = ParsedCertificate::try_from(certificate);
@@ -112,6 +115,12 @@ impl Security {
             log::warn!(target: part, "{what}: conn=from={peer} error=\"{why}\"");
         }
     }
+}
+
+/// Returns the peer's certificate if only the cluster's built-in authority vouches for it.
+fn of_cluster<'a, S>(current: &Current, stream: &'a IncomingTls<S>) -> Option<&'a CertificateDer<'static>> {
+    let (first, others) = stream.get_ref().1.peer_certificates()?.split_first()?;
+    current.of_files.as_ref()?.verify_client_cert(first, others, UnixTime::now()).is_err().then_some(first)
 }
 
 async fn begin<S>(config: Arc<ServerConfig>, stream: S) -> io::Result<IncomingTls<S>>

@@ -24,7 +24,7 @@ impl ServiceId {
     ///
     /// # Errors
     /// It does not name exactly one service. With two URIs, programs would disagree about its owner.
-    pub(super) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         let unreadable = || "its certificate cannot be read".to_owned();
         let (_, read) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
         let names = read.subject_alternative_name().map_err(|_| unreadable())?;
