@@ -223,6 +223,13 @@ fn proxies_have_the_rights_of_their_tokens() {
         .unwrap();
     services[1].reaches("a").unwrap();
     assert!(!server.log().contains(text(&tokens[0], "SecretID")));
+
+    // A proxy that may only read any more stops calling, although its certificate is still valid.
+    mesh::intend(&server, ROOT, "a", "allow", "b").unwrap();
+    services[0].reaches("b").unwrap();
+    let other = json!({"ServiceIdentities": [{"ServiceName": "other"}]});
+    mesh::ask(&server, "PUT", &format!("/v1/acl/token/{}", text(&again, "AccessorID")), ROOT, &other).unwrap();
+    until("the end of its calls", || wait::check(services[0].call("b").is_err(), || "it calls".to_owned()));
 }
 
 /// With `LICTOR_LONG`, 1,000 connections are open meanwhile.

@@ -30,6 +30,8 @@ struct State {
     leaf: Option<Leaf>,
     /// `None` until both are there.
     tls: Option<Arc<MeshTls>>,
+    /// Why the agent refuses the leaf, as long as it does.
+    refusal: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -80,8 +82,11 @@ impl Identity {
     /// the wall clock, and replaces an invalid leaf first, once for all connections that wait.
     ///
     /// # Errors
-    /// The agent has no valid leaf.
+    /// The agent has no valid leaf, or the token may no longer speak for the service.
     pub async fn current(&self, api: &Api, service: &str) -> Result<Arc<MeshTls>, String> {
+        if let Some(why) = &self.state.borrow().refusal {
+            return Err(format!("the token may not have the certificate of this service: {why}"));
+        }
         let valid = async || Some(self.loaded().await).filter(|tls| tls.leaf.is_valid());
         if let Some(tls) = valid().await {
             return Ok(tls);
@@ -115,6 +120,11 @@ impl Identity {
     }
 
     fn take_leaf(&self, answer: Result<LeafAnswer, ApiError>) -> Result<(), String> {
+        match &answer {
+            Ok(_) => self.state.send_modify(|state| state.refusal = None),
+            Err(ApiError::Status(403, why)) => self.state.send_modify(|state| state.refusal = Some(why.clone())),
+            Err(_) => {}
+        }
         let LeafAnswer { chain, key } = answer?;
         let leaf = Leaf::new(&chain, &key)?;
         self.change(|state| {

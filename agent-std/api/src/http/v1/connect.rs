@@ -1,5 +1,7 @@
 //! `/v1/connect/ca/` and `/v1/agent/connect/ca/`: the certificate authority, and the certificates of services.
 
+use std::time::Duration;
+
 use agent_base::{
     model::{CaConfiguration, CaConfigurationRequest, CaRoot, CaRootsReply, DcRequest, GoTime},
     text::parse_bool,
@@ -7,6 +9,7 @@ use agent_base::{
 use hyper::Method;
 use serde::{Serialize, de::IgnoredAny};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::{Access, Api, ApiRequest, HttpError, Reply, Resource, Result};
 use crate::http::{
@@ -18,6 +21,8 @@ use crate::http::{
 
 /// Maximum length of the name in a certificate, in bytes. The agent keeps thousands of certificates.
 const LONGEST_NAME: usize = 1024;
+/// While a request waits for the next certificate, its right is checked at this interval. So a proxy learns of its loss.
+const RIGHTS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The roots as answers show them.
 #[derive(Serialize)]
@@ -94,9 +99,22 @@ pub(super) async fn leaf(api: &Api, ask: &ApiRequest) -> Result {
         )));
     }
     // The servers only see a token when a certificate is signed, and it may have lost its right since.
-    api.authorizer(ask).await?.require(Access::Write, Resource::Service(name))?;
+    let check =
+        async || Ok::<_, HttpError>(api.authorizer(ask).await?.require(Access::Write, Resource::Service(name))?);
+    check().await?;
+    let refusal = async {
+        loop {
+            sleep(RIGHTS_INTERVAL).await;
+            if let Err(refusal @ HttpError { status: 403, .. }) = check().await {
+                return refusal;
+            }
+        }
+    };
     let wanted = Wanted { datacenter, service: name.clone(), token: ask.token.clone() };
-    let (leaf, hit) = leaves::get(api, wanted, options.min_query_index, wait_here(&options)).await?;
+    let (leaf, hit) = tokio::select! {
+        found = leaves::get(api, wanted, options.min_query_index, wait_here(&options)) => found?,
+        refusal = refusal => return Err(refusal),
+    };
     let issued = &leaf.issued;
     let shown = ShownLeaf {
         serial_number: &issued.serial_number,
