@@ -100,6 +100,10 @@ impl Authority {
             text => text.to_owned(),
         };
         let authority = Authority::of(cluster, &certificate, Some(&key)).map_err(|why| format!("RootCert: {why}"))?;
+        // Proxies cannot check constraints about URIs, and OpenSSL applies those about DNS names to the common name.
+        if authority.parsed().is_some_and(|root| !matches!(root.name_constraints(), Ok(None))) {
+            return Err("RootCert: it has name constraints, with which services would refuse each other".into());
+        }
         if !(authority.begins..authority.ends).contains(&now) {
             return Err(format!("RootCert: it is only valid from {} to {}", authority.begins, authority.ends));
         }

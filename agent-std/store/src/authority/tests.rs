@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use agent_base::model::Map;
-use rcgen::PKCS_ECDSA_P384_SHA384;
+use rcgen::{GeneralSubtree, NameConstraints, PKCS_ECDSA_P384_SHA384};
 use serde_json::Value;
 
 use super::*;
@@ -107,7 +107,12 @@ fn an_operators_root_must_fit_its_key() {
     };
     let own = root(CLUSTER, &key, now).unwrap();
     assert_eq!(configured(&pem(&own)).unwrap().certificate.0, own);
+    let mut constrained = CertificateParams::default();
+    constrained.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let permitted_subtrees = vec![GeneralSubtree::DnsName("example.com".into())];
+    constrained.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     for (certificate, why) in [
+        (constrained.self_signed(&key).unwrap().pem(), "it has name constraints"),
         (pem(&root(CLUSTER, &KeyPair::generate().unwrap(), now).unwrap()), "does not belong to the private key"),
         (pem(&root(CLUSTER, &key, now.plus(DAY.into())).unwrap()), "it is only valid from"),
         (CertificateParams::default().self_signed(&key).unwrap().pem(), "not the certificate of an authority"),
@@ -159,6 +164,6 @@ fn a_root_is_replaced_a_year_before_its_end_unless_it_is_the_operators() {
     // A root that has expired cannot sign, so its successor does not wait.
     let late = after(AUTHORITY_LIFETIME + DAY);
     assert!(rotation::aged(&first, &usual, late).unwrap().unwrap()[0].ends > late);
-    let own = config(&[("PrivateKey", "its key"), ("RootCert", "its certificate")]);
+    let own = config(&[("PrivateKey", &key::generate().unwrap().1), ("RootCert", "its certificate")]);
     assert_eq!(rotation::aged(&first, &own, after(due)), Ok(None));
 }
