@@ -144,6 +144,9 @@ impl CaConfig {
             _ if self.private_key().is_empty() && !self.root_cert().is_empty() => {
                 "must provide a private key when providing a root cert"
             }
+            _ if !self.private_key().is_empty() && !self.private_key().contains("-----BEGIN ") => {
+                "PrivateKey must be the key itself in PEM, and not the name of a file"
+            }
             _ if leaf_lifetime < HOUR => "leaf cert TTL must be greater or equal than 1h0m0s",
             _ if leaf_lifetime > 8760 * HOUR => "leaf cert TTL must be less than 8760h0m0s",
             _ if self.span("IntermediateCertTTL")?.is_some_and(|span| span < 3 * HOUR) => {

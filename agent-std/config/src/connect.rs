@@ -133,6 +133,8 @@ mod tests {
         assert_eq!(mesh.ca_config.rules().unwrap().leaf_lifetime, Duration::from_secs(6 * 3600));
         let why = read(with(json!({"leaf_cert_ttl": "1m"})), (false, true), true).0.unwrap_err();
         assert!(why.starts_with("connect.ca_config: leaf cert TTL"), "{why}");
+        let why = read(with(json!({"private_key": "/etc/root.key"})), (false, true), true).0.unwrap_err();
+        assert!(why.ends_with("and not the name of a file"), "{why}");
         let policy = |word: &str| read(json!({"default_intention_policy": word}), (false, false), true).0;
         assert_eq!(policy("deny").unwrap().allows_by_default, Some(false));
         assert!(policy("no").unwrap_err().contains("must be \"allow\" or \"deny\""));

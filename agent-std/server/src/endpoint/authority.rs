@@ -141,7 +141,7 @@ async fn configure(call: Call<'_>) -> CallResult {
         call.require(&args.token, Access::Write, Resource::Operator)?;
         // The change is worked out from the store, which must have all that earlier leaders have committed.
         call.shared.may_read(Freshness::Consistent).await?;
-        let state = with_authority(&call.shared.config.store).await?;
+        let state = call.shared.config.store.state();
         let change = changed(&state, args.config.clone().unwrap_or_default()).map_err(CallError::refused)?;
         call.shared.propose(Command::Authorities(Box::new(change))).await?;
         Ok(Reply::new(()))

@@ -88,10 +88,7 @@ fn next(state: &State, first: &CaConfig) -> Result<Option<Command>, String> {
         Command::Authorities(Box::new(AuthorityChange { index: state.authorities_index(), config, authorities }))
     };
     if !state.has_ca_configuration() && !first.is_empty() {
-        let authorities = match known.is_empty() {
-            true => Authority::configured(uuid(), first, now).map(|authority| vec![authority]),
-            false => rotation::reconfigured(known, (&stored, first), now),
-        };
+        let authorities = rotation::reconfigured(known, (&stored, first), now);
         let authorities = authorities.map_err(|why| format!("connect.ca_config: {why}"))?;
         return Ok(Some(change(Some(first.clone().with_defaults()), authorities)));
     }

@@ -49,6 +49,15 @@ async fn only_certificates_that_are_signed_count_for_the_rate() {
 }
 
 #[tokio::test]
+async fn an_operator_replaces_settings_whose_key_cannot_be_used() {
+    let ca_config = CaConfig::new([("private_key".into(), "-----BEGIN nothing".into())]);
+    let (rpc, _, _tasks) = meshed(Mesh { ca_config, ..Mesh::default() });
+    let request = json!({"Config": {"Provider": "consul"}});
+    rpc.call::<_, ()>("ConnectCA.ConfigurationSet", &request).await.unwrap();
+    assert_eq!(sign(&rpc, "dc1", "web", "").await.unwrap().service, "web");
+}
+
+#[tokio::test]
 async fn an_intention_is_only_changed_with_the_right_to_both_destinations() {
     let (open, guarded, _tasks) = meshed(Mesh::default());
     let rule = |id: &str, destination: &str| json!({"ID": id, "SourceName": "mine", "DestinationName": destination, "Action": "deny"});

@@ -10,11 +10,13 @@ use std::sync::Arc;
 use agent_base::{
     ca_config::{CaConfig, CaRules},
     model::GoTime,
+    text::uuid,
 };
 
 use super::Authority;
 
-/// Returns the list after an operator has changed the configuration from `old` to `new`.
+/// Returns the list after an operator has changed the configuration from `old` to `new`. The first root of a
+/// cluster signs at once.
 ///
 /// # Errors
 /// The key or the certificate in `new` cannot be used.
@@ -24,7 +26,7 @@ pub fn reconfigured(
     now: GoTime,
 ) -> Result<Vec<Authority>, String> {
     let mut all: Vec<Authority> = known.iter().map(|authority| (**authority).clone()).collect();
-    let active = known.first().ok_or("there is no authority yet")?;
+    let Some(active) = known.first() else { return Ok(vec![Authority::configured(uuid(), new, now)?]) };
     if (old.private_key().trim(), old.root_cert().trim()) == (new.private_key().trim(), new.root_cert().trim()) {
         return Ok(all);
     }
