@@ -272,7 +272,7 @@ def other_datacenter(way):
         register("far", f"web-{number}", datacenter="dc2")
         assert view.agrees() == number + 1
     register("far", "web-1", "critical", datacenter="dc2")
-    register("far", "proxy", datacenter="dc2", Service="web-proxy", Kind="connect-proxy", Proxy={"DestinationServiceName": "web"})
+    register("far", "proxy", datacenter="dc2", Service="web-proxy", Port=21000, Kind="connect-proxy", Proxy={"DestinationServiceName": "web"})
     assert (view.agrees(), proxies.agrees()) == (3, 1)
     assert not view.ends and not proxies.ends, (view.ends, proxies.ends)
     way.cut()
