@@ -99,10 +99,7 @@ pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
     let mut client = Agent::start(network, 2, clients, Role::Client(1), &json!({"node_name": "c1", "ports": ports}))?;
     server.ready()?;
     client.ready()?;
-    wait::until("the first root", SETTLE_TIMEOUT, || {
-        let roots = server.http.get("/v1/connect/ca/roots")?;
-        wait::check(!list(&roots["Roots"]).is_empty(), || roots.to_string())
-    })?;
+    signs(&server, "")?;
     let address = network.address(2).to_string();
     let cases: Value = serde_json::from_str(&recorded("http.json")?.to_string().replace(RECORDED_ADDRESS, &address))?;
     let (mut id, mut first_leaf, mut different) = (RECORDED_ID.to_owned(), Value::Null, String::new());
@@ -129,6 +126,14 @@ pub fn match_the_recording(servers: Program, clients: Program) -> Result<()> {
         }
     }
     wait::check(different.is_empty(), || different)
+}
+
+/// Waits until a server signs certificates. Consul leads, and even shows its root, a moment before that.
+pub(super) fn signs(server: &Agent, token: &str) -> Result<()> {
+    wait::until("the first certificate", SETTLE_TIMEOUT, || {
+        let status = server.http.send("GET", "/v1/agent/connect/ca/leaf/first", token, "")?.status();
+        wait::check(status == 200, || status.to_string())
+    })
 }
 
 /// Creates the intentions that the recording has besides the first one.
@@ -210,6 +215,7 @@ pub fn match_the_rights(servers: Program, clients: Program) -> Result<()> {
     let mut client = Agent::start(network, 2, clients, Role::Client(1), &json!({"acl": acl(json!({"agent": ROOT}))}))?;
     server.ready()?;
     client.ready()?;
+    signs(&server, ROOT)?;
     let ask = |method: &str, path: &str, token: &str, body: &Value| -> Result<(u16, Value)> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let mut response = client.http.send(method, path, token, &body)?;

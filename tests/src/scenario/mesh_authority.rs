@@ -20,7 +20,7 @@ const CONFIGURATION: &str = "/v1/connect/ca/configuration";
 fn server(kind: Program, settings: &Value) -> Result<Agent> {
     let mut server = Agent::start(Network::free(1)?, 1, kind, Role::Server(1), settings)?;
     server.ready()?;
-    wait::until("the first root", SETTLE_TIMEOUT, || active(&server))?;
+    super::mesh_answers::signs(&server, "")?;
     Ok(server)
 }
 
