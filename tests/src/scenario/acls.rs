@@ -146,8 +146,8 @@ pub fn come_without_downtime(kind: Program) -> Result<()> {
 pub fn know_all_machines() -> Result<()> {
     let network = Network::free(2)?;
     let folder = tempfile::tempdir()?;
-    // Any free port will do, because no device reports here.
-    let port = std::net::UdpSocket::bind((network.address(1), 0))?.local_addr()?.port();
+    // Any free port will do, because no device reports here. That of HTTP is free for UDP.
+    let port = network.ports.http;
     let gateway = json!({"lictor": {"devices": {"address": network.address(1).to_string(), "port": port}}});
     let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &gateway)?;
     server.ready()?;
