@@ -47,6 +47,9 @@ const OWN_ADDRESS: [&str; 4] = ["lan_ipv4", "wan_ipv4", "lan_ipv6", "wan_ipv6"];
 
 fn of_service(service: &definition::Service) -> Result<Service<'_>, String> {
     let definition::Service { id, name, tags, address, port, checks, .. } = service;
+    if service.sidecar.is_some() || service.mesh != definition::Mesh::default() {
+        return Err(format!("{name}: boards are not in the service mesh: remove connect, kind and proxy"));
+    }
     let mut tagged = service.tagged_addresses.iter();
     let are_own = tagged.all(|(tag, (at, to))| OWN_ADDRESS.contains(&tag.as_str()) && (at, to) == (address, port));
     plain(
@@ -196,6 +199,8 @@ mod tests {
                 json!({ "address": "10.0.0.9", "tagged_addresses": { "wan": { "address": "192.0.2.1" } } }),
                 "no room for tagged_addresses",
             ),
+            (json!({ "port": 80, "connect": { "sidecar_service": {} } }), "not in the service mesh"),
+            (json!({ "port": 80, "connect": { "native": true } }), "not in the service mesh"),
             (json!({ "tags": ["a", "b", "c", "d", "e"] }), "more than 4 tags"),
             (json!({ "check": { "ttl": "1500ms" } }), "whole seconds"),
             (json!({ "check": { "args": ["/bin/true"], "interval": "1s" } }), "its firmware's probes"),
