@@ -1,5 +1,6 @@
 //! Nomad's jobs get their tokens from our server. They log in with an identity that Nomad has signed, and Nomad
-//! publishes its keys at a URL. The jobs appear in the catalog, also after a change of the keys.
+//! publishes its keys at a URL. The jobs appear in the catalog, also after a change of the keys. Tasks that speak
+//! the mesh's TLS themselves get their certificates.
 //!
 //! Needs root, and Nomad, which `tests/clients.sh` downloads.
 
@@ -125,26 +126,99 @@ impl Nomad {
             }}"#,
             out.display()
         );
+        self.submit(name, &job)
+    }
+
+    /// Starts a job whose service is native to the mesh. With the address and the token that Nomad gives it, its task
+    /// asks for its own certificate and for that of `other`, and writes the answers to `NAME.out` and `OTHER.out`.
+    fn start_native_job(&self, name: &str, other: &str) -> Result<()> {
+        let folder = self.folder.display();
+        let ask = |service: &str| {
+            let url = format!("$CONSUL_HTTP_ADDR/v1/agent/connect/ca/leaf/{service}");
+            format!("curl -sS --noproxy '*' --oauth2-bearer $CONSUL_HTTP_TOKEN -o {folder}/{service}.out {url}")
+        };
+        let (own, foreign) = (ask(name), ask(other));
+        // Nomad only tells a task the agent's address if the mode of its network is written out.
+        let job = format!(
+            r#"
+            job "{name}" {{
+              group "all" {{
+                network {{
+                  mode = "host"
+                  port "tls" {{}}
+                }}
+                service {{
+                  name = "{name}"
+                  port = "tls"
+                  task = "main"
+                  connect {{
+                    native = true
+                  }}
+                }}
+                task "main" {{
+                  driver = "raw_exec"
+                  config {{
+                    command = "/bin/sh"
+                    args    = ["-c", "{own} && {foreign} && exec sleep 600"]
+                  }}
+                  resources {{
+                    cpu    = 20
+                    memory = 16
+                  }}
+                }}
+              }}
+            }}"#
+        );
+        self.submit(name, &job)
+    }
+
+    fn submit(&self, name: &str, job: &str) -> Result<()> {
         fs::write(self.folder.join(name), job)?;
         self.run(&["job", "run", "-detach", name])
     }
 }
 
+/// Starts a server with ACLs and the mesh, and a Nomad whose jobs log in there. Its files are in `own`.
+fn start(programs: &Path, own: &Path) -> Result<(Agent, Nomad)> {
+    let network = Network::free(2)?;
+    let acl = json!({ "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT } });
+    let settings = json!({ "acl": acl, "connect": { "enabled": true } });
+    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;
+    agent.ready()?;
+    wait::until("the first token", SETTLE_TIMEOUT, || agent.http.get(&format!("/v1/acl/token/self?token={ROOT}")))?;
+    let nomad = Nomad::start(&programs.join("nomad"), network, &agent.http, own)?;
+    nomad.run(&["setup", "consul", "-y", &format!("-jwks-url={}/.well-known/jwks.json", nomad.url())])?;
+    Ok((agent, nomad))
+}
+
+#[test]
+fn a_native_task_gets_its_own_certificate_and_no_other() {
+    let Some(folder) = clients::get("nomad").unwrap() else { return };
+    let own = tempfile::tempdir().unwrap();
+    let (agent, nomad) = start(&folder, own.path()).unwrap();
+    nomad.start_native_job("bank", "shop").unwrap();
+    let answer = |name: &str| fs::read_to_string(own.path().join(format!("{name}.out")));
+    wait::until("the refusal", START, || {
+        let refusal = answer("shop")?;
+        wait::check(refusal.contains("Permission denied"), || refusal)
+    })
+    .unwrap();
+    let leaf: Value = serde_json::from_str(&answer("bank").unwrap()).unwrap();
+    assert!(text(&leaf, "ServiceURI").ends_with("/svc/bank"), "{}", leaf["ServiceURI"]);
+    wait::until("the bank in the mesh", START, || {
+        let found = agent.http.get(&format!("/v1/health/connect/bank?token={ROOT}"))?;
+        wait::check(found[0]["Service"]["Connect"]["Native"] == true, || found.to_string())
+    })
+    .unwrap();
+}
+
 #[test]
 fn jobs_get_their_tokens_by_workload_identity() {
     let Some(folder) = clients::get("nomad").unwrap() else { return };
-    let network = Network::free(2).unwrap();
-    let acl = json!({ "acl": { "enabled": true, "default_policy": "deny", "tokens": { "master": ROOT } } });
-    let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &acl).unwrap();
-    agent.ready().unwrap();
-    let consul = &agent.http;
-    let read = |path: &str| consul.get(&format!("{path}?token={ROOT}"));
-    wait::until("the first token", SETTLE_TIMEOUT, || read("/v1/acl/token/self")).unwrap();
-    consul.put(&format!("/v1/kv/app/greeting?token={ROOT}"), "hello").unwrap();
-
     let own = tempfile::tempdir().unwrap();
-    let nomad = Nomad::start(&folder.join("nomad"), network, consul, own.path()).unwrap();
-    nomad.run(&["setup", "consul", "-y", &format!("-jwks-url={}/.well-known/jwks.json", nomad.url())]).unwrap();
+    let (agent, nomad) = start(&folder, own.path()).unwrap();
+    let read = |path: &str| agent.http.get(&format!("{path}?token={ROOT}"));
+    agent.http.put(&format!("/v1/kv/app/greeting?token={ROOT}"), "hello").unwrap();
     // The services for which Nomad's jobs have tokens.
     let logged_in = || -> Result<Vec<String>> {
         let tokens = read("/v1/acl/tokens")?;
