@@ -220,8 +220,7 @@ impl Drop for Echo {
 ///
 /// The system's error.
 pub fn free_addresses(ip: IpAddr, count: usize) -> Result<Vec<SocketAddr>> {
-    let open = (0..count).map(|_| TcpListener::bind((ip, 0))).collect::<std::io::Result<Vec<_>>>()?;
-    open.iter().map(|listener| Ok(listener.local_addr()?)).collect()
+    (0..count).map(|_| Ok(SocketAddr::new(ip, crate::ports::spare()?))).collect()
 }
 
 /// Connects to an [`Echo`], and returns the connection when it has answered.

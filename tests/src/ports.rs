@@ -95,6 +95,18 @@ impl Network {
     }
 }
 
+/// Returns one more port for an address of a [`Network`]. It is above those of sidecars.
+///
+/// # Errors
+///
+/// When none of the ports that were tried is free.
+pub fn spare() -> Result<u16> {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let next = || 22_000 + (std::process::id().wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000) as u16;
+    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::new(127, 9, 0, PROBE), *port)).is_ok();
+    Ok(std::iter::repeat_with(next).take(100).find(is_free).ok_or("no free port")?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
