@@ -1,6 +1,9 @@
 //! Servers are stopped on purpose, or started by mistake.
 
-use agent_tests::{scenario::servers, subject::Program};
+use agent_tests::{
+    scenario::{mesh_authority, servers},
+    subject::Program,
+};
 
 #[test]
 fn a_leader_that_stops_hands_over() {
@@ -40,4 +43,9 @@ fn a_reload_reads_the_definitions_again() {
 #[test]
 fn a_reload_of_consuls_does_the_same() {
     servers::definitions_follow_the_files(Program::Consul).unwrap();
+}
+
+#[test]
+fn the_mesh_waits_for_all_servers() {
+    mesh_authority::waits_for_all_servers().unwrap();
 }

@@ -4,7 +4,7 @@
 
 pub mod acl;
 pub mod authority;
-mod autopilot;
+pub(crate) mod autopilot;
 mod denied;
 mod flap;
 mod names;

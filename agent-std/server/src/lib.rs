@@ -7,6 +7,7 @@ pub mod endpoint;
 pub mod fake_consensus;
 pub mod leader;
 pub mod listener;
+pub mod mesh_support;
 pub mod primary_tokens;
 pub mod server;
 pub mod session_expiry;

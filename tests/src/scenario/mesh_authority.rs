@@ -1,4 +1,5 @@
-//! The certificate authority of the service mesh: it moves with an archive, and its key stays secret.
+//! The certificate authority of the service mesh: it moves with an archive, its key stays secret, and its
+//! configuration waits for all servers.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
@@ -9,6 +10,7 @@ use crate::{
     Result,
     cluster::{Agent, Role, SETTLE_TIMEOUT},
     http::{list, text},
+    mesh,
     ports::Network,
     subject::Program,
     wait,
@@ -153,4 +155,49 @@ fn files_with(folder: &Path, secret: &[u8]) -> Result<Vec<u32>> {
         }
     }
     Ok(modes)
+}
+
+/// While one server has no mesh, as during an upgrade, the others write nothing that it may be unable to read: neither
+/// their `ca_config`, nor what an operator asks for. They do as soon as it has one.
+///
+/// # Errors
+/// What differs.
+pub fn waits_for_all_servers() -> Result<()> {
+    let network = Network::free(3)?;
+    let meshed = json!({"connect": {"enabled": true, "ca_config": {"leaf_cert_ttl": "24h"}}});
+    // It stands for an election much later than the others, so that one of those leads.
+    let behind = json!({"performance": {"raft_multiplier": 10}});
+    let start = |host, settings| Agent::start(network, host, Program::Lictor, Role::Server(3), settings);
+    let mut servers = [start(1, &meshed)?, start(2, &meshed)?, start(3, &behind)?];
+    servers.iter_mut().try_for_each(Agent::ready)?;
+    let [first, second, last] = &mut servers;
+    let cause = format!("the server {:?} has no service mesh yet", last.name);
+    let own_address = format!("{}:", network.address(3));
+    wait::until("a leader whose settings wait", SETTLE_TIMEOUT, || {
+        if first.http.get("/v1/status/leader")?.as_str().is_some_and(|leader| leader.starts_with(&own_address)) {
+            last.kill()?;
+            last.restart()?;
+            last.ready()?;
+        }
+        let logs = first.log() + &second.log();
+        wait::check(logs.contains("connect.ca_config waits, because"), || "no log says so".into())
+    })?;
+    let intend = || mesh::intend(first, "", "web", "deny", "db");
+    let configure = || mesh::ask(first, "PUT", CONFIGURATION, "", &json!({"Provider": "consul"}));
+    wait::until("two refusals", SETTLE_TIMEOUT, || {
+        let refusals = [intend().err(), configure().err()].map(|error| error.map(|error| error.to_string()));
+        wait::check(refusals.iter().all(|why| why.as_ref().is_some_and(|why| why.contains(&cause))), || {
+            format!("{refusals:?}")
+        })
+    })?;
+
+    last.kill()?;
+    last.set(&meshed)?;
+    last.restart()?;
+    wait::until("the first configuration", SETTLE_TIMEOUT, || {
+        let stored = last.http.get(CONFIGURATION)?;
+        wait::check(stored["Config"]["LeafCertTTL"] == "24h", || stored.to_string())
+    })?;
+    // If one of the refused requests had been carried out, this would be a duplicate.
+    wait::until("the intention", SETTLE_TIMEOUT, intend).map(drop)
 }

@@ -7,6 +7,7 @@ use agent_base::{
 use agent_store::acl_hash;
 
 use super::{unsupported::MESH_IS_OFF, *};
+use crate::mesh_support::{self, Unknown};
 
 /// Maximum length of a description, and of a value in `Meta`, in bytes. These limits are Consul's.
 const LONGEST_TEXT: usize = 512;
@@ -101,6 +102,7 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
             }
             _ => return Err(CallError::refused(format!("Invalid Intention operation: {op}"))),
         };
+        mesh_support::everywhere(&call.shared.config, Unknown::HasMesh).map_err(CallError::refused)?;
         let change = IntentionRequest { op: op.to_owned(), intention: Some(intention), ..IntentionRequest::default() };
         Ok(Command::Intention(Box::new(change)))
     };

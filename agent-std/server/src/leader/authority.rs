@@ -12,7 +12,10 @@ use rustls_pki_types::CertificateDer;
 use tokio::time::{Instant, sleep};
 
 use super::RETRY_INTERVAL;
-use crate::server::Server;
+use crate::{
+    mesh_support::{self, Unknown},
+    server::Server,
+};
 
 /// Interval between looks at the clock. Timers stand still while a machine sleeps, so none waits for the moment itself.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -67,6 +70,10 @@ async fn look_after(server: &Server) -> Result<(), RpcError> {
     barrier.map_err(|error| RpcError::endpoint(error.to_string()))?;
     let before = server.store().state();
     let Some(command) = next(&before, first).map_err(RpcError::Endpoint)? else { return Ok(()) };
+    if matches!(&command, Command::Authorities(change) if change.config.is_some()) {
+        let waits = |why| RpcError::Endpoint(format!("connect.ca_config waits, because {why}"));
+        mesh_support::everywhere(&server.shared.config, Unknown::Waits).map_err(waits)?;
+    }
     server.propose(command).await?;
     let after = server.store().state();
     if !before.has_ca_configuration() && after.has_ca_configuration() {

@@ -51,14 +51,7 @@ pub(super) async fn look(server: &Server, members: &[MemberInfo], settled: bool)
         let stats = stats.unwrap_or_else(|| {
             Some(RaftStats { last_contact: "0".into(), last_index: view.last_index, last_term: view.last_term })
         });
-        // A server that has changed its name is also listed under its old name, as left.
-        let same =
-            members.iter().filter(|member| member.tag("id").unwrap_or_default().eq_ignore_ascii_case(&raft_server.id));
-        let member = same.min_by_key(|member| match member.status {
-            MemberStatus::Alive => 0,
-            MemberStatus::Leaving | MemberStatus::Failed => 1,
-            MemberStatus::Left => 2,
-        });
+        let member = member_of(&raft_server, members);
         let is_leader = view.leader == Some(raft_server.address);
         let mut row = judge(raft_server, member, stats, is_leader, view.last_index, &config);
         if member.is_none() && settled {
@@ -70,6 +63,16 @@ pub(super) async fn look(server: &Server, members: &[MemberInfo], settled: bool)
     }
     rows.sort_by(|a, b| a.id.cmp(&b.id));
     summed(rows)
+}
+
+/// Finds a server among the members. One that has changed its name is also listed under its old name, as left.
+pub(crate) fn member_of<'m>(server: &raft::Server, members: &'m [MemberInfo]) -> Option<&'m MemberInfo> {
+    let same = members.iter().filter(|member| member.tag("id").unwrap_or_default().eq_ignore_ascii_case(&server.id));
+    same.min_by_key(|member| match member.status {
+        MemberStatus::Alive => 0,
+        MemberStatus::Leaving | MemberStatus::Failed => 1,
+        MemberStatus::Left => 2,
+    })
 }
 
 fn now() -> GoTime {

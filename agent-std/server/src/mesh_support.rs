@@ -1,0 +1,71 @@
+//! Keeps intentions and the authority's configuration out of the raft log while a server has no service mesh.
+//!
+//! A server of a release without the mesh stops at such an entry. During an upgrade, that would cost the quorum.
+
+use agent_base::member::MemberInfo;
+use agent_store::raft;
+
+use crate::{leader::autopilot::member_of, server::ServerConfig};
+
+/// The tag of servers that have the mesh.
+pub const TAG: &str = "ft_mesh";
+
+/// What to assume of a server that gossip does not know.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unknown {
+    /// For an operator's change: a denial must not wait for a server that has failed.
+    HasMesh,
+    /// For what a leader does by itself, which may be before gossip has found the others.
+    Waits,
+}
+
+/// Checks on the leader that all other servers have the mesh.
+///
+/// # Errors
+/// The first server that does not, and what to do about it.
+pub(crate) fn everywhere(config: &ServerConfig, unknown: Unknown) -> Result<(), String> {
+    let (mut servers, leader) = (config.consensus.configuration().0, config.consensus.view().leader);
+    servers.retain(|server| Some(server.address) != leader);
+    check(&servers, &(config.members)(), unknown)
+}
+
+fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> Result<(), String> {
+    servers.iter().try_for_each(|server| match member_of(server, members) {
+        Some(member) if member.tag(TAG).is_none() => Err(format!(
+            "the server {:?} has no service mesh yet: upgrade it and set connect.enabled there, or remove it",
+            member.name
+        )),
+        None if unknown == Unknown::Waits => {
+            Err(format!("the server {:?} is no member, so it is unknown whether it has the service mesh", server.name))
+        }
+        _ => Ok(()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_core::pool::MemberStatus;
+
+    use super::*;
+
+    #[test]
+    fn only_servers_of_the_raft_configuration_count_and_each_with_its_latest_name() {
+        let address = ([127, 0, 0, 1], 8300).into();
+        let servers = [raft::Server { id: "a".into(), name: "s".into(), address, suffrage: raft::Suffrage::Voter }];
+        let member = |name: &str, id: &str, status, has_mesh: bool| {
+            let tags = [("id", id)].into_iter().chain(has_mesh.then_some((TAG, "1")));
+            let tags = tags.map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect();
+            MemberInfo { name: name.into(), address, status, tags, vsn: [0; 6] }
+        };
+        let members = [
+            member("former", "a", MemberStatus::Left, false),
+            member("s", "a", MemberStatus::Alive, true),
+            member("client", "b", MemberStatus::Alive, false),
+        ];
+        assert_eq!(check(&servers, &members, Unknown::Waits), Ok(()));
+        let why = check(&servers, &[member("s", "a", MemberStatus::Failed, false)], Unknown::HasMesh).unwrap_err();
+        assert!(why.starts_with("the server \"s\" has no service mesh yet"), "{why}");
+        assert_eq!(check(&servers, &[], Unknown::HasMesh), Ok(()));
+        assert!(check(&servers, &[], Unknown::Waits).unwrap_err().contains("is no member"));
+    }
+}
