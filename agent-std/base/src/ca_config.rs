@@ -124,6 +124,27 @@ impl CaConfig {
         self
     }
 
+    /// The names that have no meaning, here or in Consul.
+    pub fn unknown_names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str).filter(|name| !NAMES.contains(name))
+    }
+
+    /// Checks settings that an operator has just written. Stored ones only need [`CaConfig::rules`].
+    ///
+    /// # Errors
+    /// As [`CaConfig::rules`], or a mistake that would silently take protection away.
+    pub fn check(&self) -> Result<(), String> {
+        let has_key = |name: &&String| *name != PRIVATE_KEY && self.text(name).contains("PRIVATE KEY-----");
+        if let Some(name) = self.0.keys().find(has_key) {
+            return Err(format!("{name:?} contains a private key, which belongs in {PRIVATE_KEY}"));
+        }
+        // Consul's durations may be nanoseconds. Here, 600 would let a new root sign at once.
+        if self.get("ActivationDelay").and_then(Value::as_f64).is_some_and(|number| number != 0.0) {
+            return Err("ActivationDelay needs a unit, as in \"10m\"".to_owned());
+        }
+        self.rules().map(drop)
+    }
+
     /// Checks the settings, except for the content of key and certificate.
     ///
     /// # Errors
@@ -231,6 +252,15 @@ mod tests {
         assert_eq!(config(written).rules(), Ok(wanted));
         assert_eq!(CaConfig::default().with_defaults().rules(), Ok(CaRules::default()));
         assert!(config(json!({"private_key_type": "rsa"})).rules().unwrap().wants_other_key);
+    }
+
+    #[test]
+    fn mistakes_that_would_go_unnoticed_are_refused() {
+        let key = "-----BEGIN EC PRIVATE KEY-----\nxyzzy";
+        let why = config(json!({"PrivatKey": key})).check().unwrap_err();
+        assert_eq!(why, "\"PrivatKey\" contains a private key, which belongs in PrivateKey");
+        assert!(config(json!({"activation_delay": 600})).check().unwrap_err().contains("needs a unit"));
+        assert_eq!(config(json!({"private_key": key, "ActivationDelay": 0, "LeafCertTTL": 7.2e12})).check(), Ok(()));
     }
 
     #[test]

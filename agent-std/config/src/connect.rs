@@ -89,7 +89,8 @@ pub(super) fn resolve(
     if enabled && !connect.ca_provider.is_empty() {
         check_provider(&connect.ca_provider).map_err(|why| format!("connect.ca_provider: {why}"))?;
     }
-    ca_config.rules().map_err(|why| format!("connect.ca_config: {why}"))?;
+    ca_config.check().map_err(|why| format!("connect.ca_config: {why}"))?;
+    warnings.extend(ca_config.unknown_names().map(|name| format!("config key connect.ca_config.{name} has no effect")));
     Ok(Mesh { enabled, ca_config, allows_by_default, renewal_spread: connect.test_ca_leaf_root_change_spread })
 }
 
@@ -135,6 +136,8 @@ mod tests {
         assert!(why.starts_with("connect.ca_config: leaf cert TTL"), "{why}");
         let why = read(with(json!({"private_key": "/etc/root.key"})), (false, true), true).0.unwrap_err();
         assert!(why.ends_with("and not the name of a file"), "{why}");
+        let warnings = read(with(json!({"leaf_cert_tll": "6h", "rotation_period": "6h"})), (false, true), true).1;
+        assert_eq!(warnings, ["config key connect.ca_config.leaf_cert_tll has no effect"]);
         let policy = |word: &str| read(json!({"default_intention_policy": word}), (false, false), true).0;
         assert_eq!(policy("deny").unwrap().allows_by_default, Some(false));
         assert!(policy("no").unwrap_err().contains("must be \"allow\" or \"deny\""));

@@ -156,7 +156,7 @@ fn changed(state: &State, wanted: CaConfiguration) -> Result<AuthorityChange, St
     let wrong = |why| format!("error configuring provider: {why}");
     let old = state.ca_configuration().config;
     let new: CaConfig = wanted.config.respelled().with_secrets_of(&old);
-    new.rules().map_err(wrong)?;
+    new.check().map_err(wrong)?;
     let authorities = rotation::reconfigured(state.authorities(), (&old, &new), GoTime::now()).map_err(wrong)?;
     crate::leader::authority::warn_of_key_type(&new);
     Ok(AuthorityChange { index: state.authorities_index(), config: Some(new), authorities })
