@@ -195,7 +195,10 @@ impl TokenCache {
                     (_, Some(last)) if last.is_told => (last.says, true),
                     _ => (self.nothing_but(self.settings.default_policy), false),
                 };
-                CachedRights { says, is_told, is_alone: true, until: Instant::now() + RETRY_INTERVAL }
+                // An agent that has just started finds its servers within milliseconds. Until then, asking costs nothing.
+                let is_starting = !is_told && matches!(error, RpcError::NoServers);
+                let pause = if is_starting { Duration::ZERO } else { RETRY_INTERVAL };
+                CachedRights { says, is_told, is_alone: true, until: Instant::now() + pause }
             }
         };
         let says = known.says.clone();

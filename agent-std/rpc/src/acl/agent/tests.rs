@@ -115,6 +115,17 @@ async fn the_down_policy_applies_without_servers() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_token_that_was_used_before_the_join_has_its_rights_right_after_it() {
+    for policy in ["deny", "extend-cache", "async-cache"] {
+        let (tokens, servers) = start(policy);
+        servers.0.lock().unwrap().are_gone = true;
+        assert_eq!(reads(&tokens, "s").await, Ok(false), "{policy}");
+        servers.0.lock().unwrap().are_gone = false;
+        assert_eq!(reads(&tokens, "s").await, Ok(true), "{policy}");
+    }
+}
+
 /// That no server answered some time ago says nothing about now.
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_deleted_after_an_outage_is_refused_at_once() {
