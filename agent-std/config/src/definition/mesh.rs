@@ -1,5 +1,7 @@
 //! The keys `kind`, `proxy` and `connect` of a service definition.
 
+use std::net::SocketAddr;
+
 use agent_base::{
     merge::merge,
     model::{CONNECT_PROXY, Connect, Expose, GATEWAY_KINDS, Map, MeshGateway, NodeService, Proxy, is_zero},
@@ -102,6 +104,32 @@ struct RawPath {
     protocol: String,
 }
 
+/// Reads a setting in `config` of a proxy or an upstream. `None` stands for its default, and so does 0. As in Consul, it
+/// may be written as a text.
+///
+/// # Errors
+/// It is no number that fits. The message has its name.
+pub fn proxy_number(config: &Value, name: &str) -> Result<Option<u32>, String> {
+    let given = &config[name];
+    let number = match given {
+        Value::Null => Some(0.0),
+        Value::String(text) => text.parse().ok(),
+        other => other.as_f64(),
+    };
+    let number = number.filter(|number| (0.0..=f64::from(u32::MAX)).contains(number));
+    let number = number.ok_or_else(|| format!("{name} must be a number from 0 to {}, not {given}", u32::MAX))?;
+    Ok(Some(number as u32).filter(|number| *number > 0))
+}
+
+/// Like [`proxy_number`], for a port.
+///
+/// # Errors
+/// It is no port.
+pub fn proxy_port(config: &Value, name: &str) -> Result<Option<u16>, String> {
+    let port = |number| u16::try_from(number).map_err(|_| format!("{name} must be a port, not {number}"));
+    proxy_number(config, name)?.map(port).transpose()
+}
+
 /// Returns the warning about a kind of service that nothing here can run.
 pub(super) fn warning_of_kind(kind: &str) -> Option<String> {
     match kind {
@@ -135,11 +163,21 @@ impl RawProxy {
             let key = upstream.obstacle(self.is_transparent())?;
             Some(format!("the upstream {:?} is left out: lictor has no {key}", upstream.destination_name))
         });
+        let own = ["handshake_timeout_ms", "local_connect_timeout_ms"].map(|name| (&self.config, name));
+        let limits =
+            own.into_iter().chain(self.upstreams.iter().map(|upstream| (&upstream.config, "connect_timeout_ms")));
+        let unusable = limits.filter_map(|(given, name)| proxy_number(&json!(config(given.clone()).ok()?), name).err());
         for_envoy
             .map(|name| format!("{name} has no effect: it needs Envoy, which lictor does not configure"))
             .chain(newer.into_iter().filter_map(given).map(|name| format!("{name} has no effect in lictor")))
             .chain(left_out)
+            .chain(unusable.map(|why| format!("{why}, so its default applies")))
             .collect()
+    }
+
+    /// Whether it says where connections go, which only has a meaning for a proxy.
+    pub(super) fn has_routes(&self) -> bool {
+        !self.upstreams.is_empty() || !self.destination_service_name.is_empty() || self.local_service_port != 0
     }
 
     fn is_transparent(&self) -> bool {
@@ -152,12 +190,14 @@ impl RawProxy {
         let upstreams = self.upstreams.into_iter().filter(|upstream| upstream.obstacle(is_transparent).is_none());
         let upstreams: Vec<Value> = upstreams.map(RawUpstream::resolve).collect::<Result<_, _>>()?;
         let paths: Vec<Value> = self.expose.paths.into_iter().map(RawPath::resolve).collect();
+        let config = config(self.config)?;
+        check_listener(&json!(config))?;
         Ok(Proxy {
             destination_service_name: self.destination_service_name,
             destination_service_id: self.destination_service_id,
             local_service_address: self.local_service_address,
             local_service_port: port("local_service_port", self.local_service_port)?,
-            config: config(self.config)?,
+            config,
             upstreams: Some(upstreams).filter(|upstreams| !upstreams.is_empty()),
             mesh_gateway: MeshGateway { mode: self.mesh_gateway.mode },
             expose: Expose { checks: self.expose.checks, paths: Some(paths).filter(|paths| !paths.is_empty()) },
@@ -182,6 +222,12 @@ impl RawUpstream {
 
     fn resolve(self) -> Result<Value, String> {
         let kind = if self.destination_type.is_empty() { "service" } else { &self.destination_type };
+        if self.local_bind_address.parse::<SocketAddr>().is_ok() {
+            return Err(format!(
+                "Invalid local_bind_address {}: its port belongs in local_bind_port",
+                self.local_bind_address
+            ));
+        }
         let mut upstream = json!({
             "DestinationType": kind,
             "DestinationName": self.destination_name,
@@ -202,6 +248,15 @@ impl RawPath {
         add(&mut path, "LocalPathPort", self.local_path_port);
         add(&mut path, "Protocol", self.protocol);
         path
+    }
+}
+
+/// Checks the settings that say where a proxy listens for callers. No default could stand in for a wrong one.
+fn check_listener(config: &Value) -> Result<(), String> {
+    proxy_port(config, "bind_port")?;
+    match &config["bind_address"] {
+        Value::Null | Value::String(_) => Ok(()),
+        other => Err(format!("bind_address must be a text, not {other}")),
     }
 }
 

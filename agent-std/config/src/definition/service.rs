@@ -121,6 +121,15 @@ struct RawWeights {
 impl RawService {
     /// Warnings for the owner of the service, about settings that Lictor accepts but ignores.
     pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.warnings_of_any_kind();
+        if self.kind.as_deref().unwrap_or_default().is_empty() && self.proxy.has_routes() {
+            warnings.push("proxy has no effect here: it belongs inside connect { sidecar_service {…} }".to_owned());
+        }
+        warnings
+    }
+
+    /// The warnings that also apply to a sidecar, which need not say its kind.
+    fn warnings_of_any_kind(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.socket_path.as_ref().is_some_and(|path| !path.is_empty()) {
             warnings
@@ -141,7 +150,7 @@ impl RawService {
         warnings.extend(checks.flat_map(RawCheck::warnings));
         warnings.extend(warning_of_kind(self.kind.as_deref().unwrap_or_default()));
         warnings.extend(self.proxy.warnings());
-        let of_sidecar = self.connect.sidecar_service.iter().flat_map(|sidecar| sidecar.warnings());
+        let of_sidecar = self.connect.sidecar_service.iter().flat_map(|sidecar| sidecar.warnings_of_any_kind());
         warnings.extend(of_sidecar.map(|warning| format!("sidecar_service: {warning}")));
         warnings
     }

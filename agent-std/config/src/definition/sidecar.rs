@@ -177,4 +177,27 @@ mod tests {
         let proxy = sidecar(given).mesh.proxy;
         assert_eq!((proxy.expose.checks, proxy.upstreams.unwrap().len()), (true, 1));
     }
+
+    #[test]
+    fn mistakes_in_a_proxy_are_named() {
+        let upstream = |more: Value| {
+            let mut upstream = json!({"destination_name": "a", "local_bind_port": 1});
+            agent_base::merge::merge(&mut upstream, more);
+            json!({"upstreams": [upstream]})
+        };
+        for (proxy, why) in [
+            (json!({"config": [{"bind_port": "x"}]}), "bind_port must be a number"),
+            (json!({"config": {"bind_address": 1}}), "bind_address must be a text"),
+            (upstream(json!({"local_bind_address": "127.0.0.1:1"})), "its port belongs in local_bind_port"),
+        ] {
+            let error = raw(json!({"proxy": proxy})).resolve().unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+        let slow = raw(json!({"proxy": upstream(json!({"config": [{"connect_timeout_ms": "5s"}]}))}));
+        let [warning] = &slow.warnings()[..] else { panic!("{:?}", slow.warnings()) };
+        assert!(warning.contains("connect_timeout_ms must be a number") && warning.ends_with("its default applies"));
+        assert!(slow.resolve().is_ok());
+        let beside: RawService = serde_json::from_value(json!({"name": "web", "proxy": upstream(json!({}))})).unwrap();
+        assert!(beside.warnings()[0].starts_with("proxy has no effect here"));
+    }
 }

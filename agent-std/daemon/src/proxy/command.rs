@@ -116,7 +116,10 @@ async fn sidecar_of(api: &Api, service: &str) -> Result<String, String> {
     };
     let ids: Vec<String> = all.into_iter().filter(|(_, proxy)| is_wanted(proxy)).map(|(id, _)| id).collect();
     match &ids[..] {
-        [] => Err(format!("No sidecar proxy registered for {service}")),
+        [] => Err(format!(
+            "No sidecar proxy registered for {service}\n    Give the ID of the service, and a token that may read its \
+             sidecar."
+        )),
         [id] => Ok(id.clone()),
         _ => Err(format!(
             "More than one sidecar proxy registered for {service}.\n    Start proxy with -proxy-id and one of the \
@@ -126,7 +129,8 @@ async fn sidecar_of(api: &Api, service: &str) -> Result<String, String> {
     }
 }
 
-/// Never returns. While the agent is away, the proxy stays as it is. While it is not registered, it is closed.
+/// Never returns. While the agent is away, the proxy stays as it is. While it is not registered, or its
+/// registration cannot be used, it is closed.
 async fn follow_registration(api: &Api, id: &str, config: &watch::Sender<Option<Config>>) {
     let path = format!("/v1/agent/service/{}", escape_path(id));
     let mut retry = Retry::new(format!("the registration {id} cannot be used"));
@@ -143,11 +147,12 @@ async fn follow_registration(api: &Api, id: &str, config: &watch::Sender<Option<
                     config.send_replace(None);
                 }
             })?;
-            let given = Config::of(&registration)?;
+            let close = |_: &String| drop(config.send_replace(None));
+            let given = Config::of(&registration).inspect_err(close)?;
             if given.needs_host() && hosts.is_empty() {
                 hosts = default_hosts(api, id, &given.service).await?;
             }
-            config.send_replace(Some(given.bound_to(&hosts)?));
+            config.send_replace(Some(given.bound_to(&hosts).inspect_err(close)?));
             Ok(registration["ContentHash"].as_str().unwrap_or_default().to_owned())
         };
         match read.await {

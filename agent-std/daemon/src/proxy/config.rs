@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use agent_config::definition::{proxy_number, proxy_port as port};
 use serde_json::Value;
+
+use super::LOG;
 
 /// Default of `local_connect_timeout_ms`, as in Consul.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,8 +79,8 @@ impl Config {
         let local = text(proxy, "LocalServiceAddress")?.unwrap_or(LOOPBACK);
         let route = Route::Public {
             local: Address::new(local, port(proxy, "LocalServicePort")?.unwrap_or_default()),
-            connect_timeout: millis(own, "local_connect_timeout_ms")?.unwrap_or(LOCAL_CONNECT_TIMEOUT),
-            handshake_timeout: millis(own, "handshake_timeout_ms")?.unwrap_or(TIMEOUT),
+            connect_timeout: limit(own, "local_connect_timeout_ms", LOCAL_CONNECT_TIMEOUT),
+            handshake_timeout: limit(own, "handshake_timeout_ms", TIMEOUT),
         };
         let mut listeners = vec![(public, route)];
         for upstream in proxy["Upstreams"].as_array().into_iter().flatten() {
@@ -185,7 +188,7 @@ fn upstream(given: &Value) -> Result<(Address, Route), String> {
         datacenter: text(given, "Datacenter")?.unwrap_or_default().to_owned(),
     };
     let host = text(given, "LocalBindAddress")?.unwrap_or(LOOPBACK);
-    let connect_timeout = millis(&given["Config"], "connect_timeout_ms")?.unwrap_or(TIMEOUT);
+    let connect_timeout = limit(&given["Config"], "connect_timeout_ms", TIMEOUT);
     let address = Address::new(host, port(given, "LocalBindPort")?.unwrap_or_default());
     Ok((address, Route::Upstream { destination, connect_timeout }))
 }
@@ -199,26 +202,10 @@ fn text<'a>(object: &'a Value, name: &str) -> Result<Option<&'a str>, String> {
     }
 }
 
-/// Returns a field that is not 0. As in Consul, it may be written as a text.
-fn number(object: &Value, name: &str) -> Result<Option<u32>, String> {
-    let given = &object[name];
-    let number = match given {
-        Value::Null => Some(0.0),
-        Value::String(text) => text.parse().ok(),
-        other => other.as_f64(),
-    };
-    let number = number.filter(|number| (0.0..=f64::from(u32::MAX)).contains(number));
-    let number = number.ok_or_else(|| format!("{name} must be a number from 0 to {}, not {given}", u32::MAX))?;
-    Ok(Some(number as u32).filter(|number| *number > 0))
-}
-
-fn port(object: &Value, name: &str) -> Result<Option<u16>, String> {
-    let port = |number| u16::try_from(number).map_err(|_| format!("{name} must be a port, not {number}"));
-    number(object, name)?.map(port).transpose()
-}
-
-fn millis(object: &Value, name: &str) -> Result<Option<Duration>, String> {
-    Ok(number(object, name)?.map(|millis| Duration::from_millis(millis.into())))
+/// Returns a time limit. A wrong one must not take the whole proxy down.
+fn limit(config: &Value, name: &str, default: Duration) -> Duration {
+    let millis = proxy_number(config, name).inspect_err(|why| log::warn!(target: LOG, "{why}, so its default applies"));
+    millis.ok().flatten().map_or(default, |millis| Duration::from_millis(millis.into()))
 }
 
 #[cfg(test)]
@@ -267,11 +254,16 @@ mod tests {
     }
 
     #[test]
+    fn a_wrong_time_limit_has_its_default() {
+        let routes = read("", json!({"LocalServicePort": 80, "Config": {"handshake_timeout_ms": "1s"}})).unwrap();
+        assert_eq!(routes[0].1, Route::public(Address::new(LOOPBACK, 80)));
+    }
+
+    #[test]
     fn errors_name_the_field() {
         for (proxy, why) in [
             (json!({"Config": {"bind_port": 70000}}), "bind_port must be a port, not 70000"),
             (json!({"Config": {"bind_address": 1}}), "bind_address must be a text, not 1"),
-            (json!({"Config": {"handshake_timeout_ms": "1s"}}), "handshake_timeout_ms must be a number from 0"),
             (json!({"Upstreams": [{"DestinationName": "db"}]}), "the listener for the upstream db has no port"),
             (json!({"Upstreams": [{"DestinationName": "db", "LocalBindPort": 21000}]}), "two listeners have"),
         ] {

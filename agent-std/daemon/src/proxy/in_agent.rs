@@ -57,10 +57,12 @@ pub(crate) async fn run(api: http::Api, local: Arc<Local>) {
             });
             sidecar.token.send_if_modified(|before| std::mem::replace(before, token) != *before);
             if sidecar.registration != registration {
-                match read(&registration).and_then(|config| config.bound_to(&[host.to_string()])) {
-                    Ok(config) => drop(sidecar.config.send_replace(Some(config))),
-                    Err(why) => log::error!(target: LOG, "the registration {} cannot be used: {why}", registration.id),
+                let config = read(&registration).and_then(|config| config.bound_to(&[host.to_string()]));
+                if let Err(why) = &config {
+                    log::error!(target: LOG, "the registration {} cannot be used: {why}", registration.id);
                 }
+                // If the former settings went on, so would upstreams that have been removed, and no check would fail.
+                sidecar.config.send_replace(config.ok());
                 sidecar.registration = registration;
             }
         }

@@ -129,7 +129,7 @@ impl Upstream {
         let found = timeout_at(deadline, self.find()).await.map_err(|_| late("answer of the agent"))??;
         let mut instances = found.nodes.unwrap_or_default();
         instances.shuffle(&mut rand::rng());
-        let mut why = "it has no healthy instance in the mesh".to_owned();
+        let mut why = "it has no healthy instance in the mesh whose sidecar and node the token may read".to_owned();
         while let Some(Instance { node, service }) = instances.pop() {
             let host = if service.address.is_empty() { &node.address } else { &service.address };
             let address = Address::new(host, service.port.try_into().unwrap_or_default());
