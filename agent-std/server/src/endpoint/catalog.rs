@@ -217,8 +217,11 @@ pub(super) async fn service_nodes(call: Call<'_>) -> CallResult {
 
 /// Returns the topics whose changes can affect the instances of a service.
 pub(crate) fn service_interests(args: &ServiceRequest) -> Vec<Interest> {
-    if args.connect || args.service_name.is_empty() {
+    if args.service_name.is_empty() {
         return [Topic::Services, Topic::Nodes, Topic::Checks].map(topic).into();
+    }
+    if args.connect {
+        return vec![topic(Topic::Mesh(args.service_name.to_lowercase().into()))];
     }
     vec![service_topic(&args.service_name)]
 }
@@ -241,11 +244,9 @@ pub(crate) fn matching_instances<'a>(
         return (state.catalog_index(), all().filter(wanted).collect());
     }
     if args.connect {
-        let mesh = all().filter(|(_, service)| {
-            (service.kind() == CONNECT_PROXY && service.stands_for().eq_ignore_ascii_case(&args.service_name))
-                || (service.is_native() && service.name().eq_ignore_ascii_case(&args.service_name))
-        });
-        return (state.catalog_index(), mesh.filter(wanted).collect());
+        let (index, mut instances) = state.mesh_instances(&args.service_name);
+        instances.retain(wanted);
+        return (index, instances);
     }
     let (index, instances) = state.instances(&args.service_name);
     (index, instances.filter(wanted).collect())

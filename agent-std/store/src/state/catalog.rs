@@ -9,6 +9,7 @@ use agent_base::model::{
 
 use super::{
     Refusal,
+    instances::destination,
     records::{ById, CheckRecord, HasId as _, ServiceRecord},
     tables::{Change, Name, NodeEntry, fold},
     watch::Topic,
@@ -147,20 +148,17 @@ impl Change {
         service.create_index = known.as_ref().map_or(self.index, |known| known.create_index);
         service.modify_index = self.index;
         let service = ServiceRecord::new(&service);
-        if let Some(known) = &known {
-            if service.says(known) {
-                return Ok(());
-            }
-            if fold(known.name()) != fold(service.name()) {
-                self.leave_service(key, known);
-            }
-        }
         let name = fold(service.name());
-        let instances = Arc::make_mut(self.state.services.entry(Arc::clone(&name)).or_default());
-        if let Some(known) = &known {
-            instances.leave(key, known);
+        match &known {
+            Some(known) if service.says(known) => return Ok(()),
+            Some(known) if fold(known.name()) != name => self.leave_service(key, known),
+            Some(known) => self.state.leave_instance(key, known),
+            None => {}
         }
-        instances.enter(key, &service);
+        self.state.enter_instance(key, &service);
+        if let Some(known) = &known {
+            self.touch_former_destination(known);
+        }
         self.with_node(key, |entry| entry.services.insert(ById::new(service)));
         self.state.indexes.services = self.index;
         self.touch(Topic::Services);
@@ -273,20 +271,31 @@ impl Change {
     /// Removes an instance from the list of its service. A service without instances is removed.
     fn leave_service(&mut self, key: &Name, service: &ServiceRecord) {
         let name = fold(service.name());
-        let Some(entry) = self.state.services.get_mut(&name).map(Arc::make_mut) else { return };
-        entry.leave(key, service);
-        if entry.instances.is_empty() {
+        self.state.leave_instance(key, service);
+        if self.state.services.get(&name).is_some_and(|entry| entry.instances.is_empty()) {
             self.state.services.remove(&name);
             self.state.indexes.extinction = self.index;
         }
         self.touch_service(&name);
+        self.touch_former_destination(service);
     }
 
     fn touch_service(&mut self, name: &Name) {
-        if let Some(entry) = self.state.services.get_mut(name) {
-            Arc::make_mut(entry).index = self.index;
+        if let Some(entry) = self.state.services.get_mut(name).map(Arc::make_mut) {
+            entry.index = self.index;
+            self.touched.extend(entry.destinations.keys().cloned().map(Topic::Mesh));
         }
         self.touch(Topic::Service(Arc::clone(name)));
+    }
+
+    /// Records that an instance has left, if it was the last one of its service for its destination. The index of that
+    /// service no longer counts for the destination, so another one must grow.
+    fn touch_former_destination(&mut self, left: &ServiceRecord) {
+        let Some(destination) = destination(left) else { return };
+        if !self.state.mesh.get(&destination).is_some_and(|names| names.contains(&fold(left.name()))) {
+            self.state.indexes.extinction = self.index;
+            self.touch(Topic::Mesh(destination));
+        }
     }
 
     /// Records a change that concerns every service on the node: a change of the node itself, or of a check that

@@ -1,13 +1,13 @@
-//! The instances of each service by its name, and the tags for lists of all services.
+//! The instances of each service by its name and in the mesh, and the tags for lists of all services.
 
 use std::sync::Arc;
 
-use agent_base::model::Map;
+use agent_base::model::{CONNECT_PROXY, Map};
 use imbl::{OrdMap, OrdSet};
 
 use super::{
     records::ServiceRecord,
-    tables::{Name, State},
+    tables::{Name, NodeEntry, State, fold},
 };
 
 /// The instances of a service.
@@ -20,6 +20,8 @@ pub(super) struct ServiceEntry {
     /// The service's names as they were registered. Names that differ only in case are the same service, but lists show
     /// each of them.
     spellings: OrdMap<Name, Spelling>,
+    /// Number of instances for each [`destination`].
+    pub destinations: OrdMap<Name, usize>,
 }
 
 /// Counts for one spelling of a service's name. Without them, a list of all services would have to read every instance.
@@ -32,7 +34,7 @@ struct Spelling {
 
 impl ServiceEntry {
     /// Adds the instance `service` on `node`. An earlier instance with the same id must have been removed with `leave`.
-    pub fn enter(&mut self, node: &Name, service: &ServiceRecord) {
+    fn enter(&mut self, node: &Name, service: &ServiceRecord) {
         self.instances.insert((Arc::clone(node), Arc::clone(service.shared_id())));
         let spelling = entry(&mut self.spellings, service.name());
         spelling.instances += 1;
@@ -40,7 +42,7 @@ impl ServiceEntry {
     }
 
     /// Removes the instance `service` on `node`. The record must be the one that was added.
-    pub fn leave(&mut self, node: &Name, service: &ServiceRecord) {
+    fn leave(&mut self, node: &Name, service: &ServiceRecord) {
         self.instances.remove(&(Arc::clone(node), Arc::clone(service.shared_id())));
         let Some(spelling) = self.spellings.get_mut(service.name()) else { return };
         spelling.instances -= 1;
@@ -58,6 +60,16 @@ impl ServiceEntry {
     }
 }
 
+/// Returns the service, in lower case, that callers in the mesh reach at this instance: that of a proxy, or its own if
+/// it is native.
+pub(super) fn destination(service: &ServiceRecord) -> Option<Name> {
+    if service.kind() == CONNECT_PROXY {
+        Some(fold(service.stands_for()))
+    } else {
+        service.is_native().then(|| fold(service.name()))
+    }
+}
+
 /// Returns the value of `name`, and inserts the default first if there is none. The name is copied only if it is new.
 fn entry<'a, T: Clone + Default>(map: &'a mut OrdMap<Name, T>, name: &str) -> &'a mut T {
     if !map.contains_key(name) {
@@ -67,6 +79,56 @@ fn entry<'a, T: Clone + Default>(map: &'a mut OrdMap<Name, T>, name: &str) -> &'
 }
 
 impl State {
+    /// Adds an instance to the lists. An earlier one with the same id must have been removed with
+    /// [`State::leave_instance`].
+    pub(super) fn enter_instance(&mut self, node: &Name, service: &ServiceRecord) {
+        let name = fold(service.name());
+        let known = Arc::make_mut(self.services.entry(Arc::clone(&name)).or_default());
+        known.enter(node, service);
+        if let Some(destination) = destination(service) {
+            *entry(&mut known.destinations, &destination) += 1;
+            entry(&mut self.mesh, &destination).insert(name);
+        }
+    }
+
+    /// Removes an instance from the lists. The record must be the one that was added.
+    pub(super) fn leave_instance(&mut self, node: &Name, service: &ServiceRecord) {
+        let name = fold(service.name());
+        let Some(known) = self.services.get_mut(&name).map(Arc::make_mut) else { return };
+        known.leave(node, service);
+        let Some(destination) = destination(service) else { return };
+        let count = entry(&mut known.destinations, &destination);
+        *count -= 1;
+        if *count == 0 {
+            known.destinations.remove(&destination);
+            let names = entry(&mut self.mesh, &destination);
+            names.remove(&name);
+            if names.is_empty() {
+                self.mesh.remove(&destination);
+            }
+        }
+    }
+
+    /// The services that have proxies or native instances for `destination`, which is in lower case.
+    pub(super) fn serving<'s>(&'s self, destination: &str) -> impl Iterator<Item = &'s ServiceEntry> + use<'s> {
+        self.mesh.get(destination).into_iter().flatten().filter_map(|name| self.services.get(name)).map(|it| &**it)
+    }
+
+    /// The proxies and native instances of a service, ordered by node and id. Their index is that of the services to
+    /// which they belong, or the one at which a service has last stopped to have any.
+    pub fn mesh_instances(&self, service: &str) -> (u64, Vec<(&NodeEntry, &ServiceRecord)>) {
+        let wanted = fold(service);
+        let mut places: Vec<_> = self.serving(&wanted).flat_map(|entry| &entry.instances).collect();
+        places.sort_unstable();
+        let found = places.into_iter().filter_map(|(node, id)| {
+            let entry = self.nodes.get(node)?;
+            let service = entry.services.get(&**id).filter(|service| destination(service).as_ref() == Some(&wanted))?;
+            Some((&**entry, &**service))
+        });
+        let index = self.serving(&wanted).map(|entry| entry.index).fold(self.indexes.extinction, u64::max);
+        (if index > 0 { index } else { self.indexes.services }, found.collect())
+    }
+
     /// The tags of every service by its name, each tag once.
     pub fn services(&self) -> Map<Option<Vec<String>>> {
         let spellings = self.services.values().flat_map(|service| &service.spellings);

@@ -170,6 +170,7 @@ impl State {
             }
             Interest::Topic(Topic::Key(key)) => self.kv.get(key).map_or(0, |entry| of_entry(entry)),
             Interest::Topic(Topic::Service(name)) => self.services.get(name).map_or(0, |entry| entry.instances.len()),
+            Interest::Topic(Topic::Mesh(name)) => self.serving(name).map(|entry| entry.instances.len()).sum(),
             Interest::Topic(Topic::Node(name)) => {
                 self.nodes.get(name).map_or(0, |entry| entry.services.len() + entry.checks.len())
             }

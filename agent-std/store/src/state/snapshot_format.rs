@@ -303,12 +303,10 @@ impl State {
     pub(super) fn load_service(&mut self, key: &Name, service: &NodeService) {
         let Some(entry) = self.nodes.get_mut(key) else { return };
         let service = ById::new(ServiceRecord::new(service));
-        if let Some(known) = Arc::make_mut(entry).services.insert(service.clone())
-            && let Some(instances) = self.services.get_mut(&fold(known.name()))
-        {
-            Arc::make_mut(instances).leave(key, &known);
+        if let Some(known) = Arc::make_mut(entry).services.insert(service.clone()) {
+            self.leave_instance(key, &known);
         }
-        Arc::make_mut(self.services.entry(fold(service.name())).or_default()).enter(key, &service);
+        self.enter_instance(key, &service);
     }
 
     /// Loads a check of node `key`. `registered` is when it was registered, in Unix milliseconds, or 0 if nobody knows.

@@ -40,7 +40,8 @@ pub(super) struct Indexes {
     pub nodes: u64,
     pub services: u64,
     pub checks: u64,
-    /// When a service last lost its last instance. Reads of services that do not exist return this index.
+    /// When a service last lost its last instance, or the last one for a destination in the mesh. Reads of services that
+    /// do not exist return this index.
     pub extinction: u64,
     pub kv: u64,
     pub sessions: u64,
@@ -130,6 +131,8 @@ pub struct State {
     /// Keys of the nodes, by node id in lower case.
     pub(super) node_ids: OrdMap<Name, Name>,
     pub(super) services: OrdMap<Name, Arc<ServiceEntry>>,
+    /// For each destination in the mesh, the keys of the services that have proxies or native instances for it.
+    pub(super) mesh: OrdMap<Name, OrdSet<Name>>,
     pub(super) kv: OrdMap<Name, Arc<DirEntry>>,
     pub(super) tombstones: OrdMap<Name, Tombstone>,
     pub(super) sessions: OrdMap<Name, Arc<Session>>,

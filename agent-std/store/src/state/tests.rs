@@ -7,6 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
+mod mesh_reads;
+
 /// Applies commands at the indexes 1, 2, 3 and so on, one second apart.
 #[derive(Default)]
 struct Bench {

@@ -20,6 +20,8 @@ pub enum Topic {
     Services,
     /// A service (by name in lower case): its instances, their nodes and checks.
     Service(Arc<str>),
+    /// The proxies and native instances of a service (by name in lower case), their nodes and checks.
+    Mesh(Arc<str>),
     /// Any check.
     Checks,
     /// A key.
