@@ -197,8 +197,10 @@ impl Browser {
     /// When it does not in time. The message has the text of the page.
     pub fn sees(&self, texts: &[&str]) -> Result<()> {
         wait::until(&format!("{texts:?}"), PAGE_TIMEOUT, || {
-            self.run("document.querySelectorAll('main details').forEach((part) => (part.open = true))")?;
-            let page = self.text()?;
+            // In one script, or the page could be drawn in between, and would have the texts while its parts are closed.
+            let script = "document.querySelectorAll('main details').forEach((part) => (part.open = true));
+                          return document.body.innerText";
+            let page = self.run(script)?.as_str().unwrap_or_default().to_owned();
             wait::check(texts.iter().all(|text| page.contains(text)), || page)
         })
     }
