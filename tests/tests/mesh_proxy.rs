@@ -149,6 +149,26 @@ fn the_agent_follows_its_registrations() {
 }
 
 #[test]
+fn a_proxy_is_closed_while_its_registration_cannot_be_used() {
+    for (proxy, own_proxies) in [(Proxy::Agent, &[0][..]), (OURS, &[])] {
+        let [agent] = cluster([Lictor], own_proxies, &json!({}), Own::default);
+        let web = start(&agent, proxy, "web", &["web"]);
+        let (open, mut wrong) = (web.reaches("web").unwrap(), web.registration.clone());
+        let clash =
+            json!({"DestinationName": "db", "LocalBindAddress": web.public.ip(), "LocalBindPort": web.public.port()});
+        wrong["Connect"]["SidecarService"]["Proxy"]["Upstreams"] = json!([clash]);
+        mesh::ask(&agent, "PUT", "/v1/agent/service/register", "", &wrong).unwrap();
+        logs(&web, &agent, "two listeners have the address");
+        mesh::ends(&open).unwrap();
+        is_closed(web.upstream("web").unwrap());
+        is_closed(web.public);
+
+        mesh::ask(&agent, "PUT", "/v1/agent/service/register", "", &web.registration).unwrap();
+        web.reaches("web").unwrap();
+    }
+}
+
+#[test]
 fn flags_make_a_proxy_that_is_registered_while_it_runs() {
     thread::scope(|scope| {
         for (program, signal) in [(Lictor, Signal::TERM), (Consul, Signal::INT)] {
