@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | 0 | 4 | `lctr` |
 //! | 4 | 4 | CRC-32 (IEEE) of all that follows, little endian |
-//! | 8 | 1 | format version: 6, or an older one, see below |
+//! | 8 | 1 | format version: 7, or an older one, see below |
 //! | 9 | 1 | kind of content; 1: settings of a board. The meaning of a number never changes |
 //! | 10 | 2 | length of the body in bytes, little endian |
 //! | 12 | … | body: [`Settings`] in postcard's format, then `serf_only` |
@@ -15,11 +15,13 @@
 //! |   | 1 | `low_bandwidth` |
 //! |   | … | name of the Wi-Fi network and its password, each after a byte with its length |
 //! |   | … | [`MoreSettings`]: two letters of the country, or zeros; the number of update keys, and 32 bytes for each |
+//! |   | 1 | `require_channel` of [`MoreSettings`] |
 //! |   | … | what to register: [`Registration`](crate::registration::Registration)s, to the end |
 //!
-//! Pages of older format versions can still be read. Format 5 has no [`MoreSettings`], format 4 has no Wi-Fi network
-//! either, and format 3 no `low_bandwidth`. Format 2 ends before the ports, and format 1 before `serf_only`. Settings are
-//! written in format 5 unless they need format 6, so that older firmware can read them.
+//! Pages of older format versions can still be read. Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
+//! format 4 no Wi-Fi network, and format 3 no `low_bandwidth`. Format 2 ends before the ports, and format 1 before
+//! `serf_only`. Settings are written in the oldest of the formats 5 to 7 that can hold them, so that older firmware can
+//! read them.
 //!
 //! Postcard's format does not describe itself, so fields are never moved. A new field needs a new format version. It
 //! comes after all others except the registrations, and has a default for pages of older versions.
@@ -44,7 +46,7 @@ pub const MAX_IMAGE: usize = 1024;
 const MAX_WIFI: u8 = 64;
 
 const MAGIC: [u8; 4] = *b"lctr";
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 /// The first version that says whether the pool is plain Serf's.
 const VERSION_SERF_ONLY: u8 = 2;
 /// The first version with ports and registrations.
@@ -55,6 +57,8 @@ const VERSION_LOW_BANDWIDTH: u8 = 4;
 const VERSION_WIFI: u8 = 5;
 /// The first version with [`MoreSettings`].
 const VERSION_MORE: u8 = 6;
+/// The first version that can require the encrypted channel.
+const VERSION_CHANNEL: u8 = 7;
 const KIND_SETTINGS: u8 = 1;
 
 /// The settings in which boards differ. There is no `Debug`, because they contain secrets.
@@ -279,6 +283,7 @@ impl<'a> Settings<'a> {
         let mut extra = [0; more::MOST];
         let (version, extra) = match more.encode(&mut extra).ok_or(Error::TooLong)? {
             [] => (VERSION_WIFI, &[][..]),
+            extra if more.require_channel => (VERSION_CHANNEL, extra),
             extra => (VERSION_MORE, extra),
         };
         let mut end = body;
@@ -346,7 +351,7 @@ mod tests {
 
     fn image() -> ([u8; MAX_IMAGE], usize) {
         let mut page = [0xff; MAX_IMAGE];
-        let more = MoreSettings { country: Some(*b"DE"), update_keys: &[[1; 32]] };
+        let more = MoreSettings { country: Some(*b"DE"), update_keys: &[[1; 32]], require_channel: true };
         let len = sample().encode_with(&more, &mut page).unwrap();
         (page, len)
     }

@@ -32,7 +32,7 @@ use core::mem::MaybeUninit;
 pub use crate::api::ClusterProblem as Trouble; // its old name
 pub use crate::api::{
     Asked, CheckId, ClusterProblem, Command, CommandError, Event, HostCheck, JoinError, Outcome, Output, Port, Purpose,
-    Reason, StreamId, StreamInput, Target, Ticket,
+    Reason, StreamId, StreamInput, SyncProblem, Target, Ticket,
 };
 pub use dns::{LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};

@@ -9,6 +9,7 @@ mod definition;
 mod input;
 mod member;
 mod output;
+mod sync_problem;
 
 pub use definition::{CheckDef, CheckKind, ServiceDef};
 pub(crate) use input::Owner;
@@ -16,3 +17,4 @@ pub use input::{Asked, CheckId, Command, CommandError, Port, StreamId, StreamInp
 pub use member::{Member, MemberChange, MemberEvent, MemberStatus};
 pub(crate) use output::Next;
 pub use output::{ClusterProblem, Event, HostCheck, JoinError, Outcome, Output, Purpose, Reason, Target};
+pub use sync_problem::SyncProblem;

@@ -8,6 +8,7 @@
 //! We encode values exactly as go-msgpack does, with sorted keys, and with the raw types for texts. We accept all that
 //! real peers send: keys in any order, integers of any width, unknown keys, and nil instead of zero.
 
+pub mod channel;
 pub mod coordinate;
 pub mod crc;
 pub mod crypt;

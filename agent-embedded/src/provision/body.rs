@@ -2,8 +2,8 @@
 //! flash.
 
 use super::{
-    MoreSettings, Network, Ports, Settings, UPDATE_KEYS, VERSION_LOW_BANDWIDTH, VERSION_MORE, VERSION_PORTS,
-    VERSION_SERF_ONLY, VERSION_WIFI, Wifi,
+    MoreSettings, Network, Ports, Settings, UPDATE_KEYS, VERSION_CHANNEL, VERSION_LOW_BANDWIDTH, VERSION_MORE,
+    VERSION_PORTS, VERSION_SERF_ONLY, VERSION_WIFI, Wifi,
 };
 
 /// The bytes that have not been read yet.
@@ -41,6 +41,7 @@ pub(super) fn read(version: u8, body: &[u8]) -> Option<(Settings<'_>, MoreSettin
             more = MoreSettings {
                 country: Some(rest.array()?).filter(|letters| *letters != [0; 2]),
                 update_keys: rest.update_keys()?,
+                require_channel: version >= VERSION_CHANNEL && rest.switch()?,
             };
         }
         settings.registrations = core::mem::take(&mut rest.0);

@@ -5,7 +5,7 @@ use super::{Error, decode};
 /// The most keys that can sign a board's updates.
 pub const UPDATE_KEYS: usize = 2;
 /// Bytes of the longest encoded form.
-pub(super) const MOST: usize = 2 + 1 + UPDATE_KEYS * 32;
+pub(super) const MOST: usize = 2 + 1 + UPDATE_KEYS * 32 + 1;
 
 /// More settings of a board. They exist since format 6, and have their defaults in older pages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,9 @@ pub struct MoreSettings<'a> {
     /// Public Ed25519 keys that sign updates of the firmware: first the one for every day, then the one for emergencies.
     /// Empty: the board accepts no updates. At most [`UPDATE_KEYS`].
     pub update_keys: &'a [[u8; 32]],
+    /// Whether the board only calls servers through the encrypted channel, or with TLS: never in plain text. Exists since
+    /// format 7, which older firmware refuses.
+    pub require_channel: bool,
 }
 
 impl<'a> MoreSettings<'a> {
@@ -38,6 +41,7 @@ impl<'a> MoreSettings<'a> {
         let [a, b] = self.country.unwrap_or_default();
         *start = [a, b, self.update_keys.len() as u8];
         rest.get_mut(..keys.len())?.copy_from_slice(keys);
-        out.get(..3 + keys.len())
+        *rest.get_mut(keys.len())? = 1;
+        out.get(..3 + keys.len() + usize::from(self.require_channel))
     }
 }

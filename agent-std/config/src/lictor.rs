@@ -13,6 +13,9 @@ settings! {
         announce: bool;
         /// A file for [refused and privileged requests](security.md#who-did-what). It is rotated like `log_file`.
         audit_log: String;
+        /// Makes a server accept [the encrypted channel of boards](security.md#boards), whose key is a board's token. It
+        /// needs ACLs.
+        board_channel: bool;
         /// Makes the agent a [gateway for devices that sleep](sleeping-devices.md), even if the block is empty.
         devices: Option<Devices>;
         /// More names by which browsers may reach the agent, such as that of a proxy, if it
