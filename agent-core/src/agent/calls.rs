@@ -1,7 +1,7 @@
 //! Calls to servers: which call comes next, its connection and its answer.
 
 use super::{
-    Agent, StreamInput,
+    Agent, StreamInput, SyncProblem,
     streams::{StreamOutput, Usage},
 };
 use crate::{
@@ -11,8 +11,7 @@ use crate::{
         sync::{Identity, Sync},
     },
     net::IpAddr,
-    pool::Member,
-    rpc::{Arrival, Task, rpc_address},
+    rpc::{Arrival, Candidate, Failure, Task},
     serf::coordinate::COORDINATES,
     time::{Duration, Instant},
     wire::{
@@ -65,7 +64,13 @@ impl Agent<'_> {
                     Task::Coordinate => {}
                 })
             }
-            StreamInput::Eof | StreamInput::Failed => self.session.on_end(),
+            StreamInput::Eof | StreamInput::Failed => {
+                // A server closes the channel when the token is no longer valid. The next sync finds that out.
+                if self.session.is_encrypted && self.session.is_free() {
+                    self.sync.on_server_joined(now, &mut self.rng, self.pool.size());
+                }
+                self.session.on_end()
+            }
         };
         match (input, self.session.stream) {
             (StreamInput::Failed, _) => self.streams.forget(slot),
@@ -81,6 +86,13 @@ impl Agent<'_> {
             Arrival::Nothing => {}
             Arrival::Closed => self.drop_connection(),
             Arrival::Again => self.connect(now),
+            Arrival::Refused(refusal) if self.channel.on_refusal(refusal, now + self.config.sync_interval) => {
+                self.connect(now);
+            }
+            Arrival::Refused(refusal) => {
+                let arrival = self.session.fail(Failure::Refused(refusal));
+                self.on_arrival(now, arrival);
+            }
             Arrival::Answered(task) => {
                 self.stats.calls = self.stats.calls.wrapping_add(1);
                 let error = self.session.error();
@@ -94,15 +106,26 @@ impl Agent<'_> {
                 }
                 self.dns.unblock();
             }
-            Arrival::Failed(task) => {
+            Arrival::Failed(task, failure) => {
                 self.stats.calls_failed = self.stats.calls_failed.wrapping_add(1);
+                let problem = self.explain_failure(failure);
                 if matches!(task, Task::Sync(_)) {
+                    self.sync.set_problem(problem);
                     warn!(
-                        "the catalog is not up to date: the server {} does not answer",
-                        crate::wire::ip::text(self.session.server.ip()).as_str()
+                        "the catalog is not up to date: the server {} {}",
+                        crate::wire::ip::text(self.session.server.address.ip()).as_str(),
+                        match problem {
+                            SyncProblem::NoServer => "does not answer",
+                            SyncProblem::TokenRefused => "refuses the token",
+                            _ => "refuses the connection",
+                        }
                     );
                 }
-                self.servers.on_failure(self.session.server);
+                if self.session.is_encrypted {
+                    // Each handshake computes for a long time, so DNS queries must not cause one after the other.
+                    self.call_after = now + NO_SERVER;
+                }
+                self.servers.on_failure(self.session.server.address);
                 self.drop_connection();
                 self.on_call_lost(now, task);
             }
@@ -133,8 +156,19 @@ impl Agent<'_> {
     }
 
     pub(super) fn has_server(&self) -> bool {
-        let callable = |member: Member<'_>| rpc_address(&member, self.config.datacenter).is_some();
-        self.session.is_open() || self.pool.members().any(callable)
+        let backs_off = self.session.is_encrypted && !self.session.is_open() && self.now < self.call_after;
+        !backs_off && self.missing_server().is_none()
+    }
+
+    /// The live servers of our datacenter.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = Candidate> {
+        self.pool.members().filter_map(|member| Candidate::of(&member, self.config.datacenter))
+    }
+
+    /// The server for the next connection.
+    pub(super) fn choose_server(&mut self, now: Instant) -> Option<Candidate> {
+        let mode = self.channel.mode(now, self.node.token);
+        self.servers.choose(now, &mut self.rng, self.config.datacenter, mode, self.pool.members())
     }
 
     /// Starts the next call if no other call is in progress.
@@ -142,12 +176,16 @@ impl Agent<'_> {
         if !self.session.is_free() || !self.may_call() || now < self.call_after {
             return;
         }
-        if !self.has_server() {
+        if let Some(problem) = self.missing_server() {
             self.call_after = now + NO_SERVER;
-            return;
+            return self.note_problem(now, Some(problem));
         }
         let members = self.pool.size();
-        if let Some(call) = self.sync.next(now, &mut self.rng, members, &mut self.local) {
+        let call = self.sync.next(now, &mut self.rng, members, &mut self.local);
+        if call.is_none() {
+            self.note_problem(now, self.sync.problem());
+        }
+        if let Some(call) = call {
             let us = identity(self.config, &self.node, self.pool.own_address().ip());
             let method = self.sync.method(call);
             self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
@@ -174,8 +212,9 @@ impl Agent<'_> {
         // all other calls are short.
         let Some(len) = w.finish() else { return self.on_call_lost(now, task) };
         self.session.begin(now, task, len);
+        let is_usable = self.session.is_open() && (self.session.is_encrypted || !self.may_upgrade(now));
         match self.session.stream {
-            Some(slot) if self.session.is_open() => self.streams.queue(slot, StreamOutput::Writable),
+            Some(slot) if is_usable => self.streams.queue(slot, StreamOutput::Writable),
             _ => self.connect(now),
         }
     }
@@ -183,16 +222,16 @@ impl Agent<'_> {
     /// Opens a connection for the call that is waiting.
     pub(super) fn connect(&mut self, now: Instant) {
         self.drop_connection();
-        let server = self.servers.choose(now, &mut self.rng, self.config.datacenter, self.pool.members());
+        let server = self.choose_server(now);
         let slot = server.and_then(|_| self.streams.open(Usage::Rpc, 0));
         match (server, slot) {
             (Some(server), Some(slot)) => {
-                self.session.connecting(now, server, slot);
+                self.session.connecting(now, server, self.encrypts(now, &server), slot);
                 self.streams.queue(slot, StreamOutput::Connect);
             }
             _ => {
                 self.call_after = now + NO_SERVER;
-                if let Arrival::Failed(task) = self.session.close() {
+                if let Arrival::Failed(task, _) = self.session.close() {
                     self.on_call_lost(now, task);
                 }
             }

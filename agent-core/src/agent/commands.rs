@@ -20,7 +20,7 @@ impl Agent<'_> {
             Command::Join { seed, ignore_old } => self.pool.join(now, seed, ignore_old).map(Some),
             Command::Leave => self.pool.leave(now).map(Some),
             Command::ForceLeave { node, prune } => self.pool.force_leave(now, node, prune).map(Some),
-            Command::SetTags(tags) => self.pool.set_tags(now, tags).map(Some),
+            Command::SetTags(tags) => self.pool.set_tags(now, tags).map(Some).inspect(|_| self.renew_problem_tag()),
             Command::SetAddress(address) => self.set_address(now, address).map(Some),
             Command::UserEvent { name, payload, coalesce } => {
                 self.pool.user_event(now, name, payload, coalesce).map(Some)

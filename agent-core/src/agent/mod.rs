@@ -11,11 +11,14 @@
 //! ```
 
 mod calls;
+#[cfg_attr(not(feature = "channel"), path = "channel_disabled.rs")]
+mod channel;
 mod checks;
 mod commands;
 mod dns;
 mod memory;
 mod outputs;
+mod problem;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -34,6 +37,9 @@ pub use crate::api::{
     Asked, CheckId, ClusterProblem, Command, CommandError, Event, HostCheck, JoinError, Outcome, Output, Port, Purpose,
     Reason, StreamId, StreamInput, SyncProblem, Target, Ticket,
 };
+pub use crate::rpc::ChannelMode;
+#[cfg(feature = "channel")]
+pub use channel::ChannelSlot;
 pub use dns::{LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};
 #[doc(hidden)]
@@ -54,7 +60,9 @@ use crate::{
     time::Instant,
 };
 use calls::{COORDINATE, NodeSettings, record_limit};
+use channel::Channel;
 use dns::DnsTables;
+use problem::Problem;
 use streams::{Streams, Usage};
 use watch::Watch;
 
@@ -98,6 +106,8 @@ pub struct Agent<'m> {
     pool: Pool<'m>,
     session: Session<'m>,
     stats: Stats,
+    channel: Channel,
+    problem: Problem,
 }
 
 impl<'m> Agent<'m> {
@@ -178,6 +188,8 @@ impl<'m> Agent<'m> {
             call_after: now,
             last_ticket: 0,
             stats: Stats::default(),
+            channel: Channel::OFF,
+            problem: Problem::NONE,
             node: NodeSettings::new(config),
             config,
             rng,
@@ -195,6 +207,7 @@ impl<'m> Agent<'m> {
     pub fn set_tokens(&mut self, now: Instant, node: &'m str, default: &'m str) {
         self.node.token = node;
         self.node.default_token = default;
+        self.channel.end_fallback();
         self.sync.on_tokens(now);
     }
 
@@ -213,6 +226,8 @@ impl<'m> Agent<'m> {
     /// Does what is due at `now`. It does no harm to call this early or often.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.pool.handle_timeout(now);
+        self.on_problem_time(now);
+        self.step_handshake(now);
         self.settle(now);
     }
 

@@ -101,8 +101,10 @@ impl Agent<'_> {
         let index = self.streams.get(slot).filter(|entry| TCP && entry.usage == Usage::Check).map(|entry| entry.index);
         let Some(index) = index.map(usize::from) else {
             let is_watch = self.streams.get(slot).is_some_and(|entry| entry.usage == Usage::Watch);
-            let to = Target::Address(if is_watch { self.watch.server() } else { self.session.server });
-            return Output::Connect { id, to, purpose: Purpose::Rpc, timeout: DIAL };
+            let (server, is_encrypted) =
+                if is_watch { self.watch.server() } else { (self.session.server.address, self.session.is_encrypted) };
+            let purpose = if is_encrypted { Purpose::Gossip } else { Purpose::Rpc };
+            return Output::Connect { id, to: Target::Address(server), purpose, timeout: DIAL };
         };
         let nowhere = Target::Address(NOWHERE);
         let (to, tls, verify) = match self.local.check_at(index).map(|check| check.job()) {

@@ -20,6 +20,8 @@ impl Agent<'_> {
         }
         // The watched key has to be read, or the server did not answer in time.
         next.at(self.watch_due(), Reason::Rpc);
+        // A handshake of the encrypted channel has to compute, or a failure to register has lasted long enough.
+        next.at(self.handshake_due().min(self.problem.due), Reason::Rpc);
         // A DNS query times out.
         next.at(self.dns.due(), Reason::Dns);
         next

@@ -116,8 +116,14 @@ impl<'m> Watch<'m> {
         self.session.fill(out)
     }
 
-    pub(super) fn server(&self) -> SocketAddr {
-        self.session.server
+    /// The server of the last connection, and whether that uses the encrypted channel.
+    pub(super) fn server(&self) -> (SocketAddr, bool) {
+        (self.session.server.address, self.session.is_encrypted)
+    }
+
+    #[cfg(feature = "channel")]
+    pub(super) fn session(&mut self) -> Option<&mut Session<'m>> {
+        Some(&mut self.session)
     }
 
     /// Handles a part of the answer to a poll.
@@ -258,6 +264,7 @@ impl Agent<'_> {
         if self.watch.news || now < self.read_due() {
             return;
         }
+        let upgrades = self.may_upgrade(now);
         let watch = &mut self.watch;
         let (has, polls) = ([watch.has(0), watch.has(1)], watch.way != Way::Waits);
         let wait = if has == [true; 2] { WAIT / 2 } else { WAIT };
@@ -278,7 +285,9 @@ impl Agent<'_> {
             *way = Way::HasPolled;
         }
         match session.stream {
-            Some(slot) if session.is_open() => self.streams.queue(slot, StreamOutput::Writable),
+            Some(slot) if session.is_open() && (session.is_encrypted || !upgrades) => {
+                self.streams.queue(slot, StreamOutput::Writable);
+            }
             _ if polls => self.connect(now),
             _ => self.connect_watch(now),
         }
@@ -325,7 +334,7 @@ impl Agent<'_> {
         self.on_watch_arrival(now, arrival);
     }
 
-    fn on_watch_arrival(&mut self, now: Instant, arrival: Arrival) {
+    pub(super) fn on_watch_arrival(&mut self, now: Instant, arrival: Arrival) {
         match arrival {
             Arrival::Nothing => {}
             Arrival::Closed => self.drop_watch(),
@@ -337,8 +346,12 @@ impl Agent<'_> {
                 warn!("watch of {}: {}", self.watch.name(), self.watch.session.error());
                 self.pause_watch(now);
             }
-            Arrival::Failed(_) => {
-                self.servers.on_failure(self.watch.session.server);
+            Arrival::Refused(refusal) if self.channel.on_refusal(refusal, now + self.config.sync_interval) => {
+                self.connect_watch(now);
+            }
+            Arrival::Failed(..) | Arrival::Refused(_) => {
+                self.watch.session.close();
+                self.servers.on_failure(self.watch.session.server.address);
                 self.drop_watch();
                 self.pause_watch(now);
             }
@@ -358,13 +371,13 @@ impl Agent<'_> {
 
     fn connect_watch(&mut self, now: Instant) {
         self.drop_watch();
-        let server = self.servers.choose(now, &mut self.rng, self.config.datacenter, self.pool.members());
+        let server = self.choose_server(now).filter(|_| self.has_server());
         // The last free connection slot is reserved for other calls.
         let spare = self.session.stream.is_some() || self.streams.has_two_free();
         let slot = server.filter(|_| spare).and_then(|_| self.streams.open(Usage::Watch, 0));
         match (server, slot) {
             (Some(server), Some(slot)) => {
-                self.watch.session.connecting(now, server, slot);
+                self.watch.session.connecting(now, server, self.encrypts(now, &server), slot);
                 self.streams.queue(slot, StreamOutput::Connect);
             }
             _ => {

@@ -20,8 +20,13 @@ impl<'m> Watch<'m> {
         0
     }
 
-    pub(super) fn server(&self) -> SocketAddr {
-        NOWHERE
+    pub(super) fn server(&self) -> (SocketAddr, bool) {
+        (NOWHERE, false)
+    }
+
+    #[cfg(feature = "channel")]
+    pub(super) fn session(&mut self) -> Option<&mut crate::rpc::Session<'m>> {
+        None
     }
 
     pub(super) fn on_polled_item(&mut self, _item: &Item<'_>) {}
@@ -54,6 +59,9 @@ impl Agent<'_> {
     pub(super) fn on_poll_end(&mut self, _now: Instant, _is_answered: bool) {}
 
     pub(super) fn on_watch_input(&mut self, _now: Instant, _slot: u16, _input: StreamInput<'_>) {}
+
+    #[cfg(feature = "channel")]
+    pub(super) fn on_watch_arrival(&mut self, _now: Instant, _arrival: crate::rpc::Arrival) {}
 
     pub(super) fn next_watch(&mut self, _now: Instant) {}
 

@@ -87,7 +87,8 @@ pub enum Target<'a> {
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose<'a> {
-    /// A gossip stream (push/pull, TCP ping): no first byte, never TLS.
+    /// A stream of which the core writes every byte: no first byte, never TLS. It is for gossip (push/pull, TCP ping), or
+    /// for calls through the [encrypted channel](crate::wire::channel).
     Gossip,
     /// Calls to a server. The driver uses TLS if that is configured, and sends byte 0 first (or opens a yamux stream).
     Rpc,

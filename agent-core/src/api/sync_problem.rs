@@ -17,8 +17,10 @@ pub enum SyncProblem {
     TokenRefused,
     /// The token lacks the right to write the node or one of its services.
     Denied,
-    /// The settings require the encrypted channel, and no server offers it.
+    /// The agent must use the encrypted channel, but no server offers it, or the firmware has passed no entropy.
     NoChannel,
+    /// The servers reject a registration for another reason, such as a name that a node with another ID has.
+    Rejected,
 }
 
 impl SyncProblem {
@@ -26,8 +28,15 @@ impl SyncProblem {
     pub const TAG: &'static str = "sync";
 
     /// All problems that this version knows.
-    pub const ALL: &'static [SyncProblem] =
-        &[Self::NoServer, Self::TlsRequired, Self::NoToken, Self::TokenRefused, Self::Denied, Self::NoChannel];
+    pub const ALL: &'static [SyncProblem] = &[
+        Self::NoServer,
+        Self::TlsRequired,
+        Self::NoToken,
+        Self::TokenRefused,
+        Self::Denied,
+        Self::NoChannel,
+        Self::Rejected,
+    ];
 
     /// The value of the gossip tag. The meaning of a value never changes.
     pub const fn as_str(self) -> &'static str {
@@ -38,6 +47,7 @@ impl SyncProblem {
             SyncProblem::TokenRefused => "token-refused",
             SyncProblem::Denied => "denied",
             SyncProblem::NoChannel => "no-channel",
+            SyncProblem::Rejected => "rejected",
         }
     }
 

@@ -15,6 +15,7 @@ use super::{
     slot::{Slot, alone, field, flag, text, token},
 };
 use crate::{
+    api::SyncProblem,
     rand::Rng,
     serf::filter::has,
     time::{Duration, Instant},
@@ -113,6 +114,12 @@ pub(crate) struct Sync {
     dropped: bool,
     /// When entries that the server refused are tried again.
     held_until: Instant,
+    /// Why the servers last refused a call for lack of rights.
+    denial: SyncProblem,
+    /// The servers have refused the node's own fields for lack of rights.
+    node_denied: bool,
+    /// Why the last sync has left the catalog out of date.
+    problem: Option<SyncProblem>,
 }
 
 /// Factor for random waits, by which large clusters spread their load: 1 up to 128 members, and 1 more for every
@@ -152,7 +159,20 @@ impl Sync {
             full: false,
             dropped: false,
             held_until: NEVER,
+            denial: SyncProblem::Denied,
+            node_denied: false,
+            problem: None,
         }
+    }
+
+    /// Why the last sync that has ended has left the catalog out of date.
+    pub(crate) fn problem(&self) -> Option<SyncProblem> {
+        self.problem
+    }
+
+    /// Notes why a call has got no answer.
+    pub(crate) fn set_problem(&mut self, problem: SyncProblem) {
+        self.problem = Some(problem);
     }
 
     /// When [`Sync::next`] has a call to make.
@@ -238,6 +258,12 @@ impl Sync {
 
     fn finish(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         self.step = Step::Rest;
+        let mut flags = 0;
+        local.each(&mut |slot| flags |= if slot.flags & flag::USED != 0 { slot.flags } else { 0 });
+        self.problem = match self.node_denied || flags & flag::DENIED != 0 {
+            true => Some(self.denial),
+            false => (flags & flag::HELD != 0).then_some(SyncProblem::Rejected),
+        };
         if self.full {
             self.full_due = now + self.every + some_of(self.every, rng, members);
             self.started = true;
@@ -297,6 +323,7 @@ impl Sync {
                 self.node_seen = true;
                 let same = digest == node_digest(us.node.id, us.node.tagged_addresses, us.node.meta);
                 self.node_in_sync = same && !self.moved;
+                self.node_denied &= !self.node_in_sync;
             }
             Item::Record(record, digest) => {
                 let (id, kind) = (&record.node, if self.step == Step::Checks { CHECK } else { 0 });
@@ -324,11 +351,18 @@ impl Sync {
             return self.retry_later(now, rng, members, local);
         }
         // If permission is denied, retries at every step would only load the servers. The next full sync tries once.
-        let denied = has(error, "Permission denied") || has(error, "ACL not found");
+        let is_unknown = has(error, "ACL not found");
+        let denied = is_unknown || has(error, "Permission denied");
+        if denied {
+            self.denial = if is_unknown { SyncProblem::TokenRefused } else { SyncProblem::Denied };
+        }
         let done = error.is_empty() || (denied && !matches!(call, Call::Services | Call::Checks));
         match call {
             Call::Services if has(error, "can't find method") && !self.old_servers => self.old_servers = true,
-            Call::Services | Call::Checks | Call::Node if !done => self.retry_later(now, rng, members, local),
+            Call::Services | Call::Checks | Call::Node if !done => {
+                self.problem = Some(if denied { self.denial } else { SyncProblem::Rejected });
+                self.retry_later(now, rng, members, local);
+            }
             Call::Services => {
                 self.node_in_sync &= self.node_seen;
                 self.step = Step::Checks;
@@ -338,7 +372,7 @@ impl Sync {
                 self.step = Step::Push;
             }
             Call::Node => {
-                self.node_in_sync = !self.moved_since;
+                (self.node_in_sync, self.node_denied) = (!self.moved_since, denied);
                 // If the server refused, the catalog still has the old address. The next full sync sends it again.
                 self.moved = self.moved_since || (denied && self.moved);
             }

@@ -44,16 +44,34 @@ impl Pool<'_> {
         }
         let mut meta = [0; MAX_META];
         let meta = encode_tags(tags, &mut meta).ok_or(CommandError::invalid("tags take more than 512 bytes"))?;
+        if self.set_meta(meta) { Ok(self.finished(Outcome::Ok)) } else { Err(full("text")) }
+    }
+
+    /// Sets or removes one of our tags, and announces them if that is a change. Returns `false` if there is no room.
+    #[inline(never)] // keeps this frame off the caller's stack
+    pub(crate) fn set_tag(&mut self, key: &str, value: Option<&str>) -> bool {
+        let known = self.members.meta(MemberId::SELF);
+        if self.is_leaving() || tags::get(known, key) == value {
+            return true;
+        }
+        let mut meta = [0; MAX_META];
+        let mut writer = Writer::new(&mut meta);
+        tags::emit_changed(&mut writer, known, key, value);
+        writer.finish().is_some_and(|len| self.set_meta(&meta[..len]))
+    }
+
+    /// Replaces our encoded tags and announces them. Returns `false` if our own table has no room for them.
+    fn set_meta(&mut self, meta: &[u8]) -> bool {
         let own = self.members.get(MemberId::SELF);
         let record = Record { name: self.config.name, address: own.address(), meta, vsn: own.vsn };
         if !self.members.update(MemberId::SELF, &record) {
-            return Err(full("text"));
+            return false;
         }
         let own = self.members.get_mut(MemberId::SELF);
         own.raise(own.incarnation);
         self.announce_self();
         self.members.touch();
-        Ok(self.finished(Outcome::Ok))
+        true
     }
 
     /// Changes the address at which others reach us, and announces it.

@@ -1,8 +1,8 @@
 //! Which server to call (rpc.md §5 "Server choice").
 //!
 //! Candidates are read from the member table for every call, so there is no list to keep up to date. Each server's name
-//! is hashed with a salt, and the lowest hash wins, except that servers that have just failed come last. A new salt
-//! shuffles the order.
+//! is hashed with a salt, and the lowest hash wins, except that servers that have just failed come last. Before them
+//! come those without the encrypted channel, if the agent prefers it. A new salt shuffles the order.
 
 use crate::{
     api::{Member, MemberStatus},
@@ -10,6 +10,7 @@ use crate::{
     net::{NOWHERE, SocketAddr},
     rand::Rng,
     time::{Duration, Instant},
+    wire::channel::SERVER_TAG,
 };
 
 /// How many failed servers are remembered. Consul clusters have 3 to 7 servers.
@@ -21,6 +22,47 @@ const SHUFFLE: Duration = Duration::from_secs(120);
 
 /// Added to the rank of a server that has failed, so that it comes after all others.
 const BEHIND: u32 = 1 << 30;
+/// Added to the rank of a server that lacks the channel, if that is preferred.
+const PLAIN: u32 = 1 << 29;
+
+/// Which connections to servers use the [encrypted channel](crate::wire::channel).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ChannelMode {
+    /// None. This is for drivers that use TLS.
+    Off,
+    /// Those to servers that offer it, unless they refuse the token. All others carry plain text. This stops an attacker
+    /// who listens, but not one who poses as a server.
+    Preferred,
+    /// All. The agent never sends a call in plain text.
+    Required,
+}
+
+/// A server that can be called, and what its tags say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Candidate {
+    /// Where it answers RPC.
+    pub(crate) address: SocketAddr,
+    pub(crate) has_channel: bool,
+    pub(crate) has_tls: bool,
+}
+
+impl Candidate {
+    pub(crate) const NONE: Self = Candidate { address: NOWHERE, has_channel: false, has_tls: false };
+
+    /// `None` unless `member` is a live server of `datacenter`.
+    pub(crate) fn of(member: &Member<'_>, datacenter: &str) -> Option<Self> {
+        let lives = matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving);
+        if !lives || !member.is_server() || member.tag("dc") != Some(datacenter) {
+            return None;
+        }
+        Some(Candidate {
+            address: SocketAddr::new(member.address.ip(), member.tag("port")?.parse().ok()?),
+            has_channel: member.tag(SERVER_TAG).is_some(),
+            has_tls: member.tag("use_tls").is_some(),
+        })
+    }
+}
 
 /// The choice of servers.
 #[derive(Debug)]
@@ -43,8 +85,9 @@ impl Servers {
         now: Instant,
         rng: &mut Rng,
         datacenter: &str,
+        mode: ChannelMode,
         members: impl Iterator<Item = Member<'a>>,
-    ) -> Option<SocketAddr> {
+    ) -> Option<Candidate> {
         if now >= self.shuffle_at {
             self.salt = rng.next_u32();
             self.shuffle_at = now + SHUFFLE + rng.up_to(Duration::from_secs(60));
@@ -52,15 +95,19 @@ impl Servers {
         // The lowest rank so far. Servers that have failed rank after all others.
         let mut best = (u32::MAX, None);
         for (nth, member) in members.enumerate() {
-            let Some(address) = rpc_address(&member, datacenter) else { continue };
+            let Some(server) = Candidate::of(&member, datacenter) else { continue };
+            let is_plain = mode != ChannelMode::Off && !server.has_channel;
+            if is_plain && mode == ChannelMode::Required {
+                continue;
+            }
             if nth == 0 {
                 // We are a server ourselves: the driver connects us to our own RPC service.
-                return Some(address);
+                return Some(server);
             }
-            let rank = hash(self.salt, member.name.as_bytes()) >> 2;
-            let rank = if self.failed.contains(&address) { rank | BEHIND } else { rank };
+            let rank = (hash(self.salt, member.name.as_bytes()) >> 3) | if is_plain { PLAIN } else { 0 };
+            let rank = if self.failed.contains(&server.address) { rank | BEHIND } else { rank };
             if rank < best.0 {
-                best = (rank, Some(address));
+                best = (rank, Some(server));
             }
         }
         if best.0 >= BEHIND {
@@ -74,15 +121,6 @@ impl Servers {
         self.failed[self.failures % FAILED] = server;
         self.failures = self.failures.wrapping_add(1);
     }
-}
-
-/// Where a member answers RPC; `None` unless it is a live server of `datacenter`.
-pub(crate) fn rpc_address(member: &Member<'_>, datacenter: &str) -> Option<SocketAddr> {
-    let lives = matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving);
-    if !lives || !member.is_server() || member.tag("dc") != Some(datacenter) {
-        return None;
-    }
-    Some(SocketAddr::new(member.address.ip(), member.tag("port")?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -118,8 +156,9 @@ mod tests {
         ];
         let mut rng = Rng::from_seed(&[1; 32]);
         let mut servers = Servers::new(Instant::ZERO, &mut rng);
-        let mut choose =
-            |servers: &mut Servers, now| servers.choose(now, &mut rng, "dc1", table.iter().copied()).unwrap();
+        let mut choose = |servers: &mut Servers, now| {
+            servers.choose(now, &mut rng, "dc1", ChannelMode::Off, table.iter().copied()).unwrap().address
+        };
         let first = choose(&mut servers, Instant::ZERO);
         assert_eq!(first, choose(&mut servers, Instant::ZERO));
         servers.on_failure(first);

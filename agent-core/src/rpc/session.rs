@@ -1,10 +1,12 @@
 //! The connection to a server and the call on it.
 
-use super::Task;
+use super::{Candidate, Task, tunnel::Tunnel};
 use crate::{
-    net::{NOWHERE, SocketAddr},
     time::{Duration, Instant},
-    wire::rpc::{Item, Reply},
+    wire::{
+        channel::Refusal,
+        rpc::{Item, Reply},
+    },
 };
 
 /// Longest wait for an answer, 15 s: a server holds a call for up to 7 s while there is no leader.
@@ -30,11 +32,24 @@ pub(crate) enum Arrival {
     /// The call is answered.
     Answered(Task),
     /// The call failed, and the connection is given up.
-    Failed(Task),
+    Failed(Task, Failure),
+    /// The server has refused the channel. The connection is given up, and the call still waits.
+    Refused(Refusal),
     /// The connection was closed while no call was using it.
     Closed,
     /// The call must be made again on a new connection: the old one was stale.
     Again,
+}
+
+/// Why a call has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// There was no connection, or no valid answer in time.
+    NoAnswer,
+    /// The server closed a new connection without the channel before it sent a byte. So does one that demands TLS.
+    HungUp,
+    /// The server refused the channel.
+    Refused(Refusal),
 }
 
 /// The connection to a server and the call on it. There is at most one of each.
@@ -55,7 +70,10 @@ pub(crate) struct Session<'m> {
     seq: u32,
     /// Slot of the connection's stream.
     pub(crate) stream: Option<u16>,
-    pub(crate) server: SocketAddr,
+    pub(crate) server: Candidate,
+    /// The last connection was opened for the encrypted channel. Nothing is then sent except through `tunnel`.
+    pub(crate) is_encrypted: bool,
+    tunnel: Option<&'m mut Tunnel>,
 }
 
 impl<'m> Session<'m> {
@@ -75,8 +93,34 @@ impl<'m> Session<'m> {
             reply: Reply::new(),
             seq: 0,
             stream: None,
-            server: NOWHERE,
+            server: Candidate::NONE,
+            is_encrypted: false,
+            tunnel: None,
         }
+    }
+
+    /// Lends the memory for the encrypted channel. There must be no connection.
+    #[cfg(feature = "channel")]
+    pub(crate) fn lend(&mut self, tunnel: Option<&'m mut Tunnel>) {
+        self.tunnel = tunnel;
+        self.disconnect();
+    }
+
+    /// The encrypted channel, if there is memory for it.
+    pub(crate) fn tunnel(&self) -> Option<&Tunnel> {
+        self.tunnel.as_deref()
+    }
+
+    /// Whether the channel's handshake waits for [`Self::step`].
+    #[cfg(feature = "channel")]
+    pub(crate) fn needs_step(&self) -> bool {
+        self.tunnel().is_some_and(Tunnel::needs_step)
+    }
+
+    /// Does the next step of the channel's handshake.
+    #[cfg(feature = "channel")]
+    pub(crate) fn step(&mut self, secrets: &super::Secrets<'_>) -> Arrival {
+        if self.tunnel.as_mut().is_some_and(|tunnel| tunnel.step(secrets)) { Arrival::Nothing } else { self.close() }
     }
 
     /// True when a call may be made.
@@ -112,7 +156,12 @@ impl<'m> Session<'m> {
     }
 
     /// A connection to `server` on stream slot `stream` is being opened.
-    pub(crate) fn connecting(&mut self, now: Instant, server: SocketAddr, stream: u16) {
+    pub(crate) fn connecting(&mut self, now: Instant, server: Candidate, is_encrypted: bool, stream: u16) {
+        self.is_encrypted = is_encrypted;
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.reset(is_encrypted);
+        }
+        self.answered = false;
         self.state = State::Connecting;
         self.stream = Some(stream);
         self.server = server;
@@ -132,7 +181,12 @@ impl<'m> Session<'m> {
         if self.task.is_none() || self.state != State::Open {
             return 0;
         }
-        let rest = self.request.get(self.sent..self.len).unwrap_or(&[]);
+        let mut rest = self.request.get(self.sent..self.len).unwrap_or(&[]);
+        if self.is_encrypted {
+            let filled = self.tunnel.as_mut().map_or(0, |tunnel| tunnel.fill(&mut rest, out));
+            self.sent = self.len - rest.len();
+            return filled;
+        }
         let taken = rest.len().min(out.len());
         out[..taken].copy_from_slice(&rest[..taken]);
         self.sent += taken;
@@ -143,20 +197,39 @@ impl<'m> Session<'m> {
     pub(crate) fn on_data(
         &mut self,
         now: Instant,
-        data: &[u8],
+        mut data: &[u8],
         on: &mut dyn FnMut(Task, &Item<'_>, &mut [u8]),
     ) -> Arrival {
         let Some(task) = self.task else { return self.close() };
         self.answered = true;
-        let taken = match self.reply.feed(data, &mut |item| on(task, item, &mut *self.request)) {
-            Ok(taken) => taken,
-            Err(_) => return self.close(),
+        let is_sent = self.sent >= self.len;
+        let has_surplus = loop {
+            let plain = match &mut self.tunnel {
+                Some(tunnel) if self.is_encrypted => tunnel.read(&mut data, is_sent),
+                None if self.is_encrypted => Err(Failure::NoAnswer),
+                _ => Ok(Some(core::mem::take(&mut data))),
+            };
+            let plain = match plain {
+                Ok(Some(plain)) => plain,
+                Ok(None) => return Arrival::Nothing,
+                Err(Failure::Refused(refusal)) => {
+                    self.disconnect();
+                    return Arrival::Refused(refusal);
+                }
+                Err(_) => return self.close(),
+            };
+            let Ok(taken) = self.reply.feed(plain, &mut |item| on(task, item, &mut *self.request)) else {
+                return self.close();
+            };
+            if self.reply.is_done() {
+                break taken < plain.len() || !data.is_empty();
+            }
+            if data.is_empty() {
+                return Arrival::Nothing;
+            }
         };
-        if !self.reply.is_done() {
-            return Arrival::Nothing;
-        }
         // Surplus bytes, another call's number, or an answer before the call was sent: the peer is not a Consul server.
-        if taken < data.len() || self.reply.seq() != u64::from(self.seq) || self.sent < self.len {
+        if has_surplus || self.reply.seq() != u64::from(self.seq) || !is_sent {
             return self.close();
         }
         self.task = None;
@@ -192,12 +265,11 @@ impl<'m> Session<'m> {
     pub(crate) fn on_end(&mut self) -> Arrival {
         let stale = !self.fresh && !self.answered && self.task.is_some();
         if !stale {
-            return self.close();
+            let has_hung_up = self.is_open() && !self.answered && !self.is_encrypted;
+            return self.fail(if has_hung_up { Failure::HungUp } else { Failure::NoAnswer });
         }
         // The server closed it between two calls, e.g. at a restart. All our calls may be repeated without harm.
-        self.state = State::Closed;
-        self.stream = None;
-        self.sent = 0;
+        self.disconnect();
         Arrival::Again
     }
 
@@ -208,11 +280,24 @@ impl<'m> Session<'m> {
 
     /// Gives up the connection and the call on it.
     pub(crate) fn close(&mut self) -> Arrival {
+        self.fail(Failure::NoAnswer)
+    }
+
+    /// Like [`Self::close`], with the reason.
+    pub(crate) fn fail(&mut self, failure: Failure) -> Arrival {
+        self.disconnect();
+        match self.task.take() {
+            Some(task) => Arrival::Failed(task, failure),
+            None => Arrival::Closed,
+        }
+    }
+
+    /// Gives up the connection, and keeps the call.
+    fn disconnect(&mut self) {
         self.state = State::Closed;
         self.stream = None;
-        match self.task.take() {
-            Some(task) => Arrival::Failed(task),
-            None => Arrival::Closed,
+        if let Some(tunnel) = &mut self.tunnel {
+            tunnel.reset(false);
         }
     }
 }

@@ -48,6 +48,12 @@ impl Key {
         Some(key)
     }
 
+    /// A key of AES-256.
+    #[cfg(feature = "channel")]
+    pub(crate) fn of_256_bits(bytes: &[u8; 32]) -> Self {
+        Key { bytes: *bytes, len: 32 }
+    }
+
     /// The key's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.len)]
@@ -272,12 +278,29 @@ pub fn seal(key: &Key, nonce: [u8; NONCE], additional: &[u8], buf: &mut [u8], le
     let (text, tag) = rest.split_at_mut(len);
     head[0] = VERSION;
     head[1..].copy_from_slice(&nonce);
+    tag.copy_from_slice(&encrypt(key, &nonce, additional, text));
+    Some(total)
+}
+
+/// Encrypts `text` in place, and returns its tag.
+pub(crate) fn encrypt(key: &Key, nonce: &[u8; NONCE], additional: &[u8], text: &mut [u8]) -> [u8; TAG] {
     let cipher = Cipher::new(key);
-    cipher.apply(&nonce, 0, text);
+    cipher.apply(nonce, 0, text);
     let mut auth = Authenticator::new(&cipher, &[additional]);
     auth.update(text);
-    tag.copy_from_slice(&auth.tag(&cipher, &nonce));
-    Some(total)
+    auth.tag(&cipher, nonce)
+}
+
+/// Decrypts `text` in place if `tag` is its tag. Otherwise returns `false`, and `text` is unchanged.
+pub(crate) fn decrypt(key: &Key, nonce: &[u8; NONCE], additional: &[&[u8]], text: &mut [u8], tag: &[u8]) -> bool {
+    let cipher = Cipher::new(key);
+    let mut auth = Authenticator::new(&cipher, additional);
+    auth.update(text);
+    let is_valid = same_tag(&auth.tag(&cipher, nonce), tag);
+    if is_valid {
+        cipher.apply(nonce, 0, text);
+    }
+    is_valid
 }
 
 /// Decrypts a payload in place with the first key that fits. Returns the index of the key and the message. If no key
@@ -292,11 +315,7 @@ pub fn open<'a>(keys: &[Key], additional: &[&[u8]], payload: &'a mut [u8]) -> Op
     let mut nonce = [0; NONCE];
     nonce.copy_from_slice(&head[1..]);
     for (i, key) in keys.iter().enumerate() {
-        let cipher = Cipher::new(key);
-        let mut auth = Authenticator::new(&cipher, additional);
-        auth.update(text);
-        if same_tag(&auth.tag(&cipher, &nonce), tag) {
-            cipher.apply(&nonce, 0, text);
+        if decrypt(key, &nonce, additional, text, tag) {
             let len = if padded { unpadded(text)? } else { text.len() };
             return Some((i, &mut text[..len]));
         }
