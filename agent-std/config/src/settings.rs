@@ -125,6 +125,8 @@ pub struct Settings {
     pub tls: Tls,
     /// Settings of the service mesh.
     pub mesh: Mesh,
+    /// Whether this server accepts the encrypted channel of boards: `lictor.board_channel`, if that can work.
+    pub board_channel: bool,
     /// Where this agent hears devices that sleep, if it is a gateway for them (`lictor.devices`).
     pub devices: Option<DeviceGateway>,
     /// The MQTT broker whose devices this agent adds to the catalog (`lictor.devices.mqtt`).
@@ -201,6 +203,7 @@ impl Settings {
         validate::datacenter("primary_datacenter", &primary_datacenter)?;
         let is_primary = primary_datacenter.eq_ignore_ascii_case(&keys.datacenter);
         let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings)?;
+        let board_channel = validate::board_channel(&keys, server, &acl, is_primary, &mut warnings);
         let web = web::resolve(&keys, dev, &mut found, &mut warnings)?;
         let tagged_addresses = node::addresses(&keys, advertised, &mut found)?;
         let allowed_members = node::allowed(&keys)?;
@@ -266,6 +269,7 @@ impl Settings {
             acl,
             tls,
             mesh,
+            board_channel,
             devices,
             mqtt,
             warnings,

@@ -17,6 +17,9 @@ pub fn lan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         // The port at which the other servers of the datacenter reach us in the WAN pool.
         tags.push(("wan_join_port", port.to_string()));
     }
+    if config.board_channel {
+        tags.push((agent_core::wire::channel::SERVER_TAG, "1".to_owned()));
+    }
     if config.mesh.enabled {
         tags.push((agent_server::mesh_support::TAG, "1".to_owned()));
     }

@@ -2,44 +2,49 @@
 
 use std::{
     collections::HashMap,
+    hash::Hash,
     net::IpAddr,
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Counts open connections by source.
-#[derive(Clone, Debug, Default)]
-pub struct Clients(Arc<Mutex<HashMap<IpAddr, usize>>>);
-
-// the former name
+/// Counts open connections by source, which is usually an address.
+#[derive(Clone, Debug)]
+pub struct Clients<K = IpAddr>(Arc<Mutex<HashMap<K, usize>>>);
 
 /// One counted connection. Dropping it lowers the count.
 #[derive(Debug)]
-pub struct CountedConnection {
-    clients: Clients,
-    ip: IpAddr,
+pub struct CountedConnection<K: Eq + Hash = IpAddr> {
+    clients: Clients<K>,
+    source: K,
 }
 
-impl Clients {
-    /// Counts one more connection from `ip`. Returns `None` if `ip` already has `limit` connections.
+impl<K> Default for Clients<K> {
+    fn default() -> Self {
+        Clients(Arc::default())
+    }
+}
+
+impl<K: Copy + Eq + Hash> Clients<K> {
+    /// Counts one more connection from `source`. Returns `None` if it already has `limit` connections.
     #[must_use]
-    pub fn admit(&self, ip: IpAddr, limit: usize) -> Option<CountedConnection> {
+    pub fn admit(&self, source: K, limit: usize) -> Option<CountedConnection<K>> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry(ip).or_default();
+        let count = counts.entry(source).or_default();
         if *count >= limit {
             return None;
         }
         *count += 1;
-        Some(CountedConnection { clients: self.clone(), ip })
+        Some(CountedConnection { clients: self.clone(), source })
     }
 }
 
-impl Drop for CountedConnection {
+impl<K: Eq + Hash> Drop for CountedConnection<K> {
     fn drop(&mut self) {
         let mut counts = self.clients.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = counts.get_mut(&self.ip) {
+        if let Some(count) = counts.get_mut(&self.source) {
             *count -= 1;
             if *count == 0 {
-                counts.remove(&self.ip);
+                counts.remove(&self.source);
             }
         }
     }

@@ -93,7 +93,7 @@ impl Consensus for FakeConsensus {
     }
 
     fn view(&self) -> ConsensusView {
-        self.view.borrow().clone()
+        ConsensusView { applied_index: self.index.load(Ordering::Relaxed), ..self.view.borrow().clone() }
     }
 
     fn heartbeat(&self) -> Duration {

@@ -1,6 +1,7 @@
 //! The server's side of calls, and the leader's work.
 
 pub mod acl;
+mod channel;
 pub mod client_limiter;
 pub mod endpoint;
 #[cfg(any(test, feature = "testing"))]

@@ -15,10 +15,11 @@ use agent_base::{
     msgpack, rpc_header,
 };
 use agent_config::RpcLimits;
+use agent_core::wire::channel::FIRST_BYTE as BOARD;
 use agent_rpc::{
     Reply,
     args::Args,
-    connections::Clients,
+    connections::{Clients, CountedConnection},
     exchange::{Exchange, MAX_REQUEST},
     pool::YAMUX,
     snapshot_call::SNAPSHOT,
@@ -32,6 +33,7 @@ use tokio::{
 };
 
 use super::{
+    channel,
     client_limiter::PerClientLimiter,
     server::{CallError, Server},
     snapshot, subscribe,
@@ -71,8 +73,7 @@ pub async fn serve(listener: TcpListener, server: Server, limits: RpcLimits, sec
                     let caller = RemoteCaller { address, limiter: limiter.clone(), unread: unread.clone() };
                     connections.spawn(async move {
                         // Errors are caused by the peer. They only end its connection.
-                        let _ = connection(server, stream, peer, caller, limits.handshake, &security).await;
-                        drop(counted);
+                        let _ = connection(server, stream, peer, caller, (limits, counted), &security).await;
                     });
                 }
                 Err(error) => accept_failed("rpc", &error).await,
@@ -108,9 +109,10 @@ async fn connection(
     mut stream: TcpStream,
     peer: SocketAddr,
     caller: RemoteCaller,
-    handshake: Duration,
+    (limits, counted): (RpcLimits, CountedConnection),
     security: &Security,
 ) -> io::Result<()> {
+    let RpcLimits { handshake, connections, .. } = limits;
     stream.set_nodelay(true)?;
     keep_alive(&stream)?;
     let mut first = [0];
@@ -118,6 +120,11 @@ async fn connection(
         return Ok(());
     }
     let [first] = first;
+    if first == BOARD {
+        let limits = channel::Limits { counted, connections, handshake };
+        let calls = |plaintext| calls(&server, &caller, plaintext, Server::dispatch_for_board);
+        return Box::pin(channel::serve(&server, stream, peer, limits, calls)).await;
+    }
     if first == TLS || first == TLS_WITHOUT_CERTIFICATE || first == CLIENT_HELLO && security.accepts() {
         // The future is on the heap because most connections do not need it.
         let opened = Box::pin(timeout(handshake, secured(first, stream, security))).await;
@@ -145,7 +152,7 @@ async fn connection(
         return Ok(());
     }
     if security.requires() {
-        let error = io::Error::other("set verify_outgoing there");
+        let error = io::Error::other("set verify_outgoing there; a board needs `device provision -cluster`");
         security.turned_away(LOG, peer, "Non-TLS connection attempted with VerifyIncoming set", &error);
         return Ok(());
     }
@@ -203,7 +210,7 @@ where
     }
 }
 
-/// Carries out one call: [`Server::dispatch`] or [`Server::dispatch_without_certificate`].
+/// Carries out one call: [`Server::dispatch`], or one of its variants that serve fewer methods.
 type Dispatch = for<'a> fn(&'a Server, &'a str, Args<'a>) -> BoxFuture<'a, Result<Reply, CallError>>;
 
 /// Serves the calls of one connection or stream, strictly one after the other.

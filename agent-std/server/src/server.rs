@@ -19,6 +19,7 @@ use agent_base::{
     },
 };
 use agent_config::{Mesh, secret::Secret};
+use agent_core::wire::rpc::Method;
 use agent_rpc::{
     Caller, CatalogPart, Pool, Reply, Router, RpcError, UnencodedArgs,
     args::Args,
@@ -247,6 +248,18 @@ impl Server {
     /// Carries out a call from another agent or from this one.
     pub(super) fn dispatch<'a>(&'a self, method: &'a str, args: Args<'a>) -> BoxFuture<'a, Result<Reply, CallError>> {
         endpoint::dispatch(&self.shared, method, args)
+    }
+
+    /// Carries out a call that has come through the encrypted channel of boards, if it is one that boards make.
+    pub(super) fn dispatch_for_board<'a>(
+        &'a self,
+        method: &'a str,
+        args: Args<'a>,
+    ) -> BoxFuture<'a, Result<Reply, CallError>> {
+        if Method::ALL.iter().any(|known| known.name() == method) {
+            return self.dispatch(method, args);
+        }
+        Box::pin(async move { Err(CallError::Fatal(format!("rpc: can't find method {method}"))) })
     }
 
     /// Carries out a call of an agent that has no certificate yet. The only call that such an agent can make is the

@@ -36,6 +36,8 @@ pub struct ConsensusView {
     pub last_index: u64,
     /// Term of the last log entry.
     pub last_term: u64,
+    /// Index of the last log entry that the store contains.
+    pub applied_index: u64,
 }
 
 impl ConsensusView {
@@ -126,6 +128,7 @@ impl Consensus for Raft {
             last_contact,
             last_index: status.last_log_index,
             last_term: status.last_log_term,
+            applied_index: status.applied_index,
         })
     }
 

@@ -1,4 +1,4 @@
-//! The reply to `Status.RaftStats`: the state of raft on a server.
+//! The replies of `Status` about the state of raft on a server.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,4 +13,12 @@ pub struct RaftStats {
     pub last_index: u64,
     /// Last term in the log.
     pub last_term: u64,
+}
+
+/// `Status.TokenIndex`, which only Lictor's servers ask each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TokenIndexReply {
+    /// A server that has applied the log up to this index has all ACL tokens that existed before the call.
+    pub index: u64,
 }

@@ -28,6 +28,7 @@ use agent_store::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::published_keys::{Fetch, PublishedKeys};
+use crate::channel::BoardKeys;
 
 /// Maximum number of tokens in the cache for the store, and in the cache for tokens of the primary datacenter. A full
 /// cache is emptied.
@@ -53,6 +54,10 @@ pub struct ServerTokens {
     pub replication_token: RwLock<Secret>,
     /// The keys of auth methods that name a URL instead of keys.
     pub published_keys: PublishedKeys,
+    /// Whether this server accepts the encrypted channel of boards.
+    pub(crate) has_channel: bool,
+    /// The tokens that are keys of that channel.
+    pub(crate) board_keys: BoardKeys,
     store: Arc<Store>,
     known: RwLock<StoredRights>,
     cached_tokens: RwLock<HashMap<String, CachedToken>>,
@@ -116,6 +121,8 @@ impl ServerTokens {
             replication: Mutex::default(),
             replication_token: RwLock::new(settings.acl.tokens.replication.clone()),
             published_keys: PublishedKeys::new(fetch),
+            has_channel: settings.board_channel,
+            board_keys: BoardKeys::default(),
             store,
             known: RwLock::default(),
             cached_tokens: RwLock::default(),
@@ -136,6 +143,11 @@ impl ServerTokens {
     /// Whether this datacenter stores tokens.
     pub fn has_tokens(&self) -> bool {
         self.is_primary() || self.settings.token_replication
+    }
+
+    /// Whether the store has all tokens, as far as the leader knows. Outside the primary datacenter, it must have copied them.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_primary() || self.replication.lock().unwrap_or_else(PoisonError::into_inner).replicated_token_index > 0
     }
 
     /// Returns the judge for a token in the store. It is for requests that need the rules of the token.

@@ -1,12 +1,14 @@
-//! `Status`: any server answers these methods, not only the leader.
+//! `Status`: the state of the servers. These methods need no rights.
 
 use agent_base::{
     go_duration,
-    model::{DcRequest, Empty, Nanos, RaftStats},
+    model::{DcRequest, Empty, Nanos, RaftStats, TokenIndexReply},
 };
 
+use agent_rpc::RpcError;
+
 use super::{Call, CallResult, Reply};
-use crate::server::Freshness;
+use crate::server::{CallError, Freshness};
 
 pub(super) fn ping() -> CallResult {
     Ok(Reply::new(Empty {}))
@@ -39,4 +41,17 @@ pub(super) fn raft_stats(call: Call<'_>) -> CallResult {
         None => "never".into(),
     };
     Ok(Reply::new(RaftStats { last_contact, last_index: view.last_index, last_term: view.last_term }))
+}
+
+/// Returns the index up to which a server must have applied the log before it may call a token unknown.
+pub(super) async fn token_index(call: Call<'_>) -> CallResult {
+    let args: DcRequest = call.decode()?;
+    let local = || async move {
+        call.shared.may_read(Freshness::Default).await?;
+        if !call.shared.config.acls.as_ref().is_some_and(|acls| acls.is_complete()) {
+            return Err(CallError::from(RpcError::endpoint("the ACL tokens have not been replicated yet")).into());
+        }
+        Ok(Reply::new(TokenIndexReply { index: call.shared.view().applied_index }))
+    };
+    call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
 }

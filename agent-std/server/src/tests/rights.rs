@@ -146,6 +146,7 @@ const OPEN: &[&str] = &[
     "Status.Peers",
     "Status.Ping",
     "Status.RaftStats",
+    "Status.TokenIndex",
 ];
 
 /// A new method must be added to one of the lists. The test reads the source, because only that has all names.
