@@ -4,6 +4,8 @@ use core::cell::{Cell, RefCell};
 #[cfg(feature = "names")]
 use core::task::Poll;
 
+#[cfg(feature = "channel")]
+use agent_core::agent::ChannelMode;
 use agent_core::{
     agent::{Agent, Command, CommandError, StreamId, StreamInput, Ticket},
     checks::Health,
@@ -141,6 +143,45 @@ impl<'m> Link<'m> {
     pub fn secure(&self, secure: &'m crate::Secure) {
         self.secure.set(Some(secure));
         self.input(|agent, now| agent.poll_watched_keys(now));
+        #[cfg(feature = "channel")]
+        self.set_channel_mode(ChannelMode::Off);
+    }
+
+    /// Starts the [encrypted channel](agent_core::wire::channel) to Lictor's servers, whose key is the token of the settings.
+    /// With the feature `channel`, a [started](crate::start) agent calls no server before this call.
+    ///
+    /// `entropy` must be fresh at every start, and other bytes than [`Board::seed`](crate::Board::seed): see
+    /// [`Agent::add_entropy`]. With `None`, the channel waits for [`Link::add_entropy`].
+    ///
+    /// `is_required` is [`MoreSettings::require_channel`](crate::provision::MoreSettings::require_channel). If it is `false`,
+    /// the board calls in plain text where a server lacks the channel or refuses the token. A board with TLS keeps TLS.
+    ///
+    /// # Panics
+    /// As [`Link::command`].
+    #[cfg(feature = "channel")]
+    pub fn use_channel(&self, entropy: Option<&[u8; 32]>, is_required: bool) {
+        #[cfg(feature = "tls")]
+        if self.secure.get().is_some() {
+            return;
+        }
+        self.set_channel_mode(if is_required { ChannelMode::Required } else { ChannelMode::Preferred });
+        if let Some(entropy) = entropy {
+            self.add_entropy(entropy);
+        }
+    }
+
+    /// Adds entropy for the encrypted channel, as [`Agent::add_entropy`] says. This is for chips that gather it slowly.
+    ///
+    /// # Panics
+    /// As [`Link::command`].
+    #[cfg(feature = "channel")]
+    pub fn add_entropy(&self, entropy: &[u8]) {
+        self.input(|agent, now| agent.add_entropy(now, entropy));
+    }
+
+    #[cfg(feature = "channel")]
+    fn set_channel_mode(&self, mode: ChannelMode) {
+        self.input(|agent, now| agent.set_channel_mode(now, mode));
     }
 
     /// Gives the agent a command. If the command takes time, [`Host::event`](crate::Host::event) reports its end.

@@ -7,6 +7,8 @@ use core::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
+#[cfg(feature = "channel")]
+use agent_core::agent::ChannelSlot;
 use agent_core::{
     agent::{Agent, Memory, Regions},
     config::{Config, ConfigError},
@@ -24,6 +26,10 @@ use crate::{
     provision::Settings,
     sizes::NEIGHBOURS,
 };
+
+/// Number of connections that use the encrypted channel: one for calls, and one for a watch.
+#[cfg(feature = "channel")]
+const CHANNELS: usize = if cfg!(feature = "watch") { 2 } else { 1 };
 
 /// Memory for one agent and its driver. `M` sets the sizes of its tables. It is all zero bits, so that a static is in
 /// .bss:
@@ -48,6 +54,8 @@ pub struct Place<M> {
     config: MaybeUninit<Config<'static>>,
     agent: MaybeUninit<Agent<'static>>,
     link: MaybeUninit<Link<'static>>,
+    #[cfg(feature = "channel")]
+    channel: MaybeUninit<[ChannelSlot; CHANNELS]>,
     guards: MaybeUninit<Guards>,
     behind: AtomicU32,
 }
@@ -67,6 +75,8 @@ impl<M> Place<M> {
             config: MaybeUninit::zeroed(),
             agent: MaybeUninit::zeroed(),
             link: MaybeUninit::zeroed(),
+            #[cfg(feature = "channel")]
+            channel: MaybeUninit::zeroed(),
             guards: MaybeUninit::zeroed(),
             behind: AtomicU32::new(0),
         }
@@ -166,11 +176,22 @@ pub fn resume<M: Memory>(
     board: &Board,
     saved: &SavedState,
 ) -> Result<(Handle, Runner), StartError> {
-    let Place { before, memory, buffers, identity, tags, seeds, config, agent, link, guards, behind } = place;
+    let Place { before, memory, buffers, identity, tags, seeds, config, agent, link, guards, behind, .. } = place;
     let guards = guards.write(Guards::set([before, behind]));
     let parts = Parts { identity, tags, seeds, config, agent, link, guards };
     let link = make(parts, memory.lend(), stack, settings, board, saved)?;
+    #[cfg(feature = "channel")]
+    lend_channel(link, &mut place.channel);
     Ok((link, Runner { stack, link, buffers }))
+}
+
+/// Lends the memory for the encrypted channel. The agent then requires it, so that firmware that forgets
+/// [`Link::use_channel`] makes no calls, instead of ignoring its settings.
+#[cfg(feature = "channel")]
+#[inline(never)] // keeps this frame off the caller's stack
+fn lend_channel(link: Handle, slots: &'static mut MaybeUninit<[ChannelSlot; CHANNELS]>) {
+    let slots = slots.write([ChannelSlot::EMPTY; CHANNELS]);
+    link.input(|agent, now| agent.use_channel(now, slots));
 }
 
 /// The places that [`configure`] fills.
@@ -211,6 +232,7 @@ fn make(
     let config = configure((identity, tags, seeds, config), settings, board, own, saved)?;
     let seed = board.seed.or(config.pool.keys.is_empty().then_some([0; 32])).ok_or(StartError::NoEntropy)?;
     let agent = Agent::new_in(agent, config, memory, seed, now()).map_err(StartError::Config)?;
+    agent.publish_sync_problems();
     let link = wrap(link, agent, guards);
     link.ports.set(settings.ports);
     register(link, settings.registrations);

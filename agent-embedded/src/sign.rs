@@ -18,9 +18,11 @@ const FAST: Duration = Duration::from_millis(100);
 const NO_NETWORK: u8 = 0;
 const NO_MEMBER: u8 = 1;
 const MEMBER: u8 = 2;
+const UNREGISTERED: u8 = 3;
 
 /// A sign of life on an LED, for boards without a log. It blinks slowly without a network, blinks fast if the network is
-/// there and no other member answers, and is steady while the board is a member.
+/// there and no other member answers, and is steady while the board is a member. It flashes twice every two seconds
+/// while the board is a member that [cannot register](agent_core::agent::Agent::sync_problem).
 ///
 /// ```no_run
 /// static SIGN: agent_embedded::Sign = agent_embedded::Sign::new();
@@ -46,17 +48,21 @@ impl Sign {
         Sign(AtomicU8::new(NO_NETWORK))
     }
 
-    /// Notes how the board is: whether its network stack has an address, and whether another member is alive. Returns
-    /// the latter.
+    /// Notes how the board is: whether its network stack has an address, whether another member is alive, and whether
+    /// it can register. Returns whether another member is alive.
     pub fn look(&self, lictor: &Link<'_>, has_address: bool) -> bool {
         let is_alive = || lictor.look(|agent| agent.members().skip(1).any(|one| one.status == MemberStatus::Alive));
         let is_member = has_address && is_alive();
-        self.set(has_address, is_member);
+        self.set(has_address, is_member, lictor.look(|agent| agent.sync_problem().is_some()));
         is_member
     }
 
-    fn set(&self, has_address: bool, is_member: bool) {
-        let place = if is_member { MEMBER } else { u8::from(has_address) * NO_MEMBER };
+    fn set(&self, has_address: bool, is_member: bool, has_problem: bool) {
+        let place = match is_member {
+            true if has_problem => UNREGISTERED,
+            true => MEMBER,
+            false => u8::from(has_address) * NO_MEMBER,
+        };
         self.0.store(place, Ordering::Relaxed);
     }
 
@@ -68,6 +74,8 @@ impl Sign {
     fn is_lit_at(&self, now: Instant) -> bool {
         let span = match self.0.load(Ordering::Relaxed) {
             MEMBER => return true,
+            // Of ten steps of 200 ms, the first and the third are lit.
+            UNREGISTERED => return matches!(now.as_micros() / (2 * FAST.as_micros()) % 10, 0 | 2),
             NO_MEMBER => FAST,
             _ => SLOW,
         };
@@ -101,7 +109,9 @@ mod tests {
         assert_eq!(changes(&sign), 10);
         assert!(!sign.look(&idle(None), true), "it is alone");
         assert_eq!(changes(&sign), 100);
-        sign.set(true, true);
+        sign.set(true, true, true);
+        assert_eq!(changes(&sign), 20, "it cannot register");
+        sign.set(true, true, false);
         assert!(changes(&sign) == 0 && sign.is_lit_at(Instant::ZERO));
         assert!(!sign.look(&idle(None), false));
         assert_eq!(changes(&sign), 10);

@@ -98,7 +98,7 @@ async fn main(spawner: Spawner) {
     // The generator is random only while the analog-to-digital converter feeds it noise, or the radio is on.
     let noise = TrngSource::new(chip.RNG, chip.ADC1);
     let Ok(generator) = Trng::try_new() else { return defmt::error!("no agent: the random number generator is off") };
-    let seed = entropy::draw(|out| generator.read(out));
+    let [seed, secret] = [(); 2].map(|()| entropy::draw(|out| generator.read(out)));
     drop((generator, noise));
 
     let Ok((controller, interfaces)) = wifi::new(chip.WIFI, Default::default()) else {
@@ -129,8 +129,8 @@ async fn main(spawner: Spawner) {
     };
     spawner.spawn(join(station).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
-    let start =
-        Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store, inbox: shared::updates::inbox() };
+    let (panic, inbox) = (LAST_WORDS.take(), shared::updates::inbox());
+    let start = Start { settings, board, entropy: Some(secret), reset: cause(), panic, store, inbox };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));

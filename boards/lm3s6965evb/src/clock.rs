@@ -8,7 +8,7 @@ reg! {
     RCC = 0x400F_E060;
     /// Raw interrupt status of system control.
     RIS = 0x400F_E050;
-    /// Clock gates: the watchdog.
+    /// Clock gates: the A/D converter and the watchdog.
     RCGC0 = 0x400F_E100;
     /// Clock gates: UART and timers.
     RCGC1 = 0x400F_E104;
@@ -39,7 +39,7 @@ pub fn start() {
     while RIS.read() & PLL_LOCKED == 0 {}
     RCC.write(rcc & !BYPASS);
 
-    RCGC0.write(RCGC0.read() | 1 << 3);
+    RCGC0.write(RCGC0.read() | 1 << 16 | 1 << 3); // converter, watchdog
     RCGC1.write(RCGC1.read() | 1 << 16 | 1); // timer 0, UART 0
     RCGC2.write(RCGC2.read() | 1 << 30 | 1 << 28 | 1 << 5 | 1 << 4); // PHY, MAC, GPIO ports F and E
     // The registers of a peripheral can only be used three cycles after its clock was enabled.

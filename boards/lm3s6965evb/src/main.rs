@@ -23,6 +23,8 @@ mod clock;
 mod door;
 mod eth;
 mod flash;
+#[cfg(feature = "channel")]
+mod noise;
 mod reset;
 mod time;
 mod uart;
@@ -70,6 +72,8 @@ fn main() -> ! {
     let core = cortex_m::Peripherals::take().expect("main runs once");
     time::start(core.SYST);
     uart::start();
+    #[cfg(feature = "channel")]
+    noise::start();
     idle::run(start)
 }
 
@@ -78,16 +82,22 @@ fn main() -> ! {
 fn start(spawner: Spawner) {
     let board = Board { mac: eth::mac(), seed: entropy::of_host(), meta: META };
     let (settings, store) = settings::load_or_wait::<Uart0, _>(Store::new(Flash::find(), 0), board, flash::restart);
-    spawn_tasks(spawner, eth::start(), Start { settings, board, reset: reset::cause(), panic: None, store });
+    let start = Start { settings, board, entropy: entropy::of_host(), reset: reset::cause(), panic: None, store };
+    spawn_tasks(spawner, eth::start(), start);
     spawner.spawn(guard().expect("started once"));
     #[cfg(feature = "buttons")]
     spawner.spawn(buttons().expect("started once"));
 }
 
-#[cfg(not(feature = "door"))]
-shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: Flash }
-#[cfg(feature = "door")]
-shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: Flash, own: door::start }
+shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: Flash, own: own }
+
+/// Starts the board's own tasks, once the agent runs.
+fn own(_spawner: Spawner, _lictor: agent_embedded::Handle) {
+    #[cfg(feature = "channel")]
+    _spawner.spawn(noise::gather(_lictor).expect("started once"));
+    #[cfg(feature = "door")]
+    door::start(_spawner, _lictor);
+}
 
 /// Feeds the watchdog.
 #[embassy_executor::task]

@@ -99,20 +99,20 @@ async fn main(_spawner: Spawner) {
 
     let mut chip = embassy_stm32::init(clocks());
     let mut generator = Rng::new(chip.RNG.reborrow(), Irqs);
-    let [seed, secret] = [(); 2].map(|()| entropy::draw(|out| generator.fill_bytes(out)));
+    let [seed, entropy, secret] = [(); 3].map(|()| entropy::draw(|out| generator.fill_bytes(out)));
     drop(generator);
     let credentials = flash::credentials();
     let tls = credentials.map(|credentials| Tls { secure: &SECURE, time_server: tls::time_server(credentials) });
     // The interrupts of all peripherals have a higher priority.
     interrupt::CEC.set_priority(Priority::P15);
-    WORK.start(interrupt::CEC).spawn(work(chip, seed, tls).expect("started once"));
+    WORK.start(interrupt::CEC).spawn(work(chip, [seed, entropy], tls).expect("started once"));
     if let Some(credentials) = credentials {
         tls::run(&SECURE, credentials, secret, BUFFERS.take()).await
     }
 }
 
 #[embassy_executor::task]
-async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
+async fn work(chip: Peripherals, [seed, entropy]: [[u8; 32]; 2], tls: Option<Tls>) -> ! {
     static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
     // The longest line must fit, because the driver does not wake tasks that wait for room.
     static BUFFERS: ConstStaticCell<[[u8; 256]; 2]> = ConstStaticCell::new([[0; 256]; 2]);
@@ -165,7 +165,8 @@ async fn work(chip: Peripherals, seed: [u8; 32], tls: Option<Tls>) -> ! {
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
     let inbox = shared::updates::inbox();
-    let start = Start { settings, board, reset: cause(), panic: LAST_WORDS.take(), store, inbox, tls };
+    let panic = LAST_WORDS.take();
+    let start = Start { settings, board, entropy: Some(entropy), reset: cause(), panic, store, inbox, tls };
     // The green LED.
     spawner.spawn(show(Output::new(chip.PB0, Level::Low, Speed::Low)).expect("started once"));
     let pin = ExtiInput::new(chip.PC13, chip.EXTI13, Pull::None, Irqs);

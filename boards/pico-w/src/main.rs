@@ -141,7 +141,8 @@ async fn main(spawner: Spawner) {
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
-    let start = Start { settings, board, reset, panic, store, inbox: shared::updates::inbox() };
+    let entropy = Some(entropy::draw(draw));
+    let start = Start { settings, board, entropy, reset, panic, store, inbox: shared::updates::inbox() };
     let pin = Input::new(chip.PIN_2, Pull::Up);
     spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));

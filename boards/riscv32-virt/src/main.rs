@@ -57,7 +57,8 @@ fn start(spawner: Spawner) {
     let store = Store::new(HostFile::find(), 0);
     let (settings, store) = settings::load_or_wait::<Uart0, _>(store, board, store::restart);
     // The machine does not say why it started.
-    spawn_tasks(spawner, card, Start { settings, board, reset: Reset::Unknown, panic: None, store });
+    let start = Start { settings, board, entropy: entropy::of_host(), reset: Reset::Unknown, panic: None, store };
+    spawn_tasks(spawner, card, start);
 }
 
 shared::tasks! { agent: LICTOR, network: Ethernet, serial: Uart0, flash: HostFile }

@@ -1,14 +1,22 @@
 //! Reads the settings page in flash. A board without settings waits here for them, and `agent_embedded::serial` writes
 //! them to the page.
 
+#[cfg(feature = "channel")]
+use core::sync::atomic::{AtomicBool, Ordering};
+
 #[cfg(feature = "tls")]
 use agent_embedded::credentials::{self, Credentials};
+#[cfg(feature = "channel")]
+use agent_embedded::provision::MoreSettings;
 #[cfg(feature = "serial")]
 use agent_embedded::report::{BOARD, FIRMWARE};
 use agent_embedded::{Board, provision::Settings, serial};
 use static_cell::StaticCell;
 
 use crate::store::{self, Store};
+
+#[cfg(feature = "channel")]
+static REQUIRES_CHANNEL: AtomicBool = AtomicBool::new(false);
 
 /// The settings in the page that the board's memory.x keeps free for them, see [`read`].
 ///
@@ -38,7 +46,15 @@ pub fn page() -> &'static [u8] {
 /// When called twice.
 pub fn read(page: &'static [u8]) -> Result<&'static Settings<'static>, &'static str> {
     static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
+    #[cfg(feature = "channel")]
+    REQUIRES_CHANNEL.store(MoreSettings::decode(page).is_ok_and(|more| more.require_channel), Ordering::Relaxed);
     serial::check(page).map(|settings| SETTINGS.init(settings) as &_)
+}
+
+/// Whether the settings that were [`read`] require the encrypted channel.
+#[cfg(feature = "channel")]
+pub(crate) fn requires_channel() -> bool {
+    REQUIRES_CHANNEL.load(Ordering::Relaxed)
 }
 
 /// Serves a board without settings: reports on the log and on `port` what is wrong, and waits for settings on `port`.

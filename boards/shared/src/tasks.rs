@@ -26,10 +26,10 @@ macro_rules! tasks {
             stack: $crate::thermometer::Stack,
             start: $crate::thermometer::Start<$flash>,
         ) {
-            let own = |_lictor| {
+            let started = |_lictor| {
                 $($own(spawner, _lictor);)?
             };
-            $crate::thermometer::run(spawner, stack, $place.take(), start, own).await
+            $crate::thermometer::run(spawner, stack, $place.take(), start, started).await
         }
 
         #[embassy_executor::task]

@@ -74,6 +74,8 @@ pub struct Start<F> {
     pub settings: &'static Settings<'static>,
     /// Its MAC address, its seed and its node metadata.
     pub board: Board,
+    /// Fresh entropy for the encrypted channel, other than the seed. `None`: the board adds it later, or has none.
+    pub entropy: Option<[u8; 32]>,
     /// Why it started.
     pub reset: Reset,
     /// Where it panicked before that, if it did.
@@ -185,6 +187,8 @@ fn begin<M: Memory, F: NorFlash>(
         let salt = start.board.seed.and_then(|seed| seed.last_chunk().copied()).map_or(0, u64::from_le_bytes);
         spawner.spawn(keep_time(stack, tls.time_server, salt).expect("started once"));
     }
+    #[cfg(feature = "channel")]
+    lictor.use_channel(start.entropy.as_ref(), crate::settings::requires_channel());
     #[cfg(feature = "mdns")]
     if settings.seeds.is_empty() {
         spawner.spawn(keep_company(stack, lictor).expect("started once"));

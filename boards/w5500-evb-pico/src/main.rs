@@ -184,7 +184,7 @@ async fn main(spawner: Spawner) {
     }
 
     // Lictor: the agent and its service.
-    let seed = core::array::from_fn(|_| seed(1) as u8);
+    let [seed, entropy] = [(); 2].map(|()| core::array::from_fn(|_| seed(1) as u8));
     let board = Board { mac, seed: Some(seed), meta: META };
     let (store, saved) = match (!on_trial).then(|| StateStore::open(flash, KEEP, settings)) {
         // Updates: what is saved belongs to the old settings, which may return.
@@ -200,6 +200,7 @@ async fn main(spawner: Spawner) {
         Ok(started) => started,
         Err(why) => return defmt::error!("no agent: {=str}", why.as_str()),
     };
+    lictor.use_channel(Some(&entropy), more.require_channel);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         defmt::error!("the service was refused");
     }

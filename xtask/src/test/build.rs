@@ -15,9 +15,10 @@ use crate::shell::{self, Result, cargo, step};
 /// compile the same crates again.
 pub const FEATURES: [&str; 2] = [
     "--features",
-    "agent-embedded/net,agent-embedded/names,agent-embedded/http,agent-embedded/coordinates,agent-embedded/aes192,\
-     agent-embedded/ipv6,agent-embedded/hal,agent-embedded/watch,agent-embedded/log,agent-embedded/mdns,agent-embedded/persist,\
-     agent-embedded/report,agent-embedded/serial,agent-embedded/services,agent-embedded/tls,agent-embedded/update,agent-embedded/usage",
+    "agent-embedded/net,agent-embedded/channel,agent-embedded/names,agent-embedded/http,agent-embedded/coordinates,\
+     agent-embedded/aes192,agent-embedded/ipv6,agent-embedded/hal,agent-embedded/watch,agent-embedded/log,\
+     agent-embedded/mdns,agent-embedded/persist,agent-embedded/report,agent-embedded/serial,\
+     agent-embedded/services,agent-embedded/tls,agent-embedded/update,agent-embedded/usage",
 ];
 
 /// All crates except the reader of boards' logs, whose features would change the code under test.

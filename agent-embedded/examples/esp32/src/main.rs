@@ -26,6 +26,9 @@ const PASSWORD: &str = "my password";
 /// The name of the board in the cluster, and a server.
 const NAME: &str = "esp32-1";
 const SERVER: &str = "192.168.1.10";
+/// For a secure cluster: its gossip key, and a token with the role `lictor-board`. Calls then only go through the encrypted channel.
+const GOSSIP_KEY: Option<&[u8]> = None;
+const TOKEN: Option<&str> = None;
 /// Where the agent saves its state: the partition `nvs` of espflash's default table.
 const KEEP: Range<u32> = 0x9000..0xf000;
 /// What the board offers. Its checks have the numbers of their probes at the end of `main`. If one of them is critical, DNS does
@@ -56,20 +59,23 @@ async fn main(spawner: Spawner) {
     spawner.spawn(join(radio).expect("started once"));
     let mac = interfaces.station.mac_address();
     // While the radio is on, these numbers are random.
-    let mut seed = [0; 32];
-    Rng::new().read(&mut seed);
+    let mut random = [[0; 32]; 2];
+    Rng::new().read(random.as_flattened_mut());
+    let [seed, entropy] = random;
     let (config, resources) = (Config::dhcpv4(Default::default()), RESOURCES.init_with(StackResources::new));
     let (stack, runner) = embassy_net::new(Paced::new(interfaces.station), config, resources, seed[0].into());
     spawner.spawn(network(runner).expect("started once"));
     stack.wait_config_up().await;
 
-    let settings = SETTINGS.init(Settings { node_name: NAME, ..Settings::default() });
+    let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
     settings.seeds.push(SERVER).expect("there is room for four");
+    settings.keys.extend(GOSSIP_KEY);
     let board = Board { mac, seed: Some(seed), ..Board::default() };
     // Counters, and gossip keys that the cluster has changed: without them, the board might not join again after a restart.
     let (store, saved) = StateStore::open(FlashStorage::new(chip.FLASH), KEEP, settings).expect("the flash works");
     let (lictor, runner) =
         agent_embedded::resume(LICTOR.take(), stack, settings, &board, &saved).expect("an address and a name");
+    lictor.use_channel(Some(&entropy), TOKEN.is_some());
     spawner.spawn(keep(store, lictor).expect("started once"));
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
 

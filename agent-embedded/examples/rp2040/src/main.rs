@@ -32,6 +32,9 @@ type Storage = Flash<'static, FLASH, Blocking, { 2048 * 1024 }>;
 /// The name of the board in the cluster, and a server.
 const NAME: &str = "pico-1";
 const SERVER: &str = "192.168.1.10";
+/// For a secure cluster: its gossip key, and a token with the role `lictor-board`. Calls then only go through the encrypted channel.
+const GOSSIP_KEY: Option<&[u8]> = None;
+const TOKEN: Option<&str> = None;
 /// Where the agent saves its state: the end of the flash, which memory.x leaves free.
 const KEEP: Range<u32> = 0x1f_c000..0x20_0000;
 /// What the board offers. Its checks have the numbers of their probes at the end of `main`. If one of them is critical, DNS does
@@ -63,19 +66,22 @@ async fn main(spawner: Spawner) {
     let state = STATE.init_with(State::new);
     let (card, runner) = embassy_net_wiznet::new(mac, state, bus, interrupt, reset).await.expect("the W5500 answers");
     spawner.spawn(carry(runner).expect("started once"));
-    let seed: [u8; 32] = core::array::from_fn(|_| (0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8()));
+    let random = |_| (0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8());
+    let (seed, entropy): ([u8; 32], [u8; 32]) = (core::array::from_fn(random), core::array::from_fn(random));
     let (config, resources) = (Config::dhcpv4(Default::default()), RESOURCES.init_with(StackResources::new));
     let (stack, runner) = embassy_net::new(Paced::new(card), config, resources, seed[0].into());
     spawner.spawn(network(runner).expect("started once"));
     stack.wait_config_up().await;
 
-    let settings = SETTINGS.init(Settings { node_name: NAME, ..Settings::default() });
+    let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
     settings.seeds.push(SERVER).expect("there is room for four");
+    settings.keys.extend(GOSSIP_KEY);
     let board = Board { mac, seed: Some(seed), ..Board::default() };
     // Counters, and gossip keys that the cluster has changed: without them, the board might not join again after a restart.
     let (store, saved) = StateStore::open(Storage::new_blocking(chip.FLASH), KEEP, settings).expect("the flash works");
     let (lictor, runner) =
         agent_embedded::resume(LICTOR.take(), stack, settings, &board, &saved).expect("an address and a name");
+    lictor.use_channel(Some(&entropy), TOKEN.is_some());
     spawner.spawn(keep(store, lictor).expect("started once"));
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
 

@@ -29,6 +29,9 @@ type Card = Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>;
 /// The name of the board in the cluster, and a server.
 const NAME: &str = "nucleo-1";
 const SERVER: &str = "192.168.1.10";
+/// For a secure cluster: its gossip key, and a token with the role `lictor-board`. Calls then only go through the encrypted channel.
+const GOSSIP_KEY: Option<&[u8]> = None;
+const TOKEN: Option<&str> = None;
 /// What the board offers. Its checks have the numbers of their probes at the end of `main`. If one of them is critical, DNS does
 /// not name the board.
 const SERVICE: ServiceDef<'static> = ServiceDef {
@@ -52,8 +55,9 @@ async fn main(spawner: Spawner) {
     (config.rcc.hsi48, config.rcc.csi) = (Some(Default::default()), true);
     config.rcc.hsi = Some(rcc::HSIPrescaler::DIV1);
     let chip = embassy_stm32::init(config);
-    let mut seed = [0; 32];
-    Rng::new(chip.RNG, Irqs).fill_bytes(&mut seed);
+    let mut random = [[0; 32]; 2];
+    Rng::new(chip.RNG, Irqs).fill_bytes(random.as_flattened_mut());
+    let [seed, entropy] = random;
     // Every board in a network needs an address of its own.
     let mac = [2, 0, 0, 0, 0, 1];
     let packets = PACKETS.init_with(PacketQueue::new);
@@ -67,11 +71,13 @@ async fn main(spawner: Spawner) {
     spawner.spawn(network(runner).expect("started once"));
     stack.wait_config_up().await;
 
-    let settings = SETTINGS.init(Settings { node_name: NAME, ..Settings::default() });
+    let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
     settings.seeds.push(SERVER).expect("there is room for four");
+    settings.keys.extend(GOSSIP_KEY);
     let board = Board { mac, seed: Some(seed), ..Board::default() };
     let (lictor, runner) =
         agent_embedded::start(LICTOR.take(), stack, settings, &board).expect("an address and a name");
+    lictor.use_channel(Some(&entropy), TOKEN.is_some());
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
 
     // The blue button connects this pin with the supply.
