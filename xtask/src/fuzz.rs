@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::shell::{Result, output, root, step};
 
 /// The targets, as in `agent-core/fuzz/src/lib.rs`.
-const TARGETS: [&str; 5] = ["datagram", "stream", "rpc_reply", "dns", "operations"];
+const TARGETS: [&str; 6] = ["datagram", "stream", "rpc_reply", "channel_records", "dns", "operations"];
 /// Longest input that is tried, in bytes. Longer ones find the same problems, only later.
 const LONGEST: usize = 4096;
 

@@ -10,7 +10,11 @@ use agent_core::{
     agent::{Command, Port, StreamInput},
     checks::Health,
     time::Duration,
-    wire::{msgpack::Writer, rpc::Reply},
+    wire::{
+        channel::{self, Initiator, Keys, RecordBuffer},
+        msgpack::Writer,
+        rpc::Reply,
+    },
 };
 use harness::{TestAgent, compressed, sealed_datagram, sealed_stream};
 
@@ -18,8 +22,14 @@ use harness::{TestAgent, compressed, sealed_datagram, sealed_stream};
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 5] =
-    [("datagram", datagram), ("stream", stream), ("rpc_reply", rpc_reply), ("dns", dns), ("operations", operations)];
+pub const TARGETS: [(&str, Target); 6] = [
+    ("datagram", datagram),
+    ("stream", stream),
+    ("rpc_reply", rpc_reply),
+    ("channel_records", channel_records),
+    ("dns", dns),
+    ("operations", operations),
+];
 
 // Options in the first byte of an input.
 
@@ -76,6 +86,42 @@ pub fn rpc_reply(data: &[u8]) {
         items
     };
     assert_eq!(read(bytes.len()), read(piece.into()), "pieces make a difference");
+}
+
+/// What arrives on an open channel, in pieces whose length is the first byte. Each part after it begins with a byte that
+/// says whether it is a valid record or raw bytes, and two bytes of length. Only the valid records before the first other
+/// byte may be delivered, and all of them must be.
+pub fn channel_records(data: &[u8]) {
+    let mut input = Input(data);
+    let piece = usize::from(input.byte()).max(1);
+    let (keys, mut hello) = (Keys::of("secret"), [0; channel::HELLO]);
+    let mut board = Initiator::new(&keys, "dc1", [1; 32]).expect("the name is short");
+    board.write_hello(&keys, &mut hello);
+    let (answer, mut sealer, _) = channel::respond(&keys, "dc1", &hello, [2; 32]).expect("the keys are equal");
+    let (_, mut opener) = board.finish(&answer).expect("the keys are equal");
+
+    let (mut record, mut stream, mut wanted, mut is_intact) = (RecordBuffer::EMPTY, Vec::new(), Vec::new(), true);
+    while !input.0.is_empty() {
+        let (is_valid, len) = (input.byte() & 1 != 0, input.short() % 1024);
+        let bytes = input.take(len.into());
+        if is_valid {
+            let taken = sealer.seal(bytes, &mut record);
+            stream.extend_from_slice(record.as_bytes());
+            wanted.extend_from_slice(&bytes[..if is_intact { taken } else { 0 }]);
+        } else {
+            stream.extend_from_slice(bytes);
+            is_intact &= bytes.is_empty();
+        }
+    }
+    record.clear();
+    let mut delivered = Vec::new();
+    for mut part in stream.chunks(piece) {
+        // The parser is also asked after an error, and must then deliver nothing.
+        while let Ok(Some(plaintext)) = opener.open(&mut record, &mut part) {
+            delivered.extend_from_slice(plaintext);
+        }
+    }
+    assert_eq!(delivered, wanted);
 }
 
 /// DNS queries, each after a byte with its length. Then time passes, so that look-ups time out.

@@ -4,6 +4,7 @@ mod acls;
 mod blocking;
 mod catalog;
 mod certificates;
+mod channel;
 mod datacenters;
 mod leader;
 mod limits;

@@ -1,6 +1,8 @@
 //! Tools for the tests of the agent: a driver that cuts every stream into small pieces, and a fake server.
 
 mod catalog;
+#[cfg(feature = "channel")]
+mod channel;
 mod checks;
 mod dns;
 mod watch;
@@ -115,6 +117,12 @@ impl World {
 
     /// Announces a member at 10.0.0.`host` by gossip.
     fn meet(&mut self, node: &str, host: u8, tags: &[(&str, &str)]) {
+        self.hear_of(node, host, tags);
+        self.pump();
+    }
+
+    /// Like [`World::meet`], but leaves the agent's outputs to the caller.
+    fn hear_of(&mut self, node: &str, host: u8, tags: &[(&str, &str)]) {
         let mut meta = [0; 128];
         let mut w = Writer::new(&mut meta);
         tags::emit(&mut w, tags);
@@ -127,7 +135,6 @@ impl World {
         alive.emit(&mut w);
         let len = w.finish().unwrap();
         self.agent.handle_datagram(self.now, Port::Gossip, SERVER, &mut packet[..len]);
-        self.pump();
     }
 
     fn feed(&mut self, id: StreamId, bytes: &[u8]) {
