@@ -57,5 +57,5 @@ pub use keys::Keys;
 pub use limits::{Rate, RpcLimits};
 pub use settings::Settings;
 pub use tls::{Tls, TlsRules, TlsVersion};
-pub use validate::undiscoverable;
+pub use validate::{datacenter_name, undiscoverable};
 pub use watch::RawWatch;
