@@ -63,7 +63,11 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
         let reply: KeyringReply = api.rpc.call("Internal.KeyringOperation", &request).await?;
         reply.responses.unwrap_or_default()
     };
-    if let Some(text) = failures(&answers) {
+    // With `partial`, a list has the keys of the members that did answer.
+    let is_partial = list
+        && agent_base::text::parse_bool(ask.params.first("partial")) == Some(true)
+        && answers.iter().any(|answer| answer.keys.as_ref().is_some_and(|keys| !keys.is_empty()));
+    if let Some(text) = failures(&answers).filter(|_| !is_partial) {
         return Err(HttpError::new(500, text));
     }
     Ok(if list { Reply::json(&answers) } else { Reply::empty() })
