@@ -42,6 +42,15 @@ pub const HEADER: usize = flash_page::HEADER;
 /// Largest image: one flash page of the smallest board.
 pub const MAX_IMAGE: usize = 1024;
 
+/// The newest format of settings that this code reads.
+pub const FORMAT: u8 = VERSION;
+
+/// Returns the format of the settings in a page, or `None` if it has other content. Firmware reads them if its [`FORMAT`] is
+/// at least as high. The page may still be damaged.
+pub fn format_of(page: &[u8]) -> Option<u8> {
+    flash_page::open(page, MAGIC).map(|page| page.version)
+}
+
 /// Bytes of the longest name or password of a Wi-Fi network.
 const MAX_WIFI: u8 = 64;
 
@@ -428,6 +437,21 @@ mod tests {
         settings.encode(&mut written).unwrap();
         assert_eq!(written[8], 5);
         assert!(MoreSettings::decode(&written) == Ok(MoreSettings::default()));
+    }
+
+    #[test]
+    fn format_7_stays() {
+        // As above, with a token and one update key. The channel is required.
+        let page = b"lctrR\xa1\xb6\x8f\x07\x01H\x00\x01a\x00\x03dc1\x00\x00\x00\x00\x06secret\x00\x85\x1c5\x00\x01\x04barn\x04hensDE\x01aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\x01\x07\x08";
+        let (settings, more) = (Settings::decode(page).ok().unwrap(), MoreSettings::decode(page).ok().unwrap());
+        assert_eq!((settings.token, settings.wifi.name, settings.registrations), ("secret", "barn", &[7, 8][..]));
+        assert_eq!((more.country, more.update_keys, more.require_channel), (Some(*b"DE"), &[[b'a'; 32]][..], true));
+        let mut written = [0; MAX_IMAGE];
+        let len = settings.encode_with(&more, &mut written).unwrap();
+        assert_eq!((&written[..len], format_of(page)), (&page[..], Some(7)));
+        // Unless the channel is required, older firmware can read the settings.
+        settings.encode_with(&MoreSettings { require_channel: false, ..more }, &mut written).unwrap();
+        assert_eq!(format_of(&written), Some(6));
     }
 
     #[test]

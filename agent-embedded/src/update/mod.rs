@@ -6,6 +6,7 @@
 //!
 //! The formats are always here. The feature `update` adds `Updates`, the task that loads releases.
 
+mod format;
 mod order;
 #[cfg(feature = "update")]
 mod otadata;
@@ -26,6 +27,7 @@ mod ticket;
 #[cfg(feature = "update")]
 mod verdict;
 
+pub use format::{BASE_FORMAT, format_read_by};
 pub use order::Order;
 #[cfg(feature = "update")]
 pub use otadata::{OTADATA, end_otadata_trial};
@@ -41,3 +43,13 @@ pub use ticket::{Image, Ticket};
 pub const RELEASE: &str = "release";
 /// Node metadata: what an update is doing, such as `17 loading`.
 pub const UPDATE: &str = "update";
+/// Node metadata: the newest format of settings that the board accepts, because the firmware in both slots reads it. Without
+/// it, that is [`BASE_FORMAT`].
+pub const SETTINGS_FORMAT: &str = "settings_format";
+/// Node metadata: what the settings protect calls with, [`SECURED_BY_CHANNEL`] or [`SECURED_BY_TOKEN`]. It is missing if
+/// they have no token, and on older firmware.
+pub const SECURED_BY: &str = "secured_by";
+/// The settings have a token, and require the encrypted channel.
+pub const SECURED_BY_CHANNEL: &str = "channel";
+/// The settings have a token, and do not require the encrypted channel.
+pub const SECURED_BY_TOKEN: &str = "token";

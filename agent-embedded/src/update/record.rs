@@ -75,9 +75,18 @@ impl Record {
     /// Where the checksum is.
     const SUM: usize = Self::LEN - 4;
 
+    /// Where a byte for each slot has the newest format of settings that its release reads, or 0 if that is unknown.
+    pub(super) const FORMATS: usize = 9;
+
     /// Returns the bytes for the flash.
     pub fn encode(&self) -> [u8; Self::LEN] {
+        self.encode_with([0; 2])
+    }
+
+    /// Returns the bytes for the flash, with the [formats](Self::FORMATS) of both slots.
+    pub(super) fn encode_with(&self, formats: [u8; 2]) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
+        bytes[Self::FORMATS..][..2].copy_from_slice(&formats);
         bytes[..4].copy_from_slice(&Self::MARK);
         bytes[8] = self.slot;
         for (at, number) in [(4, self.count), (12, self.releases[0]), (16, self.releases[1]), (20, self.attempt)] {

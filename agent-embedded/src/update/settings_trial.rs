@@ -4,7 +4,11 @@ use agent_core::wire::crypt::Key;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{NewSettings, Parcel, SettingsPages, State, signature::is_signed, verdict::Situation};
-use crate::{fmt::log, provision::MoreSettings, serial};
+use crate::{
+    fmt::log,
+    provision::{MoreSettings, format_of},
+    serial,
+};
 
 /// The last settings that came from afar, and where they are.
 #[derive(Clone, Copy)]
@@ -42,7 +46,15 @@ impl SettingsTrial {
         trial
     }
 
-    /// Judges new settings, and writes them into their page if they are to be tried.
+    /// Where the image of the settings is that the board runs with, in bytes from the start of the flash.
+    pub fn current(&self) -> u32 {
+        match self.is_on || matches!(self.last, Some((_, State::Kept))) {
+            true => self.pages.new + NewSettings::START as u32,
+            false => self.pages.usual,
+        }
+    }
+
+    /// Judges new settings, and writes them into their page if they are to be tried. Their format may be `max_format` at most.
     pub fn judge<F: NorFlash>(
         &mut self,
         flash: &mut F,
@@ -50,6 +62,7 @@ impl SettingsTrial {
         node: &str,
         keys: &[Key],
         situation: &Situation<'_>,
+        max_format: u8,
     ) -> Judgement {
         match self.last {
             Some((attempt, State::Tried)) if attempt == parcel.attempt => return Judgement::Returned,
@@ -75,6 +88,9 @@ impl SettingsTrial {
         let image = &page[NewSettings::START..][..len];
         if serial::check(image).is_err() || MoreSettings::decode(image).is_ok_and(|more| more.update_keys.is_empty()) {
             return Judgement::Refused("invalid");
+        }
+        if format_of(image) > Some(max_format) {
+            return Judgement::Refused("other slot is too old");
         }
         page[NewSettings::START + len..].fill(0xff);
         let written = NewSettings::seal(parcel.attempt, &mut page, len).is_some_and(|_| {
@@ -151,7 +167,7 @@ mod tests {
         let Some(SettingsOrder::Try(parcel)) = SettingsOrder::read(&order[..len]) else { panic!("it is one") };
         let keys = [*pair.pk, [0; 32]];
         let situation = Situation { board: "", layout: Layout::ESP32, slot: 0, record: Record::default(), keys };
-        trial.judge(&mut flash, parcel, "a", &gossip, &situation)
+        trial.judge(&mut flash, parcel, "a", &gossip, &situation, 6)
     }
 
     /// The name in the settings with which the board starts.

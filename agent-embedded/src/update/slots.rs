@@ -5,7 +5,7 @@ use embassy_futures::yield_now;
 use embedded_storage::nor_flash::NorFlash;
 use heapless::Vec;
 
-use super::{Image, Layout, Record, TRIAL, otadata};
+use super::{BASE_FORMAT, Image, Layout, Record, TRIAL, format, otadata};
 use crate::fmt::log;
 
 /// Bytes of an image that one key has.
@@ -21,6 +21,8 @@ pub(super) struct Slots<F> {
     pub record: Record,
     /// The page that it is in.
     page: usize,
+    /// The newest format of settings that the release in each slot reads, or 0 if that is unknown.
+    formats: [u8; 2],
     /// Whether the boot loader is Espressif's.
     pub has_otadata: bool,
 }
@@ -37,8 +39,40 @@ impl<F: NorFlash> Slots<F> {
             let _ = flash.read(page, &mut bytes);
             bytes
         });
-        let (page, record) = Record::newest([&pages[0], &pages[1]]).unwrap_or((1, Record::default()));
-        Slots { flash, layout, slot, record, page, has_otadata: false }
+        let newest = Record::newest([&pages[0], &pages[1]]);
+        let mut formats = newest.map_or([0; 2], |(page, _)| [0, 1].map(|slot| pages[page][Record::FORMATS + slot]));
+        formats[slot] = format::own();
+        let (page, record) = newest.unwrap_or((1, Record::default()));
+        Slots { flash, layout, slot, record, page, formats, has_otadata: false }
+    }
+
+    /// The newest format of settings that all firmware in the flash reads. An erased slot never starts.
+    pub fn common_format(&mut self) -> u8 {
+        let (own, other) = (self.formats[self.slot], 1 - self.slot);
+        let mut start = [0; Record::LEN];
+        let is_erased = self.flash.read(self.layout.slots[other], &mut start).is_ok() && start == [0xff; Record::LEN];
+        if is_erased { own } else { own.min(self.formats[other].max(BASE_FORMAT)) }
+    }
+
+    /// Call this before a release that reads settings up to `format` is written to the other slot. The record must not
+    /// promise more than that, also if the release is never tried. Returns whether it does not.
+    pub fn begin_loading(&mut self, format: u8) -> bool {
+        let other = &mut self.formats[1 - self.slot];
+        let before = *other;
+        if before <= format {
+            return true;
+        }
+        *other = format;
+        let is_written = self.write_record(self.record);
+        if !is_written {
+            self.formats[1 - self.slot] = before;
+        }
+        is_written
+    }
+
+    /// Call this when that release is complete. The next record says so.
+    pub fn end_loading(&mut self, format: u8) {
+        self.formats[1 - self.slot] = format;
     }
 
     /// Writes the piece that begins `at` bytes into the other slot. Pieces must come in their order, because the first one of a
@@ -102,7 +136,7 @@ impl<F: NorFlash> Slots<F> {
         let at = self.layout.records[page];
         let mut bytes = [0; Record::LEN];
         let is_there = self.flash.erase(at, at + Self::SECTOR).is_ok()
-            && self.flash.write(at, &record.encode()).is_ok()
+            && self.flash.write(at, &record.encode_with(self.formats)).is_ok()
             && self.flash.read(at, &mut bytes).is_ok()
             && Record::decode(&bytes) == Some(record);
         if is_there {

@@ -13,12 +13,17 @@ use embedded_storage::nor_flash::NorFlash;
 use heapless::Vec;
 
 use super::{
-    Image, Layout, Order, Parcel, RELEASE, SETTINGS_TRIAL, SettingsOrder, SettingsPages, UPDATE,
+    Image, Layout, Order, Parcel, RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SECURED_BY_TOKEN, SETTINGS_FORMAT,
+    SETTINGS_TRIAL, SettingsOrder, SettingsPages, UPDATE,
     settings_trial::{Judgement, SettingsTrial},
     slots::{PIECE, Slots},
     verdict::{Situation, Verdict},
 };
-use crate::{Handle, Listen, fmt::log};
+use crate::{
+    Handle, Listen,
+    fmt::log,
+    provision::{FORMAT, MAX_IMAGE, MoreSettings, Settings, format_of},
+};
 
 /// Where the keys for updates are in the key-value store.
 pub const KEYS: &str = "lictor/";
@@ -60,8 +65,12 @@ impl Listen for Inbox {
 
 /// A pair of the node's metadata.
 type Pair = (&'static str, &'static str);
-/// Most pairs of a node.
-const PAIRS: usize = 8;
+/// Most pairs of the firmware.
+const OWN_PAIRS: usize = 6;
+/// Most pairs of a node: those of the firmware, and four about updates.
+const PAIRS: usize = OWN_PAIRS + 4;
+/// The formats of settings as text.
+const FORMATS: [&str; FORMAT as usize + 1] = ["0", "1", "2", "3", "4", "5", "6", "7"];
 /// How many different metadata a board can have from one start to the next.
 const NOTES: usize = 24;
 
@@ -105,6 +114,10 @@ pub struct Updates<F> {
     lists: &'static mut [[Pair; PAIRS]],
     told: Vec<&'static [Pair], NOTES>,
     settings: Option<SettingsTrial>,
+    /// The format of the settings that the board runs with, or 0 if that is unknown.
+    settings_format: u8,
+    /// The value of [`SECURED_BY`].
+    secured_by: Option<&'static str>,
     /// Tests have less of it.
     patience: Patience,
 }
@@ -130,14 +143,44 @@ impl<F: NorFlash> Updates<F> {
     pub fn new(firmware: Firmware, flash: F, notes: &'static mut Notes) -> Self {
         let slots = Slots::new(flash, firmware.layout, firmware.slot);
         let Notes { texts, lists } = notes;
-        Updates { firmware, slots, texts, lists, told: Vec::new(), settings: None, patience: PATIENCE }
+        Updates {
+            firmware,
+            slots,
+            texts,
+            lists,
+            told: Vec::new(),
+            settings: None,
+            settings_format: 0,
+            secured_by: None,
+            patience: PATIENCE,
+        }
     }
 
     /// Also accepts settings from afar. `is_on_trial` is what [`choose_settings`](super::choose_settings) has returned.
     /// Without this call, the board says that it refuses them.
     pub fn with_settings(mut self, pages: SettingsPages, is_on_trial: bool) -> Self {
-        self.settings = Some(SettingsTrial::new(&mut self.slots.flash, pages, is_on_trial));
+        let settings = SettingsTrial::new(&mut self.slots.flash, pages, is_on_trial);
+        self.settings = Some(settings);
+        let mut page = [0; MAX_IMAGE];
+        // A page that cannot be read has no settings.
+        let _ = self.slots.flash.read(settings.current(), &mut page);
+        self.with_current_settings(&page)
+    }
+
+    /// Refuses releases that cannot read the settings in `page`, with which the board runs. Without this call, such a release
+    /// is tried and rolled back. [`with_settings`](Self::with_settings) includes it.
+    pub fn with_current_settings(mut self, page: &[u8]) -> Self {
+        self.settings_format = format_of(page).unwrap_or_default();
+        self.secured_by = match MoreSettings::decode(page).is_ok_and(|more| more.require_channel) {
+            true => Some(SECURED_BY_CHANNEL),
+            false => Settings::decode(page).is_ok_and(|it| !it.token.is_empty()).then_some(SECURED_BY_TOKEN),
+        };
         self
+    }
+
+    /// The newest format of settings that the board accepts. The format that it runs with never makes things worse.
+    fn max_format(&mut self) -> u8 {
+        self.slots.common_format().max(self.settings_format)
     }
 
     /// Also tells Espressif's boot loader which slot starts. The firmware must have called
@@ -225,7 +268,7 @@ impl<F: NorFlash> Updates<F> {
             };
             // Only the order that is in the store now is loaded again.
             failure.take_if(|failure| failure.order != bytes);
-            let release = order.ticket.release();
+            let (release, format) = (order.ticket.release(), order.ticket.settings_format());
             match self.situation().judge(&order) {
                 Verdict::Nothing if on_trial => {}
                 Verdict::Nothing => self.tell(link, 0, ""),
@@ -242,7 +285,11 @@ impl<F: NorFlash> Updates<F> {
                         self.tell(link, 0, "");
                     }
                 }
+                Verdict::Try if format < self.settings_format => {
+                    self.tell(link, release, "refused: cannot read settings")
+                }
                 Verdict::Try if loaded == Some(bytes) => {
+                    self.slots.end_loading(format);
                     if let Some(trial) = self.slots.begin_trial(release, order.attempt) {
                         log!(info, "trying release {}", release);
                         (self.firmware.restart)(Some(trial));
@@ -265,7 +312,7 @@ impl<F: NorFlash> Updates<F> {
                     prefix.push(b"/");
                     prefix.push_number(release.into());
                     prefix.push(if other > 0 && order.ticket.images() > 1 { b"/b/" } else { b"/a/" });
-                    if self.load(link, inbox, prefix.as_str(), image).await {
+                    if self.slots.begin_loading(format) && self.load(link, inbox, prefix.as_str(), image).await {
                         // The order may have been taken back meanwhile.
                         (loaded, failure) = (Some(bytes), None);
                         self.watch(link, inbox, key.as_str());
@@ -306,13 +353,13 @@ impl<F: NorFlash> Updates<F> {
 
     /// Restarts with new settings, unless there is a reason against it.
     fn try_settings(&mut self, link: Handle, parcel: Parcel<'_>) {
-        let situation = self.situation();
+        let (situation, max_format) = (self.situation(), self.max_format());
         let Some(settings) = &mut self.settings else {
             return self.tell_text(link, "settings refused: it takes them by cable");
         };
         let judged = link.look(|agent| {
             let pool = agent.pool();
-            settings.judge(&mut self.slots.flash, parcel, pool.local().name, pool.keys(), &situation)
+            settings.judge(&mut self.slots.flash, parcel, pool.local().name, pool.keys(), &situation, max_format)
         });
         match judged {
             Judgement::Try => {
@@ -376,14 +423,15 @@ impl<F: NorFlash> Updates<F> {
 
     fn tell_text(&mut self, link: Handle, text: &str) {
         let update = |list: &[Pair]| list.iter().find(|(name, _)| *name == UPDATE).map_or("", |(_, value)| *value);
-        let known = self.told.iter().copied().find(|list| update(list) == text);
+        let format = (SETTINGS_FORMAT, FORMATS[usize::from(self.max_format().min(FORMAT))]);
+        let known = self.told.iter().copied().find(|list| update(list) == text && list.contains(&format));
         // Many orders that lead to nothing have used up the memory. A restart gives it back.
-        let Some(list) = known.or_else(|| self.note(text)) else { (self.firmware.restart)(None) };
+        let Some(list) = known.or_else(|| self.note(text, format)) else { (self.firmware.restart)(None) };
         link.input(|agent, now| agent.set_meta(now, list));
     }
 
     /// Makes new metadata, in memory that was not used before.
-    fn note(&mut self, update: &str) -> Option<&'static [Pair]> {
+    fn note(&mut self, update: &str, format: Pair) -> Option<&'static [Pair]> {
         let (list, lists) = take(&mut self.lists).split_first_mut()?;
         self.lists = lists;
         let release = match self.told.first() {
@@ -395,7 +443,8 @@ impl<F: NorFlash> Updates<F> {
             }
         };
         let update = if update.is_empty() { None } else { Some((UPDATE, self.keep(update)?)) };
-        let pairs = self.firmware.meta.iter().copied().take(PAIRS - 2).chain([(RELEASE, release)]).chain(update);
+        let pairs = self.firmware.meta.iter().copied().take(OWN_PAIRS).chain([(RELEASE, release), format]);
+        let pairs = pairs.chain(self.secured_by.map(|by| (SECURED_BY, by))).chain(update);
         let len = list.iter_mut().zip(pairs).map(|(place, pair)| *place = pair).count();
         let list: &'static [Pair] = list;
         self.told.push(&list[..len]).ok()?;

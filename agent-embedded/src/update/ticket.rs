@@ -2,6 +2,8 @@
 
 use core::str::from_utf8;
 
+use super::BASE_FORMAT;
+
 /// The image of a release for one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Image {
@@ -43,6 +45,22 @@ impl<'a> Ticket<'a> {
         Some(bytes)
     }
 
+    /// Like [`encode`](Self::encode), for a release that reads settings up to the format `settings_format`. Older firmware
+    /// ignores this number.
+    pub fn encode_with_format(
+        board: &str,
+        release: u32,
+        next_key: &[u8; 32],
+        images: &[Image],
+        settings_format: u8,
+    ) -> Option<[u8; Ticket::SIGNED]> {
+        let mut bytes = Self::encode(board, release, next_key, images)?;
+        if settings_format > BASE_FORMAT {
+            bytes[6] = settings_format;
+        }
+        Some(bytes)
+    }
+
     /// Reads a ticket from the start of `bytes`. Returns `None` if there is none, or one of a later format.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let ticket = Ticket(bytes.first_chunk()?);
@@ -70,6 +88,11 @@ impl<'a> Ticket<'a> {
     /// The key that replaces the everyday key once the release is confirmed.
     pub fn next_key(self) -> Option<&'a [u8; 32]> {
         self.0[32..].first_chunk().filter(|key| **key != [0; 32])
+    }
+
+    /// The newest format of settings that the release reads: at least [`BASE_FORMAT`].
+    pub fn settings_format(self) -> u8 {
+        self.0[6].max(BASE_FORMAT)
     }
 
     /// How many images it has.
@@ -112,6 +135,15 @@ mod tests {
         let read = Ticket::read(&bytes).unwrap();
         assert_eq!((read.board(), read.next_key()), ("a-name-of-twenty-let", Some(&[3; 32])));
         assert_eq!([read.image(0), read.image(1)], [IMAGES[0]; 2]);
+    }
+
+    #[test]
+    fn the_format_of_settings_is_in_a_byte_that_was_zero() {
+        let mut bytes = ticket("pico-w", [0; 32], &IMAGES);
+        assert_eq!((bytes[6], Ticket::read(&bytes).unwrap().settings_format()), (0, 6));
+        bytes[6] = 7;
+        assert_eq!(Ticket::encode_with_format("pico-w", 17, &[0; 32], &IMAGES, 7).unwrap(), bytes[..Ticket::SIGNED]);
+        assert_eq!(Ticket::read(&bytes).unwrap().settings_format(), 7);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use agent_embedded::update::{Image, Layout, Ticket};
+use agent_embedded::update::{BASE_FORMAT, Image, Layout, Ticket, format_read_by};
 use clap::ArgMatches;
 use object::{
     elf::{FileHeader32, PT_LOAD},
@@ -191,7 +191,8 @@ fn fitting(image: Vec<u8>, most: u32) -> Result<Vec<u8>, String> {
 /// The release: its ticket, with a signature, and its images.
 fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32], images: &[Vec<u8>]) -> Vec<u8> {
     let described: Vec<Image> = images.iter().map(|image| describe(image)).collect();
-    let ticket = Ticket::encode(board, release, next_key, &described);
+    let format = images.iter().map(|image| format_read_by(image)).min().unwrap_or(BASE_FORMAT);
+    let ticket = Ticket::encode_with_format(board, release, next_key, &described, format);
     let ticket = ticket.expect("a board of the list has a short name, and one or two images");
     [&ticket[..], key.sign(&ticket).as_ref(), &images.concat()].concat()
 }
@@ -217,6 +218,16 @@ mod tests {
         let ticket = Ticket::read(&file).unwrap();
         assert_eq!((ticket.board(), ticket.release(), ticket.image(1).len), ("pico-w", 17, 6));
         assert_eq!((ticket.image(0).hash[..4].to_vec(), ticket.next_key()), (vec![0x7f, 0xdd, 0x80, 0xdb], None));
+    }
+
+    #[test]
+    fn a_release_says_which_settings_its_images_read() {
+        let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
+        let format = |images: [&[u8]; 2]| {
+            Ticket::read(&file(&key, "pico-w", 17, &[0; 32], &images.map(<[u8]>::to_vec))).unwrap().settings_format()
+        };
+        let new = b"lictor reads settings up to \x07";
+        assert_eq!((format([new, new]), format([new, b"old"])), (7, 6));
     }
 
     #[test]
