@@ -18,7 +18,8 @@ pub fn prepare(page: &[u8]) -> Option<Updates<Careful>> {
     // SAFETY: all users of the flash's driver are tasks of one executor, and none waits while it uses the flash.
     let flash = Careful::new(unsafe { FLASH::steal() });
     let keys = updates::keys(page);
-    Some(updates::prepare(Firmware { board: env!("CARGO_PKG_NAME"), meta: META, layout, slot, keys, restart }, flash))
+    let firmware = Firmware { board: env!("CARGO_PKG_NAME"), meta: META, layout, slot, keys, restart };
+    Some(updates::prepare(firmware, flash).with_current_settings(page))
 }
 
 /// Restarts the chip. The boot loader reads `trial`.
