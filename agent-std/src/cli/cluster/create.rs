@@ -11,7 +11,7 @@ use clap::ArgMatches;
 
 use super::{
     certificates::{self, AUTHORITY},
-    folder::{self, Acls, Machine, Tokens},
+    folder::{self, Acls, CHANNEL_FILE, GATEWAY_FILE, Machine, Tokens},
 };
 use crate::cli::{
     CommandKind, Spec,
@@ -26,7 +26,9 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     about: "Writes a folder for each machine of a new cluster, with everything that its agent needs for TLS, encrypted gossip \
             and ACLs. Copy each folder to its machine and start the servers. Then {cmd} acl enable makes the tokens valid.\n\n\
             $ {cmd} cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3 -client=10.0.0.4\n\n\
-            To add machines later, repeat the command with more of them. The folders that exist stay as they are.",
+            To add machines later, repeat the command with more of them. Existing files stay as they are.\n\n\
+            Servers get the file boards.hcl, which turns the encrypted channel for boards on. In a running cluster, copy it \
+            only after all servers are upgraded.",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
@@ -39,6 +41,10 @@ pub(in crate::cli) const SPEC: Spec = Spec {
                 flags::text("data-dir", "string", "Where the agents store their data. The default is /var/lib/lictor."),
                 flags::text("datacenter", "string", "The datacenter. The default is dc1."),
                 flags::text("dir", "string", "The folder to write to. The default is cluster."),
+                flags::list("gateway", "name", {
+                    "Make the server or client with this name or address a gateway for sleeping and MQTT devices. `acl enable` \
+                     lets it write all nodes and services. May be given several times."
+                }),
                 flags::list("server", "address", {
                     "A machine with a server: its address, or NAME=ADDRESS. May be given several times."
                 }),
@@ -48,6 +54,13 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     },
     ours: true,
 };
+
+/// The content of [`CHANNEL_FILE`].
+const CHANNEL: &str = "# Boards call this server through an encrypted channel, whose key is their ACL token.\n\
+                       lictor {\n  board_channel = true\n}\n";
+/// The content of [`GATEWAY_FILE`].
+const GATEWAY: &str = "# Sleeping devices report to this agent, on UDP port 8304. With `mqtt`, it also adds the devices of a broker.\n\
+                       lictor {\n  devices {\n    # mqtt = \"mqtts://USER:PASSWORD@broker.example\"\n  }\n}\n";
 
 /// What all machines have in common.
 struct Cluster<'a> {
@@ -64,6 +77,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = PathBuf::from(given("dir", folder::DEFAULT));
     let known = folder::addresses(&folder)?;
     let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &known)?;
+    let gateways = gateways(&flags::values(matches, "gateway"), &machines)?;
     if machines.iter().filter(|machine| machine.is_server).count() == 2 {
         context.complain(
             "Warning: two servers are worse than one, because the cluster stops when either of them fails. Use one, \
@@ -81,14 +95,29 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         certificates::authority(context, &folder)?;
         context.say(&format!("==> New cluster: {} has its own authority and gossip key", folder.display()));
     }
+    let mut extended = Vec::new();
     for machine in &machines {
         let own = folder.join(&machine.name);
-        if own.join("agent.hcl").exists() {
-            context.say(&format!("==> {} exists already, and stays as it is", own.display()));
-            continue;
+        let exists = own.join("agent.hcl").exists();
+        if !exists {
+            write(context, &folder, machine, &cluster)?;
         }
-        write(context, &folder, machine, &cluster)?;
-        context.say(&format!("==> Saved {}, for {}", own.display(), machine.address));
+        let added = add_files(&folder, &machine.name, gateways.contains(&machine))?;
+        if !exists {
+            context.say(&format!("==> Saved {}, for {}", own.display(), machine.address));
+        } else if added.is_empty() {
+            context.say(&format!("==> {} exists already, and stays as it is", own.display()));
+        } else {
+            context.say(&format!("==> {} exists already, and gets {}", own.display(), added.join(" and ")));
+            extended.push(machine.name.as_str());
+        }
+    }
+    if !extended.is_empty() {
+        context.say(&format!(
+            "\nIf the cluster runs, upgrade all servers first: older versions do not start with {CHANNEL_FILE}. Then copy the \
+             new files, and restart these agents one at a time: {}",
+            extended.join(", ")
+        ));
     }
     context.say(&format!(
         "\nCopy the content of each folder to {} on its machine, and start the servers. Then run this:\n\n    \
@@ -154,6 +183,34 @@ fn machines(servers: &[String], clients: &[String], known: &BTreeMap<String, IpA
         }
     }
     Ok(machines)
+}
+
+/// Returns the machines that `-gateway` names.
+fn gateways<'a>(given: &[String], machines: &'a [Machine]) -> Result<Vec<&'a Machine>, String> {
+    let find = |text: &String| {
+        let is_it = |machine: &&Machine| machine.name.eq_ignore_ascii_case(text) || text.parse() == Ok(machine.address);
+        machines.iter().find(is_it).ok_or_else(|| {
+            let names = machines.iter().map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(", ");
+            format!("-gateway={text}: name one of the machines ({names}), or add one with -client=NAME=ADDRESS")
+        })
+    };
+    given.iter().map(find).collect()
+}
+
+/// Writes the config files for boards and devices that a machine lacks, and returns their names. They are files of their
+/// own, so that an existing `agent.hcl` keeps the user's changes.
+fn add_files(folder: &Path, machine: &str, is_gateway: bool) -> Result<Vec<&'static str>, String> {
+    let has_channel =
+        folder::is_server(folder, machine)? && !folder::has_own_setting(folder, machine, "board_channel")?;
+    let mut added = Vec::new();
+    for (is_wanted, file, text) in [(has_channel, CHANNEL_FILE, CHANNEL), (is_gateway, GATEWAY_FILE, GATEWAY)] {
+        let path = folder.join(machine).join(file);
+        if is_wanted && !path.exists() {
+            folder::write(&path, text)?;
+            added.push(file);
+        }
+    }
+    Ok(added)
 }
 
 /// Writes the folder of a machine. Its settings come last, so that an interrupted command continues here.
@@ -267,6 +324,29 @@ mod tests {
     }
 
     #[test]
+    fn existing_machines_get_the_channel_and_a_gateway() {
+        let folder = tempfile::tempdir().unwrap();
+        let (folder, flags) = (folder.path(), ["-server=127.0.0.1", "-client=web=127.0.0.4"]);
+        let has = |name: &str| {
+            let lictor = settings(folder.join(name)).lictor.clone();
+            (lictor.board_channel, lictor.devices.is_some())
+        };
+        assert_eq!(create(folder, &flags).code, 0);
+        assert_eq!([has("server-1"), has("web")], [(true, false), (false, false)]);
+
+        // Earlier releases did not write this file.
+        fs::remove_file(folder.join("server-1").join(CHANNEL_FILE)).unwrap();
+        let ran = create(folder, &[&flags[..], &["-gateway=127.0.0.1", "-gateway=Web"]].concat());
+        assert!(ran.out.contains("upgrade all servers first") && ran.out.contains("time: server-1, web"), "{ran:?}");
+        assert_eq!([has("server-1"), has("web")], [(true, true), (false, true)]);
+
+        // The user's changes stay.
+        fs::write(folder.join("server-1").join(CHANNEL_FILE), "lictor { board_channel = false }").unwrap();
+        assert!(!create(folder, &flags).out.contains("upgrade"));
+        assert_eq!(has("server-1"), (false, true));
+    }
+
+    #[test]
     fn a_replaced_machine_gets_settings_of_its_own() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
@@ -304,6 +384,7 @@ mod tests {
             (&["-server=a/b=10.0.0.1"], "-server=a/b=10.0.0.1: use 1 to 63 letters, digits and dashes"),
             (&["-server=10.0.0.1", "-server=10.0.0.1"], "Two machines have the address 10.0.0.1"),
             (&["-server=a=10.0.0.1", "-client=A=10.0.0.2"], "Two machines are called A"),
+            (&["-server=10.0.0.1", "-gateway=gw"], "-gateway=gw: name one of the machines (server-1)"),
             (&["-server=10.0.0.1", "x"], "Too many arguments"),
         ] {
             let ran = create(folder.path(), args);

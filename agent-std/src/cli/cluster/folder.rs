@@ -6,6 +6,8 @@
 //! cluster/consul-agent-ca.pem       and its key
 //! cluster/server-1/agent.hcl        the settings of a machine, with its certificate beside it
 //! cluster/server-1/acl.hcl          its settings for ACLs, with its tokens
+//! cluster/server-1/boards.hcl       on servers: turns the encrypted channel for boards on
+//! cluster/server-1/gateway.hcl      on gateways of devices; `acl enable` gives them their rights
 //! ```
 
 use std::{
@@ -28,6 +30,11 @@ use crate::cli::input::credentials;
 pub(in crate::cli) const DEFAULT: &str = "cluster";
 /// The file with the token that may do everything.
 pub(in crate::cli) const MANAGEMENT: &str = "management-token";
+
+/// The config file of a server that turns the encrypted channel for boards on.
+pub(in crate::cli) const CHANNEL_FILE: &str = "boards.hcl";
+/// The config file that makes a machine a gateway of devices.
+pub(in crate::cli) const GATEWAY_FILE: &str = "gateway.hcl";
 
 /// A machine of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +140,19 @@ pub(in crate::cli) fn machines(folder: &Path) -> Vec<String> {
 /// The file cannot be read. The text names it.
 pub(in crate::cli) fn is_server(folder: &Path, machine: &str) -> Result<bool, String> {
     Ok(settings(folder, machine)?["server"] == true)
+}
+
+/// Whether `cluster create -gateway` has made a machine a gateway of devices.
+pub(in crate::cli) fn is_gateway(folder: &Path, machine: &str) -> bool {
+    folder.join(machine).join(GATEWAY_FILE).exists()
+}
+
+/// Whether the `agent.hcl` of a machine has this setting in its block `lictor`.
+///
+/// # Errors
+/// The file cannot be read. The text names it.
+pub(in crate::cli) fn has_own_setting(folder: &Path, machine: &str, key: &str) -> Result<bool, String> {
+    Ok(!settings(folder, machine)?["lictor"][key].is_null())
 }
 
 /// Returns the addresses of the machines by their names.
