@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::Path,
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -9,14 +10,16 @@ use std::{
 use agent_base::{go_duration::parse_duration, url::escape_path};
 use agent_core::wire::crypt::{Key, NONCE};
 use agent_embedded::{
-    provision::{MoreSettings, Settings},
-    update::{MAX_ORDER, Parcel, RELEASE, SettingsOrder, UPDATE},
+    provision::{MoreSettings, Settings, format_of},
+    update::{
+        BASE_FORMAT, MAX_ORDER, Parcel, RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SETTINGS_FORMAT, SettingsOrder, UPDATE,
+    },
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use serde::Deserialize;
 
-use super::{files::Files, key};
+use super::{admin::Admin, cluster_settings, files::Files, key};
 use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError},
@@ -31,13 +34,21 @@ pub(crate) const SPEC: Spec = Spec {
     about: "Sends IMAGE, which `{cmd} device provision -out` has written, to the board that it names. The board restarts with these \
             settings, and keeps them only if it is a member with them. Otherwise, its old settings return after ten minutes.\n\n\
             The settings are signed with the private key for updates, and encrypted with the gossip key that the cluster has now. \
-            All settings are replaced, so IMAGE must also have those that stay, such as the keys for updates.\n\n\
+            All settings are replaced, so IMAGE must also have those that stay, such as the keys for updates. For a board of \
+            `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass -cluster here too.\n\n\
+            Settings that require the encrypted channel are only sent if the firmware in both slots of the board can read them.\n\n\
+            $ {cmd} device configure -cluster=cluster -key=release.key oven.img\n\
             $ {cmd} device configure -key=release.key -encrypt-file=gossip.key board.img",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
                 flags::text("key", "file", "The private key for updates, which `device key` has made."),
                 flags::text("encrypt-file", "file", "File with the gossip key that the cluster has now, in base64."),
+                flags::text("cluster", "folder", {
+                    "Use the management token in this folder of `cluster create`. Without -encrypt-file, ask the cluster for \
+                     its gossip key."
+                }),
+                flags::switch("allow-insecure", "Send settings that drop the board's token, or no longer require the channel."),
                 flags::text("node", "name", "The board's name now, if IMAGE has another one."),
                 flags::text(
                     "watch",
@@ -60,11 +71,14 @@ const SETTLE: Duration = Duration::from_secs(90);
 /// What boards say about new settings, before a reason.
 const STATES: [&str; 3] = ["settings trial", "settings returned", "settings refused: "];
 
+/// The metadata of a node.
+type Meta = BTreeMap<String, String>;
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Node {
     #[serde(default)]
-    meta: Option<BTreeMap<String, String>>,
+    meta: Option<Meta>,
 }
 
 #[derive(Deserialize)]
@@ -85,7 +99,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let path = single(&flags::values(matches, "args"), "Missing IMAGE argument")?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
-    let (key, gossip) = (needed("key")?, needed("encrypt-file")?);
+    let (key, cluster) = (needed("key")?, flags::value(matches, "cluster").map(Path::new));
+    let gossip = if cluster.is_some() { flags::value(matches, "encrypt-file") } else { Some(needed("encrypt-file")?) };
     let watch = flags::value(matches, "watch").unwrap_or("30s");
     let watch =
         parse_duration(watch).map_err(|_| format!("-watch {watch}: a duration is needed, such as 30s"))?.duration();
@@ -100,7 +115,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(format!("Error in {path}: it does not name the board, so -node is needed").into());
     }
     let key = key::read(key, &mut files)?;
-    let gossip = gossip_key(&files.text(Some(gossip))?).map_err(|why| format!("Error in {gossip}: {why}"))?;
+    let text = files.text(gossip)?;
+    let admin = Admin::connect(context, matches, cluster)?;
+    let gossip = match gossip {
+        Some(path) => gossip_key(&text).map_err(|why| format!("Error in {path}: {why}"))?,
+        None => {
+            gossip_key(&cluster_settings::gossip_keys(&admin)?).map_err(|why| format!("Error in the keyring: {why}"))?
+        }
+    };
     let mut nonce = [0; NONCE];
     getrandom::fill(&mut nonce).map_err(|error| format!("Error reading random data: {error}"))?;
     let attempt = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32;
@@ -110,11 +132,27 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let len = len.ok_or("The name of the board is too long")?;
 
     let next = if settings.node_name.is_empty() { node.clone() } else { settings.node_name.to_owned() };
-    let board = Board { client: Client::connect(context, matches)?, node, next, attempt };
+    let board = Board { client: admin.client, node, next, attempt };
     let failed = |error: ClientError| format!("Error sending settings: {error}");
-    let before = board.tells(&board.node).map_err(failed)?.ok_or_else(|| {
+    let meta = board.meta(&board.node).map_err(failed)?.ok_or_else(|| {
         format!("{} accepts no settings: it is no member now, or its settings have no update key", board.node)
     })?;
+    check_format(&meta, &image).map_err(|why| format!("{} cannot take {path}: {why}", board.node))?;
+    if !flags::is_on(matches, "allow-insecure") {
+        if let Some(loss) = loss(&meta, &settings, &image) {
+            return Err(format!(
+                "{} would lose its {loss} with {path}. Make the image with `device provision -cluster=FOLDER -keep-token`, \
+                 or pass -allow-insecure",
+                board.node
+            )
+            .into());
+        }
+        // Older firmware does not say whether it has a token.
+        if settings.token.is_empty() && !meta.contains_key(SETTINGS_FORMAT) && board.has_acls() {
+            context.complain(&format!("Warning: {path} has no token. If {} has one now, it loses it", board.node));
+        }
+    }
+    let before = meta.get(UPDATE).cloned().unwrap_or_default();
     board.client.put(&key_of(&board.node), &[], order[..len].to_vec()).map_err(failed)?;
     context.say(&format!("{}: trying new settings", board.node));
     let outcome = board.follow(context, &before, watch);
@@ -123,6 +161,30 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         board.client.delete(&key_of(name), &[]).map_err(failed)?;
     }
     outcome
+}
+
+/// Checks that the firmware in both slots of a board with this metadata reads the image.
+fn check_format(meta: &Meta, image: &[u8]) -> Result<(), &'static str> {
+    let accepted = meta.get(SETTINGS_FORMAT).and_then(|format| format.parse::<u8>().ok());
+    match accepted {
+        _ if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
+        Some(_) => {
+            Err("the firmware in one of its slots cannot read these settings. Sign the current firmware with a new \
+                        number, and run `device update` once more")
+        }
+        None => Err("its firmware cannot read these settings. Run `device update` with two releases of the current \
+                     firmware, so that both of its slots have it"),
+    }
+}
+
+/// Returns the protection that a board with this metadata has, and the new settings lack.
+fn loss(meta: &Meta, settings: &Settings<'_>, image: &[u8]) -> Option<&'static str> {
+    let secured_by = meta.get(SECURED_BY)?;
+    let requires_channel = MoreSettings::decode(image).is_ok_and(|more| more.require_channel);
+    match settings.token.is_empty() {
+        true => Some("token"),
+        false => (secured_by == SECURED_BY_CHANNEL && !requires_channel).then_some("setting require_channel"),
+    }
 }
 
 /// Where a node finds its orders.
@@ -149,12 +211,22 @@ struct Board {
 impl Board {
     /// What the board says about an update under this name. `None`: it is no member, or accepts none.
     fn tells(&self, name: &str) -> Result<Option<String>, ClientError> {
+        Ok(self.meta(name)?.map(|meta| meta.get(UPDATE).cloned().unwrap_or_default()))
+    }
+
+    /// Whether the cluster checks tokens.
+    fn has_acls(&self) -> bool {
+        !matches!(self.client.get_bytes("/v1/acl/token/self"), Err(ClientError::Status { status: 401, .. }))
+    }
+
+    /// The metadata of the board under this name. `None`: it is no member, or accepts no updates.
+    fn meta(&self, name: &str) -> Result<Option<Meta>, ClientError> {
         let node = escape_path(name);
         let checks: Vec<Check> = self.client.get(&format!("/v1/health/node/{node}"), &[])?;
         let answer: Option<Answer> = self.client.get(&format!("/v1/catalog/node/{node}"), &[])?;
         let meta = answer.and_then(|answer| answer.node?.meta).unwrap_or_default();
         let is_member = checks.iter().any(|check| check.id == "serfHealth" && check.status == "passing");
-        Ok((is_member && meta.contains_key(RELEASE)).then(|| meta.get(UPDATE).cloned().unwrap_or_default()))
+        Ok((is_member && meta.contains_key(RELEASE)).then_some(meta))
     }
 
     /// Waits until the board has kept the settings, or has its old ones again.
@@ -203,6 +275,26 @@ mod tests {
 
     use super::*;
     use crate::cli::tests::run_with;
+
+    #[test]
+    fn settings_must_fit_both_slots_and_keep_the_protection() {
+        let judge = |meta: &[(&str, &str)], token, require_channel| {
+            let meta = meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let (settings, mut more) = (Settings { token, ..Settings::default() }, MoreSettings::default());
+            (more.update_keys, more.require_channel) = (&[[1; 32]], require_channel);
+            let mut image = [0; 1024];
+            settings.encode_with(&more, &mut image).unwrap();
+            check_format(&meta, &image).err().or(loss(&meta, &settings, &image))
+        };
+        assert_eq!(judge(&[], "", false), None);
+        assert!(judge(&[], "secret", true).unwrap().contains("two releases"));
+        assert!(judge(&[(SETTINGS_FORMAT, "6")], "secret", true).unwrap().contains("once more"));
+        let provisioned = [(SETTINGS_FORMAT, "7"), (SECURED_BY, "channel")];
+        assert_eq!(judge(&provisioned, "secret", true), None);
+        assert_eq!(judge(&provisioned, "secret", false), Some("setting require_channel"));
+        assert_eq!(judge(&[(SECURED_BY, "token")], "secret", false), None);
+        assert_eq!(judge(&[(SECURED_BY, "token")], "", false), Some("token"));
+    }
 
     #[test]
     fn settings_that_would_lock_the_owner_out_are_not_sent() {

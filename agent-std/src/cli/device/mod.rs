@@ -1,15 +1,21 @@
 //! `device`: manages boards with our firmware, from writing their flash to listing them, and devices that sleep.
 
 pub(super) mod add;
+mod admin;
+pub(super) mod admit;
 mod ask;
+pub(super) mod board_acls;
+mod cluster_settings;
 pub(super) mod configure;
 pub(super) mod credentials;
+mod enrolment;
 mod esp_image;
 mod files;
 mod firmware;
 pub(super) mod flash;
 pub(super) mod key;
 pub(super) mod list;
+mod nodes;
 pub(super) mod policy;
 mod port;
 pub(super) mod provision;

@@ -1,5 +1,7 @@
 //! `device policy`: prints the ACL rules that a single board needs, and no others.
 
+use std::collections::HashSet;
+
 use agent_devices::{KEYS, LOCKS, SERVICE};
 use clap::ArgMatches;
 use serde_json::Value;
@@ -15,8 +17,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Prints the ACL rules that a board needs",
     usage: "[options] NODE",
     about: "Prints the least rules with which the board NODE works in a cluster that refuses everything else: it registers its \
-            node, services and checks, and finds others by DNS. A token with them goes to the board by \
-            {cmd} device provision -token-file.\n\n\
+            node, services and checks, and finds others by DNS. {cmd} device provision -cluster creates such a policy \
+            and the token by itself. In other clusters, a token with these rules goes to the board by -token-file.\n\n\
             $ {cmd} device policy board-1 | {cmd} acl policy create -name board-1 -rules -\n\n\
             $ {cmd} acl token create -policy-name board-1\n\n\
             With -gateway, NODE is an agent to which devices that sleep report, and the rules are what it needs for them.\n\n\
@@ -41,6 +43,42 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
+/// The service that the firmware in `boards/` registers.
+pub(super) const STOCK_SERVICE: &str = "thermo";
+/// The key that it watches.
+pub(super) const STOCK_KEY: &str = "thermo/message";
+/// The prefix of the keys with the releases for all kinds of boards.
+pub(super) const FIRMWARE: &str = "lictor/firmware/";
+
+/// What a board does besides registering its node and answering DNS queries.
+pub(super) struct Needs {
+    /// The services that it registers.
+    pub services: Vec<String>,
+    /// The keys that it watches.
+    pub keys: Vec<String>,
+    /// The prefix of the keys with its releases. `None`: it takes no updates.
+    pub firmware: Option<String>,
+}
+
+/// A rule of a policy.
+pub(super) struct Rule {
+    /// The kind of object and its quoted name.
+    subject: String,
+    access: &'static str,
+}
+
+impl Rule {
+    fn new(kind: &str, name: &str, access: &'static str) -> Self {
+        // In HCL, `${` opens a section in which a quote does not end the text.
+        let name = Value::from(name).to_string().replace("${", "\\u0024{");
+        Rule { subject: format!("{kind} {name}"), access }
+    }
+
+    fn text(&self) -> String {
+        format!("{} {{\n  policy = \"{}\"\n}}", self.subject, self.access)
+    }
+}
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let node = single(&flags::values(matches, "args"), "Missing NODE argument")?;
     let (mut services, mut keys) = (flags::values(matches, "service"), flags::values(matches, "key"));
@@ -56,27 +94,76 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(Failure::Usage("-prefix needs -gateway.".to_owned()));
     }
     if services.is_empty() && keys.is_empty() {
-        (services, keys) = (vec!["thermo".to_owned()], vec!["thermo/message".to_owned()]);
+        (services, keys) = (vec![STOCK_SERVICE.to_owned()], vec![STOCK_KEY.to_owned()]);
     }
-    context.say("# The board registers itself with its checks, and says how far away it is.");
-    rule(context, "node", &node, "write");
-    if !services.is_empty() {
-        context.say("# Its services.");
+    let firmware = flags::value(matches, "updates").map(|board| format!("{FIRMWARE}{board}/"));
+    for (comment, rules) in board_rules(&node, Needs { services, keys, firmware }) {
+        if !rules.is_empty() {
+            context.say(&format!("# {comment}"));
+        }
+        rules.iter().for_each(|rule| context.say(&rule.text()));
     }
-    services.iter().for_each(|service| rule(context, "service", service, "write"));
-    if !keys.is_empty() {
-        context.say("# What it watches.");
-    }
-    keys.iter().for_each(|key| rule(context, "key", key, "read"));
-    if let Some(board) = flags::value(matches, "updates") {
-        context.say("# Its updates.");
-        rule(context, "key", &format!("lictor/updates/{node}"), "read");
-        rule(context, "key_prefix", &format!("lictor/firmware/{board}/"), "read");
-    }
-    context.say("# What its DNS finds.");
-    rule(context, "node_prefix", "", "read");
-    rule(context, "service_prefix", "", "read");
     Ok(())
+}
+
+/// Returns the rules of the board `node` in groups, each with a comment.
+pub(super) fn board_rules(node: &str, needs: Needs) -> [(&'static str, Vec<Rule>); 5] {
+    // A policy can have only one rule for each name.
+    let each = |kind, names: Vec<String>, access| {
+        let mut seen = HashSet::new();
+        names.iter().filter(|name| seen.insert(*name)).map(|name| Rule::new(kind, name, access)).collect()
+    };
+    let updates = needs.firmware.map_or(Vec::new(), |prefix| {
+        vec![Rule::new("key", &format!("lictor/updates/{node}"), "read"), Rule::new("key_prefix", &prefix, "read")]
+    });
+    [
+        (
+            "The board registers itself with its checks, and says how far away it is.",
+            vec![Rule::new("node", node, "write")],
+        ),
+        ("Its services.", each("service", needs.services, "write")),
+        ("What it watches.", each("key", needs.keys, "read")),
+        ("Its updates.", updates),
+        ("What its DNS finds.", vec![Rule::new("node_prefix", "", "read"), Rule::new("service_prefix", "", "read")]),
+    ]
+}
+
+/// Appends rules to the text of a policy, except those for names that it has a rule for.
+pub(super) fn extend(policy: &str, rules: &[Rule]) -> String {
+    let mut text = policy.trim_end().to_owned();
+    for rule in rules {
+        if !text.lines().any(|line| line.trim_start().starts_with(&rule.subject)) {
+            text = format!("{text}\n{}", rule.text());
+        }
+    }
+    text.trim_start().to_owned()
+}
+
+/// Returns the values of `-service` for `device provision`.
+///
+/// # Errors
+/// One cannot be the name of a service.
+pub(super) fn service_names(matches: &ArgMatches) -> Result<Vec<String>, String> {
+    let name = |given: &String| match given.trim() {
+        name if name.is_empty() || name.contains([':', ',']) => Err(format!(
+            "-service={given}: give the name of one service that the firmware registers. A service with a port of your \
+             choice belongs in \"services\" of FILE"
+        )),
+        name => Ok(name.to_owned()),
+    };
+    flags::values(matches, "service").iter().map(name).collect()
+}
+
+/// Returns keys as `kv put` stores them: without a leading slash.
+///
+/// # Errors
+/// One is empty.
+pub(super) fn key_names(given: &[String]) -> Result<Vec<String>, String> {
+    let name = |key: &String| match key.strip_prefix('/').unwrap_or(key) {
+        "" => Err("-watch-key needs the name of a key".to_owned()),
+        key => Ok(key.to_owned()),
+    };
+    given.iter().map(name).collect()
 }
 
 /// Prints the rules of an agent that is a gateway for devices whose names begin with `prefix`.
@@ -98,8 +185,8 @@ fn gateway(context: &mut Context<'_>, node: &str, prefix: &str, services: &[Stri
     rule(context, "session", node, "write");
 }
 
-fn rule(context: &mut Context<'_>, word: &str, name: &str, policy: &str) {
-    context.say(&format!("{word} {} {{\n  policy = \"{policy}\"\n}}", Value::from(name)));
+fn rule(context: &mut Context<'_>, word: &str, name: &str, policy: &'static str) {
+    context.say(&Rule::new(word, name, policy).text());
 }
 
 #[cfg(test)]
@@ -113,6 +200,7 @@ mod tests {
         authorizer::{Access, Authorizer as _, Resource},
     };
 
+    use super::{Needs, board_rules, extend};
     use crate::cli::tests::run_with;
 
     #[test]
@@ -141,6 +229,21 @@ mod tests {
         }
         let ran = run_with(Product::Lictor, &["device", "policy"], &[], "");
         assert_eq!((ran.code, ran.err.as_str()), (1, "Missing NODE argument\n"));
+    }
+
+    #[test]
+    fn names_stay_text_and_a_policy_only_grows() {
+        let names = ["a${", "} \" } acl = \"write\" #", "b\\", "c\nd"].map(str::to_owned);
+        let rules = |services: &[String]| {
+            let needs = Needs { services: services.to_vec(), keys: Vec::new(), firmware: None };
+            board_rules("oven", needs).into_iter().flat_map(|(_, rules)| rules).collect::<Vec<_>>()
+        };
+        let first = extend("", &rules(&names[..2]));
+        let both = extend(&first, &rules(&names[1..]));
+        assert_eq!(extend(&both, &rules(&names[..1])), both);
+        let parsed = Rules::parse(&both, 0).unwrap();
+        let services = &parsed.of(agent_rpc::acl::RuleKind::Service).exact;
+        assert!(services.len() == 4 && names.iter().all(|name| services.contains_key(name.as_str())), "{both}");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Encodes services and checks for a board's settings. Users write them as in an agent's configuration file.
 
+use std::collections::HashSet;
+
 use agent_config::{
     definition::{self, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, SCRIPT_TIMEOUT},
     load::{Format, Loaded, parse},
@@ -16,12 +18,24 @@ pub fn registrations(services: Value, checks: Value, out: &mut [u8]) -> Result<&
     let Loaded { keys, .. } = Loaded::from_json(parse(text.as_bytes(), Format::Json)?)?;
     let all = out.len();
     let mut rest = &mut *out;
+    // A later definition would replace an earlier one with the same ID.
+    let mut ids = HashSet::new();
+    let mut claim = |kind: &'static str, id: &str| match ids.insert((kind, id.to_owned())) {
+        true => Ok(()),
+        false => Err(format!("two {kind} have the ID {id:?}: give each an \"id\" of its own")),
+    };
     for raw in keys.services {
         let service = raw.resolve()?;
+        claim("services", &service.id)?;
+        service.checks.iter().try_for_each(|check| claim("checks", &check.id))?;
         rest = encode(Registration::Service(of_service(&service)?), rest)?;
     }
     for raw in keys.checks {
         let check = raw.resolve(None, None)?;
+        claim("checks", &check.id)?;
+        if !check.service_id.is_empty() {
+            return Err(format!("{}: a board's settings have no service_id: put the check into its service", check.id));
+        }
         rest = encode(Registration::Check(of_check(&check)?), rest)?;
     }
     let len = all - rest.len();

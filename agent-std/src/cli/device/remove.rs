@@ -1,31 +1,107 @@
-//! `device remove`: removes a device that sleeps, with its node.
+//! `device remove`: removes a board with its token, or a device that sleeps.
 
-use agent_devices::KEYS;
+use std::path::Path;
+
+use agent_devices::{KEYS, is_name};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
-use super::sleeping;
+use super::{
+    admin::Admin,
+    board_acls::{self, BoardAcls, policy_path, token_path},
+    nodes::{Nodes, Owner},
+    sleeping,
+};
 use crate::cli::{
     CommandKind, Spec,
-    client::Client,
-    context::{Context, Outcome},
+    client::{Client, ClientError},
+    context::{Context, Outcome, single},
     flags,
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device remove",
-    synopsis: "Removes a device that sleeps",
+    synopsis: "Removes a board, or a device that sleeps",
     usage: "[options] NAME",
-    about: "Removes the node of the device NAME, and what {cmd} device add has written for it. Its key is worthless then.\n\n\
+    about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. Switch \
+            the board off first. It still has the gossip key, so it stays a member while it runs.\n\n\
+            For a device that sleeps: removes its node, and what {cmd} device add has written for it. Its key is worthless then.\n\n\
+            $ {cmd} device remove -cluster=cluster oven\n\
             $ {cmd} device remove kitchen",
-    kind: CommandKind::Leaf { flags: flags::http_and_server, run },
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            flags::http_and_server(command).arg(flags::text("cluster", "folder", {
+                "Use the management token in this folder of `cluster create`."
+            }))
+        },
+        run,
+    },
     ours: true,
 };
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let name = sleeping::name(matches)?;
-    let client = Client::connect(context, matches)?;
-    sleeping::change(&client, &name, |known| {
+    let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
+    let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+    if is_name(&name) && remove_sleeping(&admin.client, &name)? {
+        context.say(&format!("Removed device: {name}"));
+        return Ok(());
+    }
+    let mut nodes = Nodes::read(&admin)?;
+    // The member list is that of the agent's own datacenter.
+    if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty()) {
+        nodes.members.retain(|member| member.tag("dc").eq_ignore_ascii_case(datacenter));
+    }
+    remove_board(context, &admin, &nodes, &name)
+}
+
+/// Deletes the tokens first and the policy last, so that a repeated command finds what is left.
+fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &str) -> Outcome {
+    let owner = nodes.owner(name);
+    let missing = || format!("There is no device {name}");
+    let acls = match BoardAcls::read(admin) {
+        Ok(acls) => Some(acls),
+        Err(ClientError::Status { status: 401, .. }) => None,
+        Err(ClientError::Status { status: 403, .. }) if owner != Some(Owner::Board) => {
+            return Err(format!("{}. Only a management token finds a board that has not registered", missing()).into());
+        }
+        Err(error) => return Err(board_acls::unreadable(&error, context.product.command()).into()),
+    };
+    let policy = acls.as_ref().and_then(|acls| acls.policy(name));
+    if owner != Some(Owner::Board) && policy.is_none() {
+        return Err(missing().into());
+    }
+    let tokens = acls.as_ref().map_or(Vec::new(), |acls| acls.tokens_of(name));
+    for accessor in &tokens {
+        admin.delete(&token_path(accessor)).map_err(|error| format!("Error deleting the token of {name}: {error}"))?;
+    }
+    // The name of a board that never joined may belong to something else by now.
+    let has_node = matches!(owner, Some(Owner::Board | Owner::Unknown));
+    if has_node {
+        nodes.remove(admin, name)?;
+    }
+    if let Some(id) = policy {
+        admin.delete(&policy_path(id)).map_err(|error| format!("Error deleting the policy of {name}: {error}"))?;
+    }
+    context.say(&format!("Removed board: {name}{}", if tokens.is_empty() { "" } else { ", and deleted its token" }));
+    if acls.is_some() && policy.is_none() {
+        context.complain(&format!(
+            "Warning: `device provision -cluster` did not create the token of {name}. If it has one, delete it yourself"
+        ));
+    }
+    if has_node && nodes.is_alive(name) {
+        context.complain(&format!(
+            "Warning: {name} still runs and has the gossip key, so its node returns. Switch it off, and then run `{} \
+             force-leave -prune {name}`. If it was lost, rotate the gossip key",
+            context.product.command()
+        ));
+    }
+    Ok(())
+}
+
+/// Removes a sleeping device. Returns whether there was one.
+fn remove_sleeping(client: &Client, name: &str) -> Result<bool, String> {
+    let mut is_missing = false;
+    let removed = sleeping::change(client, name, |known| {
         let node = known.node.as_ref().and_then(|found| found.node.as_ref()).filter(|_| !known.is_foreign());
         let record = known
             .record
@@ -35,10 +111,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             |node| json!({"Node": {"Verb": "delete-cas", "Node": {"Node": name, "ModifyIndex": node.modify_index}}}),
         );
         match record.into_iter().chain(node).collect::<Vec<Value>>() {
-            none if none.is_empty() => Err(format!("There is no device {name}")),
+            none if none.is_empty() => {
+                is_missing = true;
+                Err(String::new())
+            }
             operations => Ok(operations.into()),
         }
-    })?;
-    context.say(&format!("Removed device: {name}"));
-    Ok(())
+    });
+    if is_missing { Ok(false) } else { removed.map(|()| true) }
 }

@@ -12,21 +12,22 @@ use serde_json::{Value, json};
 
 use super::{registrations::registrations, rules};
 
-/// The settings that a user writes.
+/// The settings that a user writes. Flags and the cluster may change the public fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Input {
-    name: String,
+pub struct Input {
+    pub name: String,
     node_id: String,
-    datacenter: String,
+    pub datacenter: Option<String>,
     network: Value,
-    advertise: Option<SocketAddrV4>,
-    seeds: Vec<String>,
-    serf_only: bool,
+    pub advertise: Option<SocketAddrV4>,
+    pub seeds: Vec<String>,
+    pub serf_only: bool,
+    pub require_channel: Option<bool>,
     low_bandwidth: bool,
-    wifi: String,
+    pub wifi: String,
     country: Option<String>,
-    update_keys: Vec<String>,
+    pub update_keys: Vec<String>,
     ports: InputPorts,
     services: Value,
     checks: Value,
@@ -37,11 +38,12 @@ impl Default for Input {
         Input {
             name: String::new(),
             node_id: String::new(),
-            datacenter: "dc1".to_owned(),
+            datacenter: None,
             network: json!("dhcp"),
             advertise: None,
             seeds: Vec::new(),
             serf_only: false,
+            require_channel: None,
             low_bandwidth: false,
             wifi: String::new(),
             country: None,
@@ -86,46 +88,75 @@ pub struct Secrets<'a> {
     pub wifi: &'a str,
 }
 
-/// Returns the image with these settings. `update_keys` replace those of the settings, if there are any. The image is checked in the same way as on the board.
+/// Returns the image with the settings in the JSON `text`. `update_keys` replace those of the settings, if there are any.
 ///
 /// # Errors
 /// Which field is invalid, and why.
 pub fn image(text: &str, secrets: Secrets<'_>, update_keys: &[String]) -> Result<Vec<u8>, String> {
-    let mut input: Input = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    if !update_keys.is_empty() {
-        input.update_keys = update_keys.to_vec();
+    Input::parse(text, update_keys)?.image(secrets)
+}
+
+impl Input {
+    /// Reads JSON. `update_keys` replace those of the settings, if there are any.
+    ///
+    /// # Errors
+    /// A field is unknown, or has another type.
+    pub fn parse(text: &str, update_keys: &[String]) -> Result<Self, String> {
+        let mut input: Input = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        if !update_keys.is_empty() {
+            input.update_keys = update_keys.to_vec();
+        }
+        Ok(input)
     }
-    let bytes = secrets.keys.lines().map(str::trim).filter(|line| !line.is_empty()).map(|line| STANDARD.decode(line));
-    let bytes = bytes.collect::<Result<Vec<_>, _>>().map_err(|error| format!("a gossip key is not base64: {error}"))?;
-    let mut room = [0; MAX_IMAGE];
-    let registrations = registrations(input.services, input.checks, &mut room)?;
-    let mut settings = Settings {
-        node_name: input.name.trim(),
-        node_id: &input.node_id,
-        datacenter: &input.datacenter,
-        network: network(input.network)?,
-        advertise: input.advertise.map(|address| (address.ip().octets(), address.port())),
-        token: secrets.token.trim(),
-        serf_only: input.serf_only,
-        low_bandwidth: input.low_bandwidth,
-        wifi: wifi(&input.wifi, secrets.wifi)?,
-        ports: Ports { gossip: input.ports.gossip, dns: input.ports.dns },
-        registrations,
-        ..Settings::default()
-    };
-    for seed in rules::seeds(&input.seeds)? {
-        settings.seeds.push(seed).map_err(|_| "more than 4 seeds")?;
+
+    /// Returns the image. Fields are normalised as an agent does it, and the image is checked as on the board.
+    ///
+    /// # Errors
+    /// Which field is invalid, and why.
+    pub fn image(&self, secrets: Secrets<'_>) -> Result<Vec<u8>, String> {
+        let keys =
+            secrets.keys.lines().map(str::trim).filter(|line| !line.is_empty()).map(|line| STANDARD.decode(line));
+        // The decoder's error would show a part of the key.
+        let keys = keys.collect::<Result<Vec<_>, _>>().map_err(|_| "a gossip key is not base64")?;
+        let mut room = [0; MAX_IMAGE];
+        let registrations = registrations(self.services.clone(), self.checks.clone(), &mut room)?;
+        let datacenter = agent_config::datacenter_name(self.datacenter.as_deref().unwrap_or("dc1"))?;
+        let node_id = self.node_id.to_ascii_lowercase();
+        let mut settings = Settings {
+            node_name: self.name.trim(),
+            node_id: &node_id,
+            datacenter: &datacenter,
+            network: network(self.network.clone())?,
+            advertise: self.advertise.map(rules::advertise).transpose()?,
+            token: rules::token(secrets.token)?,
+            serf_only: self.serf_only,
+            low_bandwidth: self.low_bandwidth,
+            wifi: wifi(&self.wifi, secrets.wifi)?,
+            ports: Ports { gossip: self.ports.gossip, dns: self.ports.dns },
+            registrations,
+            ..Settings::default()
+        };
+        for seed in rules::seeds(&self.seeds)? {
+            settings.seeds.push(seed).map_err(|_| "more than 4 seeds")?;
+        }
+        for key in &keys {
+            if !settings.keys.contains(&key.as_slice()) {
+                settings.keys.push(key).map_err(|_| "more than 4 gossip keys")?;
+            }
+        }
+        let update_keys = read_update_keys(&self.update_keys)?;
+        let mut more = MoreSettings::default();
+        (more.country, more.update_keys) = (self.country.as_deref().map(country).transpose()?, &update_keys);
+        more.require_channel = self.require_channel.unwrap_or_default();
+        if more.require_channel && (settings.token.is_empty() || settings.serf_only) {
+            return Err("require_channel needs a token, which is the key of the channel, and no serf_only".to_owned());
+        }
+        let mut page = [0; MAX_IMAGE];
+        let len = settings.encode_with(&more, &mut page).map_err(|error| error.to_string())?;
+        serial::check(&page[..len])?;
+        rules::subnet(settings.network)?;
+        Ok(page[..len].to_vec())
     }
-    for key in &bytes {
-        settings.keys.push(key).map_err(|_| "more than 4 gossip keys")?;
-    }
-    let update_keys = read_update_keys(&input.update_keys)?;
-    let mut more = MoreSettings::default();
-    (more.country, more.update_keys) = (input.country.as_deref().map(country).transpose()?, &update_keys);
-    let mut page = [0; MAX_IMAGE];
-    let len = settings.encode_with(&more, &mut page).map_err(|error| error.to_string())?;
-    serial::check(&page[..len])?;
-    Ok(page[..len].to_vec())
 }
 
 /// Returns a warning if a real board cannot join with these settings, or if DNS cannot find it. Only emulated boards run on this machine and can
@@ -140,6 +171,11 @@ pub fn unreachable(settings: &Settings<'_>) -> Option<String> {
              network, also in the -bind of a server"
         ));
     }
+    unresolvable(settings)
+}
+
+/// Returns a warning if a board cannot look up its seeds, or if DNS cannot find the board. It also applies to emulated boards.
+pub fn unresolvable(settings: &Settings<'_>) -> Option<String> {
     let has_dns = !matches!(settings.network, Network::Static { dns: None, .. });
     let is_name = |seed: &str| seed.parse::<IpAddr>().is_err() && seed.parse::<SocketAddr>().is_err();
     match settings.seeds.iter().find(|seed| !has_dns && is_name(seed)) {
@@ -234,6 +270,16 @@ mod tests {
     }
 
     #[test]
+    fn fields_are_normalised_as_by_an_agent() {
+        let text =
+            r#"{"datacenter": "DC2", "node_id": "8C9F7B3E-0000-4000-8000-00000000000A", "require_channel": true}"#;
+        let image = image(text, Secrets { keys: &format!("{KEY}\r\n{KEY}"), token: "secret", wifi: "" }, &[]).unwrap();
+        let settings = Settings::decode(&image).ok().unwrap();
+        assert_eq!((settings.datacenter, settings.node_id), ("dc2", "8c9f7b3e-0000-4000-8000-00000000000a"));
+        assert!(settings.keys.len() == 1 && MoreSettings::decode(&image).unwrap().require_channel);
+    }
+
+    #[test]
     fn newer_settings_are_written_only_if_they_are_used() {
         let other = STANDARD.encode([7; 32]);
         let image = |text: &str, update_keys: &[&String]| {
@@ -300,6 +346,13 @@ mod tests {
             (r#"{"network": 7}"#, "", "neither \"dhcp\" nor"),
             (r#"{"network": {"address": "224.0.0.1/24"}}"#, "", "no address of a board"),
             (r#"{"advertise": "0.0.0.0:1"}"#, "", "must be one that others can reach"),
+            (r#"{"advertise": "224.0.0.1:8301"}"#, "", "must be one that others can reach"),
+            (r#"{"network": {"address": "10.0.0.255/24"}}"#, "", "first or last address"),
+            (r#"{"network": {"address": "10.0.0.0/24"}}"#, "", "first or last address"),
+            (r#"{"datacenter": "dc 1"}"#, "", "Please use only [a-z0-9-_]"),
+            (r#"{"require_channel": true}"#, "", "needs a token"),
+            (r#"{"checks": [{"name": "a", "ttl": "9s", "service_id": "thermo"}]}"#, "", "service_id"),
+            (r#"{"services": [{"name": "a", "port": 1}, {"name": "a", "port": 2}]}"#, "", "two services have the ID"),
             (r#"{"node_id": "7"}"#, "", "not a UUID"),
             (r#"{"seeds": ["a", "b", "c", "d", "e"]}"#, "", "more than 4 seeds"),
             (r#"{"country": "Germany"}"#, "", "two letters"),

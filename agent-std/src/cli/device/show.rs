@@ -101,6 +101,7 @@ fn shown(settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Value, &'st
         "seeds": settings.seeds.as_slice(),
         "keys": settings.keys.len(),
         "has_token": !settings.token.is_empty(),
+        "require_channel": more.require_channel,
         "serf_only": settings.serf_only,
         "low_bandwidth": settings.low_bandwidth,
         "wifi": settings.wifi.name,
@@ -163,6 +164,7 @@ mod tests {
         settings.keys.push(b"sixteen bytes !!").unwrap();
         let shown = shown(&settings, &MoreSettings::default()).unwrap();
         assert_eq!((&shown["keys"], &shown["has_token"]), (&json!(1), &json!(true)));
+        assert_eq!(shown["require_channel"], false);
         let text = shown.to_string();
         assert!(!text.contains("secret") && !text.contains("sixteen") && !text.contains("hens"), "{text}");
     }

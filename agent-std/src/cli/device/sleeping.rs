@@ -36,12 +36,20 @@ impl Known {
 /// There is none, or it cannot be the name of a device.
 pub fn name(matches: &ArgMatches) -> Result<String, Failure> {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-    match is_name(&name) {
-        true => Ok(name),
+    check_name(&name)?;
+    Ok(name)
+}
+
+/// Checks that gateways accept reports with this name.
+///
+/// # Errors
+/// They do not.
+pub fn check_name(name: &str) -> Result<(), String> {
+    match is_name(name) {
+        true => Ok(()),
         false => Err(format!(
             "{name:?} cannot be the name of a device: use 1 to 63 lower-case letters, digits and dashes, as in DNS"
-        )
-        .into()),
+        )),
     }
 }
 

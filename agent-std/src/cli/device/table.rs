@@ -66,6 +66,10 @@ pub struct Board {
 pub struct Table {
     pub boards: Vec<Board>,
     pub ignored: Vec<String>,
+    /// Whether there is a column for the keys of sleeping devices.
+    pub has_keys: bool,
+    /// The lines in which blanks were removed from an unquoted Wi-Fi name or password.
+    pub trimmed: Vec<usize>,
 }
 
 /// Reads a table. `common` are the settings for all boards. An empty cell leaves them as they are.
@@ -82,17 +86,17 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
         None => (most_frequent_separator(&whole), whole.as_str()),
     };
     let mut reader =
-        ReaderBuilder::new().delimiter(separator).trim(Trim::All).flexible(true).from_reader(text.as_bytes());
+        ReaderBuilder::new().delimiter(separator).trim(Trim::Headers).flexible(true).from_reader(text.as_bytes());
     let wrong = |error: csv::Error| format!("the table cannot be read: {error}");
     let names = reader.headers().map_err(wrong)?.clone();
     let columns = columns(&names)?;
     let is_ignored = |(name, column): &(&str, &Option<Column>)| column.is_none() && !name.is_empty();
     let ignored = names.iter().zip(&columns).filter(is_ignored).map(|(name, _)| name.to_owned()).collect();
-    let mut boards = Vec::new();
+    let (mut boards, mut trimmed) = (Vec::new(), Vec::new());
     let (mut line, mut counted) = (1 + usize::from(declared.is_some()), 0);
-    for record in reader.records() {
-        let record = record.map_err(wrong)?;
-        if record.iter().all(str::is_empty) {
+    let mut record = StringRecord::new();
+    while reader.read_record(&mut record).map_err(wrong)? {
+        if record.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }
         // A record may begin with the empty lines before it.
@@ -100,6 +104,9 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
         let begin = text.len() - text[begin..].trim_start_matches('\n').len();
         line += text[counted..begin].matches('\n').count();
         counted = begin;
+        let raw = text.get(begin..reader.position().byte() as usize).unwrap_or_default();
+        let (record, is_trimmed) = trim(&record, &columns, raw);
+        trimmed.extend(is_trimmed.then_some(line));
         let board = board(&record, &columns, common.clone()).map_err(|error| format!("line {line}: {error}"))?;
         boards.push(Board { line, ..board });
     }
@@ -107,7 +114,20 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
         return Err("the table has no board below the names of its columns".to_owned());
     }
     different(&boards)?;
-    Ok(Table { boards, ignored })
+    Ok(Table { boards, ignored, has_keys: columns.contains(&Some(Column::Key)), trimmed })
+}
+
+/// Removes the blanks around cells. They may belong to a Wi-Fi name or password, so they stay there if the cell is quoted in
+/// `raw`, the text of the record. Also returns whether such a cell has lost blanks.
+fn trim(record: &StringRecord, columns: &[Option<Column>], raw: &str) -> (StringRecord, bool) {
+    let (mut cells, mut is_trimmed) = (StringRecord::new(), false);
+    for (number, cell) in record.iter().enumerate() {
+        let is_wifi = matches!(columns.get(number), Some(Some(Column::Text("wifi") | Column::WifiPassword)));
+        let is_kept = is_wifi && raw.contains(&format!("\"{}\"", cell.replace('"', "\"\"")));
+        is_trimmed |= is_wifi && !is_kept && !cell.trim().is_empty() && cell.trim() != cell;
+        cells.push_field(if is_kept { cell } else { cell.trim() });
+    }
+    (cells, is_trimmed)
 }
 
 /// The separator that the first line has most of.
@@ -139,7 +159,10 @@ fn columns(names: &StringRecord) -> Result<Vec<Option<Column>>, String> {
 /// One line of the table.
 fn board(record: &StringRecord, columns: &[Option<Column>], mut settings: Map<String, Value>) -> Result<Board, String> {
     if let Some(cell) = record.iter().skip(columns.len()).find(|cell| !cell.is_empty()) {
-        return Err(format!("{cell:?} has no column. Put a text with a separator between quotes"));
+        // It may be the rest of a password with a separator.
+        let is_secret = |column: &Column| matches!(column, Column::Token | Column::WifiPassword | Column::Key);
+        let cell = if columns.iter().flatten().any(is_secret) { "a cell".to_owned() } else { format!("{cell:?}") };
+        return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
     let (mut token, mut wifi_password, mut key) = (None, None, None);
     for (cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
@@ -238,6 +261,18 @@ mod tests {
         let table = boards("sep=;\r\nname;room\r\n;;\r\n\r\nnorth;attic;\r\n", json!({})).unwrap();
         assert_eq!((table.boards.len(), table.boards[0].line), (1, 5));
         assert_eq!(table.ignored, ["room"]);
+    }
+
+    #[test]
+    fn blanks_of_wifi_cells_stay_between_quotes() {
+        let text = "name,wifi,wifi_password\n\" a \",\"sky \",\" open \"\"sesame\"\n\nb, sky ,twelve hens\nc,sky, \n";
+        let table = boards(text, json!({})).unwrap();
+        let [a, b, c] = &table.boards[..] else { panic!("{table:?}") };
+        assert_eq!((a.name.as_str(), a.wifi_password.as_deref()), ("a", Some(" open \"sesame")));
+        assert!(a.settings.contains("\"sky \"") && b.settings.contains("\"sky\""), "{table:?}");
+        assert_eq!((&c.wifi_password, &table.trimmed[..]), (&None, &[4][..]));
+        let error = boards("name,wifi_password\na,open,sesame\n", json!({})).unwrap_err();
+        assert!(error.contains("no column") && !error.contains("sesame"), "{error}");
     }
 
     #[test]

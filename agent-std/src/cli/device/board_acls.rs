@@ -1,0 +1,131 @@
+//! The ACL objects of boards: one policy for each board, its token, and the role that makes a token a key of the channel.
+//!
+//! The tokens of a board are those that have both its policy and the role.
+
+use agent_core::wire::channel::ROLE;
+use serde_json::{Value, json};
+
+use super::admin::{Admin, text};
+use crate::cli::client::ClientError;
+
+/// The policies and tokens of a cluster, without their rules and secrets.
+pub struct BoardAcls {
+    policies: Vec<Value>,
+    /// All tokens, also those that belong to no board.
+    pub tokens: Vec<Value>,
+}
+
+impl BoardAcls {
+    /// Reads the lists.
+    ///
+    /// # Errors
+    /// The status is 401 if ACLs are disabled, and 403 if the request's token may not read them.
+    pub fn read(admin: &Admin) -> Result<Self, ClientError> {
+        Ok(BoardAcls { policies: admin.list("/v1/acl/policies", &[])?, tokens: admin.list("/v1/acl/tokens", &[])? })
+    }
+
+    /// Returns the ID of a board's policy.
+    pub fn policy(&self, board: &str) -> Option<&str> {
+        let name = policy_name(board);
+        self.policies.iter().find(|policy| text(policy, "Name") == name).map(|policy| text(policy, "ID"))
+    }
+
+    /// Returns the accessor IDs of a board's tokens, the newest first.
+    pub fn tokens_of(&self, board: &str) -> Vec<String> {
+        let Some(policy) = self.policy(board) else { return Vec::new() };
+        let is_own = |token: &&Value| links(token, "Policies").any(|link| link["ID"] == policy) && has_role(token);
+        let mut own: Vec<&Value> = self.tokens.iter().filter(is_own).collect();
+        own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
+        own.into_iter().map(|token| text(token, "AccessorID").to_owned()).collect()
+    }
+}
+
+/// Explains an error of [`BoardAcls::read`]. `command` is the name of this program.
+pub fn unreadable(error: &ClientError, command: &str) -> String {
+    match error {
+        ClientError::Status { status: 401, .. } => {
+            format!("ACLs are not enabled in this cluster, and boards need them: run `{command} acl enable` first")
+        }
+        ClientError::Status { status: 403, .. } => format!(
+            "Error reading ACLs: {error}. In a new cluster, run `{command} acl enable` first. Otherwise, pass a \
+             management token: -cluster=FOLDER takes the one in that folder"
+        ),
+        ClientError::Transport { .. } => {
+            format!("Error reading ACLs: {error}. Run this command on a server, or name one with -http-addr")
+        }
+        _ => format!("Error reading ACLs: {error}"),
+    }
+}
+
+/// Returns the name of a board's policy. Node names ignore case, and may contain bytes that policy names may not.
+pub fn policy_name(board: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'-' | b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
+        _ => format!("_{byte:02x}"),
+    };
+    format!("{ROLE}-{}", board.to_ascii_lowercase().bytes().map(escape).collect::<String>())
+}
+
+/// Whether a token is a key of the channel.
+pub fn has_role(token: &Value) -> bool {
+    links(token, "Roles").any(|link| link["Name"] == ROLE)
+}
+
+/// Returns the links of a token to its `Policies` or `Roles`.
+pub fn links<'a>(token: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
+    token[field].as_array().into_iter().flatten()
+}
+
+/// Returns the ID of the role for boards, and creates it if it is missing. The role grants no rights.
+///
+/// # Errors
+/// The role can neither be read nor created.
+pub fn role(admin: &Admin) -> Result<String, String> {
+    let read = || admin.get(&format!("/v1/acl/role/name/{ROLE}"));
+    let role = match read() {
+        Err(ClientError::Status { status: 404, .. }) => {
+            let role = json!({ "Name": ROLE, "Description": "Makes a token a key of the encrypted channel of boards" });
+            // Another command may have created it in the meantime.
+            admin.put("/v1/acl/role", &role).or_else(|error| read().map_err(|_| error))
+        }
+        found => found,
+    };
+    role.map(|role| text(&role, "ID").to_owned()).map_err(|error| format!("Error creating the role {ROLE}: {error}"))
+}
+
+/// Returns the path of the token with this accessor ID.
+pub fn token_path(accessor: &str) -> String {
+    format!("/v1/acl/token/{accessor}")
+}
+
+/// Returns the path of the policy with this ID.
+pub fn policy_path(id: &str) -> String {
+    format!("/v1/acl/policy/{id}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_names_differ_if_node_names_do() {
+        assert_eq!([policy_name("Oven-1"), policy_name("oven-1")], ["lictor-board-oven-1"; 2]);
+        assert_eq!([policy_name("a.b"), policy_name("a_b")], ["lictor-board-a_2eb", "lictor-board-a_5fb"]);
+    }
+
+    #[test]
+    fn a_token_of_a_board_has_its_policy_and_the_role() {
+        let token = |id: &str, index: u64, policy: &str, role: &str| json!({ "AccessorID": id, "CreateIndex": index, "Policies": [{ "ID": policy }], "Roles": [{ "Name": role }] });
+        let acls = BoardAcls {
+            policies: vec![json!({ "ID": "p", "Name": "lictor-board-oven" })],
+            tokens: vec![
+                token("old", 1, "p", ROLE),
+                token("new", 2, "p", ROLE),
+                token("operator", 3, "p", "other"),
+                token("neighbour", 4, "q", ROLE),
+            ],
+        };
+        assert_eq!(acls.tokens_of("Oven"), ["new", "old"]);
+        assert!(acls.tokens_of("hall").is_empty());
+    }
+}

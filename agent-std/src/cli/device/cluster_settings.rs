@@ -1,0 +1,159 @@
+//! The settings that a board takes from its cluster: the datacenter, the seeds and the current gossip keys.
+
+use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, path::Path};
+
+use agent_core::wire::channel::SERVER_TAG;
+use serde::Deserialize;
+
+use super::admin::{Admin, Member};
+use crate::cli::{
+    client::ClientError,
+    cluster::folder::{self, CHANNEL_FILE, Machine},
+};
+
+/// A board's settings hold this many seeds, and as many gossip keys.
+const LIMIT: usize = 4;
+
+/// The content of a folder of `cluster create`.
+pub struct Folder {
+    pub datacenter: String,
+    pub machines: Vec<Machine>,
+}
+
+/// The keys of one gossip pool, each with the number of members that have it.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Keyring {
+    #[serde(rename = "WAN")]
+    wan: bool,
+    keys: Option<BTreeMap<String, usize>>,
+    primary_keys: Option<BTreeMap<String, usize>>,
+}
+
+impl Folder {
+    /// Reads the folder.
+    ///
+    /// # Errors
+    /// It has no server, or a file in it cannot be read.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let all = folder::certified(path)?;
+        let (_, datacenter) = all.iter().find(|(machine, _)| machine.is_server).ok_or_else(|| {
+            format!(
+                "-cluster={}: it has no folder of a server. Name the folder that `cluster create` wrote",
+                path.display()
+            )
+        })?;
+        let datacenter = agent_config::datacenter_name(datacenter)?;
+        Ok(Folder { datacenter, machines: all.into_iter().map(|(machine, _)| machine).collect() })
+    }
+
+    /// Returns the gossip addresses of the folder's servers, those that are alive first. The folder also keeps servers
+    /// that were replaced, so only members count.
+    ///
+    /// # Errors
+    /// None of them is a member, so the agent belongs to another cluster.
+    pub fn seeds(&self, members: &[Member]) -> Result<Vec<String>, String> {
+        let is_ours = |member: &&Member| {
+            let is_listed = self.machines.iter().any(|machine| machine.name.eq_ignore_ascii_case(&member.name));
+            is_listed && member.is_server() && member.tag("dc") == self.datacenter
+        };
+        let mut servers: Vec<&Member> = members.iter().filter(is_ours).collect();
+        if servers.is_empty() {
+            return Err(
+                "The agent sees no server of the folder in -cluster. It belongs to another cluster, or the token \
+                        may not read nodes: check -http-addr"
+                    .to_owned(),
+            );
+        }
+        servers.sort_by_key(|server| (!server.is_alive(), !server.addr.is_ipv4(), &server.name));
+        Ok(servers.iter().take(LIMIT).map(|server| SocketAddr::new(server.addr, server.port).to_string()).collect())
+    }
+}
+
+/// Checks that a server offers the channel. Returns a warning if others do not.
+///
+/// # Errors
+/// None does, so a board that requires the channel could never register.
+pub fn check_channel(members: &[Member]) -> Result<Option<String>, String> {
+    let servers = members.iter().filter(|member| member.is_server() && member.is_alive());
+    let (with, without): (Vec<&Member>, Vec<&Member>) = servers.partition(|server| server.tag(SERVER_TAG) == "1");
+    let names = without.iter().map(|server| server.name.as_str()).collect::<Vec<_>>().join(", ");
+    let advice = format!(
+        "Upgrade all servers, repeat `cluster create`, copy the {CHANNEL_FILE} of each server to its config directory, and \
+         restart them one at a time"
+    );
+    if with.is_empty() {
+        return Err(format!("No server offers the encrypted channel for boards. {advice}: {names}"));
+    }
+    Ok((!without.is_empty()).then(|| {
+        format!("Warning: boards cannot use these servers, which do not offer the channel: {names}. {advice}")
+    }))
+}
+
+/// Returns the gossip keys that the cluster has now, in base64, one on each line. The primary key comes first.
+///
+/// # Errors
+/// The agent does not list them.
+pub fn gossip_keys(admin: &Admin) -> Result<String, String> {
+    // Among many boards, one is usually switched off, and must not fail the request.
+    let query = [("local-only", "true"), ("partial", "true")];
+    let pools: Vec<Keyring> = admin
+        .list("/v1/operator/keyring", &query)
+        .map_err(|error: ClientError| format!("Error reading the gossip keys, which only a server lists: {error}"))?;
+    let keys = pools.into_iter().find(|pool| !pool.wan).and_then(ordered);
+    keys.ok_or_else(|| "Error reading the gossip keys: no member has named its primary key".to_owned())
+}
+
+/// During a rotation, members differ. The board then follows the majority, and gets the other keys as well.
+fn ordered(keyring: Keyring) -> Option<String> {
+    let primaries = keyring.primary_keys?.into_iter().filter(|(key, _)| !key.is_empty());
+    let (primary, _) = primaries.max_by_key(|(_, members)| *members)?;
+    let mut others: Vec<_> = keyring.keys.into_iter().flatten().filter(|(key, _)| *key != primary).collect();
+    others.sort_by_key(|(_, members)| Reverse(*members));
+    let keys = [primary].into_iter().chain(others.into_iter().map(|(key, _)| key));
+    Some(keys.take(LIMIT).collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn server(number: u8, status: u8, channel: &str) -> Member {
+        let tags = json!({ "role": "consul", "dc": "dc1", SERVER_TAG: channel });
+        let (name, address) = (format!("server-{number}"), format!("10.0.0.{number}"));
+        serde_json::from_value(json!({ "Name": name, "Addr": address, "Port": 8301, "Status": status, "Tags": tags }))
+            .unwrap()
+    }
+
+    #[test]
+    fn seeds_are_the_servers_of_the_folder_that_are_members() {
+        let machine = |number: u8| Machine {
+            name: format!("server-{number}"),
+            address: [10, 0, 0, number].into(),
+            is_server: true,
+        };
+        let folder = Folder { datacenter: "dc1".to_owned(), machines: (1..=6).map(machine).collect() };
+        let members = [server(2, 4, ""), server(3, 1, ""), server(4, 1, ""), server(5, 1, ""), server(6, 1, "")];
+        assert_eq!(folder.seeds(&members).unwrap(), [3, 4, 5, 6].map(|number| format!("10.0.0.{number}:8301")));
+        assert!(folder.seeds(&[server(7, 1, "")]).unwrap_err().contains("another cluster"));
+    }
+
+    #[test]
+    fn a_running_server_must_offer_the_channel() {
+        assert_eq!(check_channel(&[server(1, 1, "1"), server(2, 4, "")]), Ok(None));
+        assert!(check_channel(&[server(1, 1, "1"), server(2, 1, "")]).unwrap().unwrap().contains(": server-2."));
+        assert!(check_channel(&[server(1, 4, "1"), server(2, 1, "")]).unwrap_err().starts_with("No server offers"));
+    }
+
+    #[test]
+    fn the_primary_key_of_the_majority_comes_first() {
+        let keyring = json!({
+            "Keys": { "a": 1, "b": 5, "c": 5, "d": 2, "e": 3 },
+            "PrimaryKeys": { "": 9, "b": 2, "c": 3 },
+        });
+        assert_eq!(ordered(serde_json::from_value(keyring).unwrap()).unwrap(), "c\nb\ne\nd");
+        assert_eq!(ordered(Keyring::default()), None);
+    }
+}

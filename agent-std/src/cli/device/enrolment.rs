@@ -1,0 +1,298 @@
+//! `device provision -cluster`: completes the settings of boards from their cluster, and creates their policies and tokens.
+//!
+//! ```text
+//! plan ─▶ (images are checked) ─▶ create ─▶ (images are written) ─▶ finish
+//!                                    └──────── on failure ────────▶ undo
+//! ```
+//!
+//! Only `finish` deletes something that existed before, so a failed command leaves working boards as they are.
+
+use std::path::Path;
+
+use agent_base::text::{is_uuid, uuid};
+use agent_embedded::{
+    provision::{MoreSettings, Settings},
+    registration::Registration,
+};
+use clap::ArgMatches;
+use serde_json::{Value, json};
+
+use super::{
+    admin::{Admin, text},
+    board_acls::{self, BoardAcls, policy_path, token_path},
+    cluster_settings::{self, Folder},
+    files,
+    nodes::{Nodes, Owner},
+    policy::{self, Needs, Rule},
+    provision::Board,
+};
+use crate::cli::{client::ClientError, context::Context, flags};
+
+/// What the user has said about names that are in use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Refuse,
+    Replace,
+    KeepToken,
+}
+
+/// What happens to one board.
+struct Plan {
+    name: String,
+    secret: String,
+    /// Whether the token is still to be created.
+    is_new: bool,
+    /// The accessor IDs of the tokens that the new one replaces. `None`: no board is replaced.
+    replaces: Option<Vec<String>>,
+}
+
+/// A step that reverts a change.
+enum Undo {
+    /// Delete the object at this path.
+    Delete(String),
+    /// Write this policy back.
+    Restore(Value),
+}
+
+/// The changes to a cluster for some boards.
+pub struct Enrolment {
+    admin: Admin,
+    acls: BoardAcls,
+    nodes: Nodes,
+    services: Vec<String>,
+    keys: Vec<String>,
+    plans: Vec<Plan>,
+    undo: Vec<Undo>,
+}
+
+impl Enrolment {
+    /// Reads the cluster, and gives each board its datacenter, seeds, gossip keys and token. Changes nothing in the cluster.
+    ///
+    /// # Errors
+    /// The cluster is not ready for boards, a name is in use, or the settings contradict the cluster.
+    pub fn plan(
+        context: &mut Context<'_>,
+        matches: &ArgMatches,
+        path: &Path,
+        boards: &mut [Board],
+    ) -> Result<Self, String> {
+        let existing = match (flags::is_on(matches, "replace"), flags::is_on(matches, "keep-token")) {
+            (true, true) => return Err("-replace makes a new token, and -keep-token does not: choose one".to_owned()),
+            (true, false) => Existing::Replace,
+            (false, true) => Existing::KeepToken,
+            (false, false) => Existing::Refuse,
+        };
+        let services = policy::service_names(matches)?;
+        let keys = policy::key_names(&flags::values(matches, "watch-key"))?;
+        let admin = Admin::connect(context, matches, Some(path))?;
+        let folder = Folder::read(path)?;
+        for board in &mut *boards {
+            adapt(board, &folder).map_err(|why| board.error(&why))?;
+        }
+        let acls =
+            BoardAcls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+        let nodes = Nodes::read(&admin)?;
+        let seeds = folder.seeds(&nodes.members)?;
+        if let Some(warning) = cluster_settings::check_channel(&nodes.members)? {
+            context.complain(&warning);
+        }
+        let mut enrolment = Enrolment { admin, acls, nodes, services, keys, plans: Vec::new(), undo: Vec::new() };
+        for board in &*boards {
+            let plan = enrolment.plan_one(board, existing).map_err(|why| board.error(&why))?;
+            enrolment.plans.push(plan);
+        }
+        let gossip_keys = cluster_settings::gossip_keys(&enrolment.admin)?;
+        for (board, plan) in boards.iter_mut().zip(&enrolment.plans) {
+            (board.keys, board.token) = (gossip_keys.clone(), plan.secret.clone());
+            board.input.require_channel = Some(true);
+            if board.input.seeds.is_empty() {
+                board.input.seeds.clone_from(&seeds);
+            }
+        }
+        Ok(enrolment)
+    }
+
+    /// Creates the role, and the policy and token of each board. `images` are in the order of the boards.
+    ///
+    /// # Errors
+    /// A request has failed. Call [`Enrolment::undo`].
+    pub fn create(&mut self, images: &[Vec<u8>]) -> Result<(), String> {
+        let role = board_acls::role(&self.admin)?;
+        for (number, image) in images.iter().enumerate() {
+            let name = self.plans[number].name.clone();
+            let rules = self.rules(&name, image)?;
+            let policy = self.write_policy(&name, rules, self.plans[number].is_new);
+            let policy = policy.map_err(|error| format!("Error writing the policy of {name}: {error}"))?;
+            let Plan { secret, is_new: true, .. } = &self.plans[number] else { continue };
+            // With an ID of our own, the token can also be deleted if the answer gets lost.
+            let accessor = uuid();
+            self.undo.push(Undo::Delete(token_path(&accessor)));
+            let token = json!({
+                "AccessorID": accessor, "SecretID": secret, "Description": format!("board {name}"),
+                "Policies": [{ "ID": policy }], "Roles": [{ "ID": role }],
+            });
+            let created = self.admin.put("/v1/acl/token", &token);
+            created.map_err(|error| format!("Error creating the token of {name}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Reverts [`Enrolment::create`]. The role stays: it grants nothing, and another command may use it by now.
+    ///
+    /// # Errors
+    /// A request has failed, and the remaining steps were not tried.
+    pub fn undo(self) -> Result<(), String> {
+        let reverted = self.undo.iter().rev().try_for_each(|step| match step {
+            Undo::Delete(path) => self.admin.delete(path),
+            Undo::Restore(policy) => self.admin.put(&policy_path(text(policy, "ID")), policy).map(drop),
+        });
+        reverted.map_err(|error| {
+            format!("Some new tokens or policies may remain, so repeat the command with -keep-token: {error}")
+        })
+    }
+
+    /// Deletes the tokens and nodes of the boards that are replaced, and reports what was done.
+    ///
+    /// # Errors
+    /// A request has failed. The new settings are valid.
+    pub fn finish(self, context: &mut Context<'_>) -> Result<(), String> {
+        for Plan { name, is_new, replaces, .. } in &self.plans {
+            context.say(&match is_new {
+                true => format!("Created the token of {name}, with the policy {}", board_acls::policy_name(name)),
+                false => format!("{name} keeps its token"),
+            });
+            let Some(tokens) = replaces else { continue };
+            for accessor in tokens {
+                self.admin.delete(&token_path(accessor)).map_err(|error| {
+                    format!(
+                        "Error deleting the old token of {name}: {error}. The new settings are valid. Repeat the command, \
+                         or delete the token {accessor} yourself"
+                    )
+                })?;
+                context.say(&format!("Deleted the old token of {name}"));
+            }
+            if tokens.is_empty() {
+                context.complain(&format!(
+                    "Warning: this command did not create the old token of {name}. If there is one, delete it yourself"
+                ));
+            }
+            // Another board has another node ID, with which the old node would be in conflict.
+            match self.nodes.is_alive(name) {
+                true => context.complain(&format!(
+                    "Warning: {name} still runs. Switch it off before another board takes its name"
+                )),
+                false => self.nodes.remove(&self.admin, name)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn plan_one(&self, board: &Board, existing: Existing) -> Result<Plan, String> {
+        let name = board.input.name.trim().to_owned();
+        let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
+        let new = |replaces| Plan { name: name.clone(), secret: uuid(), is_new: true, replaces };
+        match owner {
+            Some(Owner::Machine) => return Err(format!("{name} is the name of a machine: choose another one")),
+            Some(Owner::SleepingDevice) => {
+                return Err(format!("{name} is the name of a sleeping device: choose another one"));
+            }
+            None if tokens.is_empty() => return Ok(new(None)),
+            _ if existing == Existing::Replace => return Ok(new(Some(tokens))),
+            _ => {}
+        }
+        // If the output file has the board's token, the command is being repeated for the same board.
+        let previous = board.out.as_deref().and_then(files::previous);
+        let previous = previous.as_deref().and_then(|image| Settings::decode(image).ok());
+        for accessor in &tokens {
+            let token = self.admin.get(&token_path(accessor));
+            let token = token.map_err(|error| format!("the token of {name} cannot be read: {error}"))?;
+            let secret = text(&token, "SecretID");
+            if !is_uuid(secret) {
+                return Err(format!("the token of {name} cannot be read: that needs acl = \"write\""));
+            }
+            if existing == Existing::KeepToken || previous.as_ref().is_some_and(|previous| previous.token == secret) {
+                return Ok(Plan { name, secret: secret.to_owned(), is_new: false, replaces: None });
+            }
+        }
+        Err(match tokens.is_empty() {
+            true => format!(
+                "the name {name} is in use, by a node whose token this command did not create. Choose another name, or \
+                 pass -replace to give this name a new token"
+            ),
+            false => format!(
+                "the name {name} is in use. Pass -replace if another board takes its place, which deletes the old token. \
+                 Pass -keep-token if these are new settings for the same board"
+            ),
+        })
+    }
+
+    /// Returns the rules for the firmware, and for everything in the settings.
+    fn rules(&self, name: &str, image: &[u8]) -> Result<Vec<Rule>, String> {
+        let settings = Settings::decode(image).map_err(|error| error.to_string())?;
+        let more = MoreSettings::decode(image).map_err(|error| error.to_string())?;
+        let mut needs = Needs { services: self.services.clone(), keys: self.keys.clone(), firmware: None };
+        if needs.services.is_empty() {
+            needs.services.push(policy::STOCK_SERVICE.to_owned());
+        }
+        if needs.services.iter().any(|service| service == policy::STOCK_SERVICE) {
+            needs.keys.push(policy::STOCK_KEY.to_owned());
+        }
+        let mut rest = settings.registrations;
+        while let Some((registration, behind)) = Registration::decode(rest) {
+            if let Registration::Service(service) = registration {
+                needs.services.push(service.name.to_owned());
+            }
+            rest = behind;
+        }
+        // Settings do not say which kind of board they are for.
+        needs.firmware = (!more.update_keys.is_empty()).then(|| policy::FIRMWARE.to_owned());
+        Ok(policy::board_rules(name, needs).into_iter().flat_map(|(_, rules)| rules).collect())
+    }
+
+    /// Writes the policy of a board, and returns its ID. A board that keeps its token loses no rule: it still runs with its
+    /// old settings, and may roll back to them.
+    fn write_policy(&mut self, name: &str, rules: Vec<Rule>, is_new: bool) -> Result<String, ClientError> {
+        let Some(id) = self.acls.policy(name) else {
+            let policy = json!({
+                "Name": board_acls::policy_name(name),
+                "Description": format!("board {name}"),
+                "Rules": policy::extend("", &rules),
+            });
+            let id = text(&self.admin.put("/v1/acl/policy", &policy)?, "ID").to_owned();
+            self.undo.push(Undo::Delete(policy_path(&id)));
+            return Ok(id);
+        };
+        let before = self.admin.get(&policy_path(id))?;
+        let mut after = before.clone();
+        after["Rules"] = policy::extend(if is_new { "" } else { text(&before, "Rules") }, &rules).into();
+        if after != before {
+            self.undo.push(Undo::Restore(before));
+            self.admin.put(&policy_path(id), &after)?;
+        }
+        Ok(id.to_owned())
+    }
+}
+
+/// Sets the datacenter of a board, and refuses settings with which it could not work in the cluster.
+fn adapt(board: &mut Board, folder: &Folder) -> Result<(), String> {
+    let (input, own) = (&mut board.input, &folder.datacenter);
+    let name = input.name.trim();
+    if name.is_empty() {
+        return Err("-cluster needs the name of the board, because its token is only valid for that name".to_owned());
+    }
+    if folder.machines.iter().any(|machine| machine.name.eq_ignore_ascii_case(name)) {
+        return Err(format!("{name} is the name of a machine: choose another one"));
+    }
+    if input.serf_only || input.require_channel == Some(false) {
+        return Err("-cluster requires the channel: remove serf_only and require_channel".to_owned());
+    }
+    if !board.token.is_empty() || !board.keys.is_empty() {
+        return Err("-cluster creates the tokens, and is not for sleeping devices: remove the token or key".to_owned());
+    }
+    match input.datacenter.replace(own.clone()) {
+        Some(other) if !other.eq_ignore_ascii_case(own) => {
+            Err(format!("the datacenter is {other:?}, but that of the cluster is {own:?}"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds out who has a node name, and removes the node of a board.
+
+use agent_base::url::escape_path;
+use agent_devices::{DEVICE, KEYS};
+use agent_embedded::report::BOARD;
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::{Value, json};
+
+use super::admin::{Admin, Member, text};
+use crate::cli::client::ClientError;
+
+/// Node metadata that only the agents of machines have.
+const AGENT_META: &str = "consul-network-segment";
+
+/// What has a node name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// A server or client.
+    Machine,
+    /// A device that reports to a gateway.
+    SleepingDevice,
+    /// A board that has registered.
+    Board,
+    /// A member or node that does not say what it is, such as a board that cannot register.
+    Unknown,
+}
+
+/// The names that are in use in a datacenter. Like the servers, it ignores case.
+pub struct Nodes {
+    pub members: Vec<Member>,
+    catalog: Vec<Value>,
+    /// The keys of the records of sleeping devices.
+    records: Vec<String>,
+}
+
+impl Nodes {
+    /// Reads the members, the catalog and the names of sleeping devices.
+    ///
+    /// # Errors
+    /// One of them cannot be read.
+    pub fn read(admin: &Admin) -> Result<Self, String> {
+        let catalog = admin.list("/v1/catalog/nodes", &[]);
+        let catalog = catalog.map_err(|error| format!("Error reading the catalog: {error}"))?;
+        let records = match admin.list(&format!("/v1/kv/{KEYS}"), &[("keys", "")]) {
+            // A token that only manages ACLs may not list keys.
+            Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
+            keys => keys.map_err(|error| format!("Error reading {KEYS}: {error}"))?,
+        };
+        Ok(Nodes { members: admin.members()?, catalog, records })
+    }
+
+    /// Returns what has this name, or `None` if it is free.
+    pub fn owner(&self, name: &str) -> Option<Owner> {
+        let (member, node) = (self.member(name), self.node(name));
+        let has_meta = |key: &str| node.is_some_and(|node| node["Meta"].get(key).is_some());
+        let has_record = |key: &String| key.strip_prefix(KEYS).is_some_and(|own| own.eq_ignore_ascii_case(name));
+        // Boards always announce that they do not check tokens.
+        if has_meta(AGENT_META) || member.is_some_and(|member| member.is_server() || member.tag("acls") == "1") {
+            Some(Owner::Machine)
+        } else if has_meta(DEVICE) || self.records.iter().any(has_record) {
+            Some(Owner::SleepingDevice)
+        } else if has_meta(BOARD) {
+            Some(Owner::Board)
+        } else {
+            (member.is_some() || node.is_some()).then_some(Owner::Unknown)
+        }
+    }
+
+    /// Whether a member with this name runs.
+    pub fn is_alive(&self, name: &str) -> bool {
+        self.member(name).is_some_and(Member::is_alive)
+    }
+
+    /// Removes a node from the member list and from the catalog. A member that still runs returns to both.
+    ///
+    /// # Errors
+    /// A request has failed. The node may be gone from the member list.
+    pub fn remove(&self, admin: &Admin, name: &str) -> Result<(), String> {
+        let failed = |error: ClientError| format!("Error removing the node {name}: {error}");
+        if let Some(member) = self.member(name).filter(|member| !member.is_alive()) {
+            let path = format!("/v1/agent/force-leave/{}", escape_path(&member.name));
+            admin.send(Method::PUT, &path, &[("prune", "1")], Bytes::new()).map_err(failed)?;
+        }
+        if let Some(node) = self.node(name) {
+            admin.put("/v1/catalog/deregister", &json!({ "Node": text(node, "Node") })).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.name.eq_ignore_ascii_case(name))
+    }
+
+    fn node(&self, name: &str) -> Option<&Value> {
+        self.catalog.iter().find(|node| text(node, "Node").eq_ignore_ascii_case(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_belong_to_machines_devices_and_boards() {
+        let member = |name: &str, acls: &str| json!({ "Name": name, "Addr": "10.0.0.1", "Port": 1, "Status": 1, "Tags": { "acls": acls } });
+        let node = |name: &str, key: &str| json!({ "Node": name, "Meta": { key: "" } });
+        let nodes = Nodes {
+            members: serde_json::from_value(json!([member("web", "1"), member("oven", "0"), member("mute", "0")]))
+                .unwrap(),
+            catalog: vec![node("off", AGENT_META), node("lamp", DEVICE), node("oven", BOARD)],
+            records: vec![format!("{KEYS}door")],
+        };
+        for (names, owner) in [
+            (["Web", "off"], Some(Owner::Machine)),
+            (["lamp", "Door"], Some(Owner::SleepingDevice)),
+            (["oven", "OVEN"], Some(Owner::Board)),
+            (["mute", "Mute"], Some(Owner::Unknown)),
+            (["free", "doo"], None),
+        ] {
+            assert_eq!(names.map(|name| nodes.owner(name)), [owner; 2], "{names:?}");
+        }
+    }
+}
