@@ -7,6 +7,7 @@
 //!
 //! The machines of `cluster create` have the settings of the last step from the start. They only need their tokens.
 
+mod boards;
 mod refusals;
 mod rights;
 
@@ -118,7 +119,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
-    let (api, members) = connect(context, matches, &folder)?;
+    let (api, mut members) = connect(context, matches, &folder)?;
+    boards::leave_out(&api, &mut members)?;
     let machines = machines(&api, &folder, &members)?;
     let allows = allows_by_default(&api)?;
     let mut new = Vec::new();
@@ -127,6 +129,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         let tokens = known.as_ref().and_then(|acls| acls.tokens.clone());
         let secrets = tokens.clone().unwrap_or_else(Tokens::new);
         rights::give(&api, machine, &secrets, allows && machine.is_here)?;
+        if folder::is_gateway(&folder, &machine.name) {
+            rights::give_gateway(&api, &machine.name)?;
+        }
         if tokens.is_none() {
             // Until the cluster denies by default, so must no agent.
             let acls = Acls { denies: !allows, tokens: Some(secrets) };

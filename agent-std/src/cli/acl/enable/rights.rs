@@ -59,6 +59,12 @@ pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, keeps: bool) 
     Ok(())
 }
 
+/// Lets the agent of a machine be a gateway for all devices, whose names and services are not known yet.
+pub(super) fn give_gateway(api: &Api, name: &str) -> Result<(), String> {
+    let rules = [gateway(api, name)?, vec![rule("service_prefix", "", "write")]].concat();
+    put_policy(api, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
+}
+
 /// Returns the rules for the devices of a gateway. They are those of `device policy -gateway` without a prefix.
 fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
     let mut rules = vec![
