@@ -31,6 +31,7 @@
 //! qemu          the boards that QEMU emulates
 //! releases      the owner of a key for updates of boards
 //! scenario      what an agent must do among real ones, whichever program it is
+//! secure_cluster  a cluster of `cluster create` and `acl enable`, and its boards
 //! serf          real Serf agents
 //! sim           clusters of the core in virtual time
 //! subject       finds our own program, and says which agent a scenario tests
@@ -74,6 +75,7 @@ pub mod qemu;
 pub mod releases;
 pub mod sample;
 pub mod scenario;
+pub mod secure_cluster;
 pub mod serf;
 pub mod sim;
 pub mod subject;

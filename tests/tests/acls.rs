@@ -1,7 +1,7 @@
 //! Tests ACLs in clusters of complete agents.
 
 use agent_tests::{
-    scenario::{acls, logins, lost_rights, mesh_answers, rights},
+    scenario::{acls, logins, lost_rights, mesh_answers, provisioning, rights},
     subject::Program,
 };
 
@@ -33,6 +33,11 @@ fn acls_know_machines_that_are_off_and_gateways() {
 #[test]
 fn new_servers_that_deny_by_default_form_a_cluster() {
     acls::guard_a_new_cluster(Program::Lictor).unwrap();
+}
+
+#[test]
+fn boards_and_gateways_get_their_rights_by_one_command() {
+    provisioning::follows_the_manual().unwrap();
 }
 
 #[test]

@@ -19,6 +19,7 @@ pub mod mesh_authority;
 pub mod mixed;
 pub mod mixed_consul;
 pub mod pool;
+pub mod provisioning;
 pub mod recovery;
 pub mod rejoin;
 pub mod rights;

@@ -1,0 +1,177 @@
+//! The commands for boards and gateways in the cluster of `cluster create`. A board's token is used over HTTP here, so
+//! that no emulator is needed.
+
+use std::{fs, os::unix::fs::PermissionsExt as _};
+
+use agent_embedded::provision::{MoreSettings, Settings};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use serde_json::json;
+
+use crate::{
+    Result,
+    cluster::SETTLE_TIMEOUT,
+    http::{list, text},
+    ports,
+    secure_cluster::SecureCluster,
+    wait,
+};
+
+/// One server, which is also a gateway, goes through the life of its boards.
+///
+/// # Errors
+/// A command does something else than the manual says.
+pub fn follows_the_manual() -> Result<()> {
+    let port = ports::spare()?;
+    let devices = json!({ "address": "127.0.0.1", "port": port });
+    let flags = ["-datacenter=Barn", "-gateway=server-1"];
+    let mut cluster = SecureCluster::create(1, &flags, &json!({ "lictor": { "devices": devices } }))?;
+    cluster.ready()?;
+    refuses(cluster.provision("oven", &[]), "acl enable")?;
+    cluster.enable_acls()?;
+    a_board_gets_its_settings(&cluster)?;
+    a_name_has_one_token(&cluster)?;
+    a_failure_leaves_nothing(&cluster)?;
+    an_existing_token_gets_the_role(&cluster)?;
+    a_board_is_removed(&cluster)?;
+    a_device_reports(&cluster, port)?;
+    cluster.servers[0].set(&json!({ "lictor": { "devices": devices, "board_channel": false } }))?;
+    cluster.restart()?;
+    refuses(cluster.provision("late", &[]), "No server offers the encrypted channel")
+}
+
+fn a_device_reports(cluster: &SecureCluster, port: u16) -> Result<()> {
+    cluster.manage(&["device", "add", "-service=door:80", "-out=door.key", "door-1"])?;
+    wait::until("the device's service", SETTLE_TIMEOUT, || {
+        cluster.run(&["device", "report", "-key-file=door.key", &format!("-gateway=127.0.0.1:{port}"), "door-1"])?;
+        cluster.shows_service("door-1", "door")?;
+        cluster.shows_service("server-1", "device-gateway")
+    })?;
+    refuses(cluster.provision("door-1", &["-replace"]), "the name of a sleeping device")?;
+    says(cluster.run(&["device", "remove", "-cluster=cluster", "door-1"]), "Removed device: door-1")
+}
+
+fn a_board_gets_its_settings(cluster: &SecureCluster) -> Result<()> {
+    let key = cluster.run(&["keygen"])?.trim().to_owned();
+    let old = fs::read_to_string(cluster.path("cluster/gossip-key"))?;
+    for change in [format!("-install={key}"), format!("-use={key}"), format!("-remove={}", old.trim())] {
+        cluster.manage(&["keyring", &change])?;
+    }
+    fs::write(cluster.path("oven.json"), "\u{feff}{\"name\": \"oven\", \"services\": [{\"name\": \"heat\"}]}\r\n")?;
+    let update_key = format!("-update-key={key}");
+    cluster.run(&[
+        "device",
+        "provision",
+        "-cluster=cluster",
+        "-wifi=barn",
+        &update_key,
+        "-out=oven.img",
+        "oven.json",
+    ])?;
+    let image = fs::read(cluster.path("oven.img"))?;
+    let settings = Settings::decode(&image)?;
+    let seed = format!("{}:{}", cluster.network.address(1), cluster.network.ports.serf_lan);
+    let is_right = (settings.datacenter, settings.wifi.name) == ("barn", "barn")
+        && settings.seeds == [seed.as_str()]
+        && settings.keys == [&BASE64_STANDARD.decode(&key)?[..]]
+        && MoreSettings::decode(&image)?.require_channel
+        && fs::metadata(cluster.path("oven.img"))?.permissions().mode() & 0o077 == 0;
+    wait::check(is_right, || format!("{:?}", cluster.run(&["device", "show", "oven.img"])))?;
+    let register = |node: &str, service: &str| {
+        json!({ "Node": node, "Address": "127.0.0.9", "NodeMeta": { "board": "test" }, "Service": { "Service": service } })
+            .to_string()
+    };
+    for (method, path, body, wanted) in [
+        ("PUT", "/v1/catalog/register", register("oven", "thermo"), 200),
+        ("PUT", "/v1/catalog/register", register("oven", "heat"), 200),
+        ("PUT", "/v1/catalog/register", register("oven", "web"), 403),
+        ("PUT", "/v1/catalog/register", register("hall", "thermo"), 403),
+        ("GET", "/v1/kv/thermo/message", String::new(), 404),
+        ("GET", "/v1/kv/lictor/updates/oven", String::new(), 404),
+        ("GET", "/v1/kv/lictor/firmware/pico-w/1/a/0000", String::new(), 404),
+        ("GET", "/v1/kv/lictor/updates/hall", String::new(), 403),
+    ] {
+        let status = cluster.servers[0].http.send(method, path, settings.token, &body)?.status();
+        wait::check(status == wanted, || format!("{method} {path} {body}: {status}"))?;
+    }
+    Ok(())
+}
+
+fn a_name_has_one_token(cluster: &SecureCluster) -> Result<()> {
+    let first = token(&fs::read(cluster.path("oven.img"))?)?;
+    wait::check(token(&cluster.provision("oven", &[])?)? == first, || "a repeated command made a new token".into())?;
+    fs::remove_file(cluster.path("oven.img"))?;
+    refuses(cluster.provision("Oven", &[]), "is in use")?;
+    refuses(cluster.provision("server-1", &["-replace"]), "the name of a machine")?;
+    wait::check(token(&cluster.provision("oven", &["-keep-token"])?)? == first, || "-keep-token did not".into())?;
+    // The board may still run with its first settings.
+    says(cluster.manage(&["acl", "policy", "read", "-name=lictor-board-oven"]), "service \"heat\"")?;
+
+    refuses(cluster.provision("oven", &["-replace", "-out=no/folder"]), "Error writing no/folder")?;
+    wait::check(is_valid(cluster, &first)?, || "a failed command deleted the old token".into())?;
+    says(cluster.manage(&["acl", "policy", "read", "-name=lictor-board-oven"]), "service \"heat\"")?;
+    let second = token(&cluster.provision("oven", &["-replace"])?)?;
+    wait::check(!is_valid(cluster, &first)? && is_valid(cluster, &second)?, || "the token was not replaced".into())
+}
+
+fn a_failure_leaves_nothing(cluster: &SecureCluster) -> Result<()> {
+    let counts = || -> Result<[usize; 2]> {
+        Ok([list(&cluster.get("/v1/acl/tokens")?).len(), list(&cluster.get("/v1/acl/policies")?).len()])
+    };
+    let each = |table: &str| {
+        fs::write(cluster.path("boards.csv"), table)?;
+        cluster.run(&["device", "provision", "-cluster=cluster", "-each=boards.csv", "-out=boards"])
+    };
+    let before = counts()?;
+    refuses(each("name,node_id\nnorth,\nsouth,7\n"), "line 3")?;
+    refuses(each("name\nnorth\noven\n"), "line 3: the name oven is in use")?;
+    fs::create_dir_all(cluster.path("boards/south.img"))?;
+    refuses(each("name\nnorth\nsouth\n"), "Error writing boards/south.img")?;
+    wait::check(counts()? == before && !cluster.path("boards/north.img").exists(), || "something is left".into())?;
+    fs::remove_dir(cluster.path("boards/south.img"))?;
+    each("name\nnorth\nsouth\n")?;
+    says(each("name\nnorth\nsouth\neast\n"), "north keeps its token")?;
+    wait::check(counts()? == before.map(|count| count + 3), || "each board needs one token and one policy".into())
+}
+
+fn an_existing_token_gets_the_role(cluster: &SecureCluster) -> Result<()> {
+    let old = json!({ "NodeIdentities": [{ "NodeName": "old", "Datacenter": "barn" }] });
+    let old = cluster.request("PUT", "/v1/acl/token", &old.to_string())?;
+    let (accessor, secret) = (text(&old, "AccessorID"), text(&old, "SecretID"));
+    refuses(cluster.run(&["device", "admit", "-cluster=cluster", secret]), "do not pass the SecretID")?;
+    for _ in 0..2 {
+        cluster.run(&["device", "admit", "-cluster=cluster", &accessor[..13]])?;
+    }
+    let new = cluster.get(&format!("/v1/acl/token/{accessor}"))?;
+    let has_role = matches!(list(&new["Roles"]), [role] if role["Name"] == "lictor-board");
+    wait::check(has_role && new["NodeIdentities"] == old["NodeIdentities"], || new["Roles"].to_string())
+}
+
+fn a_board_is_removed(cluster: &SecureCluster) -> Result<()> {
+    let remove = |name: &str| cluster.run(&["device", "remove", "-cluster=cluster", name]);
+    let secret = token(&fs::read(cluster.path("boards/north.img"))?)?;
+    let node = json!({ "Node": "north", "Address": "127.0.0.9", "NodeMeta": { "board": "test" } });
+    cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
+    says(remove("north"), "Removed board: north, and deleted its token")?;
+    let is_gone = !is_valid(cluster, &secret)? && cluster.get("/v1/catalog/node/north")?.is_null();
+    wait::check(is_gone, || "the token or the node is left".into())?;
+    refuses(remove("north"), "There is no device north")?;
+    refuses(remove("server-1"), "There is no device server-1")?;
+    cluster.provision("north", &[]).map(drop)
+}
+
+fn token(image: &[u8]) -> Result<String> {
+    Ok(Settings::decode(image)?.token.to_owned())
+}
+
+fn is_valid(cluster: &SecureCluster, secret: &str) -> Result<bool> {
+    Ok(cluster.servers[0].http.send("GET", "/v1/acl/token/self", secret, "")?.status() == 200)
+}
+
+fn says(output: Result<String>, wanted: &str) -> Result<()> {
+    let output = output?;
+    wait::check(output.contains(wanted), || format!("{wanted:?} is not in {output:?}"))
+}
+
+fn refuses<T>(result: Result<T>, why: &str) -> Result<()> {
+    says(result.err().map(|error| error.to_string()).ok_or_else(|| format!("no refusal with {why:?}").into()), why)
+}
