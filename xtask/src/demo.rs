@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: starts three servers and an emulated board that joins them.
+//! `cargo xtask demo`: starts three servers with TLS and ACLs, and an emulated board that joins them.
 
 use std::process::Command;
 

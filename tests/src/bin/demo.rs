@@ -1,25 +1,22 @@
-//! Demonstrates the main use: three servers, an emulated board that joins them, and the board's service, which is
-//! found by name. Run it as `cargo xtask demo`.
+//! Demonstrates the main use: three servers with TLS and ACLs, an emulated board that joins them, and the board's
+//! service, which is found by name. Run it as `cargo xtask demo`.
 
 use std::{
     io::{IsTerminal, Read},
+    net::SocketAddr,
     process::{Command, ExitCode},
     time::Duration,
 };
 
-use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::{Agent, Role, Status},
-    ports,
-    qemu::{Board, Forward, Network},
-    subject::Program,
+    cluster::Status,
+    qemu::{Board, Forward, LM3S6965EVB, Network},
+    secure_cluster::SecureCluster,
     wait,
 };
 use serde_json::json;
 
-/// Gossip key of the cluster, as text for the configuration file and as bytes.
-const KEY: (&str, [u8; 16]) = ("AAECAwQFBgcICQoLDA0ODw==", [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 /// The board's name in the cluster.
 const BOARD: &str = "board-1";
 /// The board's service.
@@ -44,59 +41,56 @@ fn main() -> ExitCode {
 }
 
 fn run(once: bool) -> Result<()> {
-    let network = ports::Network::free(4)?;
-    say("three servers, gossip encrypted");
-    let settings = json!({ "encrypt": KEY.0, "log_level": "info" });
-    let mut servers = Vec::new();
-    for host in 1..=3 {
-        servers.push(Agent::start(network, host, Program::Lictor, Role::Server(3), &settings)?);
-    }
-    for server in &mut servers {
-        server.ready()?;
-    }
+    say("`lictor cluster create` has prepared three servers with TLS, encrypted gossip and ACLs");
+    let mut cluster = SecureCluster::create(3, &[], &json!({}))?;
+    println!("\n$ lictor acl enable\n{}", cluster.enable_acls()?.trim_end());
 
-    say("a board with 64 KB of RAM, emulated, joins them");
-    let forward = Forward::new(&network, 4);
-    let mut config = Settings { node_name: BOARD, advertise: forward.advertise(), ..Settings::default() };
-    for server in &servers {
-        let seed: &'static str = Box::leak(server.gossip().to_string().into_boxed_str());
-        config.seeds.push(seed).map_err(|_| "more than four seeds")?;
-    }
-    config.keys.push(&KEY.1).map_err(|_| "more than four keys")?;
-    let mut board = Board::start(1, Network::Forward(forward), &config);
-    let server = &servers[0];
-    wait::until("the board in the member list", STEP_TIMEOUT, || server.sees(BOARD, Status::Alive))?;
-    wait::until("its service in the catalog", STEP_TIMEOUT, || server.shows_service(BOARD, SERVICE))?;
-    wait::until("its check to pass", STEP_TIMEOUT, || server.shows_check(BOARD, "temperature", "passing"))?;
-    let http = format!("-http-addr={}", http(server));
-    members(&http)?;
-    let name = format!("{SERVICE}.service.consul");
-    dig(server.dns().ip().to_string(), server.dns().port(), &name, "SRV")?;
-    dig(forward.address.to_string(), forward.dns, &name, "A")?;
-    health(server)?;
+    say("one command makes the settings and the token of a board");
+    let forward = Forward::new(&cluster.network, 4);
+    let (service, image) = (format!("-service={SERVICE}"), format!("{BOARD}.img"));
+    // Only an emulated board needs to be told its address.
+    let (advertise, out) = (format!("-advertise={}:{}", forward.address, forward.gossip), format!("-out={image}"));
+    show(&mut cluster.command(&["device", "provision", "-cluster=cluster", &service, &advertise, &out, BOARD])?)?;
+
+    say("the board, emulated with 64 KB of RAM, joins them and registers through the encrypted channel");
+    let mut board =
+        Board::start_with_page(&LM3S6965EVB, 1, Network::Forward(forward), &std::fs::read(cluster.path(&image))?);
+    let check_is = |status| cluster.shows_check(BOARD, "temperature", status);
+    let members = || show(cluster.command(&["members"])?.env("CONSUL_HTTP_TOKEN", &cluster.token));
+    wait::until("the board in the member list", STEP_TIMEOUT, || cluster.sees(BOARD, Status::Alive))?;
+    wait::until("its service in the catalog", STEP_TIMEOUT, || cluster.shows_service(BOARD, SERVICE))?;
+    wait::until("its check to pass", STEP_TIMEOUT, || check_is("passing"))?;
+    members()?;
+    let (server, name) = (&cluster.servers[0], format!("{SERVICE}.service.consul"));
+    dig(server.dns, &name, "SRV", true)?;
+    dig((forward.address, forward.dns).into(), &name, "A", true)?;
+    let health = format!("/v1/health/service/{SERVICE}");
+    println!("\n$ curl http://{}{health}\n{}", server.http.address(), server.http.get(&health)?);
 
     say("the sensor gets too hot: the check fails, and nobody is sent there any more");
     board.set_sensor(OVEN);
-    wait::until("the check to fail", STEP_TIMEOUT, || server.shows_check(BOARD, "temperature", "critical"))?;
-    dig(server.dns().ip().to_string(), server.dns().port(), &name, "SRV")?;
+    wait::until("the check to fail", STEP_TIMEOUT, || check_is("critical"))?;
+    dig(server.dns, &name, "SRV", false)?;
     board.set_sensor(ROOM);
-    wait::until("the check to recover", STEP_TIMEOUT, || server.shows_check(BOARD, "temperature", "passing"))?;
+    wait::until("the check to recover", STEP_TIMEOUT, || check_is("passing"))?;
     say("it cools down: found again");
-    dig(server.dns().ip().to_string(), server.dns().port(), &name, "SRV")?;
+    dig(server.dns, &name, "SRV", true)?;
 
     say("the board is cut off");
     board.pause();
-    wait::until("the board to count as failed", STEP_TIMEOUT, || server.sees(BOARD, Status::Failed))?;
-    members(&http)?;
+    wait::until("the board to count as failed", STEP_TIMEOUT, || cluster.sees(BOARD, Status::Failed))?;
+    members()?;
     say("and comes back");
     board.resume();
-    wait::until("the board to be alive again", STEP_TIMEOUT, || server.sees(BOARD, Status::Alive))?;
-    members(&http)?;
+    wait::until("the board to be alive again", STEP_TIMEOUT, || cluster.sees(BOARD, Status::Alive))?;
+    members()?;
 
     if !once {
         println!("\nAll stays up until Ctrl-C. Try:");
-        println!("  dig @{} -p {} {name} SRV", server.dns().ip(), server.dns().port());
-        println!("  curl http://{}/v1/health/service/{SERVICE}?pretty", self::http(server));
+        println!("  dig @{} -p {} {name} SRV", server.dns.ip(), server.dns.port());
+        println!("  curl http://{}{health}?pretty", server.http.address());
+        println!("The web UI is at http://{}/ui/. Log in with the token in this file:", server.http.address());
+        println!("  {}", cluster.path("cluster/management-token").display());
         let mut rest = Vec::new();
         if std::io::stdin().is_terminal() {
             // Ctrl-C ends the process, and with it everything that it started.
@@ -114,11 +108,6 @@ fn say(what: &str) {
     println!("\n==> {what}");
 }
 
-/// The address of a server's HTTP API.
-fn http(server: &Agent) -> String {
-    format!("{}:{}", server.dns().ip(), server.network.ports.http)
-}
-
 /// Runs a command and shows its output.
 fn show(command: &mut Command) -> Result<()> {
     let words: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
@@ -130,16 +119,13 @@ fn show(command: &mut Command) -> Result<()> {
     if output.status.success() { Ok(()) } else { Err(format!("{program} ended with {}", output.status).into()) }
 }
 
-fn members(http: &str) -> Result<()> {
-    show(Command::new(Program::Lictor.program()?).args(["members", http]))
-}
-
-fn dig(ip: String, port: u16, name: &str, kind: &str) -> Result<()> {
-    show(Command::new("dig").args([&format!("@{ip}"), "-p", &port.to_string(), name, kind, "+noall", "+answer"]))
-}
-
-fn health(server: &Agent) -> Result<()> {
-    println!("\n$ curl http://{}/v1/health/service/{SERVICE}", http(server));
-    println!("{}", server.http.get(&format!("/v1/health/service/{SERVICE}"))?);
-    Ok(())
+/// Shows a DNS query, as soon as the name is found or, if `is_found` is false, no longer found.
+fn dig(server: SocketAddr, name: &str, kind: &str, is_found: bool) -> Result<()> {
+    let mut dig = Command::new("dig");
+    dig.args([&format!("@{}", server.ip()), "-p", &server.port().to_string(), name, kind, "+noall", "+answer"]);
+    wait::until(&format!("the answer for {name}"), STEP_TIMEOUT, || {
+        let output = dig.output()?;
+        wait::check(output.status.success() && output.stdout.is_empty() != is_found, || format!("{output:?}"))
+    })?;
+    show(&mut dig)
 }
