@@ -42,8 +42,9 @@ pub const HEADER: usize = flash_page::HEADER;
 /// Largest image: one flash page of the smallest board.
 pub const MAX_IMAGE: usize = 1024;
 
-/// The newest format of settings that this code reads.
-pub const FORMAT: u8 = VERSION;
+/// The newest format of settings that this code reads. Without the feature `channel`, it refuses settings that require the
+/// encrypted channel, because it would call in plain text.
+pub const FORMAT: u8 = if cfg!(any(test, feature = "channel")) { VERSION_CHANNEL } else { VERSION_MORE };
 
 /// Returns the format of the settings in a page, or `None` if it has other content. Firmware reads them if its [`FORMAT`] is
 /// at least as high. The page may still be damaged.
@@ -55,7 +56,6 @@ pub fn format_of(page: &[u8]) -> Option<u8> {
 const MAX_WIFI: u8 = 64;
 
 const MAGIC: [u8; 4] = *b"lctr";
-const VERSION: u8 = 7;
 /// The first version that says whether the pool is plain Serf's.
 const VERSION_SERF_ONLY: u8 = 2;
 /// The first version with ports and registrations.
@@ -231,7 +231,9 @@ impl Error {
         match self {
             Error::Blank => "the settings page is blank: write settings to it",
             Error::NotSettings => "the settings page holds something else: is its address right?",
-            Error::Version(_) => "settings of a newer format than this firmware reads: update it",
+            Error::Version(_) => {
+                "settings of a newer format than this firmware reads: update it, with the feature `channel`"
+            }
             Error::Kind(_) => "another kind of content where settings belong",
             Error::Length(_) => "settings longer than their page",
             Error::Checksum => "settings are damaged: write them again",
@@ -246,7 +248,7 @@ impl core::fmt::Display for Error {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Error::Version(found) => {
-                write!(f, "settings of format {found}, this firmware reads 1 to {VERSION}: update it")
+                write!(f, "settings of format {found}, this firmware reads 1 to {FORMAT}: update it")
             }
             Error::Kind(found) => write!(f, "content of kind {found} where settings ({KIND_SETTINGS}) belong"),
             Error::Length(promised) => write!(f, "settings of {promised} bytes do not fit their page"),
@@ -315,7 +317,7 @@ impl<'a> Settings<'a> {
 fn decode(page: &[u8]) -> Result<(Settings<'_>, MoreSettings<'_>), Error> {
     let is_blank = page.len() >= HEADER && page.starts_with(&[0xff; 4]);
     let page = flash_page::open(page, MAGIC).ok_or(if is_blank { Error::Blank } else { Error::NotSettings })?;
-    if !(1..=VERSION).contains(&page.version) {
+    if !(1..=FORMAT).contains(&page.version) {
         return Err(Error::Version(page.version));
     }
     if page.kind != KIND_SETTINGS {
@@ -473,11 +475,11 @@ mod tests {
         let error = |page: &[u8]| Settings::decode(page).err().unwrap();
         assert_eq!(error(&[0xff; 64]), Error::Blank);
         assert_eq!(error(&[0; 64]), Error::NotSettings);
-        for version in [0, VERSION + 1] {
+        for version in [0, FORMAT + 1] {
             page[8] = version;
             assert_eq!(error(&page), Error::Version(version));
         }
-        page[8] = VERSION;
+        page[8] = FORMAT;
         page[11] = 0xff;
         assert!(matches!(error(&page), Error::Length(_)));
         assert_eq!(sample().encode(&mut [0; 40]), Err(Error::TooLong));
@@ -502,7 +504,7 @@ mod tests {
     proptest! {
         /// Any page is refused or accepted without a panic, and accepted settings can be written again.
         #[test]
-        fn any_page_is_survived(page: std::vec::Vec<u8>, body: std::vec::Vec<u8>, version in 0..=VERSION + 1) {
+        fn any_page_is_survived(page: std::vec::Vec<u8>, body: std::vec::Vec<u8>, version in 0..=FORMAT + 1) {
             for page in [page, sealed(version, &body)] {
                 if let Ok(all) = decode(&page) {
                     let mut written = [0; MAX_IMAGE];
@@ -522,7 +524,7 @@ mod tests {
                 let place = place.index(body.len());
                 body[place] = byte;
             }
-            let page = sealed(VERSION, &body);
+            let page = sealed(FORMAT, &body);
             if let Ok(settings) = Settings::decode(&page) {
                 start(&settings);
             }

@@ -70,7 +70,8 @@ const OWN_PAIRS: usize = 6;
 /// Most pairs of a node: those of the firmware, and four about updates.
 const PAIRS: usize = OWN_PAIRS + 4;
 /// The formats of settings as text.
-const FORMATS: [&str; FORMAT as usize + 1] = ["0", "1", "2", "3", "4", "5", "6", "7"];
+const FORMATS: [&str; 8] = ["0", "1", "2", "3", "4", "5", "6", "7"];
+const _: () = assert!((FORMAT as usize) < FORMATS.len());
 /// How many different metadata a board can have from one start to the next.
 const NOTES: usize = 24;
 

@@ -289,10 +289,7 @@ async fn a_channel_closes_with_its_token() {
                 site.server.propose_acls(AclChange { gone, ..<_>::default() }).await.unwrap();
             }
             "loses the role" => site.set(way, false, None).await,
-            "expires" => {
-                let soon = std::time::SystemTime::now() + Duration::from_millis(300);
-                site.set(way, true, Some(soon.into())).await;
-            }
+            "expires" => site.set(way, true, Some(GoTime::now().plus(Duration::from_millis(300).into()))).await,
             _ => {
                 let restore = SnapshotRequest { op: SnapshotRequest::RESTORE, ..save.clone() };
                 site.server.snapshot(restore, archive.clone()).await.unwrap();
