@@ -51,6 +51,14 @@ pub struct Switch {
 #[derive(Default)]
 struct Shared {
     ports: Mutex<Vec<(Arc<UdpSocket>, Conditions)>>,
+    /// The frames since the recording began, if it has.
+    recorded: Mutex<Option<Vec<Vec<u8>>>>,
+}
+
+impl Shared {
+    fn recorded(&self) -> std::sync::MutexGuard<'_, Option<Vec<Vec<u8>>>> {
+        self.recorded.lock().expect("no thread panics while holding it")
+    }
 }
 
 enum Event {
@@ -110,6 +118,21 @@ impl Switch {
     /// The conditions at `port`.
     pub fn conditions(&self, port: Port) -> Conditions {
         self.lock()[port.0].1
+    }
+
+    /// Records all frames from now on, and forgets earlier ones.
+    pub fn start_recording(&self) {
+        *self.shared.recorded() = Some(Vec::new());
+    }
+
+    /// Whether a recorded frame contains `bytes`.
+    ///
+    /// # Panics
+    /// When no frame was recorded, because the answer would then mean nothing.
+    pub fn has_carried(&self, bytes: &[u8]) -> bool {
+        let recorded = self.shared.recorded();
+        let frames = recorded.as_ref().filter(|frames| !frames.is_empty()).expect("frames were recorded");
+        frames.iter().any(|frame| frame.windows(bytes.len()).any(|window| window == bytes))
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<(Arc<UdpSocket>, Conditions)>> {
@@ -183,6 +206,9 @@ impl Forwarder {
             return;
         }
         self.known.insert(source, from);
+        if let Some(recorded) = &mut *self.shared.recorded() {
+            recorded.push(frame.clone());
+        }
         let one = self.known.get(&destination).copied();
         for (to, conditions) in conditions.into_iter().enumerate().map(|(i, w)| (Port(i), w)) {
             let wanted = one.is_none_or(|one| one == to);

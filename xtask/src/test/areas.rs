@@ -98,6 +98,7 @@ pub const PROGRAMS: &[Program] = &[
     program("qemu_join", Boards, 90),
     program("qemu_links", Boards, 120),
     program("qemu_rpc", Boards, 90),
+    program("qemu_secure", Boards, 100),
     program("qemu_sleeper", Boards, 30),
     Program { name: "rabbitmq", area: Cli, seconds: 60, alone: false, long: true },
     // Building its two firmwares takes longer than the test itself.

@@ -1,0 +1,196 @@
+//! Boards in the cluster of `cluster create`, whose servers demand certificates. They call through the encrypted channel.
+
+use std::time::{Duration, Instant};
+
+use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings};
+use agent_tests::{
+    Result,
+    cluster::{SETTLE_TIMEOUT, Status},
+    dns::{self, Record, RecordType},
+    ether::Switch,
+    gateway::Gateway,
+    http::{list, text},
+    qemu::{self, Board, LM3S6965EVB, MODELS, Model},
+    secure_cluster::SecureCluster,
+    wait,
+};
+use serde_json::json;
+
+/// After a failed call, a board waits up to half a minute. This allows for several such waits on a busy machine.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
+/// Parts of the calls that every board makes, and of their replies.
+const CALLS: [&str; 3] = ["ServiceMethod", "Catalog.", "celsius"];
+
+/// The cluster, and a network for boards whose frames are recorded.
+struct Site {
+    cluster: SecureCluster,
+    switch: Switch,
+    gateway: Gateway,
+}
+
+impl Site {
+    fn new(cluster: SecureCluster) -> Result<Self> {
+        let switch = Switch::new(3);
+        switch.start_recording();
+        Ok(Site { gateway: Gateway::new(&switch, &cluster.network)?, cluster, switch })
+    }
+
+    fn start(&self, model: &'static Model, number: u8, image: &[u8]) -> Result<Board> {
+        Ok(Board::start_with_page(model, number, qemu::Network::Cable(self.switch.plug()?.1), image))
+    }
+
+    fn shows_check(&self, node: &str, status: &str) -> Result<()> {
+        wait::until(&format!("the check of {node}"), RETRY_TIMEOUT, || {
+            self.cluster.shows_check(node, "temperature", status)
+        })
+    }
+
+    /// Waits until the board's gossip tag `sync` has this value. An empty one stands for no tag.
+    fn has_problem(&self, node: &str, problem: &str) -> Result<()> {
+        wait::until(&format!("the tag of {node}"), RETRY_TIMEOUT, || {
+            let members = self.cluster.get("/v1/agent/members")?;
+            let member = list(&members).iter().find(|member| text(member, "Name") == node).ok_or("it is no member")?;
+            wait::check(text(&member["Tags"], "sync") == problem, || member.to_string())
+        })
+    }
+
+    /// Replaces the roles of the token with this secret.
+    fn set_roles(&self, secret: &str, roles: &[&str]) -> Result<()> {
+        let mut token = self.cluster.servers[0].http.send("GET", "/v1/acl/token/self", secret, "")?;
+        let mut token: serde_json::Value = serde_json::from_str(&token.body_mut().read_to_string()?)?;
+        token["Roles"] = roles.iter().map(|name| json!({ "Name": name })).collect();
+        self.cluster
+            .request("PUT", &format!("/v1/acl/token/{}", text(&token, "AccessorID")), &token.to_string())
+            .map(drop)
+    }
+
+    fn has_revealed(&self, image: &[u8]) -> Result<bool> {
+        Ok(CALLS.into_iter().chain([token_of(image)?]).any(|text| self.switch.has_carried(text.as_bytes())))
+    }
+}
+
+fn token_of(image: &[u8]) -> Result<&str> {
+    Ok(Settings::decode(image)?.token)
+}
+
+/// The same settings in a format of firmware without the channel, and with this token.
+fn older(image: &[u8], token: &str) -> Result<Vec<u8>> {
+    let (mut more, mut page) = (MoreSettings::decode(image)?, [0; MAX_IMAGE]);
+    more.require_channel = false;
+    let len = Settings { token, ..Settings::decode(image)? }.encode_with(&more, &mut page)?;
+    wait::check(page[8] <= 6, || format!("format {}", page[8]))?;
+    Ok(page[..len].to_vec())
+}
+
+fn registers() -> Result<()> {
+    let site = Site::new(SecureCluster::start(1)?)?;
+    let mut boards = Vec::new();
+    for (number, model) in (1..).zip(MODELS) {
+        let image = site.cluster.provision(model.name, &[])?;
+        boards.push((site.start(model, number, &image)?, image));
+    }
+    for model in MODELS {
+        site.shows_check(model.name, "passing")?;
+    }
+    // The smallest board finds the others, through the channel, and so do the servers.
+    for dns in [site.cluster.servers[0].dns, (site.gateway.address_of(1), 8600).into()] {
+        wait::until("the service in DNS", SETTLE_TIMEOUT, || {
+            let answer = dns::ask(dns, "thermo.service.consul", RecordType::A)?;
+            let has = |number| answer.records.contains(&Record::A(site.gateway.address_of(number)));
+            wait::check((1..=3).all(has), || format!("{dns}: {answer:?}"))
+        })?;
+    }
+    boards[0].0.set_sensor(345);
+    site.shows_check(LM3S6965EVB.name, "warning")?;
+
+    // Without the role, the token is no key any more. The board says so, and never tries plain text.
+    let token = token_of(&boards[0].1)?;
+    site.set_roles(token, &[])?;
+    site.has_problem(LM3S6965EVB.name, "token-refused")?;
+    site.set_roles(token, &["lictor-board"])?;
+    site.has_problem(LM3S6965EVB.name, "")?;
+    for (board, image) in &boards {
+        wait::check(!site.has_revealed(image)?, || "the traffic has a token or a call".into())?;
+        board.note_stack()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn boards_register_and_their_traffic_has_no_token_and_no_call() {
+    registers().unwrap();
+}
+
+fn keeps_older_settings() -> Result<()> {
+    let mut cluster =
+        SecureCluster::create(1, &[], &json!({ "verify_incoming": false, "verify_incoming_rpc": false }))?;
+    cluster.enable_acls()?;
+    let mut site = Site::new(cluster)?;
+    let image = site.cluster.provision("oven", &[])?;
+    let token = token_of(&image)?;
+    site.set_roles(token, &[])?;
+    let mut board = site.start(&LM3S6965EVB, 1, &older(&image, token)?)?;
+    site.shows_check("oven", "passing")?;
+    wait::check(site.switch.has_carried(token.as_bytes()), || "the recording misses plain text".into())?;
+
+    site.set_roles(token, &["lictor-board"])?;
+    // Each change of the check is a call.
+    let mut changes = [(345, "warning"), (200, "passing")].into_iter().cycle();
+    let mut call = |site: &Site| {
+        let (tenths, status) = changes.next().ok_or("it is a cycle")?;
+        site.switch.start_recording();
+        board.set_sensor(tenths);
+        site.shows_check("oven", status)?;
+        wait::check(!site.has_revealed(&image)?, || "it calls in plain text".into())
+    };
+    wait::until("calls through the channel", RETRY_TIMEOUT, || call(&site))?;
+
+    // Now the servers can demand certificates. A board without a token says what it lacks.
+    site.cluster.servers[0].set(&json!({ "verify_incoming_rpc": true }))?;
+    site.cluster.restart()?;
+    call(&site)?;
+    let _bare = site.start(&LM3S6965EVB, 2, &older(&site.cluster.provision("bare", &[])?, "")?)?;
+    site.has_problem("bare", "no-token")
+}
+
+#[test]
+fn older_settings_work_as_before_and_get_the_channel_with_the_role() {
+    keeps_older_settings().unwrap();
+}
+
+fn reconnect(count: u8) -> Result<()> {
+    let mut site = Site::new(SecureCluster::start(3)?)?;
+    let names: Vec<String> = (1..=count).map(|number| format!("board-{number}")).collect();
+    let start = |(number, name): (u8, &String)| site.cluster.start_board(&LM3S6965EVB, name, number);
+    let mut boards = (4..).zip(&names).map(start).collect::<Result<Vec<_>>>()?;
+    names.iter().try_for_each(|name| site.shows_check(name, "passing"))?;
+
+    site.cluster.servers.iter_mut().try_for_each(|server| server.stop())?;
+    boards.iter_mut().for_each(|board| board.set_sensor(345));
+    site.cluster.servers.iter_mut().try_for_each(|server| server.start())?;
+    site.cluster.ready()?;
+    let restarted = Instant::now();
+    names.iter().try_for_each(|name| site.shows_check(name, "warning"))?;
+    let seconds = restarted.elapsed().as_secs_f64();
+    for name in &names {
+        wait::until("the member", SETTLE_TIMEOUT, || site.cluster.sees(name, Status::Alive))?;
+        site.has_problem(name, "")?;
+        // Neither a server nor a board has ever declared it failed.
+        let by_board = boards.iter().any(|board| board.has_logged(&format!("member {name} failed")));
+        wait::check(!by_board, || format!("a board has missed {name}"))?;
+    }
+    for server in &site.cluster.servers {
+        let log = server.process.log();
+        wait::check(log.contains("EventMemberJoin: board-") && !log.contains("EventMemberFailed: board-"), || {
+            log.clone()
+        })?;
+    }
+    let figure = format!("{count} boards had called through new channels {seconds:.1} s after all servers' restart\n");
+    agent_tests::keep_figures("secure-boards", &figure)
+}
+
+/// With `LICTOR_LONG`, there are 24 boards.
+#[test]
+fn boards_reconnect_together_after_all_servers_have_restarted() {
+    reconnect(if std::env::var_os("LICTOR_LONG").is_some() { 24 } else { 2 }).unwrap();
+}
