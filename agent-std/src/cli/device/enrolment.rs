@@ -176,12 +176,16 @@ impl Enrolment {
                     "Warning: this command did not create the old token of {name}. If there is one, delete it yourself"
                 ));
             }
-            // Another board has another node ID, with which the old node would be in conflict.
-            match self.nodes.is_alive(name) {
-                true => context.complain(&format!(
-                    "Warning: {name} still runs. Switch it off before another board takes its name"
-                )),
-                false => self.nodes.remove(&self.admin, name)?,
+            // Another board has another node ID, with which the old node would be in conflict. But a running board whose
+            // token is still valid may get these settings by `device configure`, which needs its node.
+            let is_alive = self.nodes.is_alive(name);
+            if !is_alive || !tokens.is_empty() {
+                self.nodes.remove(&self.admin, name)?;
+            }
+            if is_alive {
+                context.complain(&format!(
+                    "Warning: {name} may still run. Switch it off before another board takes its name"
+                ));
             }
         }
         Ok(())

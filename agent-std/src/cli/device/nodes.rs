@@ -72,13 +72,14 @@ impl Nodes {
         self.member(name).is_some_and(Member::is_alive)
     }
 
-    /// Removes a node from the member list and from the catalog. A member that still runs returns to both.
+    /// Removes a node from the member list and from the catalog. A member that was just switched off still counts as
+    /// alive, so those are removed too. If one does run, it returns to both.
     ///
     /// # Errors
     /// A request has failed. The node may be gone from the member list.
     pub fn remove(&self, admin: &Admin, name: &str) -> Result<(), String> {
         let failed = |error: ClientError| format!("Error removing the node {name}: {error}");
-        if let Some(member) = self.member(name).filter(|member| !member.is_alive()) {
+        if let Some(member) = self.member(name) {
             let path = format!("/v1/agent/force-leave/{}", escape_path(&member.name));
             admin.send(Method::PUT, &path, &[("prune", "1")], Bytes::new()).map_err(failed)?;
         }

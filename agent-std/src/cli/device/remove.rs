@@ -90,7 +90,7 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     }
     if has_node && nodes.is_alive(name) {
         context.complain(&format!(
-            "Warning: {name} still runs and has the gossip key, so its node returns. Switch it off, and then run `{} \
+            "Warning: if {name} still runs, its node returns, because it has the gossip key. Then switch it off, and run `{} \
              force-leave -prune {name}`. If it was lost, rotate the gossip key",
             context.product.command()
         ));
