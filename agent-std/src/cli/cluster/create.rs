@@ -95,7 +95,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         certificates::authority(context, &folder)?;
         context.say(&format!("==> New cluster: {} has its own authority and gossip key", folder.display()));
     }
-    let mut extended = Vec::new();
+    let (mut extended, mut needs_upgrade) = (Vec::new(), false);
     for machine in &machines {
         let own = folder.join(&machine.name);
         let exists = own.join("agent.hcl").exists();
@@ -110,14 +110,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         } else {
             context.say(&format!("==> {} exists already, and gets {}", own.display(), added.join(" and ")));
             extended.push(machine.name.as_str());
+            needs_upgrade |= added.contains(&CHANNEL_FILE);
         }
     }
-    if !extended.is_empty() {
+    if needs_upgrade {
         context.say(&format!(
-            "\nIf the cluster runs, upgrade all servers first: older versions do not start with {CHANNEL_FILE}. Then copy the \
-             new files, and restart these agents one at a time: {}",
-            extended.join(", ")
+            "\nIf the cluster runs, upgrade all servers first: older versions do not start with {CHANNEL_FILE}."
         ));
+    }
+    if !extended.is_empty() {
+        let names = extended.join(", ");
+        context.say(&format!("\nAgents that run need their new files, and a restart, one at a time: {names}"));
     }
     context.say(&format!(
         "\nCopy the content of each folder to {} on its machine, and start the servers. Then run this:\n\n    \
