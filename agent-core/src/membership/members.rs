@@ -20,6 +20,7 @@ use crate::{
     rand::Rng,
     time::Instant,
     wire::{
+        gossip::Alive,
         push_pull::{Node, NodeState},
         tags,
     },
@@ -173,6 +174,12 @@ impl<'m> Members<'m> {
             incarnation: slot.incarnation,
             vsn: slot.vsn,
         }
+    }
+
+    /// The alive message that describes a member.
+    pub fn alive(&self, id: MemberId) -> Alive<'_> {
+        let Member { name: node, address, meta, incarnation, vsn, .. } = self.view(id);
+        Alive { node, address, meta, incarnation, vsn: Some(vsn) }
     }
 
     /// Changes a member's state and updates the counts.

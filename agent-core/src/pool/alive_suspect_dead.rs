@@ -265,14 +265,7 @@ impl Pool<'_> {
     /// Queues an alive message about ourselves.
     pub(super) fn announce_self(&mut self) {
         let id = MemberId::SELF;
-        let slot = self.members.get(id);
-        let alive = Alive {
-            node: self.members.name(id),
-            address: slot.address(),
-            meta: self.members.meta(id),
-            incarnation: slot.incarnation,
-            vsn: Some(slot.vsn),
-        };
+        let alive = self.members.alive(id);
         self.queue.say(&mut self.outbox, Queue::Member, id, &|w| alive.emit(w));
     }
 

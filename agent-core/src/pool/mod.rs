@@ -10,7 +10,7 @@
 //! handle_stream ──► stream ──► stream_messages (ping, ack, error)
 //!                          └─► push_pull_receive ─► push_pull_merge, push_pull_send
 //! handle_timeout ─► probe · periodic (gossip, push/pull, reap, reconnect) · join · leave · query · user_events
-//! poll_output ◄── transmit (packets, piggyback, encryption) · queues (events)
+//! poll_output ◄── transmit (packets, piggyback, reminders, encryption) · queues (events)
 //! ```
 
 mod admission;
@@ -39,6 +39,7 @@ mod query;
 mod queues;
 mod rate_limits;
 mod receive;
+mod reminders;
 mod serf;
 mod stats;
 mod stream;

@@ -123,6 +123,11 @@ impl Pool<'_> {
         }
     }
 
+    /// The slot before the current target in the probe order. `None` at the start of the order.
+    pub(super) fn previous_target(&self) -> Option<MemberId> {
+        self.members.in_ring(self.probe.ring.wrapping_sub(2))
+    }
+
     /// When the current round stops waiting for an answer. [`Instant::END`] if there is no round.
     pub(super) fn probe_due(&self) -> Instant {
         self.probe.round.as_ref().map_or(Instant::END, |round| round.direct.min(round.end))

@@ -9,7 +9,6 @@ use crate::{
     },
     serf::recent_events::Recent,
     wire::{
-        gossip::Alive,
         msgpack::Writer,
         push_pull::{Clocks, Header, Node, NodeState, emit_user_state},
     },
@@ -160,9 +159,7 @@ impl Telling<'_, '_> {
                 State::Dead => NodeState::Dead,
                 State::Left => NodeState::Left,
             };
-            let (address, meta, incarnation) = (slot.address(), self.members.meta(id), slot.incarnation);
-            let alive = Alive { node: name, address, meta, incarnation, vsn: Some(slot.vsn) };
-            Node { alive, state }.emit(w);
+            Node { alive: self.members.alive(id), state }.emit(w);
         }
         if parts & LEFT != 0 && (leaving || slot.status() == MemberStatus::Left) {
             said |= LEFT;

@@ -28,7 +28,8 @@ pub(super) enum Packet {
     Ack { to: SocketAddr, seq: u32, direct: bool, known: bool },
     /// A nack: the member that we were asked to ping does not answer.
     Nack { to: SocketAddr, seq: u32, known: bool },
-    /// A ping to a member. If the member is a suspect, the packet also contains the suspect message about it.
+    /// A ping to a member. If the member is a suspect, the packet also contains the suspect message about it. A
+    /// ping to a server may contain [`super::reminders`].
     Ping { member: MemberId, seq: u32 },
     /// Queued gossip for a member.
     Gossip { member: MemberId },
@@ -144,9 +145,23 @@ impl<'m> Pool<'m> {
             (lens[1], parts, end) = (len as u16, 2, end + len);
         }
         if filled {
-            let room = BUDGET
+            let mut room = BUDGET
                 .saturating_sub(first_len + 2 + self.encryption_overhead() + self.label_len())
                 .min(buf.len().saturating_sub(end));
+            if let Packet::Ping { member, .. } = packet
+                && self.reminds(member)
+            {
+                let mut next = Some(MemberId::SELF);
+                while let Some(id) = next {
+                    // Each message also takes two bytes for its length. One that does not fit is left out.
+                    let mut writer = Writer::new(buf.get_mut(end..end + room.saturating_sub(2))?);
+                    self.members.alive(id).emit(&mut writer);
+                    if let Some(len) = writer.finish() {
+                        (lens[parts], parts, end, room) = (len as u16, parts + 1, end + len, room - len - 2);
+                    }
+                    next = self.last_answered().filter(|_| id == MemberId::SELF);
+                }
+            }
             let limit = self.transmit_limit();
             let (parts, end) = (&mut parts, &mut end);
             let (lens, buf) = (&mut lens, &mut *buf);

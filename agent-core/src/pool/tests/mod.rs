@@ -9,6 +9,7 @@ mod peer_limits;
 mod probing;
 mod queries;
 mod reap_and_reconnect;
+mod reminders;
 mod world;
 
 use world::*;
