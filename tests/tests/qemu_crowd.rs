@@ -1,4 +1,5 @@
-//! A board is in a pool far larger than its memory. It does a push/pull with a real agent that has 200 members.
+//! Boards are in a pool that is larger than their memory. One does a push/pull with a real agent that has 200 members,
+//! and a real server rejoins through a board whose push/pull names almost nobody.
 
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -14,13 +15,16 @@ use agent_core::wire::{
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::SETTLE_TIMEOUT,
+    cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
+    http::list,
     ports,
     qemu::{Board, Forward, Network},
     scenario::{KEY, KEY_BYTES},
     serf::Serf,
+    subject::Program,
     wait,
 };
+use serde_json::json;
 
 /// Members that do not really exist. A push/pull with all of them has some 30,000 bytes before compression.
 const CROWD: u32 = 200;
@@ -84,6 +88,46 @@ fn invite(agent: SocketAddr, ip: std::net::IpAddr, encrypted: bool) -> Result<()
         socket.send_to(&datagram[..len], agent)?;
     }
     Ok(())
+}
+
+/// Restarts a real server among `count` boards. It rejoins through one member of its Serf snapshot.
+fn rejoin(count: u8) -> Result<()> {
+    let network = ports::Network::free(1 + count)?;
+    let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({ "encrypt": KEY }))?;
+    server.ready()?;
+    let seed = server.gossip().to_string();
+    let mut boards = Vec::new();
+    for host in 2..2 + count {
+        let (name, forward) = (format!("board-{host}"), Forward::new(&network, host));
+        let mut settings = Settings { node_name: &name, advertise: forward.advertise(), ..Settings::default() };
+        settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
+        settings.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
+        let board = Board::start(host, Network::Forward(forward), &settings);
+        boards.push((name.clone(), board));
+    }
+    let watches_all = |server: &Agent| {
+        let (members, checks) = (server.http.get("/v1/agent/members")?, server.http.get("/v1/health/state/passing")?);
+        let is_watched = |name: &str| {
+            list(&members).iter().any(|row| row["Name"] == name && row["Status"] == Status::Alive as u64)
+                && list(&checks).iter().any(|row| row["Node"] == name && row["CheckID"] == "serfHealth")
+        };
+        let missing = boards.iter().filter(|(name, _)| !is_watched(name)).count();
+        wait::check(missing == 0, || format!("{missing} of {count} boards are no members, or have no serfHealth"))
+    };
+    wait::until("all boards", 2 * SETTLE_TIMEOUT, || watches_all(&server))?;
+    // Gossip about the joins would tell the restarted server about the boards. It ends within this time.
+    wait::holds("all boards", Duration::from_secs(5), || watches_all(&server))?;
+
+    server.kill()?;
+    server.restart()?;
+    server.ready()?;
+    wait::until("all boards after the restart", SETTLE_TIMEOUT, || watches_all(&server))?;
+    wait::check(server.log().contains("Re-joined to previously known node"), || "the server has not rejoined".into())
+}
+
+#[test]
+fn a_real_server_that_rejoins_through_a_board_learns_all_boards() {
+    rejoin(if std::env::var_os("LICTOR_LONG").is_some() { 24 } else { 6 }).unwrap();
 }
 
 #[test]

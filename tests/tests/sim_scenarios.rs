@@ -39,6 +39,7 @@ scenarios! {
     clocks_may_leap "leaps"
     members_return_with_and_without_their_past "restarts"
     all_servers_may_move "moved"
+    a_server_that_rejoins_through_a_device_learns_all_members "rejoin"
     a_device_on_a_link_that_costs_keeps_its_budget "thrift"
     a_device_is_back_after_every_fault_of_its_link "links"
     a_device_is_back_soon_after_its_cable "cable"

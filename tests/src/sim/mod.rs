@@ -12,6 +12,7 @@
 //! churn       random clusters: each grows, is disturbed, and recovers
 //! scenarios   one scenario for each kind of fault
 //! device      scenarios with a device on expensive links, and on links that fail
+//! rejoin      a server that restarts among devices
 //! scale       scenarios with thousands of members
 //! ```
 //!
@@ -26,6 +27,7 @@ pub mod invariants;
 pub mod model;
 pub mod net;
 pub mod pool;
+pub mod rejoin;
 pub mod scale;
 pub mod scenarios;
 pub mod tcp;

@@ -11,7 +11,7 @@ use super::{
     device,
     net::{Bursts, Conditions},
     pool::{Event, Member, SERVERS, Setup, Size},
-    scale,
+    rejoin, scale,
 };
 
 /// The result of a run.
@@ -51,6 +51,11 @@ pub const ALL: &[(&str, &str, Scenario)] = &[
     ("leaps", "a clock leaps forward: no running member is declared failed", leaps),
     ("restarts", "members are killed and return, with and without their saved state", restarts),
     ("moved", "all servers get new addresses: every member is back within 60 s", moved),
+    (
+        "rejoin",
+        "a restarted server rejoins through a device: it knows all members within 60 s",
+        rejoin::through_a_device,
+    ),
     ("thrift", "a device with the low-bandwidth profile idles among 50 members within its budget", device::thrift),
     ("links", "30 days of links that fail: the device is back within 60 s of the end of every fault", device::links),
     ("cable", "a device's cable is unplugged for 1 to 60 s: the device is back within 30 s", device::cable),
