@@ -9,6 +9,7 @@ pub mod device;
 mod map;
 mod overview;
 mod problems;
+pub mod registration;
 mod rows;
 mod search;
 

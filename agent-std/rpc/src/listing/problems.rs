@@ -13,7 +13,10 @@ use agent_base::{
 };
 use serde::Serialize;
 
-use super::rows::{Item, MAINTENANCE, has_failed, is_maintained, severity};
+use super::{
+    registration::problem_check,
+    rows::{Item, MAINTENANCE, has_failed, is_maintained, severity},
+};
 
 /// Maximum number of nodes, and of services, that a problem names.
 const NAMED: usize = 5;
@@ -27,6 +30,8 @@ const OUTPUT: usize = 1024;
 enum Cause<'a> {
     /// The other members do not reach this node.
     Failed { node: &'a str },
+    /// Nodes cannot register, and this is the reason.
+    Registration { output: &'a str },
     /// This node, or instances of this service, are in maintenance.
     Maintenance { node: &'a str, service: &'a str },
     /// A check has this status. `service` is empty for checks of nodes.
@@ -47,7 +52,7 @@ struct Affected<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Problem<'a> {
-    /// `failed`, `maintenance` or `check`.
+    /// `failed`, `registration`, `maintenance` or `check`.
     kind: &'static str,
     /// A check of a service is only `critical` if the service has no healthy instance.
     pub status: &'static str,
@@ -115,11 +120,17 @@ pub fn problems<'a>(nodes: &'a [NodeView<'a>], services: &[Item<'a>]) -> Vec<Pro
             add(Cause::Failed { node: node.name }, check);
             continue;
         }
+        // A maintenance does not explain this, because the node could not even end it.
+        if let Some(check) = problem_check(node) {
+            add(Cause::Registration { output: check.output() }, check);
+        }
         if let Some(check) = find(NODE_MAINTENANCE) {
             add(Cause::Maintenance { node: node.name, service: "" }, check);
             continue;
         }
-        for check in node.checks.iter().copied().filter(|check| severity(check.status()) > 0) {
+        for check in
+            node.checks.iter().copied().filter(|check| severity(check.status()) > 0 && check.id() != SERF_HEALTH)
+        {
             let service = check.service_name();
             if is_maintenance(check.id()) {
                 add(Cause::Maintenance { node: "", service }, check);
@@ -176,6 +187,7 @@ fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Opt
     let down = affected.iter().filter(|service| service.healthy == 0).count();
     let (kind, name, service_name, status) = match cause {
         Cause::Failed { .. } => ("failed", "", "", CRITICAL),
+        Cause::Registration { .. } => ("registration", "", "", WARNING),
         Cause::Maintenance { service, .. } => ("maintenance", "", service, MAINTENANCE),
         Cause::Check { service, name, status } => {
             let is_worst = severity(status) == severity(CRITICAL) && (down > 0 || service.is_empty());
@@ -194,7 +206,7 @@ fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Opt
         Cause::Failed { .. } => "",
         Cause::Maintenance { .. } => latest.notes(),
         Cause::Check { .. } => latest.output(),
-        Cause::Output { output, .. } => output,
+        Cause::Registration { output } | Cause::Output { output, .. } => output,
     };
     Some(Problem {
         kind,

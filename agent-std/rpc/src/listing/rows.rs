@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use super::{
     device,
+    registration::{UNREGISTERED, problem_check},
     search::{Field, Search, Searched},
 };
 use crate::listing::reported;
@@ -312,7 +313,10 @@ pub fn items<'a>(kind: ListingKind, nodes: &'a [NodeView<'a>]) -> Vec<Item<'a>> 
     if kind != ListingKind::Services {
         let has = |node: &NodeView<'_>, key| node.meta.is_some_and(|meta| meta.contains_key(key));
         let is_listed = |node: &&NodeView<'_>| match kind {
-            ListingKind::Boards => has(node, BOARD),
+            // A board that has just joined is not listed yet, because it would count as healthy.
+            ListingKind::Boards => {
+                has(node, BOARD) || (has(node, UNREGISTERED) && (has_failed(node) || problem_check(node).is_some()))
+            }
             ListingKind::Devices => has(node, device::DEVICE),
             ListingKind::Nodes | ListingKind::Services => true,
         };
@@ -372,6 +376,9 @@ struct Row<'a> {
     /// Whether it is a node that the others do not reach.
     #[serde(skip_serializing_if = "is_zero")]
     failed: bool,
+    /// Why the node cannot register, and what to do.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    problem: &'a str,
     #[serde(flatten)]
     more: More<'a>,
     #[serde(skip)]
@@ -540,6 +547,7 @@ impl<'a> Item<'a> {
             registered: false,
             checks: self.counts,
             failed: self.failed,
+            problem: self.node.and_then(problem_check).map_or("", |check| check.output()),
             more,
             worst,
         }
