@@ -8,6 +8,7 @@ pub(crate) mod autopilot;
 mod denied;
 mod flap;
 mod names;
+mod unregistered;
 
 pub use autopilot::{Stability, succession};
 pub use denied::{DENIED_TAG, denied_text};
@@ -26,11 +27,11 @@ use agent_base::{
     metrics::{Level, Time},
     model::{
         AutopilotRequest, CRITICAL, ConfigEntryChange, DeregisterRequest, HealthCheck, MAX_COMMAND, Map, NodeService,
-        PASSING, RegisterRequest, SERF_HEALTH, Weights,
+        PASSING, RegisterRequest, SERF_HEALTH, WARNING, Weights,
     },
 };
 use agent_core::pool::MemberStatus;
-use agent_rpc::RpcError;
+use agent_rpc::{RpcError, listing::registration};
 use agent_store::{
     consensus::ConsensusView,
     raft::{self, Suffrage},
@@ -160,6 +161,7 @@ pub async fn run(
         if now >= health_at {
             health_at = now + HEALTH_INTERVAL;
             leader.look_after_servers().await;
+            leader.reconcile_unregistered().await;
         }
         // If a session begins after this, we notice it at the next health check, long before the session expires.
         let ends = leader.server.sessions().next().map(|at| at.max(now + RETRY_INTERVAL));
@@ -178,6 +180,7 @@ struct Leader {
     flaps: Mutex<flap::Flaps>,
     /// Node IDs, in lower case, of members that the store has refused.
     refused: Mutex<HashSet<String>>,
+    unregistered: Mutex<unregistered::Unregistered>,
 }
 
 impl Leader {
@@ -190,6 +193,7 @@ impl Leader {
             cut_off: Mutex::default(),
             flaps: Mutex::default(),
             refused: Mutex::default(),
+            unregistered: Mutex::default(),
         }
     }
 
@@ -199,6 +203,10 @@ impl Leader {
 
     fn refused(&self) -> MutexGuard<'_, HashSet<String>> {
         self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unregistered(&self) -> MutexGuard<'_, unregistered::Unregistered> {
+        self.unregistered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether gossip has had time to find all live members. It knows none of them after a start, and may know only
@@ -224,6 +232,8 @@ impl Leader {
         let barrier = self.server.consensus().read_barrier().await;
         barrier.map_err(|error| RpcError::endpoint(error.to_string()))?;
         self.server.sessions().restart(&self.server.store().state());
+        // Boards could not register without a leader, so their grace periods begin again.
+        *self.unregistered() = unregistered::Unregistered::default();
         // The first leader of the cluster stores autopilot's configuration, so that it has an index for check-and-set
         // requests.
         if self.server.store().state().autopilot().create_index == 0 {
@@ -282,6 +292,21 @@ impl Leader {
         Ok(())
     }
 
+    /// Reconciles the boards that had registered nothing. No member event says that one has registered, or that its
+    /// grace period is over.
+    async fn reconcile_unregistered(&self) {
+        if self.unregistered().is_empty() {
+            return;
+        }
+        for member in (self.members)() {
+            let is_waiting = self.unregistered().contains(&member.name);
+            // After an error, the next call tries again.
+            if is_waiting && self.reconcile(&member).await.is_err() {
+                return;
+            }
+        }
+    }
+
     async fn reconcile(&self, member: &MemberInfo) -> Result<(), RpcError> {
         let _measured = Time::LeaderReconcileMember.start();
         if !self.is_ours(member) {
@@ -301,6 +326,7 @@ impl Leader {
 
     async fn alive(&self, member: &MemberInfo) -> Result<(), RpcError> {
         if self.has_name_conflict(member) {
+            self.unregistered().remove(&member.name);
             return Ok(());
         }
         self.rename(member).await?;
@@ -319,20 +345,28 @@ impl Leader {
         let held = self.flaps().held(&member.name, Instant::now());
         let denied = member.tag(DENIED_TAG).filter(|names| !names.is_empty());
         let denied = denied.map(|names| format!("{ALIVE}, but {}", denied_text(names)));
-        let (status, output) = match &held {
-            Some(reason) => (CRITICAL, reason.as_str()),
-            None => (PASSING, denied.as_deref().unwrap_or(ALIVE)),
-        };
         let health = known.and_then(|entry| entry.checks.get(SERF_HEALTH));
+        let is_unregistered = unregistered::is_unregistered(member, known);
+        let is_mark_wrong = is_unregistered != known.is_some_and(unregistered::is_marked);
+        let had_problem = health.is_some_and(|check| check.status() == WARNING);
+        let problem = self.registration_problem(member, is_unregistered, had_problem);
+        let (status, output) = match (&held, &problem) {
+            (Some(reason), _) => (CRITICAL, reason.as_str()),
+            // Not critical: the member is alive, so its sessions stay, and so does its right to its name.
+            (None, Some(problem)) => (WARNING, problem.as_str()),
+            (None, None) => (PASSING, denied.as_deref().unwrap_or(ALIVE)),
+        };
         let in_step = known.is_some_and(|entry| {
             is_where_it_was(entry, member)
                 && health.is_some_and(|check| check.status() == status && check.output() == output)
                 && service.as_ref().is_none_or(|service| has_service(entry, service))
         });
-        if in_step {
+        if in_step && !is_mark_wrong {
             return Ok(());
         }
-        if held.is_none() && health.is_none_or(|check| check.status() != PASSING) {
+        if status == WARNING && !in_step {
+            log::warn!(target: LOG, "member is alive, marking health warning: member={} error=\"{output}\"", member.name);
+        } else if status == PASSING && health.is_none_or(|check| check.status() != PASSING) {
             log::info!(target: LOG, "member joined, marking health alive: member={}", member.name);
         }
         // Gossip decides which member has a name. If the catalog has the name with another ID, that node no longer
@@ -344,11 +378,31 @@ impl Leader {
         if let Some(entry) = known.filter(|entry| is_another(&entry.node.id) && !is_copied()) {
             self.mark_critical(entry, member).await?;
         }
-        self.register(alive_request(known, member, service, serf_health(&member.name, status, output))).await
+        let mut request = alive_request(known, member, service, serf_health(&member.name, status, output));
+        if is_mark_wrong {
+            unregistered::set_mark(&mut request.node_meta, is_unregistered);
+            // If the board has registered a new node in the meantime, its own record stays.
+            request.skip_node_update = known.is_none();
+        }
+        self.register(request).await
+    }
+
+    /// Returns why a live member cannot register. `had_problem`: the catalog says so already, for example by an earlier
+    /// leader, so there is no grace period.
+    fn registration_problem(&self, member: &MemberInfo, is_unregistered: bool, had_problem: bool) -> Option<String> {
+        let is_overdue = if is_unregistered {
+            self.unregistered().is_overdue(&member.name, Instant::now()) || had_problem
+        } else {
+            self.unregistered().remove(&member.name);
+            false
+        };
+        registration::reported_problem(member.tag(registration::TAG))
+            .or_else(|| is_overdue.then(|| registration::UNKNOWN_PROBLEM.to_owned()))
     }
 
     async fn failed(&self, member: &MemberInfo) -> Result<(), RpcError> {
         self.server.set_name_conflict(&member.name, false);
+        self.unregistered().remove(&member.name);
         let state = self.server.store().state();
         // A member that has failed before it was registered is not needed in the catalog.
         let Some(entry) = state.node(&member.name) else { return Ok(()) };
@@ -381,6 +435,7 @@ impl Leader {
     /// Deregisters a member that has left or was forgotten.
     async fn remove(&self, member: &MemberInfo, reason: &str) -> Result<(), RpcError> {
         self.server.set_name_conflict(&member.name, false);
+        self.unregistered().remove(&member.name);
         let known = self.server.store().state().node(&member.name).is_some();
         if known && member.name != self.own_name && self.is_ours(member) {
             self.forget(&member.name, reason).await?;
@@ -412,6 +467,8 @@ impl Leader {
             // help.
             Err(RpcError::Endpoint(why)) => {
                 log::warn!(target: LOG, "failed to reconcile member: member={node} error=\"{why}\"");
+                // Do not propose the same command again every two seconds.
+                self.unregistered().remove(&node);
                 if !id.is_empty() {
                     self.refused().insert(id);
                 }

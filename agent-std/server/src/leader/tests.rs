@@ -1,5 +1,7 @@
 //! Tests of the leader's tasks, with a consensus in memory. Most of them pause the clock.
 
+mod cannot_register;
+
 use std::sync::{Mutex, atomic::Ordering};
 
 use agent_base::{
