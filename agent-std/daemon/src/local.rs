@@ -33,7 +33,7 @@ use agent_core::{
     local as core_local,
     pool::{MemberStatus, Pool},
 };
-use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, tls::Security};
+use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, listing::registration, tls::Security};
 use agent_server::leader::{DENIED_TAG, denied_text};
 use tokio::sync::{Notify, watch};
 
@@ -258,7 +258,10 @@ impl LocalAgent for Local {
                     (text, _) => text,
                 };
                 let end = info.tag(certificate_end::TAG).and_then(certificate_end::trouble);
-                let all: Vec<String> = [first].into_iter().filter(|text| !text.is_empty()).chain(end).collect();
+                let problem = registration::reported_problem(info.tag(registration::TAG));
+                let problem = problem.filter(|_| info.status == MemberStatus::Alive);
+                let all: Vec<String> =
+                    [first].into_iter().filter(|text| !text.is_empty()).chain(problem).chain(end).collect();
                 Member { trouble: all.join("; "), ..member(info) }
             };
             all.into_iter().map(told).collect()
