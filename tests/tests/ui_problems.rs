@@ -1,14 +1,17 @@
-//! The web UI when a node dies, and when the cluster loses its leader. This test also takes screenshots for
-//! `docs/ui.md`.
+//! The web UI when a node dies, when the cluster loses its leader, and when a member cannot register. This test also
+//! takes screenshots for `docs/ui.md`.
 
-use std::time::Instant;
+use std::{process::Command, time::Instant};
 
 use agent_tests::{
+    Result,
     browser::Browser,
-    cluster::{Agent, Role},
+    cluster::{Agent, Role, SETTLE_TIMEOUT},
     keep_figures,
     ports::Network,
+    serf::Serf,
     subject::Program,
+    wait,
 };
 use serde_json::{Value, json};
 
@@ -73,4 +76,55 @@ fn causes_are_shown_at_once() {
         .wait("return !document.body.innerText.includes('No leader') && document.body.innerText.includes('● live')")
         .unwrap();
     browser.ends_well(&http, &["Failed to load resource"]).unwrap();
+}
+
+/// Waits until the output of a command has all of `texts`, and returns it.
+fn prints(agent: &Agent, args: &[&str], texts: &[&str]) -> Result<String> {
+    wait::until(&format!("{texts:?} from {args:?}"), SETTLE_TIMEOUT, || {
+        let address = format!("{}:{}", agent.network.address(agent.host), agent.network.ports.http);
+        let output = Command::new(Program::Lictor.program()?).args(args).env("CONSUL_HTTP_ADDR", address).output()?;
+        let shown = String::from_utf8(output.stdout)?;
+        wait::check(texts.iter().all(|text| shown.contains(text)), || shown.clone()).map(|()| shown)
+    })
+}
+
+/// A Serf agent has the tags of a board that cannot register. A Lictor client of a `server` must show that everywhere.
+fn cannot_register(server: Program, browser: &Browser) -> Result<()> {
+    const REASON: &str = "cannot register: it has no ACL token";
+    let network = Network::free(3)?;
+    let mut server = Agent::start(network, 1, server, Role::Server(1), &json!({}))?;
+    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true}))?;
+    server.ready()?;
+    client.ready()?;
+    let board = Serf::start(network, 3, "serf", None)?;
+    board.call(&["tags", "-set=role=node", "-set=dc=dc1", "-set=build=1.8.7", "-set=sync=no-token"])?;
+    board.call(&["join", &server.gossip().to_string()])?;
+
+    let advice = format!("serf-3: {REASON}. Provision it");
+    let status = prints(&client, &["status"], &[&advice, "1 warning, 2 passing", "registration  warning  serf-3"])?;
+    wait::check(status.matches(&advice).count() == 1 && !status.contains("No check fails"), || status.clone())?;
+    prints(&client, &["status", "-format=json"], &[r#""Kind": "registration""#, REASON])?;
+    prints(&client, &["members"], &[&advice])?;
+    prints(&client, &["device", "list"], &[&advice, "warning"])?;
+    browser.open(&client.http, "/ui/")?;
+    browser.sees(&["1 board", "▲ cannot register", REASON])?;
+    browser.open(&client.http, "/ui/dc1/boards")?;
+    browser.sees(&["▲ cannot register", &advice])?;
+    browser.open(&client.http, "/ui/dc1/nodes/serf-3")?;
+    browser.sees(&["▲ cannot register", REASON, "may be missing or out of date"])?;
+
+    let node = json!({"Node": "serf-3", "Address": network.address(3), "NodeMeta": {"board": "pico-w"}});
+    server.http.put("/v1/catalog/register", &node.to_string())?;
+    board.call(&["tags", "-delete=sync"])?;
+    prints(&client, &["status"], &["3 passing", "No check fails"])?;
+    browser.open(&client.http, "/ui/")?;
+    browser.sees(&["All checks pass."])?;
+    browser.ends_well(&client.http, &["Failed to load resource"])
+}
+
+#[test]
+fn a_member_that_cannot_register_is_a_problem() {
+    for server in [Program::Lictor, Program::Consul] {
+        cannot_register(server, &Browser::start().unwrap()).unwrap();
+    }
 }

@@ -7,6 +7,8 @@ import { counted, exact, moment, number, say, span, titles } from './text.js';
 /** Number of characters that are shown of an output and of a name. */
 const OUTPUT = 4096;
 const NAME = 200;
+/** Maximum number of members that are named for one problem. */
+const NAMES = 5;
 /** Number of rows per page of a table. */
 export const ROWS = 100;
 
@@ -29,6 +31,12 @@ export const statusOf = ({ CheckID, Status }) => (Status !== 'passing' && /^_(no
 /** Whether a node does not answer, so that its other checks only have their last status. @param {Check[]} checks */
 export const hasFailed = (checks) => checks.some(({ CheckID, Status }) => CheckID === ALIVE && severity(Status) === 4);
 
+/** Why a live node cannot register, if the leader has found that. @param {any[]} checks @returns {string | undefined} */
+export const registrationProblem = (checks) => checks.find(({ CheckID, Status }) => CheckID === ALIVE && Status === 'warning')?.Output;
+
+/** The status of a node in a list. @param {any} row */
+export const nodeStatus = (row) => status(row.Status, row.Failed ? say.nodeFailed : row.Problem && say.cannotRegister);
+
 /** The status of a node or of one instance. @param {Check[]} checks @param {string} [instance] its ID */
 export function worst(checks, instance) {
   if (hasFailed(checks)) return 'critical';
@@ -44,6 +52,14 @@ export const health = (name, healthy, all) => status(name, name === 'warning' &&
 export function status(name, text) {
   const known = name in SIGNS ? name : 'critical';
   return h('span', { class: `status ${known}` }, h('span', { 'aria-hidden': 'true' }, SIGNS[known]), ' ', text || titles[name] || name);
+}
+
+/** What is wrong with members. Many can have the same problem, such as certificates that end soon. @param {any[]} members @param {import('./main.js').View} view */
+export function troubles(members, view) {
+  /** @type {Map<string, string[]>} */
+  const all = new Map();
+  for (const { Name: name, Trouble: text } of members) if (text) all.set(text, [...(all.get(text) ?? []), name]);
+  return [...all].map(([text, names]) => h('p', { class: 'notice', key: `trouble ${text}` }, names.slice(0, NAMES).map((name, at) => [at > 0 && ', ', h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name))]), names.length > NAMES && say.others(names.length - NAMES), ': ', text));
 }
 
 /** A name, cut off if it is very long. @param {string} text */

@@ -162,6 +162,8 @@ export const say = {
   nodeFailed: 'does not answer',
   affected: (/** @type {number} */ services, /** @type {number} */ down) => `${counted(services, 'service')} affected${down ? `, ${down === services ? '' : `${number(down)} of them `}down` : ''}:`,
   others: (/** @type {number} */ count) => ` and ${number(count)} more`,
+  cannotRegister: 'cannot register',
+  outdatedNode: 'This node cannot register. Its services and its other checks may be missing or out of date.',
   lastKnown: 'last known',
   deadNode: 'This node does not answer. What its other checks say is what was last known.',
   onNodes: (/** @type {number} */ nodes) => `on ${counted(nodes, 'node')}`,

@@ -2,7 +2,7 @@
 
 import { Failure } from '../api.js';
 import { h } from '../dom.js';
-import { health, short, since, status, table } from '../parts.js';
+import { health, nodeStatus, short, since, table } from '../parts.js';
 import { counted, number, say, titles } from '../text.js';
 import { address, isPlain } from './folder.js';
 import { searchField } from '../page/lists.js';
@@ -40,7 +40,7 @@ export default function search(view) {
     table(titles[kind], heads, data.Rows, (row) => row.Name ?? row.Key, cells, { class: `rows found ${kind}` }),
     data.Matched > data.Rows.length && h('p', null, h('a', { href: view.link([view.dc, kind], { filter: text }) }, `all ${number(data.Matched)}`)),
   );
-  const item = (/** @type {string} */ kind) => (/** @type {any} */ row) => [h('a', { href: view.link([view.dc, kind, row.Name]) }, short(row.Name)), row.Instances ? health(row.Status, row.Healthy, row.Instances) : status(row.Status, row.Failed && say.nodeFailed), since(row.Since, view.now())];
+  const item = (/** @type {string} */ kind) => (/** @type {any} */ row) => [h('a', { href: view.link([view.dc, kind, row.Name]) }, short(row.Name)), row.Instances ? health(row.Status, row.Healthy, row.Instances) : nodeStatus(row), since(row.Since, view.now())];
 
   // What is called like the text is further up.
   const nearest = (/** @type {any} */ data) => Math.min(5, ...(data?.Rows ?? []).map((/** @type {any} */ row) => distance(row.Name ?? row.Key, text)));

@@ -2,7 +2,7 @@
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { MAINTENANCE, action, axis, historyBar, changes, copied, facts, hasFailed, historyNote, instability, item, output, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { MAINTENANCE, action, axis, historyBar, changes, copied, facts, hasFailed, historyNote, instability, item, output, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { leader } from './nodes.js';
 import { checkStatus, historyOrNull } from './service.js';
@@ -60,14 +60,15 @@ export default function node(view, name, tab) {
     path: `internal/ui/node/${own}`,
     async more(data) {
       const health = data.Checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth');
+      const lives = health && !hasFailed([health]);
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
-      const isOther = health?.Status === 'passing' && data.Node !== agent.node && view.dc === agent.dc;
+      const isOther = lives && data.Node !== agent.node && view.dc === agent.dc;
       const [history, leads, members, [there], [here], member, unapplied] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
-        health?.Status === 'passing' || view.dc !== agent.dc ? null : view.read('agent/members').catch(() => null),
+        lives || view.dc !== agent.dc ? null : view.read('agent/members').catch(() => null),
         isOther ? place(data.Node) : [],
         isOther ? place(agent.node) : [],
         health && view.read('internal/ui/list/servers', { node: data.Node }).then(({ Rows: [found] }) => found, () => null),
@@ -78,16 +79,20 @@ export default function node(view, name, tab) {
     },
     draw(data, { history, leads, members, member, unapplied, away }) {
       const isDead = hasFailed(data.Checks);
+      // Consul's servers do not write this into the catalog, so gossip counts too.
+      const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
+      const level = (/** @type {string} */ name) => (problem && name === 'passing' ? 'warning' : name);
+      const trouble = member?.Trouble || problem;
       const checks = [...data.Checks].sort((a, b) => severity(statusOf(b)) - severity(statusOf(a)) || a.Name.localeCompare(b.Name));
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
       return [
-        h('p', { class: 'lead' }, status(worst(checks), isDead && say.nodeFailed), h('code', null, data.Address), member?.Version && h('span', null, member.Version), leading && leader(), away && h('span', { class: 'dim' }, say.distance(milliseconds(away))), buttons(data, members, view)),
-        member?.Trouble && h('p', { class: 'notice', key: 'trouble' }, member.Trouble),
+        h('p', { class: 'lead' }, status(level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), h('code', null, data.Address), member?.Version && h('span', null, member.Version), leading && leader(), away && h('span', { class: 'dim' }, say.distance(milliseconds(away))), buttons(data, members, view)),
+        trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        section('checks', `Checks ${number(checks.length)}`, checks.length ? [isDead && h('p', { class: 'dim' }, say.deadNode), history && axis(), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, view, isDead))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
+        section('checks', `Checks ${number(checks.length)}`, checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
         section('services', `Services ${number(data.Services.length)}`, firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
-          status(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID)),
+          status(level(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID))),
           h('a', { href: view.link([view.dc, 'services', one.Service, 'instances', data.Node, one.ID]) }, short(one.ID)),
           h('span', { class: 'fixed' }, one.Port || '–'),
           tags(one.Tags),
@@ -101,7 +106,7 @@ export default function node(view, name, tab) {
   };
 }
 
-/** @param {any} one @param {any[] | null} history @param {import('../main.js').View} view @param {boolean} isOld whether the node does not answer */
+/** @param {any} one @param {any[] | null} history @param {import('../main.js').View} view @param {boolean} isOld whether the node does not answer, or cannot register */
 function check(one, history, view, isOld) {
   const own = history?.filter((change) => change.CheckID === one.CheckID) ?? [];
   const isBad = severity(one.Status) > 1;

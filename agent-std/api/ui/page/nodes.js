@@ -1,9 +1,9 @@
 // The list of nodes.
 
 import { h } from '../dom.js';
-import { short, since, status, tally } from '../parts.js';
+import { nodeStatus, short, since, tally } from '../parts.js';
 import { unseen } from '../states.js';
-import { number, say } from '../text.js';
+import { number } from '../text.js';
 import { listing } from './lists.js';
 
 /** @param {import('../main.js').View} view */
@@ -15,7 +15,7 @@ export default function nodes(view) {
     heads,
     (row) => [
       [h('a', { href: view.link([view.dc, 'nodes', row.Name]) }, short(row.Name)), row.Leader && leader()],
-      status(row.Status, row.Failed && say.nodeFailed),
+      nodeStatus(row),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')],
       tally(row.Checks),

@@ -2,7 +2,7 @@
 
 import { Failure, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { STATUSES, announce, brief, changes, health, historyNote, logIn, short, silence, since, status, table } from '../parts.js';
+import { STATUSES, announce, brief, changes, health, historyNote, logIn, short, silence, since, status, table, troubles } from '../parts.js';
 import { unseen } from '../states.js';
 import { counted, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
@@ -13,8 +13,6 @@ import { WORDS } from './services.js';
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
 const LATE = /[1-9][\d.]*s/;
 
-/** Maximum number of members that are named for one problem. */
-const NAMES = 5;
 /** Number of changes that are shown at first. */
 const FIRST = 15;
 /** Maximum number of problems on the page. */
@@ -52,6 +50,9 @@ export default function overview(view) {
       if (!STATUSES.some((name) => data.Nodes[name])) return unseen(view);
       const { critical, warning } = data.Checks;
       announce(`${counted(critical, 'critical check')}, ${counted(warning, 'warning')}`, true);
+      const members = more?.members?.Rows ?? [];
+      // Gossip may know of a member that cannot register before the catalog does. If both know, it is shown once.
+      const isListed = (/** @type {any} */ member) => data.Problems.some((/** @type {any} */ one) => one.Kind === 'registration' && one.Output === member.Trouble);
       // On a phone, the causes come before the past.
       const past = data.Day
         ? day(data.Day, view, (all) => latest(all, view))
@@ -65,9 +66,9 @@ export default function overview(view) {
           'section',
           { 'aria-labelledby': 'problems', key: 'problems' },
           h('h2', { id: 'problems' }, 'Problems'),
-          troubles(more?.members?.Rows ?? [], view),
+          troubles(members.filter((/** @type {any} */ member) => !isListed(member)), view),
           data.ProblemCount === 0
-            ? h('p', { class: 'good' }, status('passing', say.allPass))
+            ? !members.some((/** @type {any} */ member) => member.Problem) && h('p', { class: 'good' }, status('passing', say.allPass))
             : table('Problems', ['What', 'Status', 'Since', 'Cause'], data.Problems, keyOf, (one) => problem(one, view), { class: 'rows problems' }),
           data.ProblemCount > data.Problems.length && h('p', { class: 'dim' }, say.latest(data.Problems.length, data.ProblemCount), ' ', data.Problems.length < MOST && h('a', { href: view.link([view.dc, 'overview'], { problems: 'all' }) }, say.allProblems)),
         ),
@@ -111,7 +112,7 @@ function problem(one, view) {
   const nodes = joined(one.Nodes.map(node), one.NodeCount);
   const [own] = one.Services;
   const isDegraded = one.Services.some((/** @type {any} */ each) => each.Healthy < each.Instances);
-  const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'check' && one.Status === 'warning' && isDegraded && WORDS.warning;
+  const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' ? say.cannotRegister : one.Kind === 'check' && one.Status === 'warning' && isDegraded && WORDS.warning;
   const silent = one.Kind === 'check' && silence(one);
   return [
     h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : nodes),
@@ -123,14 +124,6 @@ function problem(one, view) {
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
     ],
   ];
-}
-
-/** What is wrong with members. Many can have the same problem, such as certificates that end soon. @param {any[]} members @param {View} view */
-function troubles(members, view) {
-  /** @type {Map<string, string[]>} */
-  const all = new Map();
-  for (const { Name: name, Trouble: text } of members) if (text) all.set(text, [...(all.get(text) ?? []), name]);
-  return [...all].map(([text, names]) => h('p', { class: 'notice', key: `trouble ${text}` }, names.slice(0, NAMES).map((name, at) => [at > 0 && ', ', h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name))]), names.length > NAMES && say.others(names.length - NAMES), ': ', text));
 }
 
 /** The servers as their leader knows them or, without a leader, as gossip does. @param {any} more @param {View} view */

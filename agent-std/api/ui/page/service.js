@@ -2,7 +2,7 @@
 
 import { Failure, agent, chosen, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, output, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
+import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, output, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
 
@@ -39,7 +39,7 @@ export default function service(view, name, only, opened) {
     every: REFRESH,
     async more(all) {
       // There may be thousands of members. Only the buttons for instances on failed nodes need them.
-      const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status === 'passing');
+      const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status !== 'critical');
       // Instances also fail with the checks of their nodes.
       const failing = all.filter((/** @type {any} */ one) => here(one) && (only || one.Checks.some((/** @type {any} */ check) => check.Status !== 'passing')));
       const [own, ofNodes, members, troubled, rules] = await Promise.all([
@@ -109,6 +109,8 @@ export const intentionTable = (view, all) =>
 
 /** Says so if the servers refuse what the agent of an instance tells them, for example because its token was deleted. @param {any} one @param {any[]} troubled what gossip knows about members with a problem */
 function refusal({ Node: node, Service: own, Checks: checks }, troubled) {
+  const problem = troubled.find((member) => member.Name === node.Node)?.Problem || registrationProblem(checks);
+  if (problem) return `${node.Node}: ${problem}`;
   // The leader writes the same into the check, a little later. This is how other datacenters know it.
   const said = troubled.find((member) => member.Name === node.Node)?.Trouble || checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth')?.Output || '';
   const names = [`service:${own.ID}`, ...checks.filter((/** @type {any} */ check) => check.ServiceID).map((/** @type {any} */ check) => `check:${check.CheckID}`)];
@@ -135,7 +137,7 @@ function instance(one, history, view, name, isAlone, open, isGone) {
     tags(own.Tags),
     hasFailed(checks) && h('p', { class: 'dim' }, say.deadNode),
     history && axis(),
-    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, view, hasFailed(checks))),
+    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, view, hasFailed(checks) || Boolean(registrationProblem(checks)))),
     facts({
       Node: h('a', { href: view.link([view.dc, 'nodes', node.Node]) }, short(node.Node)),
       Instance: !isAlone && h('a', { href: view.link([view.dc, 'services', name, 'instances', node.Node, own.ID]) }, 'a page of its own'),
@@ -145,7 +147,7 @@ function instance(one, history, view, name, isAlone, open, isGone) {
   ]);
 }
 
-/** A check with its last 24 hours and its output. @param {any} check @param {any[] | null | undefined} history @param {import('../main.js').View} view @param {boolean} isOld whether its node does not answer */
+/** A check with its last 24 hours and its output. @param {any} check @param {any[] | null | undefined} history @param {import('../main.js').View} view @param {boolean} isOld whether its node does not answer, or cannot register */
 function checkRow(check, history, view, isOld) {
   const own = history?.filter((change) => change.Node === check.Node && change.CheckID === check.CheckID) ?? [];
   const silent = silence(check);

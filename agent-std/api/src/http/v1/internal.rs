@@ -4,13 +4,14 @@
 mod keys;
 mod mesh;
 mod node_list_cache;
+mod registration;
 mod servers;
 mod summary;
 
 use std::collections::HashMap;
 
 use agent_base::{
-    listed::{CheckView, NodeView},
+    listed::CheckView,
     model::{
         CheckServiceNode, CheckServiceNodesReply, CheckTransition, DcRequest, ListingReply, ListingRequest,
         NodeDumpReply, NodeInfo, NodeRequest, QueryMeta, QueryOptions, ServiceDumpRequest, ServiceRequest,
@@ -195,7 +196,8 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         return Ok(finished(ask, reply.page, reply.meta));
     }
     let all = node_list_cache::nodes(api, ask).await?;
-    let nodes: Vec<NodeView<'_>> = all.0.iter().map(Into::into).collect();
+    let problems = registration::Problems::read(api, ask).await;
+    let nodes = problems.apply(&all.0);
     let mut page = Page::new(&nodes, &ListingQuery::new(&request).map_err(HttpError::bad)?);
     if let Some(history) = last_changes(api, ask, page.watched()).await? {
         page.date(|check| history.since(check));
@@ -215,7 +217,8 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
         Some(reply) => (reply.page, reply.meta),
         None => {
             let all = node_list_cache::nodes(api, ask).await?;
-            let nodes: Vec<NodeView<'_>> = all.0.iter().map(Into::into).collect();
+            let problems = registration::Problems::read(api, ask).await;
+            let nodes = problems.apply(&all.0);
             let mut overview = Overview::new(&nodes, &request);
             let history = last_changes(api, ask, overview.watched()).await?;
             let newest = TransitionsRequest { limit: CHANGES, ..TransitionsRequest::default() };

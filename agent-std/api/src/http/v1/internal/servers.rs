@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_base::model::{HealthChecksReply, NodeRequest, QueryOptions};
-use agent_rpc::authorizer::Resource;
+use agent_rpc::{authorizer::Resource, listing::registration};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -88,6 +88,9 @@ struct Row {
     version: String,
     /// What is wrong with the member, as [`Member::trouble`] says.
     trouble: String,
+    /// Why the member cannot register, as its gossip tag says. `trouble` includes this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
 }
 
 /// Returns the servers and the members that have a problem, and the versions of all. With `node`, returns this member
@@ -108,6 +111,8 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
             servers.rows.push(Row {
                 alive: member.status == ALIVE,
                 server: is_server(&member),
+                problem: registration::reported_problem(member.tags.get(registration::TAG).map(String::as_str))
+                    .filter(|_| member.status == ALIVE),
                 name: member.name,
                 version,
                 trouble: member.trouble,
@@ -134,7 +139,7 @@ fn version(member: &Member) -> String {
 }
 
 /// Returns all members, if the request is about the datacenter of this agent.
-async fn members(api: &Api, ask: &ApiRequest) -> Vec<Member> {
+pub(super) async fn members(api: &Api, ask: &ApiRequest) -> Vec<Member> {
     if api.datacenter(ask) != api.settings.datacenter {
         return Vec::new();
     }
