@@ -1,7 +1,8 @@
 //! `members`: lists the members of the pool.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use agent_rpc::listing::registration;
 use anstyle::AnsiColor;
 use clap::ArgMatches;
 use regex::Regex;
@@ -39,6 +40,8 @@ pub(super) const SPEC: Spec = Spec {
 
 /// Maximum number of members that are named for one problem.
 const MOST_NAMES: usize = 5;
+/// Timeout for reading the catalog. This command must stay fast while the servers are down.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The part of an entry in `/v1/agent/members` that the table needs.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -53,6 +56,17 @@ struct Member {
     /// A problem with this member. Only our agents report it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     trouble: String,
+}
+
+/// The part of a check in the catalog that says whether its node can register.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Check {
+    node: String,
+    #[serde(rename = "CheckID")]
+    id: String,
+    status: String,
+    output: String,
 }
 
 impl Member {
@@ -93,6 +107,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
         return Err(Failure::Code(2));
     }
+    if !flags::is_on(matches, "wan") {
+        add_registration_problems(&mut members, || warnings(&client));
+    }
     for member in &mut members {
         // Servers are in every segment. An empty name means the default segment.
         if member.tag("role") == "consul" {
@@ -109,6 +126,33 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     warn_of_end(context, &client);
     Ok(())
+}
+
+/// Adds why members cannot register, if the agent has not said so. Consul's agents ignore the gossip tag, and only the
+/// catalog knows of boards whose firmware has no such tag. `warnings` is only called if there are boards.
+fn add_registration_problems(members: &mut [Member], warnings: impl Fn() -> Vec<Check>) {
+    let mut in_catalog: Option<BTreeMap<String, String>> = None;
+    for member in members.iter_mut().filter(|member| member.status() == "alive" && member.trouble.is_empty()) {
+        if let Some(problem) = registration::reported_problem(Some(member.tag(registration::TAG))) {
+            member.trouble = problem;
+        } else if registration::is_firmware(Some(member.tag("build"))) {
+            let problems = in_catalog.get_or_insert_with(|| {
+                let checks = warnings().into_iter();
+                let problems = checks.filter(|check| registration::is_problem(&check.id, &check.status));
+                problems.map(|check| (check.node, check.output)).collect()
+            });
+            member.trouble = problems.remove(&member.name).unwrap_or_default();
+        }
+    }
+}
+
+/// Returns the checks with the status `warning`, or none if no server answers in time.
+fn warnings(client: &Client) -> Vec<Check> {
+    let checks = client.run(async |remote| {
+        let read = remote.get("/v1/health/state/warning", &[("stale", "")]);
+        serde_json::from_slice(tokio::time::timeout(CATALOG_TIMEOUT, read).await.ok()?.ok()?.body()).ok()
+    });
+    checks.unwrap_or_default()
 }
 
 fn standard(members: &[Member]) -> String {
@@ -174,7 +218,12 @@ pub(super) fn trouble_lines<'a>(members: impl Iterator<Item = (&'a str, &'a str)
         0..=MOST_NAMES => format!("{}: {trouble}", names.join(", ")),
         all => format!("{} and {} more: {trouble}", names[..MOST_NAMES].join(", "), all - MOST_NAMES),
     };
-    troubles.iter().map(line).collect()
+    troubles.iter().map(|trouble| printable(&line(trouble))).collect()
+}
+
+/// Replaces control characters, which a terminal would execute.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }
 
 /// Returns the last line of a regex error, which says what is wrong. The lines before it show the expression.
@@ -210,6 +259,32 @@ mod tests {
         let lines =
             trouble_lines(all.iter().map(|name| (name.as_str(), if name == "n8" { "another" } else { "the same" })));
         assert_eq!(lines, ["n1, n2, n3, n4, n5 and 2 more: the same", "n8: another"]);
+    }
+
+    #[test]
+    fn members_that_cannot_register_have_a_problem() {
+        let board = |name: &str, status, tag: &str| {
+            let mut board = member(name, "node", status);
+            board.tags.extend([("build", "1.8.7"), ("sync", tag)].map(|(k, v)| (k.to_owned(), v.to_owned())));
+            board
+        };
+        let mut members = [board("new", 1, "no-token"), board("dead", 4, "no-token"), member("pc", "node", 1)];
+        add_registration_problems(&mut members, || panic!("the catalog is not needed"));
+        let shown = troubles(&members);
+        assert!(
+            shown.starts_with("\nnew: cannot register: it has no ACL token.") && !shown.contains("dead"),
+            "{shown}"
+        );
+
+        let check = |node: &str, id: &str| Check {
+            node: node.into(),
+            id: id.into(),
+            status: "warning".into(),
+            output: "why\u{1b}[2J".into(),
+        };
+        let mut members = [board("old", 1, ""), board("hot", 1, "")];
+        add_registration_problems(&mut members, || vec![check("old", "serfHealth"), check("hot", "temperature")]);
+        assert_eq!(troubles(&members), "\nold: why [2J");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::{
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
     flags,
-    members::trouble_lines,
+    members::{printable, trouble_lines},
     table::{columns, row},
 };
 
@@ -31,6 +31,8 @@ pub(super) const SPEC: Spec = Spec {
 
 /// Longest cause in the table, in characters. `-format=json` has the whole output.
 const CAUSE: usize = 80;
+/// The kind of problem of nodes that cannot register.
+const REGISTRATION: &str = "registration";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -72,7 +74,7 @@ type Counts = BTreeMap<String, usize>;
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Problem {
-    /// `failed`, `maintenance` or `check`.
+    /// `failed`, `registration`, `maintenance` or `check`.
     kind: String,
     status: String,
     /// Name of the check.
@@ -135,7 +137,12 @@ fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
         }
     }
     lines.push(columns(&rows));
-    let troubles = trouble_lines(members.iter().map(|one| (one.name.as_str(), one.trouble.as_str())));
+    // The table has no room for what to do about these problems. Gossip may report the same as the catalog.
+    let unregistered = || overview.problems.iter().filter(|problem| problem.kind == REGISTRATION);
+    let mut troubles: Vec<String> =
+        unregistered().map(|problem| printable(&format!("{}: {}", places(problem), problem.output))).collect();
+    let others = members.iter().filter(|one| unregistered().all(|problem| problem.output != one.trouble));
+    troubles.extend(trouble_lines(others.map(|one| (one.name.as_str(), one.trouble.as_str()))));
     lines.extend(troubles.iter().map(|line| format!("\n{line}")));
     if overview.problems.is_empty() {
         // What members say may mean that the checks in the catalog are out of date.
@@ -161,6 +168,7 @@ fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
 fn subject(problem: &Problem) -> String {
     match (problem.kind.as_str(), problem.service_name.as_str(), problem.name.as_str()) {
         ("failed", ..) => "no answer".to_owned(),
+        (REGISTRATION, ..) => "registration".to_owned(),
         ("maintenance", "", _) => "maintenance".to_owned(),
         ("maintenance", service, _) => format!("{service}: maintenance"),
         (_, "", "") => format!("{} services", problem.service_count),
@@ -178,9 +186,11 @@ fn places(problem: &Problem) -> String {
 /// The first line of the output that says something.
 fn cause(problem: &Problem) -> String {
     let line = problem.output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
+    // The advice after the first sentence is printed above the table.
+    let line = printable(line.split_once(". ").filter(|_| problem.kind == REGISTRATION).map_or(line, |parts| parts.0));
     match line.char_indices().nth(CAUSE) {
         Some((end, _)) => format!("{}…", &line[..end]),
-        None => line.to_owned(),
+        None => line,
     }
 }
 
@@ -217,6 +227,22 @@ mod tests {
             text(&leader, &servers(), &overview(json!([]), 0)),
             "Servers   2  s1, s2\nNodes     3  2 passing, 1 critical\nServices  4  4 passing\n\nNo check fails."
         );
+    }
+
+    #[test]
+    fn a_member_that_cannot_register_is_explained_once() {
+        let leader = Leader { leader: true, since: 0, failed: Vec::new() };
+        let why = "cannot register: no token. Provision it";
+        let mut members = servers();
+        members[2].trouble = why.to_owned();
+        let problems =
+            json!([{ "Kind": "registration", "Status": "warning", "Nodes": ["web"], "NodeCount": 1, "Output": why }]);
+        let shown = text(&leader, &members, &overview(problems, 1));
+        assert!(shown.ends_with("\nregistration  warning  web           cannot register: no token"), "{shown}");
+        assert_eq!(shown.matches(&format!("\nweb: {why}\n")).count(), 1, "{shown}");
+        // An older leader does not write the problem into the catalog.
+        let shown = text(&leader, &members, &overview(json!([]), 0));
+        assert!(shown.ends_with(&format!("\nweb: {why}")), "{shown}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_devices as sleeping;
-use agent_rpc::listing::reported;
+use agent_rpc::listing::{registration, reported};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,7 @@ use crate::cli::{
     client::Client,
     context::{Context, Outcome, none},
     flags,
+    members::trouble_lines,
     table::{columns, row},
 };
 
@@ -31,7 +32,8 @@ pub(crate) const SPEC: Spec = Spec {
     about: "Lists the nodes of a datacenter that are boards: what they are, which firmware they run, and what they last \
             reported: why they started, how long they run, and what else the board tells, such as the release that it runs and what an update \
             is doing. A board that no member reaches is \
-            missing, and then these are its last words.\n\n\
+            missing, and then these are its last words. A board that cannot register has the status warning, and the reason is \
+            below the table.\n\n\
             Devices that sleep follow, with the gateway that has heard them last, and the time within which they promise to report \
             again. Those behind an MQTT broker are listed with the broker.\n\n$ {cmd} device list",
     kind: CommandKind::Leaf { flags: |command| flags::http_and_server(command).arg(flags::format()), run },
@@ -44,7 +46,23 @@ struct Node {
     node: String,
     address: String,
     #[serde(default)]
+    datacenter: String,
+    #[serde(default)]
     meta: Option<BTreeMap<String, String>>,
+}
+
+/// A member of the agent's gossip pool.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Member {
+    name: String,
+    tags: BTreeMap<String, String>,
+}
+
+impl Member {
+    fn tag(&self, name: &str) -> Option<&str> {
+        self.tags.get(name).map(String::as_str)
+    }
 }
 
 #[derive(Deserialize)]
@@ -83,6 +101,9 @@ struct Device {
     /// When the servers noticed that the board is missing. Consul's servers do not remember this.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing_since: Option<String>,
+    /// Why the board cannot register, and what to do. Its other data is missing or out of date then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
     report: BTreeMap<String, String>,
     /// The number of its release, if it can be updated over the network: 0 if the firmware was written by cable.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,7 +125,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let failed = |error: crate::cli::client::ClientError| format!("Error listing devices: {error}");
     let nodes: Vec<Node> = client.get("/v1/catalog/nodes", &[]).map_err(failed)?;
     let checks: Vec<Check> = client.get("/v1/health/state/any", &[]).map_err(failed)?;
-    let mut devices = devices(nodes, checks);
+    // Consul's servers do not write into the catalog why a board cannot register, but its gossip tag says it.
+    let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
+        context.complain(&format!("Warning: boards that cannot register may be missing or look healthy: {error}"));
+        Vec::new()
+    });
+    let mut devices = devices(nodes, checks, &members);
     if devices.iter().any(|device| device.status == MISSING) {
         // Consul's servers have no such list.
         let changes: Vec<Transition> = client.get("/v1/health/transitions", &[("check", ALIVE)]).unwrap_or_default();
@@ -129,7 +155,11 @@ fn date(devices: &mut [Device], changes: &[Transition]) {
     }
 }
 
-fn devices(nodes: Vec<Node>, checks: Vec<Check>) -> Vec<Device> {
+fn devices(nodes: Vec<Node>, checks: Vec<Check>, members: &[Member]) -> Vec<Device> {
+    let members: BTreeMap<&str, &Member> = members.iter().map(|member| (member.name.as_str(), member)).collect();
+    let problems = checks.iter().filter(|check| registration::is_problem(&check.id, &check.status));
+    let mut problems: BTreeMap<String, String> =
+        problems.map(|check| (check.node.clone(), check.output.clone())).collect();
     let is_gone = |check: &&Check| check.id == ALIVE && check.status == "critical";
     let gone: BTreeSet<String> = checks.iter().filter(is_gone).map(|check| check.node.clone()).collect();
     let is_report = |check: &Check| check.id == CHECK || check.id == sleeping::CHECK;
@@ -139,14 +169,25 @@ fn devices(nodes: Vec<Node>, checks: Vec<Check>) -> Vec<Device> {
         let mut meta = node.meta.unwrap_or_default();
         let heard_by = meta.remove(sleeping::GATEWAY).or(meta.remove(sleeping::BROKER));
         let (board, gateway) = (meta.remove(BOARD), meta.remove(sleeping::DEVICE).and(heard_by));
-        if board.is_none() && gateway.is_none() {
+        let member = members.get(node.node.as_str()).filter(|member| member.tag("dc") == Some(&node.datacenter));
+        let is_gone = gone.contains(&node.node);
+        let problem = problems.remove(&node.node);
+        let problem = problem.or_else(|| registration::reported_problem(member?.tag(registration::TAG)));
+        let problem = problem.filter(|_| !is_gone);
+        // A board that has never registered has no metadata of its own.
+        let is_firmware = meta.contains_key(registration::UNREGISTERED)
+            || (meta.is_empty() && member.is_some_and(|member| registration::is_firmware(member.tag("build"))));
+        let is_unregistered = is_firmware && (is_gone || problem.is_some());
+        if board.is_none() && gateway.is_none() && !is_unregistered {
             return None;
         }
         let within = gateway.as_ref().and(meta.remove(sleeping::WITHIN)).and_then(|seconds| seconds.parse().ok());
         let (mut status, output) =
             reports.remove(&node.node).map(|check| (check.status, check.output)).unwrap_or_default();
-        if gone.contains(&node.node) {
+        if is_gone {
             MISSING.clone_into(&mut status);
+        } else if problem.is_some() && status != "critical" {
+            "warning".clone_into(&mut status);
         }
         let report = reported(&output).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let firmware = meta.remove(FIRMWARE).unwrap_or_default();
@@ -154,7 +195,20 @@ fn devices(nodes: Vec<Node>, checks: Vec<Check>) -> Vec<Device> {
         let (release, update) = (meta.remove(RELEASE), meta.remove(UPDATE));
         let Node { node, address, .. } = node;
         let missing_since = None;
-        Some(Device { node, address, board, firmware, status, missing_since, report, release, update, gateway, within })
+        Some(Device {
+            node,
+            address,
+            board,
+            firmware,
+            status,
+            missing_since,
+            problem,
+            report,
+            release,
+            update,
+            gateway,
+            within,
+        })
     });
     devices.collect()
 }
@@ -162,9 +216,12 @@ fn devices(nodes: Vec<Node>, checks: Vec<Check>) -> Vec<Device> {
 /// Returns a table of the boards, and one of the devices that sleep.
 fn tables(devices: &[Device]) -> String {
     let (asleep, boards): (Vec<&Device>, Vec<&Device>) = devices.iter().partition(|device| device.gateway.is_some());
+    let problems =
+        trouble_lines(boards.iter().filter_map(|board| Some((board.node.as_str(), board.problem.as_deref()?))));
+    let problems = (!problems.is_empty()).then(|| problems.join("\n"));
     let boards = (!boards.is_empty()).then(|| table(&boards));
     let asleep = (!asleep.is_empty()).then(|| table_of_sleeping(&asleep));
-    boards.into_iter().chain(asleep).collect::<Vec<_>>().join("\n\n")
+    boards.into_iter().chain(problems).chain(asleep).collect::<Vec<_>>().join("\n\n")
 }
 
 fn table_of_sleeping(devices: &[&Device]) -> String {
@@ -235,7 +292,7 @@ mod tests {
             {"Node": "kitchen", "CheckID": "device", "Status": "passing", "Output": "battery=83 temp=21.5"},
             {"Node": "lamp", "CheckID": "device", "Status": "critical", "Output": "lamp/status: offline"},
         ]);
-        let mut devices = devices(serde_json::from_value(nodes).unwrap(), serde_json::from_value(checks).unwrap());
+        let mut devices = devices(serde_json::from_value(nodes).unwrap(), serde_json::from_value(checks).unwrap(), &[]);
         let changes = json!([{"Node": "c", "UnixMillis": 1_798_000_000_000u64}, {"Node": "c", "UnixMillis": 5}]);
         date(&mut devices, &serde_json::from_value::<Vec<_>>(changes).unwrap());
         assert_eq!(
@@ -252,10 +309,46 @@ mod tests {
     }
 
     #[test]
+    fn boards_that_cannot_register_are_listed_with_the_reason() {
+        let node = |name: &str, meta| json!({"Node": name, "Address": "10.0.0.1", "Datacenter": "dc1", "Meta": meta});
+        let marked = || json!({registration::UNREGISTERED: "true"});
+        let nodes = json!([
+            node("dead", marked()),
+            node("elsewhere", json!({"board": "pico-w"})),
+            node("joining", marked()),
+            node("never", marked()),
+            node("revoked", json!({"board": "pico-w"})),
+            node("tagged", json!(null)),
+        ]);
+        let check = |node, id, status, output| json!({"Node": node, "CheckID": id, "Status": status, "Output": output});
+        let checks = json!([
+            check("dead", "serfHealth", "critical", ""),
+            check("elsewhere", "board", "passing", ""),
+            check("never", "serfHealth", "warning", "unknown"),
+            check("revoked", "serfHealth", "warning", "refused"),
+            check("revoked", "board", "passing", "uptime=3d"),
+        ]);
+        let member = |name, dc| json!({"Name": name, "Tags": {"build": "1.8.7", "dc": dc, "sync": "no-token"}});
+        let members = json!([member("dead", "dc1"), member("elsewhere", "dc2"), member("tagged", "dc1")]);
+        let members: Vec<Member> = serde_json::from_value(members).unwrap();
+        let found = devices(serde_json::from_value(nodes).unwrap(), serde_json::from_value(checks).unwrap(), &members);
+        let statuses: Vec<String> = found.iter().map(|one| format!("{} {}", one.node, one.status)).collect();
+        assert_eq!(
+            statuses,
+            ["dead missing", "elsewhere passing", "never warning", "revoked warning", "tagged warning"]
+        );
+        let shown = tables(&found);
+        assert!(
+            shown.contains("\n\nnever: unknown\nrevoked: refused\ntagged: cannot register: it has no ACL"),
+            "{shown}"
+        );
+    }
+
+    #[test]
     fn boards_that_are_updated_say_so() {
         let meta = json!({"board": "pico-w", "firmware": "0.1.0", "release": "16", "update": "17 refused: not newer"});
         let nodes = json!([{"Node": "a", "Address": "10.0.0.1", "Meta": meta}]);
-        let shown = tables(&devices(serde_json::from_value(nodes).unwrap(), Vec::new()));
+        let shown = tables(&devices(serde_json::from_value(nodes).unwrap(), Vec::new(), &[]));
         assert!(shown.lines().next().unwrap().ends_with("Missing since  Release  Update"), "{shown}");
         assert!(shown.ends_with("16       17 refused: not newer"), "{shown}");
     }
