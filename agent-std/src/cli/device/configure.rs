@@ -225,7 +225,7 @@ impl Board {
         let checks: Vec<Check> = self.client.get(&format!("/v1/health/node/{node}"), &[])?;
         let answer: Option<Answer> = self.client.get(&format!("/v1/catalog/node/{node}"), &[])?;
         let meta = answer.and_then(|answer| answer.node?.meta).unwrap_or_default();
-        let is_member = checks.iter().any(|check| check.id == "serfHealth" && check.status == "passing");
+        let is_member = checks.iter().any(|check| check.id == "serfHealth" && check.status != "critical");
         Ok((is_member && meta.contains_key(RELEASE)).then_some(meta))
     }
 
