@@ -73,8 +73,6 @@ pub fn on_interrupt() {
     }
     STATUS.write(status);
     MASK.write(0);
-    #[cfg(feature = "channel")]
-    crate::noise::on_frame();
     eth::arrived();
 }
 

@@ -63,7 +63,13 @@ const ETHERNET: Irq = Irq(42);
 shared::vectors! { 43;
     UART0 => port::on_interrupt::<Uart0>,
     TIMER0 => time::on_alarm,
-    ETHERNET => eth::on_interrupt,
+    ETHERNET => on_frame,
+}
+
+fn on_frame() {
+    #[cfg(feature = "channel")]
+    noise::on_frame();
+    eth::on_interrupt();
 }
 
 #[cortex_m_rt::entry]
