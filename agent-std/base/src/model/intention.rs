@@ -5,6 +5,7 @@ use std::{cmp::Reverse, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::{ByteString, GoTime, Map, QueryMeta, QueryOptions, is_zero};
+use crate::name_case;
 
 /// The name that stands for all services, or for all namespaces.
 pub const WILDCARD: &str = "*";
@@ -16,6 +17,8 @@ pub const DENY: &str = "deny";
 pub const SOURCE_TYPE: &str = "consul";
 /// The error for an ID that no intention has.
 pub const INTENTION_NOT_FOUND: &str = "Intention not found";
+/// How the error begins if an answer would have too many intentions.
+pub const TOO_MANY_INTENTIONS: &str = "the answer would have too many intentions";
 
 /// A rule about the connections from one service to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,7 +134,7 @@ impl Intention {
 
     /// Whether this rule is about calls of `source`. The case of letters does not matter.
     pub fn is_from(&self, source: &IntentionName) -> bool {
-        let covers = |own: &str, given: &str| own == WILDCARD || own.to_lowercase() == given.to_lowercase();
+        let covers = |own: &str, given: &str| own == WILDCARD || name_case::same(own, given);
         covers(&self.source_ns, &source.namespace) && covers(&self.source_name, &source.name)
     }
 

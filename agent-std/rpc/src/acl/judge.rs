@@ -2,15 +2,24 @@
 //!
 //! If there are several rules for the same name, a denial takes precedence, and otherwise the rule that allows more. A
 //! rule for an exact name takes precedence over rules for prefixes, and a longer prefix over a shorter one. Names are
-//! compared byte by byte, as in Consul: `Web` is not `web`.
+//! compared byte by byte, as in Consul: a rule for `Web` gives no right for `web`.
+//!
+//! But the names of services, nodes and queries take effect in any letter case. So for these, a rule for another
+//! spelling can refuse an access, too. And whoever writes a service or uses its intentions also needs the right for the
+//! folded name, which is the service's identity in the mesh.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use agent_base::model::{AclNodeIdentity, AclServiceIdentity};
+use agent_base::{
+    model::{AclNodeIdentity, AclServiceIdentity},
+    name_case::fold,
+};
 use agent_config::AclDefault;
 
 use super::{
-    Question, Rules, Verdict, identity,
+    Question, Rules, Verdict,
+    folded::FoldedTable,
+    identity,
     rules::RuleKind,
     table::{Found, Pair, Table},
 };
@@ -35,6 +44,8 @@ pub struct RuleAuthorizer {
     policies: Vec<Arc<Rules>>,
     /// The rules for names, with one table for each [`RuleKind`].
     tables: [Table<PolicyVerdict>; RuleKind::ALL.len()],
+    /// The same by folded names. `None` if that makes no difference, or if the names of the kind are case-sensitive.
+    folded: [Option<FoldedTable<PolicyVerdict>>; RuleKind::ALL.len()],
     acl: Option<PolicyVerdict>,
     keyring: Option<PolicyVerdict>,
     operator: Option<PolicyVerdict>,
@@ -82,6 +93,9 @@ impl RuleAuthorizer {
         let policies: Vec<_> = parts.policies.iter().cloned().chain(services.chain(nodes).map(Arc::new)).collect();
 
         let tables = RuleKind::ALL.map(|kind| table(&policies, kind));
+        let beats = |new: PolicyVerdict, known: PolicyVerdict| known.verdict.with(new.verdict) != known.verdict;
+        let folded = RuleKind::ALL
+            .map(|kind| ignores_case(kind).then(|| FoldedTable::of(&tables[kind as usize], beats)).flatten());
         let single = |rule: fn(&Rules) -> Option<Verdict>| {
             let mut said = None;
             for (policy, rules) in policies.iter().enumerate() {
@@ -93,7 +107,7 @@ impl RuleAuthorizer {
         };
         let (acl, keyring, operator) =
             (single(|rules| rules.acl), single(|rules| rules.keyring), single(|rules| rules.operator));
-        let mut judge = RuleAuthorizer { default, policies, tables, acl, keyring, operator, may_all: false };
+        let mut judge = RuleAuthorizer { default, policies, tables, folded, acl, keyring, operator, may_all: false };
         judge.may_all = [Question::Acl(Access::Write)]
             .into_iter()
             .chain([Resource::Keyring, Resource::Operator].map(|resource| Question::Touch(Access::Write, resource)))
@@ -181,8 +195,36 @@ impl RuleAuthorizer {
         said.map_or_else(|| self.by_default(), |said| (said.verdict >= needed, By::Single(word, said)))
     }
 
+    /// Decides about a name. This is the only place where letter case is dealt with: see the description of the module.
     fn named(&self, kind: RuleKind, name: &str, needed: Verdict) -> (bool, By<'_>) {
-        let found = self.tables[kind as usize].find(name);
+        let table = &self.tables[kind as usize];
+        let written = self.by_rule(kind, table.find(name), needed);
+        if !written.0 || !ignores_case(kind) {
+            return written;
+        }
+        let folded = fold(name);
+        let of_folded = if folded == name { None } else { Some(table.find(&folded)) };
+        let of_any_spelling = match &self.folded[kind as usize] {
+            Some(table) => table.find(&folded),
+            None => of_folded.flatten(),
+        };
+        if let Some(refusal) = of_any_spelling.filter(|found| found.rule.verdict < needed) {
+            return (false, By::Named(kind, refusal));
+        }
+        let needs_folded = kind == RuleKind::Intention || kind == RuleKind::Service && needed == Verdict::Write;
+        match of_folded.filter(|_| needs_folded).map(|found| self.by_rule(kind, found, needed)) {
+            // If only the default allows one of the spellings, the access depends on the default.
+            Some(decision @ ((false, _) | (_, By::Default))) => decision,
+            _ => written,
+        }
+    }
+
+    fn by_rule<'a>(
+        &'a self,
+        kind: RuleKind,
+        found: Option<Found<'a, PolicyVerdict>>,
+        needed: Verdict,
+    ) -> (bool, By<'a>) {
         found.map_or_else(|| self.by_default(), |found| (found.rule.verdict >= needed, By::Named(kind, found)))
     }
 
@@ -239,6 +281,14 @@ impl Authorizer for RuleAuthorizer {
 
     fn allows_intention(&self, access: Access, service: &str) -> bool {
         self.decide(Question::Intention(access, service)).0
+    }
+}
+
+/// Whether the servers treat all spellings of such a name as the same.
+fn ignores_case(kind: RuleKind) -> bool {
+    match kind {
+        RuleKind::Service | RuleKind::Intention | RuleKind::Node | RuleKind::Session | RuleKind::Query => true,
+        RuleKind::Agent | RuleKind::Event | RuleKind::Key => false,
     }
 }
 

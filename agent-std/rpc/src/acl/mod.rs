@@ -13,6 +13,7 @@
 use agent_base::model::GoTime;
 
 pub mod agent;
+mod folded;
 mod identity;
 mod judge;
 pub mod own_tokens;

@@ -358,3 +358,40 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_spelling_of_a_name_gets_past_a_rule() {
+    let all = |kind: &str, rule: &str| format!(r#"{kind}_prefix "" {{ policy = "write" }} {rule}"#);
+    let intentions = r#"service_prefix "" { policy = "write" intentions = "write" } service "db" { policy = "deny" }"#;
+    // The columns are: the policy, what is allowed, and what is refused.
+    for (policy, allowed, refused) in [
+        (all("service", r#"service "web" {policy="deny"}"#), "service write API", "service write WEB,service read Web"),
+        (
+            all("service", r#"service "Web" {policy="deny"}"#),
+            "service write api",
+            "service write web,service write WEB",
+        ),
+        (all("service", r#"service "shop" {policy="read"}"#), "service read SHOP", "service write SHOP"),
+        (all("service", r#"service_prefix "k" {policy="deny"}"#), "service write a", "service write \u{212a}afka"),
+        (all("service", r#"service_prefix "Pay" {policy="deny"}"#), "service write pa", "service write pay-1"),
+        (intentions.to_owned(), "intention write API", "intention write DB,intention read Db"),
+        (r#"service "WEB" {policy="write"}"#.to_owned(), "service read WEB", "service write WEB,intention read WEB"),
+        (
+            r#"service "Web" {policy="write"} service "web" {policy="write"}"#.to_owned(),
+            "service write Web",
+            "service write WEB",
+        ),
+        (all("node", r#"node "pi" {policy="read"}"#), "node read PI", "node write PI"),
+        (all("session", r#"session "pi" {policy="deny"}"#), "session write Other", "session write Pi"),
+        (all("query", r#"query "db" {policy="deny"}"#), "query write Other", "query write DB"),
+        (all("key", r#"key "a" {policy="deny"}"#), "key write A", "key write a"),
+    ] {
+        let judge = judge(&[&policy], Deny);
+        assert!(ask(&judge, allowed), "{policy}: {allowed}");
+        refused.split(',').for_each(|question| assert!(!ask(&judge, question), "{policy}: {question}"));
+    }
+    let judge = judge(&[r#"service "Web" {policy="deny"} service "Api" {policy="write"}"#], Allow);
+    let decision = judge.explain(Question::Touch(Access::Write, Resource::Service("WEB")));
+    assert_eq!(decision.rule, r#"service "Web" { policy = "deny" }"#);
+    assert!(judge.is_by_default(Access::Write, Resource::Service("Api")));
+}

@@ -28,9 +28,7 @@ pub(super) type Name = Arc<str>;
 /// Converts a name to the lower-case form that the tables use as a key. The case of nodes' and services' names does not
 /// matter.
 pub(super) fn fold(name: &str) -> Name {
-    // Most names are already in lower case and only have to be copied once.
-    let folded = name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
-    if folded { name.into() } else { name.to_lowercase().into() }
+    (*agent_base::name_case::fold(name)).into()
 }
 
 /// The raft index of the last change of each table. These indexes never go back, except when a snapshot is restored.

@@ -109,6 +109,10 @@ pub(in crate::http) fn spelled(access: Access, resource: Resource<'_>) -> String
         Resource::Operator => ("operator", ""),
         Resource::Everything => ("acl", ""),
     };
+    let folded = agent_base::name_case::fold(name);
+    if access == Access::Write && matches!(resource, Resource::Service(_)) && folded != name {
+        return format!("{kind}:write on {name} and on {folded}");
+    }
     let access = if access == Access::Read { "read" } else { "write" };
     if name.is_empty() { format!("{kind}:{access}") } else { format!("{kind}:{access} on {name}") }
 }
