@@ -1,5 +1,6 @@
 //! `device policy`: prints the ACL rules that a single board needs, and no others.
 
+use agent_base::name_case::fold;
 use agent_devices::{KEYS, LOCKS, SERVICE};
 use clap::ArgMatches;
 use serde_json::Value;
@@ -44,6 +45,12 @@ pub(crate) const SPEC: Spec = Spec {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let node = single(&flags::values(matches, "args"), "Missing NODE argument")?;
     let (mut services, mut keys) = (flags::values(matches, "service"), flags::values(matches, "key"));
+    // A name with capital letters needs the right in lower case, too.
+    for folded in services.iter().map(|name| fold(name).into_owned()).collect::<Vec<_>>() {
+        if !services.contains(&folded) {
+            services.push(folded);
+        }
+    }
     let prefix = flags::value(matches, "prefix");
     if flags::is_on(matches, "gateway") {
         if !keys.is_empty() {
