@@ -43,13 +43,15 @@ pub struct Client {
     known: watch::Receiver<Vec<ServerInfo>>,
     /// The servers in order of preference. Calls go to the first one. A server that fails moves to the end.
     order: Mutex<Vec<SocketAddr>>,
+    /// When a server was last moved to the end.
+    rotated: Mutex<Option<Instant>>,
     bucket: Mutex<Option<Bucket>>,
 }
 
 impl Client {
     /// `known` contains the alive servers of this agent's datacenter. Gossip keeps it up to date.
     pub fn new(pool: Pool, known: watch::Receiver<Vec<ServerInfo>>) -> Self {
-        Client { pool, known, order: Mutex::default(), bucket: Mutex::default() }
+        Client { pool, known, order: Mutex::default(), rotated: Mutex::default(), bucket: Mutex::default() }
     }
 
     /// Sets a rate limit. Calls above it are refused.
@@ -88,6 +90,7 @@ impl Client {
         let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         if order.first() == Some(&address) {
             order.rotate_left(1);
+            *self.rotated.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
     }
 
@@ -204,6 +207,16 @@ impl Caller for Arc<Client> {
         // An unchanged limit keeps its bucket. Otherwise every reload would allow a new burst.
         if bucket.as_ref().map(Bucket::rate) != rate {
             *bucket = rate.map(Bucket::new);
+        }
+    }
+
+    fn report_slow(&self, since: Instant) {
+        // Many calls wait for the same server. If each of them moved one, that server could be the first again.
+        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rotated = self.rotated.lock().unwrap_or_else(PoisonError::into_inner);
+        if !order.is_empty() && rotated.is_none_or(|rotated| rotated <= since) {
+            order.rotate_left(1);
+            *rotated = Some(Instant::now());
         }
     }
 

@@ -38,6 +38,7 @@ use agent_base::{
 };
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::Instant;
 
 pub use agent_config::Rate;
 pub use args::UnencodedArgs;
@@ -78,6 +79,10 @@ pub trait Caller: Send + Sync + 'static {
 
     /// Changes the rate limit for calls. A server does not have one.
     fn set_limit(&self, _: Option<Rate>) {}
+
+    /// Reports that a call from the time `since` has no answer yet. A client then sends its next calls to another
+    /// server, unless it has changed servers since that time.
+    fn report_slow(&self, _since: Instant) {}
 }
 
 /// A part of the servers' data whose changes can be told apart from others.
@@ -168,6 +173,11 @@ impl Rpc {
     /// See [`Caller::set_limit`].
     pub fn set_limit(&self, rate: Option<Rate>) {
         self.caller.set_limit(rate);
+    }
+
+    /// See [`Caller::report_slow`].
+    pub fn report_slow(&self, since: Instant) {
+        self.caller.report_slow(since);
     }
 
     /// Saves or restores a snapshot. Archives are kept in temporary files, see [`agent_base::spool`].

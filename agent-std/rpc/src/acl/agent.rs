@@ -1,5 +1,9 @@
 //! Decides what tokens allow on a client agent. The servers know the tokens, and this module caches their answers.
 //! While no server answers, cached answers are used for longer.
+//!
+//! Only an answer that the leader has confirmed replaces what the agent knows, because a server that lags would give a
+//! deleted token its rights back. Without a leader, any server may say what a token allows that the agent does not know
+//! yet. Otherwise, operators could not use their tokens to repair a cluster.
 
 use std::{
     collections::HashMap,
@@ -19,7 +23,7 @@ use agent_config::{Acl, AclDefault, AclDown, Settings};
 use tokio::{
     sync::Mutex,
     task::JoinHandle,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{Rule, RuleAuthorizer, Rules, RulesError, TokenRules, Verdict};
@@ -45,6 +49,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time that a request waits for the servers if it is known what applies without them. They may need 10 s and
 /// longer to fail.
 const MAX_WAIT: Duration = Duration::from_secs(2);
+/// If the leader has not answered within this time, any server is asked. A cluster needs 7 s to say that it has none.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Knows what tokens allow, for a client agent.
 #[derive(Clone)]
@@ -85,10 +91,16 @@ struct CachedRights {
     is_told: bool,
     /// Whether no server has answered the last request.
     is_alone: bool,
+    /// The leader's last answer, and when it was asked. It outlasts the down policy.
+    confirmed: Option<(TokenRights, Instant)>,
     until: Instant,
 }
 
 impl CachedRights {
+    fn confirmed_at(&self) -> Option<Instant> {
+        self.confirmed.as_ref().map(|(_, asked)| *asked)
+    }
+
     /// Whether these rights can still be used while the servers are asked in the background.
     fn is_usable(&self, settings: &Acl) -> bool {
         let late = Instant::now().saturating_duration_since(self.until);
@@ -183,27 +195,50 @@ impl Resolver for AgentTokens {
 
 impl TokenCache {
     /// Asks the servers, and caches their answer. If there is none, the down policy applies.
-    async fn learn(&self, secret: &str) -> TokenRights {
-        let known = match self.ask(secret).await {
-            Ok((says, ttl)) => CachedRights { says, is_told: true, is_alone: false, until: Instant::now() + ttl },
-            Err(error) => {
-                log_seldom!(warn, "no server answers which rights a token has, so acl.down_policy applies: {error}");
-                let last = self.known.read().unwrap_or_else(PoisonError::into_inner).get(secret).cloned();
-                let (says, is_told) = match (self.settings.down_policy, last) {
-                    (AclDown::Allow, _) => (TokenRights::May(Arc::new(AllowAll), String::new(), None), false),
-                    (AclDown::Deny, _) => (self.nothing_but(AclDefault::Deny), false),
-                    (_, Some(last)) if last.is_told => (last.says, true),
-                    _ => (self.nothing_but(self.settings.default_policy), false),
-                };
-                // An agent that has just started finds its servers within milliseconds. Until then, asking costs nothing.
-                let is_starting = !is_told && matches!(error, RpcError::NoServers);
-                let pause = if is_starting { Duration::ZERO } else { RETRY_INTERVAL };
-                CachedRights { says, is_told, is_alone: true, until: Instant::now() + pause }
-            }
+    async fn learn(self: &Arc<Self>, secret: &str) -> TokenRights {
+        let asked = Instant::now();
+        let of_any_server = async {
+            sleep(LEADER_TIMEOUT).await;
+            self.rpc.report_slow(asked);
+            self.ask(secret, true).await
         };
-        let says = known.says.clone();
-        self.keep(secret, known);
-        says
+        // This goes on if another server answers first, so that the answer of a slow leader counts, too.
+        let (cache, own) = (self.clone(), secret.to_owned());
+        let of_leader = tokio::spawn(async move {
+            let (says, ttl) = cache.ask(&own, false).await?;
+            let (confirmed, until) = (Some((says.clone(), asked)), Instant::now() + ttl);
+            let rights = CachedRights { says, is_told: true, is_alone: false, confirmed, until };
+            Ok::<_, RpcError>(cache.keep(&own, asked, |_| rights))
+        });
+        let unconfirmed = tokio::select! {
+            biased;
+            answer = of_leader => match answer.unwrap_or(Err(RpcError::NoServers)) {
+                Ok(says) => return says,
+                Err(error) if error.is_no_leader() => self.ask(secret, true).await,
+                Err(error) => Err(error),
+            },
+            Ok(answer) = of_any_server => Ok(answer),
+        };
+        if let Err(error) = &unconfirmed {
+            log_seldom!(warn, "no server answers which rights a token has, so acl.down_policy applies: {error}");
+        }
+        self.keep(secret, asked, |last| self.without_leader(last, unconfirmed.map(|(says, _)| says)))
+    }
+
+    /// Returns what applies if the leader has not answered. `unconfirmed` is the answer of any server.
+    fn without_leader(&self, last: Option<&CachedRights>, unconfirmed: Result<TokenRights, RpcError>) -> CachedRights {
+        let is_unjoined = matches!(unconfirmed, Err(RpcError::NoServers));
+        let confirmed = last.and_then(|last| last.confirmed.clone());
+        let (says, is_told) = match (unconfirmed, self.settings.down_policy, last) {
+            (Ok(says), ..) => (confirmed.as_ref().map_or(says, |(known, _)| known.clone()), true),
+            (_, AclDown::Allow, _) => (TokenRights::May(Arc::new(AllowAll), String::new(), None), false),
+            (_, AclDown::Deny, _) => (self.nothing_but(AclDefault::Deny), false),
+            (_, _, Some(last)) if last.is_told => (last.says.clone(), true),
+            _ => (self.nothing_but(self.settings.default_policy), false),
+        };
+        // An agent that has just started finds its servers within milliseconds. Until then, asking costs nothing.
+        let pause = if !is_told && is_unjoined { Duration::ZERO } else { RETRY_INTERVAL };
+        CachedRights { says, is_told, is_alone: true, confirmed, until: Instant::now() + pause }
     }
 
     /// Returns what `last` says, and caches it for some more seconds. If the servers have answered in the meantime,
@@ -212,7 +247,7 @@ impl TokenCache {
         let now = Instant::now();
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         match known.get_mut(secret) {
-            Some(new) if now < new.until => new.says.clone(),
+            Some(new) if now < new.until || new.confirmed_at() > last.confirmed_at() => new.says.clone(),
             Some(old) => {
                 *old = CachedRights { until: now + RETRY_INTERVAL, ..last };
                 old.says.clone()
@@ -221,8 +256,19 @@ impl TokenCache {
         }
     }
 
-    fn keep(&self, secret: &str, new: CachedRights) {
+    /// Caches the result of a request from the time `asked`, which `new` makes from the last one. Returns the rights that
+    /// apply now: the leader may have answered this request or a later one in the meantime.
+    fn keep(
+        &self,
+        secret: &str,
+        asked: Instant,
+        new: impl FnOnce(Option<&CachedRights>) -> CachedRights,
+    ) -> TokenRights {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let new = match known.get(secret) {
+            Some(last) if last.confirmed_at() >= Some(asked) => return last.says.clone(),
+            last => new(last),
+        };
         if known.len() >= REMEMBERED && !known.contains_key(secret) {
             // First remove secrets that belong to no token. Otherwise, an attacker who tries many secrets could remove
             // the valid tokens from the cache.
@@ -231,7 +277,9 @@ impl TokenCache {
                 known.remove(&least);
             }
         }
+        let says = new.says.clone();
         known.insert(secret.to_owned(), new);
+        says
     }
 
     /// Returns what a token without any rules allows.
@@ -243,10 +291,11 @@ impl TokenCache {
         )
     }
 
-    /// Asks the servers about a token. Returns their answer, and how long it is valid.
-    async fn ask(&self, secret: &str) -> Result<(TokenRights, Duration), RpcError> {
+    /// Asks the servers about a token. Returns their answer, and how long it is valid. With `allow_stale`, any server
+    /// may answer.
+    async fn ask(&self, secret: &str, allow_stale: bool) -> Result<(TokenRights, Duration), RpcError> {
         let ttl = ttl(&self.settings);
-        let look_up = LookUp { rpc: &self.rpc, datacenter: &self.datacenter, asker: secret, is_own: true };
+        let look_up = LookUp { rpc: &self.rpc, datacenter: &self.datacenter, asker: secret, is_own: true, allow_stale };
         let found = async {
             let Some(token) = look_up.token(secret, "secret").await? else { return Ok((TokenRights::Nothing, ttl)) };
             let parts = look_up.parts(&token).await?;
@@ -277,11 +326,14 @@ pub struct LookUp<'a> {
     pub asker: &'a str,
     /// Whether the token asks about itself. Otherwise, it needs the right to read ACLs.
     pub is_own: bool,
+    /// Whether any server may answer. Otherwise, the leader confirms the answer with a majority.
+    pub allow_stale: bool,
 }
 
 impl LookUp<'_> {
     fn options(&self) -> QueryOptions {
-        QueryOptions { token: self.asker.to_owned(), allow_stale: true, ..QueryOptions::default() }
+        let (token, allow_stale) = (self.asker.to_owned(), self.allow_stale);
+        QueryOptions { token, allow_stale, require_consistent: !allow_stale, ..QueryOptions::default() }
     }
 
     /// Returns the token with this ID. `kind` is `secret` or `accessor`.

@@ -17,6 +17,8 @@ struct Servers(Arc<StdMutex<State>>);
 struct State {
     asked: Vec<&'static str>,
     are_gone: bool,
+    /// Whether only stale reads are answered.
+    have_no_leader: bool,
     /// Whether the token has been deleted.
     is_deleted: bool,
     /// How long each answer takes.
@@ -31,6 +33,7 @@ impl Caller for Servers {
         state.asked.push(method);
         let reply = match method {
             _ if state.are_gone => Err(RpcError::NoServers),
+            _ if state.have_no_leader && args["AllowStale"] != true => Err(RpcError::NoLeader),
             "ACL.TokenRead" if args["TokenID"] == "s" && !state.is_deleted => {
                 assert_eq!((&args["TokenIDType"], &args["Token"]), (&json!("secret"), &json!("s")));
                 Ok(json!({"Token": {"AccessorID": "a", "SecretID": "s", "Roles": [{"ID": "r"}]}}))
@@ -198,7 +201,8 @@ async fn expired_tokens_do_not_wait_for_the_cache() {
     let until = Instant::now() + Duration::from_secs(3600);
     let keep = |expires| {
         let says = TokenRights::May(Arc::new(AllowAll), "a".into(), Some(expires));
-        tokens.0.keep("s", CachedRights { says, is_told: true, is_alone: false, until });
+        let rights = CachedRights { says, is_told: true, is_alone: false, confirmed: None, until };
+        tokens.0.keep("s", Instant::now(), |_| rights);
     };
     keep(GoTime::from_unix(Duration::ZERO));
     assert_eq!((reads(&tokens, "s").await, tokens.accessor("s").await), (Err(NOT_FOUND.to_owned()), None));
@@ -233,4 +237,23 @@ async fn the_recovery_token_needs_no_server() {
         [true, false, false, false]
     );
     assert!(may.reads(Resource::Node("m")) && servers.asked() == 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_lags_does_not_bring_a_deleted_token_back() {
+    for policy in ["allow", "deny", "extend-cache", "async-cache"] {
+        let (tokens, servers) = start(policy);
+        let set = |is_deleted, have_no_leader| {
+            let mut servers = servers.0.lock().unwrap();
+            (servers.is_deleted, servers.have_no_leader) = (is_deleted, have_no_leader);
+        };
+        // A token that the agent does not know can be used without a leader.
+        set(false, true);
+        assert_eq!(reads(&tokens, "s").await, Ok(true), "{policy}");
+        for (is_deleted, have_no_leader) in [(true, false), (false, true), (false, true)] {
+            set(is_deleted, have_no_leader);
+            tokio::time::advance(Duration::from_secs(3600)).await;
+            assert_eq!(reads(&tokens, "s").await, Err(NOT_FOUND.to_owned()), "{policy}");
+        }
+    }
 }

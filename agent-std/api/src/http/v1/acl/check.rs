@@ -20,7 +20,7 @@ pub(super) async fn get(api: &Api, ask: &ApiRequest) -> Result {
         true if ask.token.is_empty() => "anonymous",
         _ => &ask.token,
     };
-    let look_up = LookUp { rpc: &api.rpc, datacenter: &datacenter, asker, is_own };
+    let look_up = LookUp { rpc: &api.rpc, datacenter: &datacenter, asker, is_own, allow_stale: true };
     let found = match is_own {
         true => look_up.token(asker, "secret").await?,
         false => look_up.token(accessor, "accessor").await?,
