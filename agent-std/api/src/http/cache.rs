@@ -1,36 +1,44 @@
 //! The agent's cache for requests with `?cached`. It behaves like that of Consul 1.8.7, with which it was compared (see
 //! "Agent caching" in Consul's documentation).
 //!
-//! - [`Refresh::Followed`] is for services, their instances, intentions and roots. A blocking read in the background
-//!   keeps the entry up to date. `Cache-Control` has no effect. `Age` is the time since the servers were lost, and 0
-//!   while they answer.
+//! - [`Refresh::Followed`] is for services and their instances. A blocking read in the background keeps the entry up
+//!   to date. `Cache-Control` has no effect. `Age` is the time since the servers were lost, and 0 while they answer.
+//! - [`Refresh::Trusted`] is the same for what decides about trust: intentions with their default, and roots. Only
+//!   answers that the leader has confirmed count, so a server that lags cannot take a denial back.
 //! - [`Refresh::Plain`] is for datacenters and prepared queries. Nothing keeps the entry up to date. `Cache-Control`
 //!   may contain `max-age`, `must-revalidate` and `stale-if-error`. `Age` is the time since the answer was read.
 //!
 //! Unlike in Consul, an answer does not outlive the rights of its token. It is only given if the servers have sent it
-//! within the last seconds ([`CONFIRMED_FOR`]). Otherwise, it is read again first, once for all requests that need it.
+//! within the last seconds ([`Refresh::confirmed_for`]). Otherwise, it is read again first, once for all requests that need it.
 //! If the servers refuse, the entry is removed. If none of them answers, the old answer is used. The background read is
-//! no confirmation: Consul's servers only look at the token when such a read begins.
+//! no confirmation: Consul's servers only look at the token when such a read begins. It may also hang
+//! on a server that is cut off, and it misses a change that does not raise the index.
 //!
 //! Requests that differ only in index, wait and consistency share an entry. Requests with different tokens do not. An
 //! entry is removed if no request has used it for three days. If the cache is full ([`MAX_ENTRIES`], [`MAX_BYTES`]),
 //! the entry that has not been used for the longest time is removed. The background read of a removed entry ends as
 //! soon as no request waits for it.
 
+mod latest;
+mod updater;
+
 use std::{
     collections::HashMap,
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use agent_base::{long_work::GivingWay, model::QueryMeta, msgpack};
+use agent_base::{long_work::GivingWay, msgpack};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
+use self::{
+    latest::Latest,
+    updater::{Updater, is_final},
+};
 use super::leaves::Leaves;
 
 /// Maximum number of entries. Each may keep a blocking read open at a server.
@@ -39,30 +47,40 @@ const MAX_ENTRIES: usize = 1024;
 const MAX_BYTES: usize = 64 << 20;
 /// An entry is removed this long after its last use. The value is Consul's.
 const ENTRY_TTL: Duration = Duration::from_secs(72 * 3600);
-/// Maximum wait of a background read. The value is Consul's.
-const MAX_READ_WAIT: Duration = Duration::from_secs(600);
-/// Maximum pause after a failed read. The pauses become longer with each failure.
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// How long an answer is given without asking the servers again. A deleted token can use the cache for this time.
 const CONFIRMED_FOR: Duration = Duration::from_secs(5);
+/// The same for [`Refresh::Trusted`]. Proxies ask twice a second, and a denial must take effect within two seconds, even
+/// if one server hangs.
+const TRUSTED_FOR: Duration = Duration::from_millis(700);
 /// Maximum time that a request waits for the servers to confirm an answer. Without servers, a call may take 10 s and
 /// longer.
 const MAX_CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
+/// The same for [`Refresh::Trusted`] while the servers are known to be away. It is enough for servers that are back.
+const RETURN_WAIT: Duration = Duration::from_millis(200);
 
 /// How an entry is kept up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refresh {
     /// A blocking read in the background updates the entry.
     Followed,
+    /// As [`Refresh::Followed`], but the leader confirms each answer.
+    Trusted,
     /// Nothing updates the entry. Each request says whether it is fresh enough.
     Plain,
+}
+
+impl Refresh {
+    /// How long an answer is given without asking the servers again.
+    fn confirmed_for(self) -> Duration {
+        if self == Refresh::Trusted { TRUSTED_FOR } else { CONFIRMED_FOR }
+    }
 }
 
 /// What a request accepts as an answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepts {
-    /// Wait until the index of the result is higher than this. 0: do not wait.
+    /// Wait until the index of the result is higher than this, or the result changes. 0: do not wait.
     pub min_index: u64,
     /// Maximum time to wait.
     pub wait: Duration,
@@ -144,37 +162,6 @@ impl Shared {
     }
 }
 
-/// The newest answer.
-#[derive(Clone, Default)]
-struct Latest {
-    /// `None` if there is no answer yet.
-    reply: Option<Result<Arc<[u8]>, RpcError>>,
-    index: u64,
-    /// When the servers were asked for this answer.
-    asked: Option<Instant>,
-    /// Since when the servers cannot be reached.
-    lost: Option<Instant>,
-    /// When the servers last failed to answer.
-    unanswered: Option<Instant>,
-    /// Whether the servers are being asked to confirm this.
-    is_asked_for: bool,
-}
-
-impl Latest {
-    /// Whether requests can use this now: a moment ago, the servers have confirmed it, or could not be reached.
-    fn is_settled(&self) -> bool {
-        let is_recent = |time: Option<Instant>| time.is_some_and(|time| time.elapsed() < CONFIRMED_FOR);
-        matches!(self.reply, Some(Err(_))) || is_recent(self.asked) || is_recent(self.unanswered)
-    }
-
-    /// No server has answered.
-    fn lose_servers(&mut self) {
-        let now = Instant::now();
-        self.unanswered = Some(now);
-        self.lost.get_or_insert(now);
-    }
-}
-
 impl Cache {
     /// Answers a call from the cache, or calls `rpc`.
     ///
@@ -189,7 +176,7 @@ impl Cache {
     ) -> Result<(Arc<[u8]>, From), RpcError> {
         let key = (call.method, (call.args)(0, Duration::ZERO)?);
         let result = match kind {
-            Refresh::Followed => self.followed(rpc, key, call, wish).await,
+            Refresh::Followed | Refresh::Trusted => self.followed(rpc, key, call, kind, wish).await,
             Refresh::Plain => self.plain(rpc, key, wish).await,
         };
         if let Ok((_, from)) = &result {
@@ -209,28 +196,44 @@ impl Cache {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn followed(&self, rpc: &Rpc, key: Key, call: Call, wish: &Accepts) -> Result<(Arc<[u8]>, From), RpcError> {
+    async fn followed(
+        &self,
+        rpc: &Rpc,
+        key: Key,
+        call: Call,
+        kind: Refresh,
+        wish: &Accepts,
+    ) -> Result<(Arc<[u8]>, From), RpcError> {
         let mut shared = self.enter(&key).unwrap_or_else(|| {
             let shared = Shared::new(Latest::default());
             self.table().insert(key.clone(), shared.clone());
-            let follow = follow(Arc::downgrade(&self.table), rpc.clone(), key.clone(), call, shared.latest.clone());
+            let follow = self.updater(rpc, &key, kind, &shared).follow(call);
             tokio::spawn(GivingWay::new(Box::pin(follow)));
             shared
         });
         let deadline = Instant::now() + wish.wait;
-        let (mut hit, mut is_over) = (true, false);
+        let (mut hit, mut first) = (true, None);
         loop {
-            let Latest { reply, index, .. } = shared.news.borrow_and_update().clone();
-            match reply {
-                Some(Err(error)) => return Err(error),
-                Some(Ok(_)) if is_over || wish.min_index == 0 || index > wish.min_index => break,
-                Some(Ok(_)) => is_over = timeout_at(deadline, shared.news.changed()).await.is_err(),
+            let latest = shared.news.borrow_and_update().clone();
+            match &latest.reply {
+                Some(Err(error)) => return Err(error.clone()),
+                Some(Ok(_)) => {
+                    let has_changed = *first.get_or_insert(latest.revision) != latest.revision;
+                    if has_changed || latest.is_after(wish.min_index) || Instant::now() >= deadline {
+                        break;
+                    }
+                    let is_trusted = kind == Refresh::Trusted;
+                    let until = if is_trusted { deadline.min(Instant::now() + CONFIRMED_FOR) } else { deadline };
+                    if timeout_at(until, shared.news.changed()).await.is_err() && until < deadline {
+                        self.start_confirmation(rpc, &key, kind, &shared);
+                    }
+                }
                 None => shared.news.changed().await.map_err(|_| RpcError::NoServers)?,
             }
             // An answer after a wait does not count as a hit, even if the wait times out.
             hit = false;
         }
-        let latest = self.confirmed(rpc, key, shared).await;
+        let latest = self.confirmed(rpc, &key, kind, shared).await;
         let age = latest.lost.map_or(Duration::ZERO, |lost| lost.elapsed());
         Ok((latest.reply.ok_or(RpcError::NoServers)??, From { hit, age }))
     }
@@ -241,7 +244,7 @@ impl Cache {
             let before = shared.news.borrow().asked;
             let age = before.map_or(Duration::MAX, |asked| asked.elapsed());
             if !wish.must_revalidate && wish.max_age.is_none_or(|most| age <= most) {
-                let latest = self.confirmed(rpc, key, shared).await;
+                let latest = self.confirmed(rpc, &key, Refresh::Plain, shared).await;
                 let hit = latest.asked == before;
                 let age = latest.asked.filter(|_| hit).map_or(Duration::ZERO, |asked| asked.elapsed());
                 return Ok((latest.reply.ok_or(RpcError::NoServers)??, From { hit, age }));
@@ -253,7 +256,8 @@ impl Cache {
         match rpc.call_bytes(key.0, key.1.clone()).await {
             Ok(reply) => {
                 let (bytes, reply): (_, Arc<[u8]>) = (reply.len(), reply.into());
-                let latest = Latest { reply: Some(Ok(Arc::clone(&reply))), asked: Some(asked), ..Latest::default() };
+                let mut latest = Latest::default();
+                latest.take(Arc::clone(&reply), 0, asked, Refresh::Plain);
                 let mut table = self.table();
                 table.insert(key.clone(), Shared::new(latest));
                 table.resize(&key, bytes);
@@ -272,30 +276,54 @@ impl Cache {
 
     /// Returns the newest answer after the servers have confirmed it, unless they did so a moment ago. If they do not
     /// answer, it is the last one.
-    async fn confirmed(&self, rpc: &Rpc, key: Key, mut shared: Shared) -> Latest {
+    async fn confirmed(&self, rpc: &Rpc, key: &Key, kind: Refresh, mut shared: Shared) -> Latest {
+        let began = Instant::now();
+        let is_settled = |latest: &Latest| latest.is_settled(began, kind);
+        let is_first = self.start_confirmation(rpc, key, kind, &shared);
+        // Once the servers are known to be away, nobody waits long for them. Each connection in the mesh would be late.
+        let wait = match shared.latest.borrow().lost {
+            None => MAX_CONFIRMATION_WAIT,
+            Some(_) if is_first && kind == Refresh::Trusted => RETURN_WAIT,
+            Some(_) => Duration::ZERO,
+        };
+        let settled = async {
+            while !is_settled(&shared.news.borrow_and_update()) {
+                // The confirmation that was under way may have been too old for this request.
+                self.start_confirmation(rpc, key, kind, &shared);
+                // `shared` has the sender, so this cannot fail.
+                let _ = shared.news.changed().await;
+            }
+        };
+        if timeout(wait, settled).await.is_ok() {
+            return shared.latest.borrow().clone();
+        }
+        shared.latest.send_modify(|latest| {
+            if !is_settled(latest) {
+                latest.lose_servers();
+            }
+        });
+        shared.latest.borrow().clone()
+    }
+
+    /// Asks the servers to confirm an answer, unless that is under way or not needed. Returns whether they are asked.
+    fn start_confirmation(&self, rpc: &Rpc, key: &Key, kind: Refresh, shared: &Shared) -> bool {
         let mut is_first = false;
         shared.latest.send_if_modified(|latest| {
-            is_first = !latest.is_settled() && !mem::replace(&mut latest.is_asked_for, true);
+            is_first = !latest.is_settled(Instant::now(), kind) && !latest.is_asked_for;
+            latest.is_asked_for |= is_first;
             false
         });
         if is_first {
             // This goes on if the request is cancelled or does not wait any longer. Otherwise, slow servers could never
             // take an answer back.
-            let ask = ask_again(Arc::downgrade(&self.table), rpc.clone(), key, shared.latest.clone());
-            tokio::spawn(GivingWay::new(Box::pin(ask)));
+            tokio::spawn(GivingWay::new(Box::pin(self.updater(rpc, key, kind, shared).confirm())));
         }
-        // Once the servers are known to be away, nobody waits for them. Each connection in the mesh would be late.
-        let patience = if shared.latest.borrow().lost.is_some() { Duration::ZERO } else { MAX_CONFIRMATION_WAIT };
-        let settled = async { shared.news.wait_for(Latest::is_settled).await.map(|latest| latest.clone()) };
-        if let Ok(Ok(latest)) = timeout(patience, settled).await {
-            return latest;
-        }
-        shared.latest.send_modify(|latest| {
-            if !latest.is_settled() {
-                latest.lose_servers();
-            }
-        });
-        shared.latest.borrow().clone()
+        is_first
+    }
+
+    fn updater(&self, rpc: &Rpc, key: &Key, kind: Refresh, shared: &Shared) -> Updater {
+        let (table, latest) = (Arc::downgrade(&self.table), shared.latest.clone());
+        Updater { table, rpc: rpc.clone(), key: key.clone(), kind, latest }
     }
 
     /// Returns an entry and marks it as used.
@@ -342,114 +370,6 @@ impl Table {
             self.counts.evicted += 1;
         }
     }
-}
-
-/// Reads an entry again and again, until it is removed and no request waits for it.
-async fn follow(table: Weak<Mutex<Table>>, rpc: Rpc, key: Key, call: Call, latest: watch::Sender<Latest>) {
-    let (mut index, mut failures) = (0, 0);
-    loop {
-        let asked = Instant::now();
-        let read = async {
-            let args = (call.args)(index, MAX_READ_WAIT)?;
-            let reply = rpc.call_bytes(call.method, args).await?;
-            let meta: QueryMeta = msgpack::from_slice(&reply)?;
-            Ok::<_, RpcError>((reply, meta.index))
-        };
-        let read = tokio::select! {
-            read = read => read,
-            () = latest.closed() => return,
-        };
-        let pause = match read {
-            Ok((reply, new_index)) => {
-                // If the index is lower than before, it comes from other servers. Start again without an index.
-                let still = new_index == 0 || new_index == index;
-                index = if new_index < index { 0 } else { new_index };
-                failures = 0;
-                store(&table, &key, &latest, reply, new_index, asked);
-                if let Some(table) = table.upgrade() {
-                    let mut table = table.lock().unwrap_or_else(PoisonError::into_inner);
-                    if table.entries.get(&key).is_some_and(|entry| entry.used.elapsed() > ENTRY_TTL) {
-                        table.remove(&key);
-                    }
-                }
-                // Do not send requests without a pause to servers that do not block.
-                if still { Duration::from_secs(1) } else { Duration::ZERO }
-            }
-            Err(error) if latest.borrow().reply.is_none() || is_final(&error) => {
-                return refuse(&table, &key, &latest, error);
-            }
-            Err(error) => {
-                log::debug!("cache: {}: {error}", call.method);
-                failures += 1;
-                latest.send_modify(Latest::lose_servers);
-                Duration::from_secs(1 << failures.min(6)).min(MAX_RETRY_PAUSE)
-            }
-        };
-        tokio::select! {
-            () = sleep(pause) => {}
-            () = latest.closed() => return,
-        }
-    }
-}
-
-/// Reads an entry once, without waiting for a change.
-async fn ask_again(table: Weak<Mutex<Table>>, rpc: Rpc, key: Key, latest: watch::Sender<Latest>) {
-    let asked = Instant::now();
-    match rpc.call_bytes(key.0, key.1.clone()).await {
-        Ok(reply) => {
-            // Only answers that can be followed need an index, and all of them have one.
-            let index = msgpack::from_slice::<QueryMeta>(&reply).map_or(0, |meta| meta.index);
-            store(&table, &key, &latest, reply, index, asked);
-        }
-        Err(error) if is_final(&error) => refuse(&table, &key, &latest, error),
-        Err(error) => {
-            log::debug!("cache: {}: {error}", key.0);
-            latest.send_modify(Latest::lose_servers);
-        }
-    }
-    latest.send_if_modified(|latest| {
-        latest.is_asked_for = false;
-        false
-    });
-}
-
-/// Stores what the servers have answered to a question from the time `asked`, unless there is a newer answer.
-fn store(
-    table: &Weak<Mutex<Table>>,
-    key: &Key,
-    latest: &watch::Sender<Latest>,
-    reply: Vec<u8>,
-    index: u64,
-    asked: Instant,
-) {
-    let bytes = reply.len();
-    let is_new = latest.send_if_modified(|latest| {
-        latest.lost = None;
-        // A background read may return a later state, although it has begun earlier.
-        let is_new = index > latest.index || latest.asked.is_none_or(|before| before <= asked);
-        if is_new {
-            let (reply, is_asked_for) = (Some(Ok(reply.into())), latest.is_asked_for);
-            *latest = Latest { reply, index, asked: Some(asked), is_asked_for, ..Latest::default() };
-        }
-        is_new
-    });
-    if let Some(table) = table.upgrade().filter(|_| is_new) {
-        table.lock().unwrap_or_else(PoisonError::into_inner).resize(key, bytes);
-    }
-}
-
-/// Removes an entry. The error goes to the requests that wait for it, and the next request starts again.
-fn refuse(table: &Weak<Mutex<Table>>, key: &Key, latest: &watch::Sender<Latest>, error: RpcError) {
-    if let Some(table) = table.upgrade() {
-        table.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
-    }
-    latest.send_replace(Latest { reply: Some(Err(error)), ..Latest::default() });
-}
-
-/// Whether the servers have decided that there is nothing to show: the token does not exist or may not read this, or
-/// the prepared query was deleted.
-fn is_final(error: &RpcError) -> bool {
-    error.is_denied() || matches!(error, RpcError::Endpoint(text) if text.contains("Query not found"))
 }
 
 #[cfg(test)]

@@ -124,9 +124,11 @@ impl Api {
         wish: &cache::Accepts,
         args: impl Fn(QueryOptions) -> A + Send + Sync + 'static,
     ) -> Result<(R, cache::From), RpcError> {
-        // As in Consul, any server may answer a request that is cached.
-        let base =
-            QueryOptions { token: asked.token, filter: asked.filter, allow_stale: true, ..QueryOptions::default() };
+        // As in Consul, any server may answer a request for services. A default read would not be enough for trust: a
+        // new leader of Consul answers those before it has applied its log.
+        let require_consistent = kind == cache::Refresh::Trusted;
+        let (token, filter, allow_stale) = (asked.token, asked.filter, !require_consistent);
+        let base = QueryOptions { token, filter, allow_stale, require_consistent, ..QueryOptions::default() };
         let call = cache::Call {
             method,
             args: Box::new(move |min_query_index, wait| {

@@ -1,10 +1,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use agent_base::BoxFuture;
+use agent_base::{BoxFuture, model::QueryMeta};
 use agent_rpc::{Caller, Reply};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
-use super::*;
+use super::{updater::MAX_RETRY_PAUSE, *};
 
 /// A mock cluster with one result. Tests change its index. A read that has the current index waits for a higher
 /// one.
@@ -232,7 +233,7 @@ fn text_of(reply: &[u8]) -> String {
     msgpack::from_slice::<Value>(reply).unwrap()["Text"].as_str().unwrap().to_owned()
 }
 
-const KINDS: [Refresh; 2] = [Refresh::Followed, Refresh::Plain];
+const KINDS: [Refresh; 3] = [Refresh::Followed, Refresh::Trusted, Refresh::Plain];
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_token_loses_its_answers_although_the_background_read_goes_on() {
@@ -281,7 +282,7 @@ async fn a_wait_does_not_end_with_the_answer_of_a_deleted_token() {
 /// same.
 #[tokio::test(start_paused = true)]
 async fn requests_do_not_wait_long_for_servers_that_hang() {
-    for kind in KINDS {
+    for kind in [Refresh::Followed, Refresh::Plain] {
         let (servers, cache) = (Consul::new(), Cache::default());
         let rpc = Rpc::new(servers.clone());
         let ask = || cache.read(&rpc, call("a"), kind, &DEFAULT);
@@ -311,4 +312,48 @@ async fn a_refusal_is_no_error_that_allows_stale_answers() {
         let refused = cache.read(&rpc, call("a"), Refresh::Plain, &wish).await;
         assert!(refused.is_err_and(|error| error.is_denied()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_learns_of_a_change_that_has_no_higher_index() {
+    let wish = Accepts { min_index: 5, wait: Duration::from_secs(600), ..DEFAULT };
+    let (cache, servers, restored) = (Cache::default(), Consul::new(), Cluster::new(0));
+    for (name, rpc) in [("the default", Rpc::new(servers.clone())), ("a restore", Rpc::new(restored.clone()))] {
+        let ask = async |wish| cache.read(&rpc, call(name), Refresh::Trusted, wish).await.unwrap().0;
+        let (before, began) = (ask(&DEFAULT).await, Instant::now());
+        servers.answer.send_replace(Some(Ok("new")));
+        restored.index.send_replace(if name == "a restore" { 2 } else { 5 });
+        assert!(ask(&wish).await != before && began.elapsed() <= CONFIRMED_FOR, "{name}");
+    }
+    // So does one that begins after the restore, with the index from before it.
+    let began = Instant::now();
+    cache.read(&Rpc::new(restored), call("a restore"), Refresh::Trusted, &wish).await.unwrap();
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_request_after_an_outage_gets_the_new_state_and_ends_the_backoff() {
+    let (cluster, cache) = (Cluster::new(0), Cache::default());
+    let rpc = Rpc::new(cluster.clone());
+    let ask = async || index_of(&cache.read(&rpc, call("a"), Refresh::Trusted, &DEFAULT).await.unwrap().0);
+    assert_eq!(ask().await, 5);
+    cluster.down.send_replace(true);
+    sleep(Duration::from_secs(75)).await;
+    assert_eq!(ask().await, 5);
+    cluster.down.send_replace(false);
+    for index in [6, 7] {
+        cluster.index.send_replace(index);
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(ask().await, index);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_that_was_overtaken_does_not_replace_the_newer_one() {
+    let (mut latest, blocked_since) = (Latest::default(), Instant::now());
+    sleep(Duration::from_secs(1)).await;
+    let confirmation = Instant::now();
+    sleep(Duration::from_secs(1)).await;
+    let mut take = |index, asked| latest.take(Arc::default(), index, asked, Refresh::Trusted);
+    assert_eq!([take(10, blocked_since), take(9, confirmation), take(3, Instant::now())], [true, false, true]);
 }

@@ -7,6 +7,7 @@ use agent_base::{
         DcRequest, INTENTION_NOT_FOUND, Intention, IntentionCheck, IntentionMatch, IntentionMatchesReply,
         IntentionName, IntentionQuery, IntentionRequest, IntentionVerdict, IntentionsReply, QueryOptions, SOURCE_TYPE,
     },
+    name_case::fold,
     spiffe::{NAMESPACE, SpiffeId, Subject},
 };
 use agent_config::AclDefault;
@@ -77,7 +78,7 @@ pub(super) async fn exact(api: &Api, ask: &ApiRequest) -> Result {
     let is_it = |found: &Intention| {
         let own = [&found.source_ns, &found.source_name, &found.destination_ns, &found.destination_name];
         let wanted = [&source.namespace, &source.name, &destination.namespace, &destination.name];
-        !found.is_default() && own.map(|name| name.to_lowercase()) == wanted.map(|name| name.to_lowercase())
+        !found.is_default() && own.map(|name| fold(name)) == wanted.map(|name| fold(name))
     };
     let find = async || {
         let (datacenter, options) = (api.datacenter(ask), options_at_once(api, ask)?);
@@ -183,7 +184,7 @@ pub(super) async fn matching(api: &Api, ask: &ApiRequest) -> Result {
     let names = ask.params.all("name").map(|text| split("name", text)).collect::<Found<_>>()?;
     let args = matching_query(api.datacenter(ask), by, names);
     let (reply, from): (IntentionMatchesReply, _) =
-        api.read_cached(ask, "Intention.Match", Refresh::Followed, args).await.map_err(bare)?;
+        api.read_cached(ask, "Intention.Match", Refresh::Trusted, args).await.map_err(bare)?;
     let stored = |mut rules: Vec<Intention>| {
         rules.retain(|rule| !rule.is_default());
         Some(rules).filter(|rules| !rules.is_empty())
@@ -256,7 +257,7 @@ pub(super) async fn authorize(api: &Api, ask: &ApiRequest) -> Result {
     let args = matching_query(api.settings.datacenter.clone(), "destination", vec![target]);
     let options = QueryOptions { token: ask.token.clone(), ..QueryOptions::default() };
     let (reply, from): (IntentionMatchesReply, _) =
-        api.cached("Intention.Match", Refresh::Followed, options, &Accepts::default(), args).await?;
+        api.cached("Intention.Match", Refresh::Trusted, options, &Accepts::default(), args).await?;
     let source = IntentionName { namespace, name };
     let IntentionVerdict { allowed, reason } =
         match reply.matches.iter().flatten().flatten().find(|rule| rule.is_from(&source)) {
