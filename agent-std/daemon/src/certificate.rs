@@ -3,7 +3,7 @@
 //! Like Consul, the agent keeps the certificate in memory only. It requests a new one after each start, before the
 //! current one expires, and when a server rejects the current one, because the cluster may have been replaced.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use agent_base::model::{CertificateRequest, GoTime, SignedReply};
 use agent_config::Settings;
@@ -19,7 +19,7 @@ use tokio::{
 use crate::driver::{AgentKind, Handle};
 
 /// A certificate is renewed after this part of its lifetime.
-const RENEWAL: std::ops::Range<f64> = 0.6..0.8;
+const RENEWAL: Range<f64> = 0.6..0.8;
 /// First and longest pause after all servers have failed. A random part of up to one half is subtracted.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// Maximum sleep between checks of the clock. Timers stop while a machine is suspended, but certificates still expire.
@@ -43,7 +43,7 @@ impl Certificate {
         loop {
             let wanted = self.settings.wait_for(|settings| settings.tls.auto_encrypt.tls).await;
             let Some(settings) = wanted.ok().map(|settings| Arc::clone(&settings)) else { return };
-            let ends = self.get(&settings).await;
+            let Range { start: begins, end: ends } = self.get(&settings).await;
             if let Some(lan) = &self.lan {
                 // A sync without a certificate fails, and would only be repeated after half a minute.
                 let _ = lan.with(|agent, now| agent.command(now, Command::Sync).is_ok()).await;
@@ -51,19 +51,22 @@ impl Certificate {
             let now = GoTime::now();
             let life = ends.since(now).duration();
             log::info!(target: "agent.client", "this agent has a certificate of its servers for {}", humantime::format_duration(Duration::from_secs(life.as_secs())));
-            self.rest(now.plus(life.mul_f64(rand::random_range(RENEWAL)).into())).await;
+            // One that begins in the future may be from a server with a wrong clock, and so may its end.
+            let rest = if now < begins { PAUSE.1 } else { life.mul_f64(rand::random_range(RENEWAL)) };
+            self.rest(begins.min(now)..now.plus(rest.into())).await;
         }
     }
 
-    /// Waits until the next certificate is needed.
-    async fn rest(&self, due: GoTime) {
+    /// Waits until the next certificate is needed: when the clock is no longer within `span`.
+    async fn rest(&self, span: Range<GoTime>) {
         // Limits the rate of requests when servers reject every certificate.
         sleep(PAUSE.0).await;
         loop {
-            let left = due.since(GoTime::now()).duration();
-            if left.is_zero() {
+            let now = GoTime::now();
+            if !span.contains(&now) {
                 return;
             }
+            let left = span.end.since(now).duration();
             tokio::select! {
                 () = self.security.refused() => return,
                 () = sleep(left.min(MAX_SLEEP)) => {}
@@ -71,15 +74,15 @@ impl Certificate {
         }
     }
 
-    /// Asks the servers until one has signed a certificate. Returns the time at which the certificate expires.
-    async fn get(&mut self, settings: &Settings) -> GoTime {
+    /// Asks the servers until one has signed a certificate. Returns when it is valid.
+    async fn get(&mut self, settings: &Settings) -> Range<GoTime> {
         let mut pause = PAUSE.0;
         loop {
             let mut servers = self.servers.borrow_and_update().clone();
             servers.shuffle(&mut rand::rng());
             for server in &servers {
                 match self.ask(server, settings).await {
-                    Ok(ends) => return ends,
+                    Ok(validity) => return validity,
                     Err(why) => {
                         log::warn!(target: "agent.client", "AutoEncrypt failed: server={} error=\"{why}\"", server.address);
                     }
@@ -101,7 +104,7 @@ impl Certificate {
         }
     }
 
-    async fn ask(&self, server: &ServerInfo, settings: &Settings) -> Result<GoTime, RpcError> {
+    async fn ask(&self, server: &ServerInfo, settings: &Settings) -> Result<Range<GoTime>, RpcError> {
         let wanted = &settings.tls.auto_encrypt;
         let request = authority::request(&settings.node_name, &settings.datacenter, &wanted.dns_san, &wanted.ip_san);
         let (key, csr) = request.map_err(|error| RpcError::endpoint(error.to_string()))?;
@@ -110,7 +113,7 @@ impl Certificate {
         let issued = &reply.issued_cert;
         let shown = self.security.show(&issued.cert_pem, key.into(), reply.verify_server_hostname);
         shown.map_err(|why| RpcError::endpoint(format!("the certificate that it gave cannot be used: {why}")))?;
-        Ok(issued.valid_before)
+        Ok(issued.valid_after..issued.valid_before)
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Authority {
     pub cluster: String,
     /// The authority's certificate in DER.
     pub certificate: ByteString,
-    /// The authority's private key in PKCS #8. It is removed when the authority is retired.
+    /// The authority's private key in PKCS #8. It is removed when an operator replaces the authority.
     pub key: ByteString,
     /// Start of the validity.
     pub begins: GoTime,
@@ -104,7 +104,7 @@ impl Authority {
         if authority.parsed().is_some_and(|root| !matches!(root.name_constraints(), Ok(None))) {
             return Err("RootCert: it has name constraints, with which services would refuse each other".into());
         }
-        if !(authority.begins..authority.ends).contains(&now) {
+        if !authority.is_valid(now) {
             return Err(format!("RootCert: it is only valid from {} to {}", authority.begins, authority.ends));
         }
         Ok(authority)
@@ -148,6 +148,15 @@ impl Authority {
     /// Returns whether the next authority has to be created.
     pub fn is_due(&self, now: GoTime) -> bool {
         self.ends <= now.plus(SUCCESSOR_LEAD_TIME.into())
+    }
+
+    /// Whether its certificate is valid at this time.
+    fn is_valid(&self, now: GoTime) -> bool {
+        (self.begins..self.ends).contains(&now)
+    }
+
+    fn has_key(&self) -> bool {
+        !self.key.0.is_empty()
     }
 
     /// Returns this authority as one that is still trusted for a while, but signs no more.

@@ -5,6 +5,9 @@
 //! begun to sign. Blocking requests look every second, so nothing runs for certificates that nobody waits for. All
 //! times are those of the wall clock, because timers stand still while a machine sleeps. While the servers are away, a
 //! certificate is handed out to its end.
+//!
+//! A certificate that begins in the future shows that a clock is wrong, but not which one. It does not replace a valid
+//! one before its time, and the servers are asked for another until then.
 
 use std::{
     collections::HashMap,
@@ -37,6 +40,8 @@ const LEAST_AGE: Duration = Duration::from_secs(30);
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a renewal has failed, the next one waits this long.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Time between two requests for a certificate while the last one begins in the future.
+const EARLY_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// For so long, the servers are asked again if they sign too many certificates at the moment.
 const RATE_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -65,6 +70,11 @@ impl Leaf {
         GoTime::now().since(self.received).duration()
     }
 
+    /// Whether it begins in the future.
+    fn is_early(&self, now: GoTime) -> bool {
+        now < self.issued.valid_after
+    }
+
     /// Whether others accept it. If the servers' clock is ahead, it counts as valid from its arrival.
     fn is_valid(&self, roots: &CaRootsReply, now: GoTime) -> bool {
         let is_trusted = roots.roots.iter().flatten().any(|root| root.id == self.root);
@@ -80,11 +90,41 @@ impl Leaf {
 #[derive(Default)]
 struct Slot {
     leaf: Option<Arc<Leaf>>,
+    /// A newer certificate that has not begun yet.
+    next: Option<Arc<Leaf>>,
+    /// When the last certificate was signed.
+    signed: Option<Instant>,
     /// When the certificate is renewed because another root signs.
-    due_for_root: Option<GoTime>,
+    due_for_root: Option<Instant>,
     is_signing: bool,
     /// When and why the last attempt has failed.
     failure: Option<(Instant, RpcError)>,
+}
+
+impl Slot {
+    /// Takes a certificate that has just been signed. [`Slot::advance`] decides when it is handed out.
+    fn take(&mut self, mut leaf: Leaf, now: GoTime) {
+        (self.is_signing, self.failure, self.signed) = (false, None, Some(Instant::now()));
+        let last = self.next.as_ref().or(self.leaf.as_ref());
+        // If this agent's clock is behind, each new one begins later than the one that it already waits for.
+        let is_better = |last: &Arc<Leaf>| {
+            last.root == leaf.root && last.is_early(now) && last.issued.valid_after <= leaf.issued.valid_after
+        };
+        if last.is_some_and(|last| is_better(last) && last.received <= now) {
+            return;
+        }
+        // Blocking requests need a greater index, also after the clock of the servers has gone back.
+        leaf.issued.modify_index = leaf.issued.modify_index.max(last.map_or(0, |last| last.issued.modify_index) + 1);
+        self.next = Some(Arc::new(leaf));
+    }
+
+    /// Replaces the certificate by the next one if that has begun, or is no worse.
+    fn advance(&mut self, roots: &CaRootsReply, now: GoTime) {
+        let works = self.leaf.as_ref().is_some_and(|leaf| leaf.is_valid(roots, now) && !leaf.is_early(now));
+        if let Some(next) = self.next.take_if(|next| !works || !next.is_early(now)) {
+            (self.leaf, self.due_for_root) = (Some(next), None);
+        }
+    }
 }
 
 /// A slot, and the time of its last use.
@@ -116,7 +156,7 @@ pub(super) async fn roots(
     wish: &cache::Accepts,
 ) -> Result<(CaRootsReply, cache::From), RpcError> {
     let args = move |options| DcRequest { datacenter: datacenter.clone(), options, ..DcRequest::default() };
-    api.cached("ConnectCA.Roots", cache::Refresh::Followed, QueryOptions::default(), wish, args).await
+    api.cached("ConnectCA.Roots", cache::Refresh::Trusted, QueryOptions::default(), wish, args).await
 }
 
 /// Returns a valid certificate as soon as its index is greater than `min_index`, or after `wait`. Also returns whether
@@ -171,6 +211,7 @@ fn look(
 ) -> Result<(Option<Arc<Leaf>>, bool), RpcError> {
     let (now, mut result) = (GoTime::now(), Ok((None, false)));
     slot.send_if_modified(|slot| {
+        slot.advance(roots, now);
         let valid = slot.leaf.clone().filter(|leaf| leaf.is_valid(roots, now));
         let is_due = match (&valid, &slot.failure) {
             (None, Some((time, error))) if *time >= began => {
@@ -179,12 +220,16 @@ fn look(
             }
             (None, _) => true,
             (Some(_), Some((time, _))) if time.elapsed() < RETRY_PAUSE => false,
+            (Some(leaf), _) if leaf.is_early(now) || slot.next.is_some() => {
+                slot.signed.is_none_or(|signed| signed.elapsed() >= EARLY_RETRY_PAUSE)
+            }
             (Some(leaf), _) => {
                 if leaf.root != roots.active_root_id {
                     // Not all agents may ask at the same moment.
-                    slot.due_for_root.get_or_insert_with(|| now.plus(spread.mul_f64(rand::random()).into()));
+                    slot.due_for_root.get_or_insert_with(|| Instant::now() + spread.mul_f64(rand::random()));
                 }
-                now >= leaf.due || slot.due_for_root.is_some_and(|due| now >= due)
+                // If the clock has gone back since its arrival, the time of its renewal may be wrong.
+                !(leaf.received..leaf.due).contains(&now) || slot.due_for_root.is_some_and(|due| Instant::now() >= due)
             }
         };
         result = Ok((valid, is_due && !std::mem::replace(&mut slot.is_signing, true)));
@@ -196,17 +241,14 @@ fn look(
 async fn renew(api: Api, wanted: Wanted, roots: CaRootsReply, slot: watch::Sender<Slot>) {
     let signed = Box::pin(sign(&api, &wanted, roots)).await;
     slot.send_modify(|slot| match signed {
-        Ok(mut leaf) => {
-            // Blocking requests need a greater index, also after the clock of the servers has gone back.
-            let last = slot.leaf.as_ref().map_or(0, |last| last.issued.modify_index);
-            leaf.issued.modify_index = leaf.issued.modify_index.max(last + 1);
-            *slot = Slot { leaf: Some(Arc::new(leaf)), ..Slot::default() };
-        }
+        Ok(leaf) => slot.take(leaf, GoTime::now()),
         Err(error) => {
             if slot.leaf.is_some() {
                 log_seldom!(warn, "the certificate of the service {:?} cannot be renewed: {error}", wanted.service);
             }
-            slot.leaf.take_if(|_| error.is_denied());
+            if error.is_denied() {
+                (slot.leaf, slot.next) = (None, None);
+            }
             (slot.is_signing, slot.failure) = (false, Some((Instant::now(), error)));
         }
     });
@@ -255,13 +297,16 @@ mod tests {
     }
 
     /// A certificate of the root `a` that has arrived so many hours ago, is due after 50 and ends after 72.
-    fn slot(age: i64) -> watch::Sender<Slot> {
+    fn leaf(age: i64) -> Leaf {
         let after = |hours: i64| GoTime::now().plus(Nanos((hours - age) * HOUR));
         let service_uri = SpiffeId::of_service("c", "dc1", "web").to_string();
         let issued =
             IssuedCertificate { service_uri, valid_after: after(0), valid_before: after(72), ..<_>::default() };
-        let leaf = Leaf { issued, private_key: String::new(), root: "a".into(), received: after(0), due: after(50) };
-        watch::Sender::new(Slot { leaf: Some(Arc::new(leaf)), ..Slot::default() })
+        Leaf { issued, private_key: String::new(), root: "a".into(), received: after(0), due: after(50) }
+    }
+
+    fn slot(age: i64) -> watch::Sender<Slot> {
+        watch::Sender::new(Slot { leaf: Some(Arc::new(leaf(age))), ..Slot::default() })
     }
 
     /// Returns whether the certificate is handed out, and whether its renewal starts.
@@ -276,6 +321,22 @@ mod tests {
             let slot = slot(age);
             assert_eq!(seen(&slot, &roots(&["a"]), Duration::ZERO), wanted, "after {age} hours");
             assert!(!seen(&slot, &roots(&["a"]), Duration::ZERO).1, "only one request starts the renewal");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_certificate_from_the_future_replaces_no_valid_one_and_is_renewed() {
+        for (slot, has_valid) in [(slot(51), true), (watch::Sender::default(), false)] {
+            let handed_out = || {
+                let (leaf, starts) = look(&slot, &roots(&["a"]), Instant::now(), Duration::ZERO).unwrap();
+                (!leaf.unwrap().is_early(GoTime::now()), starts)
+            };
+            slot.send_modify(|slot| slot.take(Leaf { received: GoTime::now(), ..leaf(-2) }, GoTime::now()));
+            assert_eq!(handed_out(), (has_valid, false));
+            sleep(EARLY_RETRY_PAUSE).await;
+            assert_eq!(handed_out(), (has_valid, true));
+            slot.send_modify(|slot| slot.take(leaf(1), GoTime::now()));
+            assert_eq!(handed_out(), (true, false));
         }
     }
 

@@ -18,12 +18,39 @@ use crate::{
 };
 
 /// Interval between looks at the clock. Timers stand still while a machine sleeps, so none waits for the moment itself.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// If the wall clock and the monotonic one differ by more than this, the wall clock has been set.
+const CLOCK_JUMP: Duration = Duration::from_secs(60);
 /// The same while a new root waits to sign.
 const ACTIVATION_INTERVAL: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
 /// So long before the end of the root, the leader warns once a day.
 const WARNING_TIME: Duration = DAY.saturating_mul(30);
+
+/// Measures for how long neither the authorities have changed nor the wall clock has jumped.
+struct Steady {
+    index: u64,
+    since: Instant,
+    /// Both clocks at the last measurement.
+    last: (Instant, GoTime),
+}
+
+impl Steady {
+    fn new(index: u64) -> Self {
+        Steady { index, since: Instant::now(), last: (Instant::now(), GoTime::now()) }
+    }
+
+    /// `index` is that of the authorities.
+    fn time(&mut self, index: u64, now: GoTime) -> Duration {
+        let expected = self.last.1.plus(self.last.0.elapsed().into());
+        let jump = now.max(expected).since(now.min(expected)).duration();
+        if index != self.index || jump > CLOCK_JUMP {
+            *self = Steady::new(index);
+        }
+        self.last = (Instant::now(), now);
+        self.since.elapsed()
+    }
+}
 
 /// Runs until the future is dropped.
 pub async fn run(server: Server) {
@@ -32,12 +59,12 @@ pub async fn run(server: Server) {
 
 /// Looks after the authority while this server is the leader.
 async fn keep(server: &Server) {
-    let mut warned = None::<Instant>;
+    let (mut warned, mut steady) = (None::<Instant>, Steady::new(0));
     loop {
         let view = server.consensus().view();
         let mut watch = server.store().watch(vec![Interest::Topic(Topic::Authorities)]);
         if view.is_leader
-            && let Err(error) = look_after(server).await
+            && let Err(error) = look_after(server, &mut steady).await
         {
             agent_base::log_seldom!(warn, "the certificate authority cannot be created or changed: {error}");
             sleep(RETRY_INTERVAL).await;
@@ -55,21 +82,21 @@ async fn keep(server: &Server) {
         tokio::select! {
             () = server.consensus().leadership_change(&view) => {}
             () = watch.changed() => {}
-            () = sleep(if waits { ACTIVATION_INTERVAL } else { CHECK_INTERVAL }) => {}
+            () = sleep(if waits { ACTIVATION_INTERVAL } else { CHECK_INTERVAL }), if view.is_leader => {}
         }
     }
 }
 
-async fn look_after(server: &Server) -> Result<(), RpcError> {
+async fn look_after(server: &Server, steady: &mut Steady) -> Result<(), RpcError> {
     let first = &server.shared.config.mesh.ca_config;
-    if next(&server.store().state(), first).is_ok_and(|command| command.is_none()) {
+    if next(&server.store().state(), first, steady).is_ok_and(|command| command.is_none()) {
         return Ok(());
     }
     // After the barrier, the store contains what earlier leaders committed.
     let barrier = server.consensus().read_barrier().await;
     barrier.map_err(|error| RpcError::endpoint(error.to_string()))?;
     let before = server.store().state();
-    let Some(command) = next(&before, first).map_err(RpcError::Endpoint)? else { return Ok(()) };
+    let Some(command) = next(&before, first, steady).map_err(RpcError::Endpoint)? else { return Ok(()) };
     if matches!(&command, Command::Authorities(change) if change.config.is_some()) {
         let waits = |why| RpcError::Endpoint(format!("connect.ca_config waits, because {why}"));
         mesh_support::everywhere(&server.shared.config, Unknown::Waits).map_err(waits)?;
@@ -89,7 +116,7 @@ async fn look_after(server: &Server) -> Result<(), RpcError> {
 
 /// Returns the command that is due, if there is one. `first` is `connect.ca_config` of this server's settings, which
 /// applies unless the cluster has a configuration.
-fn next(state: &State, first: &CaConfig) -> Result<Option<Command>, String> {
+fn next(state: &State, first: &CaConfig, steady: &mut Steady) -> Result<Option<Command>, String> {
     let (known, stored, now) = (state.authorities(), state.ca_configuration().config, GoTime::now());
     let change = |config, authorities| {
         Command::Authorities(Box::new(AuthorityChange { index: state.authorities_index(), config, authorities }))
@@ -103,7 +130,8 @@ fn next(state: &State, first: &CaConfig) -> Result<Option<Command>, String> {
         // Earlier versions know this command, so they go on while the servers are upgraded one after the other.
         return Ok(Some(Command::Authority(Box::new(Authority::new(uuid(), now)?))));
     }
-    Ok(rotation::aged(known, &stored, now)?.map(|authorities| change(None, authorities)))
+    let aged = rotation::aged(known, &stored, now, steady.time(state.authorities_index(), now))?;
+    Ok(aged.map(|authorities| change(None, authorities)))
 }
 
 /// Says so if the configuration asks for a key that the servers cannot create.

@@ -123,6 +123,20 @@ fn an_operators_root_must_fit_its_key() {
     }
 }
 
+/// With a clock that has been right for a long time.
+fn aged(known: &[Arc<Authority>], config: &CaConfig, now: GoTime) -> Result<Option<Vec<Authority>>, String> {
+    rotation::aged(known, config, now, AUTHORITY_LIFETIME)
+}
+
+/// Returns the list when nothing changes any more at a time that the clock has only just jumped to.
+fn after_jump(mut known: Vec<Arc<Authority>>, config: &CaConfig, now: GoTime) -> Vec<Arc<Authority>> {
+    for _ in 0..4 {
+        let Some(next) = rotation::aged(&known, config, now, Duration::ZERO).unwrap() else { return known };
+        known = shared(next);
+    }
+    panic!("it does not settle: {known:?}");
+}
+
 fn shared(all: Vec<Authority>) -> Vec<Arc<Authority>> {
     all.into_iter().map(Arc::new).collect()
 }
@@ -136,13 +150,13 @@ fn a_new_root_is_trusted_before_it_signs_and_the_old_one_after() {
     let waiting = shared(rotation::reconfigured(&first, (&old, &new), now).unwrap());
     assert_eq!((waiting.len(), &waiting[0], &waiting[1].cluster), (2, &first[0], &first[0].cluster));
     assert_eq!(shared(rotation::reconfigured(&waiting, (&new, &new), now).unwrap()), waiting);
-    assert_eq!(rotation::aged(&waiting, &new, after(Duration::from_secs(599))), Ok(None));
+    assert_eq!(aged(&waiting, &new, after(Duration::from_secs(599))), Ok(None));
 
-    let changed = shared(rotation::aged(&waiting, &new, after(Duration::from_secs(600))).unwrap().unwrap());
+    let changed = shared(aged(&waiting, &new, after(Duration::from_secs(600))).unwrap().unwrap());
     assert_eq!([&changed[0].certificate, &changed[1].certificate], [&waiting[1].certificate, &first[0].certificate]);
     assert!(changed[1].key.0.is_empty(), "a key that signs no more is not kept");
-    assert_eq!(rotation::aged(&changed, &new, after(144 * HOUR)), Ok(None));
-    assert_eq!(shared(rotation::aged(&changed, &new, after(145 * HOUR)).unwrap().unwrap()), changed[..1]);
+    assert_eq!(aged(&changed, &new, after(144 * HOUR)), Ok(None));
+    assert_eq!(shared(aged(&changed, &new, after(145 * HOUR)).unwrap().unwrap()), changed[..1]);
 
     // A change that is taken back before the new root signs leaves nothing behind.
     let next = config(&[("PrivateKey", &key::generate().unwrap().1)]);
@@ -157,13 +171,42 @@ fn a_root_is_replaced_a_year_before_its_end_unless_it_is_the_operators() {
     let first = shared(vec![Authority::new(CLUSTER.into(), now).unwrap()]);
     assert!(!format!("{first:?}").contains("key"));
     let due = AUTHORITY_LIFETIME - SUCCESSOR_LEAD_TIME;
-    assert_eq!(rotation::aged(&first, &usual, after(due - DAY)), Ok(None));
-    let waiting = shared(rotation::aged(&first, &usual, after(due)).unwrap().unwrap());
+    assert_eq!(aged(&first, &usual, after(due - DAY)), Ok(None));
+    let waiting = shared(aged(&first, &usual, after(due)).unwrap().unwrap());
     assert_eq!((waiting.len(), &waiting[0]), (2, &first[0]));
-    assert_eq!(rotation::aged(&waiting, &usual, after(due)), Ok(None));
+    assert_eq!(aged(&waiting, &usual, after(due)), Ok(None));
     // A root that has expired cannot sign, so its successor does not wait.
     let late = after(AUTHORITY_LIFETIME + DAY);
-    assert!(rotation::aged(&first, &usual, late).unwrap().unwrap()[0].ends > late);
+    assert!(aged(&first, &usual, late).unwrap().unwrap()[0].ends > late);
     let own = config(&[("PrivateKey", &key::generate().unwrap().1), ("RootCert", "its certificate")]);
-    assert_eq!(rotation::aged(&first, &own, after(due)), Ok(None));
+    assert_eq!(aged(&first, &own, after(due)), Ok(None));
+}
+
+#[test]
+fn a_root_signs_again_when_the_clock_is_right_again() {
+    let (now, usual) = (GoTime::now(), CaConfig::default());
+    let first = shared(vec![Authority::new(CLUSTER.into(), now).unwrap()]);
+    let ahead = |days: u32| now.plus((days * DAY).into());
+    // The root has expired, is due, is due for longer than the activation delay, and has not begun.
+    for times in [&[ahead(4000)][..], &[ahead(3500)], &[ahead(3500), ahead(3501)], &[GoTime::from_unix(DAY)]] {
+        let wrong = times.iter().fold(first.clone(), |known, time| after_jump(known, &usual, *time));
+        assert_eq!(wrong.len(), 2, "{times:?}");
+        let right = after_jump(wrong, &usual, now);
+        assert_eq!(right[0], first[0], "{times:?}");
+        assert_eq!(aged(&right, &usual, ahead(7)).unwrap().map_or(right, shared), first, "{times:?}");
+    }
+}
+
+#[test]
+fn a_wrong_clock_neither_keeps_a_replaced_root_nor_loses_the_new_one() {
+    let (now, old) = (GoTime::now(), CaConfig::default());
+    let (ahead, new) = (now.plus((400 * DAY).into()), config(&[("PrivateKey", &key::generate().unwrap().1)]));
+    let first = shared(vec![Authority::new(CLUSTER.into(), now).unwrap()]);
+    let waiting = shared(rotation::reconfigured(&first, (&old, &new), ahead).unwrap());
+    for wrong in [waiting.clone(), after_jump(waiting.clone(), &new, ahead.plus(HOUR.into()))] {
+        let right = after_jump(after_jump(wrong, &new, now), &new, now.plus(HOUR.into()));
+        assert!(right[0].is_valid(now) && right[0].has_key_of(&waiting[1]));
+        assert_eq!(after_jump(right.clone(), &new, ahead), right, "a jump removes nothing");
+        assert_eq!(shared(aged(&right, &new, now.plus((7 * DAY).into())).unwrap().unwrap()), right[..1]);
+    }
 }
