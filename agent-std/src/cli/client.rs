@@ -243,6 +243,7 @@ fn tls(setting: &impl Fn(&str, &str) -> Option<String>, skip_verify: bool) -> Re
         name: name.as_deref(),
         skip_verify,
     })
+    .map(WebTls::for_agent)
 }
 
 fn unexpected(answer: &Response) -> ClientError {

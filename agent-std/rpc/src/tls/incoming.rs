@@ -10,7 +10,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{Current, Security, explain, failures::OpenedBy, mesh::ServiceId};
+use super::{Current, Security, explain, failures::OpenedBy, owner::Owner};
 
 /// How long a rejected client may still read the reason.
 const REJECTION_LINGER: Duration = Duration::from_secs(1);
@@ -39,14 +39,8 @@ impl Security {
     /// # Errors
     /// See [`explain()`]: this server has no certificate, or the client's certificate is rejected.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<IncomingTls<S>> {
-        let current = self.current();
-        let Some(config) = current.rpc.clone() else { return Err(no_certificate()) };
-        let stream = begin(config, stream).await?;
-        // The authority of `auto_encrypt` also signs for the service mesh.
-        if of_cluster(&current, &stream).is_some_and(|certificate| ServiceId::of(certificate).is_ok()) {
-            return Err(io::Error::other("its certificate is that of a service in the mesh, and not an agent's"));
-        }
-        Ok(stream)
+        let Some(config) = self.current().rpc.clone() else { return Err(no_certificate()) };
+        begin(config, stream).await
     }
 
     /// Performs the TLS handshake with an agent that has no certificate yet.
@@ -86,6 +80,8 @@ impl Security {
     /// The peer's certificate is not a server's certificate.
     pub fn admits_raft<S>(&self, stream: &IncomingTls<S>) -> io::Result<()> {
         let current = self.current();
+        Owner::of_peer(stream.get_ref().1).require_server()?;
+        // Whatever else the built-in authority has signed, it is no server's certificate.
         if of_cluster(&current, stream).is_some() {
             return Err(io::Error::other("its certificate is one that auto_encrypt gives to clients"));
         }
@@ -123,12 +119,13 @@ fn of_cluster<'a, S>(current: &Current, stream: &'a IncomingTls<S>) -> Option<&'
     current.of_files.as_ref()?.verify_client_cert(first, others, UnixTime::now()).is_err().then_some(first)
 }
 
+/// The handshake at every port of an agent.
 async fn begin<S>(config: Arc<ServerConfig>, stream: S) -> io::Result<IncomingTls<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     match TlsAcceptor::from(config).accept(stream).into_fallible().await {
-        Ok(stream) => Ok(stream),
+        Ok(stream) => Owner::of_peer(stream.get_ref().1).require_agent().map(|()| stream),
         Err((error, mut stream)) => {
             part(&mut stream).await;
             Err(error)

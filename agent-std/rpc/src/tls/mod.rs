@@ -17,6 +17,7 @@ pub mod files;
 mod incoming;
 pub mod mesh;
 mod outgoing;
+mod owner;
 mod reload;
 mod roots;
 #[cfg(any(test, feature = "testing"))]
@@ -50,6 +51,7 @@ use self::{
     auto_encrypt::Cluster,
     failures::Failures,
     files::Files,
+    owner::Owner,
     roots::{Role, Roots},
     verify::{Clients, Verify},
 };
@@ -283,6 +285,10 @@ fn with(roots: Option<Arc<Roots>>, more: &[CertificateDer<'static>]) -> Result<O
 /// Returns why other agents with the same authorities will not accept this agent's certificate.
 fn refusal(files: &Files, is_server: bool) -> Option<String> {
     let (roots, own, provider) = (files.roots.as_ref()?, files.own.as_ref()?, Arc::new(algorithms()));
+    let owner = Owner::of(own.cert.first()?);
+    if let Err(error) = if is_server { owner.require_server() } else { owner.require_agent() } {
+        return Some(error.to_string());
+    }
     // Servers also open connections.
     let roles = if is_server { &[Role::Server, Role::Client][..] } else { &[Role::Client] };
     let mut refused = roles.iter().filter_map(|role| verify::chain(&own.cert, *role, roots, provider.clone()).err());

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{Current, Security, TLS, TLS_WITHOUT_CERTIFICATE, explain, failures::OpenedBy, is_of_tls};
+use super::{Current, Security, TLS, TLS_WITHOUT_CERTIFICATE, explain, failures::OpenedBy, is_of_tls, owner::Owner};
 use crate::read_hook::{Hooked, ReadHook};
 
 /// The first byte of raft connections.
@@ -104,7 +104,9 @@ impl Security {
             self.failed(peer, &why);
             io::Error::new(error.kind(), format!("TLS: {why}"))
         };
-        TlsConnector::from(config).connect(name, stream).await.map_err(failed)
+        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(failed)?;
+        Owner::of_peer(stream.get_ref().1).require_server().map_err(failed)?;
+        Ok(stream)
     }
 
     fn watched(&self, stream: Box<dyn Stream>, secured: bool, peer: SocketAddr) -> Box<dyn Stream> {

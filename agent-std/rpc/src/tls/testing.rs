@@ -65,7 +65,9 @@ impl Authority {
     /// Writes `NAME.pem` and `NAME.key`, valid until the end of `year`.
     pub fn sign(&self, name: &str, names: &[&str], purposes: &[ExtendedKeyUsagePurpose], year: i32) {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+        let (uris, names): (Vec<String>, Vec<String>) = names.into_iter().partition(|name| name.contains("://"));
         let mut params = CertificateParams::new(names).unwrap();
+        params.subject_alt_names.extend(uris.into_iter().map(|uri| SanType::URI(uri.try_into().unwrap())));
         params.extended_key_usages = purposes.to_vec();
         params.not_after = date_time_ymd(year, 12, 31);
         let key = KeyPair::generate().unwrap();
@@ -125,7 +127,11 @@ impl MeshAuthority {
 
     /// Returns a certificate that is valid until the end of `year`, and its key. Both are PEM.
     pub fn leaf(&self, service: &str, year: i32) -> (String, String) {
-        let mut params = CertificateParams::default();
+        self.leaf_from(CertificateParams::default(), service, year)
+    }
+
+    /// Like [`MeshAuthority::leaf`], with the other fields of `params`.
+    pub fn leaf_from(&self, mut params: CertificateParams, service: &str, year: i32) -> (String, String) {
         let uri = format!("spiffe://{TRUST_DOMAIN}/ns/default/dc/dc1/svc/{service}");
         params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
         params.extended_key_usages = SERVER.to_vec();

@@ -172,3 +172,53 @@ fn the_first_end_is_that_of_the_certificate_or_of_its_authority() {
     let files = Files::read(&rules, &mut Vec::new()).unwrap();
     assert!(files.roots.unwrap().end_of(&files.own.unwrap().cert).is_some());
 }
+
+/// The authority in `ca_file` has signed all of these, as it does if it is also the root of the mesh.
+#[tokio::test]
+async fn the_content_of_a_certificate_decides_what_it_opens() {
+    let authority = Authority::usual();
+    let service = "spiffe://a.consul/ns/default/dc/dc1/svc/web";
+    let agent = "spiffe://a.consul/agent/client/dc/dc1/id/n";
+    let rules = || serde_json::json!({"server": true, "verify_incoming": true, "verify_outgoing": true});
+    let server = authority.security("server", rules());
+    // Whether it opens RPC, raft and HTTPS, and whether it passes for a server and for an agent's HTTPS port.
+    for (uris, wanted) in [
+        (&["spiffe://example.org/consul"][..], [true; 5]),
+        (&[agent], [true, false, true, false, true]),
+        (&[service], [false; 5]),
+        (&[agent, &service.replace("default", "other")], [false; 5]),
+    ] {
+        authority.sign("peer", &[uris, &["localhost"]].concat(), testing::SERVER, 2090);
+        let peer = authority.security("peer", rules());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let pair = async || {
+            let dialed = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            (dialed, listener.accept().await.unwrap().0)
+        };
+        let rpc = async |from: &Security, to: &Security| {
+            let (dialed, mut accepted) = pair().await;
+            let accept = async {
+                accepted.read_u8().await?;
+                to.accept(accepted).await
+            };
+            tokio::join!(from.open(None, dialed, 0), accept)
+        };
+        let https = async |own: &str, to: &Security| {
+            let (ca, own) =
+                (authority.file("ca.pem"), ["pem", "key"].map(|end| authority.file(&format!("{own}.{end}"))));
+            let options = WebOptions { ca_file: Some(&ca), own: Some((&own[0], &own[1])), ..WebOptions::default() };
+            let ((dialed, accepted), tls) = (pair().await, WebTls::new(&options).unwrap().for_agent());
+            let (called, accepted) = tokio::join!(tls.connect("localhost", dialed), to.accept_web(accepted));
+            (called.is_ok(), accepted.is_ok())
+        };
+        let accepted = rpc(&peer, &server).await.1;
+        let found = [
+            accepted.is_ok(),
+            accepted.is_ok_and(|stream| server.admits_raft(&stream).is_ok()),
+            https("peer", &server).await.1,
+            rpc(&server, &peer).await.0.is_ok(),
+            https("client", &peer).await.0,
+        ];
+        assert_eq!(found, wanted, "{uris:?}");
+    }
+}

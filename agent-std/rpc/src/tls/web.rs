@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{Security, Verify, client_config, explain::Words, files, roots::Roots};
+use super::{Security, Verify, client_config, explain::Words, files, owner::Owner, roots::Roots};
 use crate::read_hook::{Hooked, ReadHook};
 
 /// The length of a TLS alert that is not encrypted, in bytes.
@@ -48,6 +48,8 @@ pub struct WebTls {
     name: Option<String>,
     /// Any certificate is accepted, so that it does not matter whether the name can be in one.
     skip_verify: bool,
+    /// Whether the server must be an agent, and no service of the mesh.
+    calls_agent: bool,
     words: &'static Words,
 }
 
@@ -94,6 +96,7 @@ impl WebTls {
             config,
             name: options.name.map(str::to_owned),
             skip_verify: options.skip_verify,
+            calls_agent: false,
             words: Words::OF_COMMANDS,
         })
     }
@@ -106,7 +109,14 @@ impl WebTls {
     pub fn for_auth_method(authorities: &str) -> Result<Self, String> {
         let given = (!authorities.is_empty()).then(|| files::authorities_in(authorities)).transpose()?;
         let config = web_config(given.map(Arc::new), None, false)?;
-        Ok(WebTls { config, name: None, skip_verify: false, words: Words::OF_AUTH_METHODS })
+        Ok(WebTls { config, name: None, skip_verify: false, calls_agent: false, words: Words::OF_AUTH_METHODS })
+    }
+
+    /// Refuses a server with the certificate of a service in the mesh, which would learn the token that is meant for an
+    /// agent. Has no effect if certificates are not verified.
+    #[must_use]
+    pub fn for_agent(self) -> Self {
+        WebTls { calls_agent: !self.skip_verify, ..self }
     }
 
     /// Offers this protocol to the server, and no other one (ALPN). gRPC servers insist on `h2`.
@@ -129,10 +139,14 @@ impl WebTls {
         };
         let stream = Hooked { stream, hook: Received::default() };
         let connected = TlsConnector::from(self.config.clone()).connect(name, stream).into_fallible().await;
-        connected.map_err(|(error, stream)| match has_nothing_in_common(&error, stream.hook.0) {
+        let stream = connected.map_err(|(error, stream)| match has_nothing_in_common(&error, stream.hook.0) {
             true => format!("tls: {NOTHING_IN_COMMON}"),
             false => format!("tls: {}", self.words.explain(&error)),
-        })
+        })?;
+        if self.calls_agent {
+            Owner::of_peer(stream.get_ref().1).require_agent().map_err(|error| format!("tls: {error}"))?;
+        }
+        Ok(stream)
     }
 
     /// Explains an error of an established connection. Returns `None` if TLS is not the cause.
@@ -217,7 +231,7 @@ impl Security {
             web_config(roots, own, skip_verify)
         });
         let name = name.or(checks.map(|checks| checks.name.as_str())).map(str::to_owned);
-        Ok(WebTls { config: config.clone()?, name, skip_verify, words: Words::OF_SETTINGS })
+        Ok(WebTls { config: config.clone()?, name, skip_verify, calls_agent: false, words: Words::OF_SETTINGS })
     }
 
     /// Returns the TLS configuration for another machine's server, such as an MQTT broker. It trusts the authorities in the
@@ -237,6 +251,6 @@ impl Security {
         };
         let own = current.checks.as_ref().and_then(|checks| checks.own.clone());
         let config = web_config(Some(roots), own, false)?;
-        Ok(WebTls { config, name: None, skip_verify: false, words: Words::OF_SETTINGS })
+        Ok(WebTls { config, name: None, skip_verify: false, calls_agent: false, words: Words::OF_SETTINGS })
     }
 }

@@ -39,6 +39,11 @@ impl ServiceId {
         let [uri] = uris[..] else {
             return Err(format!("its certificate has {} URIs, and must have exactly one", uris.len()));
         };
+        // X.509-SVID §5.2.
+        let usage = read.key_usage().map_err(|_| unreadable())?;
+        if usage.is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign()) {
+            return Err("its certificate has the key usage keyCertSign or cRLSign, which no service may have".into());
+        }
         let id = ServiceId::parse(uri, read.raw_serial_as_string()).filter(|_| !read.is_ca());
         id.ok_or_else(|| format!("its certificate is for {uri}, which is no service"))
     }
