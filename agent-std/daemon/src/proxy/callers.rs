@@ -1,4 +1,4 @@
-//! Judges callers by the intentions: when they connect, and again whenever intentions change.
+//! Judges callers by the intentions: when they connect, whenever intentions change, and at an interval.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::{
     sync::{Notify, Semaphore, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -27,14 +27,25 @@ const MAX_QUESTIONS: usize = 16;
 /// Open callers are judged at once after a change, and again after each of these pauses. An agent of Consul may tell of
 /// a change before its `authorize` knows it.
 const PAUSES: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(4)];
+/// Interval at which open callers are judged without a sign of a change. The read that waits for changes may hang on a
+/// server that is cut off, whereas the agent has the leader confirm each judgement.
+const INTERVAL: Duration = Duration::from_millis(500);
 /// All intentions. Only this read blocks in an agent of Consul.
 const LIST: &str = "/v1/connect/intentions?stale";
 
 /// The callers of one service.
 pub(super) struct Callers {
-    /// Each connection has a receiver, and ends when its entry is removed.
-    open: Mutex<HashMap<ServiceId, watch::Sender<()>>>,
+    /// The callers by their URI, so that all instances of a service are judged at once.
+    open: Mutex<HashMap<String, Caller>>,
+    /// Notified of each new connection.
+    admitted: Notify,
     questions: Semaphore,
+}
+
+struct Caller {
+    id: ServiceId,
+    /// Each connection has a receiver, and ends when this is dropped.
+    connections: watch::Sender<()>,
 }
 
 /// The permission of a connection.
@@ -49,13 +60,13 @@ struct Judgement {
 
 impl Default for Callers {
     fn default() -> Self {
-        Callers { open: Mutex::default(), questions: Semaphore::new(MAX_QUESTIONS) }
+        Callers { open: Mutex::default(), admitted: Notify::new(), questions: Semaphore::new(MAX_QUESTIONS) }
     }
 }
 
 impl Admission {
     /// Waits until the caller is no longer allowed.
-    pub async fn revoked(mut self) {
+    pub async fn revoked(&mut self) {
         while self.0.changed().await.is_ok() {}
     }
 }
@@ -69,11 +80,13 @@ impl Callers {
         // The entry comes first. Otherwise, a change right after the judgement would miss this connection.
         let admission = {
             let mut open = self.open();
-            if !open.contains_key(caller) {
-                open.retain(|_, connections| !connections.is_closed());
+            if !open.contains_key(&caller.uri) {
+                open.retain(|_, caller| !caller.connections.is_closed());
             }
-            Admission(open.entry(caller.clone()).or_default().subscribe())
+            let new = || Caller { id: caller.clone(), connections: watch::Sender::default() };
+            Admission(open.entry(caller.uri.clone()).or_insert_with(new).connections.subscribe())
         };
+        self.admitted.notify_one();
         match self.judge(proxy, caller).await {
             Ok(Judgement { authorized: true, .. }) => Ok(admission),
             Ok(Judgement { reason, .. }) => Err(reason),
@@ -81,7 +94,7 @@ impl Callers {
         }
     }
 
-    /// Judges open callers again after each change. Never returns.
+    /// Judges open callers again after each change, and at an interval. Never returns.
     pub async fn follow(&self, proxy: &Proxy) {
         let changed = Notify::new();
         let judge = async {
@@ -98,7 +111,28 @@ impl Callers {
                 }
             }
         };
-        tokio::join!(self.watch_intentions(proxy, &changed), judge);
+        tokio::join!(self.watch_intentions(proxy, &changed), judge, self.judge_at_intervals(proxy));
+    }
+
+    /// A failure closes nothing here, because connections outlive a restart of the agent.
+    async fn judge_at_intervals(&self, proxy: &Proxy) {
+        loop {
+            if self.open().is_empty() {
+                self.admitted.notified().await;
+            }
+            sleep(INTERVAL).await;
+            for caller in self.open_callers() {
+                match self.judge(proxy, &caller).await {
+                    Ok(Judgement { authorized: true, .. }) => {}
+                    Ok(Judgement { reason, .. }) => self.close(proxy, &caller, &reason),
+                    // The others would fail, too, and the agent logs each failure.
+                    Err(_) => {
+                        sleep(INTERVAL).await;
+                        break;
+                    }
+                }
+            }
+        }
     }
 
     /// Notifies `changed` whenever a judgement may have changed. These reads also fill the agent's cache, so that even
@@ -136,12 +170,7 @@ impl Callers {
     /// Closes the connections of denied callers. In the last round, also of those that could not be judged in any.
     /// `judged` has the others.
     async fn judge_again(&self, proxy: &Proxy, judged: &mut HashSet<ServiceId>, is_last: bool) {
-        let callers: Vec<ServiceId> = {
-            let mut open = self.open();
-            open.retain(|_, connections| !connections.is_closed());
-            open.keys().cloned().collect()
-        };
-        for caller in callers {
+        for caller in self.open_callers() {
             let why = match self.judge(proxy, &caller).await {
                 Ok(Judgement { authorized: false, reason }) => reason,
                 Ok(_) => {
@@ -151,15 +180,25 @@ impl Callers {
                 Err(error) if is_last && !judged.contains(&caller) => format!("it cannot be judged: {error}"),
                 Err(_) => continue,
             };
-            let removed = self.open().remove(&caller);
-            let Some(count @ 1..) = removed.as_ref().map(watch::Sender::receiver_count) else { continue };
-            let (service, caller) = (&proxy.service, caller.service);
-            log::warn!(
-                target: LOG,
-                "{service}: closing the connections of a caller that is no longer allowed: \
-                 caller={caller:?} connections={count} reason={why:?}"
-            );
+            self.close(proxy, &caller, &why);
         }
+    }
+
+    fn open_callers(&self) -> Vec<ServiceId> {
+        let mut open = self.open();
+        open.retain(|_, caller| !caller.connections.is_closed());
+        open.values().map(|caller| caller.id.clone()).collect()
+    }
+
+    fn close(&self, proxy: &Proxy, caller: &ServiceId, why: &str) {
+        let removed = self.open().remove(&caller.uri);
+        let Some(count @ 1..) = removed.as_ref().map(|caller| caller.connections.receiver_count()) else { return };
+        let (service, caller) = (&proxy.service, &caller.service);
+        log::warn!(
+            target: LOG,
+            "{service}: closing the connections of a caller that is no longer allowed: \
+             caller={caller:?} connections={count} reason={why:?}"
+        );
     }
 
     async fn judge(&self, proxy: &Proxy, caller: &ServiceId) -> Result<Judgement, ApiError> {
@@ -168,7 +207,7 @@ impl Callers {
         proxy.api.json(&Request::with_body(Method::POST, "/v1/agent/connect/authorize", &body)).await
     }
 
-    fn open(&self) -> MutexGuard<'_, HashMap<ServiceId, watch::Sender<()>>> {
+    fn open(&self) -> MutexGuard<'_, HashMap<String, Caller>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,13 +1,13 @@
 //! Keeps the roots and the service's own certificate up to date.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use agent_base::url::escape_path;
-use agent_rpc::tls::mesh::{Leaf, MeshTls, Trust};
+use agent_base::{log_seldom, url::escape_path};
+use agent_rpc::tls::mesh::{Leaf, MeshTls, Peer, Trust};
 use serde::Deserialize;
 use tokio::{
     sync::{Mutex, watch},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
 use super::{
@@ -16,10 +16,16 @@ use super::{
     retry::Retry,
 };
 
-/// The TLS of one service. Open connections go on when it changes.
+/// How long open connections go on after the roots have become those of another cluster. New servers have an authority of
+/// their own until a snapshot is restored.
+const RESTORE_GRACE: Duration = Duration::from_secs(60);
+
+/// The TLS of one service. Open connections go on when it changes, as long as their root is trusted.
 #[derive(Default)]
 pub(super) struct Identity {
     state: watch::Sender<State>,
+    /// The trust domain and the roots in PEM. Each open connection waits for a change of these.
+    roots: watch::Sender<(String, String)>,
     /// Held while an invalid leaf is replaced. It has the end of the last attempt that has failed, and its cause.
     renewal: Mutex<Option<(Instant, String)>>,
 }
@@ -28,6 +34,8 @@ pub(super) struct Identity {
 struct State {
     trust: Option<Trust>,
     leaf: Option<Leaf>,
+    /// A newer leaf that was not valid yet when it came, because clocks differ.
+    next: Option<Leaf>,
     /// `None` until both are there.
     tls: Option<Arc<MeshTls>>,
     /// Why the agent refuses the leaf, as long as it does.
@@ -87,6 +95,9 @@ impl Identity {
         if let Some(why) = &self.state.borrow().refusal {
             return Err(format!("the token may not have the certificate of this service: {why}"));
         }
+        if self.state.borrow().next.as_ref().is_some_and(Leaf::is_valid) {
+            self.change(|state| state.leaf = state.next.take().or(state.leaf.take()))?;
+        }
         let valid = async || Some(self.loaded().await).filter(|tls| tls.leaf.is_valid());
         if let Some(tls) = valid().await {
             return Ok(tls);
@@ -109,14 +120,40 @@ impl Identity {
         Err(why)
     }
 
+    /// Waits until the root of an open connection is no longer trusted. Its key may have been stolen.
+    pub async fn distrusted(&self, service: &str, peer: &Peer) {
+        let mut changes = self.roots.subscribe();
+        loop {
+            let tls = self.state.borrow().tls.clone().filter(|tls| !tls.trusts(peer));
+            let grace = tls.map(|tls| if tls.shares_domain_with(peer) { Duration::ZERO } else { RESTORE_GRACE });
+            let expiry = async {
+                match grace {
+                    Some(grace) => Box::pin(sleep(grace)).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = expiry => break,
+                _ = changes.changed() => {}
+            }
+        }
+        let peer = &peer.id.service;
+        log_seldom!(warn, "{service}: closing connections whose root is no longer trusted: peer={peer:?}");
+    }
+
     fn take_roots(&self, answer: Result<RootsAnswer, ApiError>) -> Result<(), String> {
         let RootsAnswer { trust_domain, roots } = answer?;
         let roots: Vec<String> = roots.into_iter().flatten().map(|root| root.root_cert).collect();
         if roots.is_empty() {
             return Err("the servers have no certificate authority yet".to_owned());
         }
-        let trust = Trust::new(&trust_domain, &roots.join("\n"))?;
-        self.change(|state| state.trust = Some(trust))
+        let roots = (trust_domain, roots.join("\n"));
+        if roots != *self.roots.borrow() {
+            let trust = Trust::new(&roots.0, &roots.1)?;
+            self.change(|state| state.trust = Some(trust))?;
+            self.roots.send_replace(roots);
+        }
+        Ok(())
     }
 
     fn take_leaf(&self, answer: Result<LeafAnswer, ApiError>) -> Result<(), String> {
@@ -128,6 +165,11 @@ impl Identity {
         let LeafAnswer { chain, key } = answer?;
         let leaf = Leaf::new(&chain, &key)?;
         self.change(|state| {
+            state.next = None;
+            if !leaf.is_valid() && state.leaf.as_ref().is_some_and(Leaf::is_valid) {
+                state.next = Some(leaf);
+                return;
+            }
             if state.leaf.as_ref().is_none_or(|before| before.id != leaf.id) {
                 log::debug!(target: LOG, "{}: new certificate: serial={}", leaf.id.service, leaf.id.serial);
             }

@@ -1,9 +1,15 @@
 //! Connections from other services: the handshake, the judgement, and only then the proxy's own service.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use agent_base::{connect::Stream, logging::Seldom};
-use agent_rpc::tls::mesh::ServiceId;
+use agent_rpc::tls::mesh::Peer;
 use tokio::{
     net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore, watch},
@@ -33,6 +39,8 @@ pub(super) struct Public {
     local: Address,
     handshakes: Arc<Semaphore>,
     is_crowded: watch::Sender<bool>,
+    /// Whether the last connection to the service has failed.
+    is_down: AtomicBool,
     /// Each kind of failure has its own lines in the log, so that strangers cannot hide the others.
     failed_handshakes: Seldom,
     refusals: Seldom,
@@ -46,6 +54,7 @@ impl Public {
             local,
             handshakes: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
             is_crowded: watch::Sender::new(false),
+            is_down: AtomicBool::new(false),
             failed_handshakes: Seldom::new(),
             refusals: Seldom::new(),
             local_failures: Seldom::new(),
@@ -59,7 +68,7 @@ impl Public {
         self.handshakes.clone().acquire_owned().await.ok()
     }
 
-    /// Serves a connection until it ends, or until its caller is denied.
+    /// Serves a connection until it ends, or until its caller is denied or no longer trusted.
     pub async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
@@ -68,19 +77,28 @@ impl Public {
         connect_timeout: Duration,
     ) {
         socket::prepare(&stream);
+        socket::reset_on_close(&stream);
         let mut socket = Socket::new(stream);
-        // An open connection does not keep the memory that its first steps need.
-        let is_refused = match Box::pin(self.open(&mut socket, handshake, handshake_timeout, connect_timeout)).await {
-            Ok((mut caller, mut local, admission)) => tokio::select! {
+        let end = 'relayed: {
+            // An open connection does not keep the memory that its first steps need.
+            let opened = Box::pin(self.open(&mut socket, handshake, handshake_timeout, connect_timeout)).await;
+            let Open { mut caller, peer, mut local, mut admission } = match opened {
+                Ok(open) => open,
+                Err(Failure::Refused) => return,
+                Err(Failure::Handshake) => break 'relayed None,
+            };
+            tokio::select! {
                 biased;
-                () = admission.revoked() => true,
-                () = relay(&mut caller, &mut local) => false,
-            },
-            Err(Failure::Refused) => true,
-            Err(Failure::Handshake) => false,
+                () = admission.revoked() => return,
+                () = self.proxy.identity.distrusted(&self.proxy.service, &peer) => return,
+                end = relay(&mut caller, &mut local) => Some((end, local, admission)),
+            }
         };
-        if is_refused {
-            socket.reset();
+        let Some((end, local, mut admission)) = end else { return socket::close_normally(socket.stream()) };
+        tokio::select! {
+            biased;
+            () = socket::finish([socket.stream(), &local], end) => {}
+            () = admission.revoked() => {}
         }
     }
 
@@ -90,42 +108,48 @@ impl Public {
         handshake: Option<Handshake>,
         handshake_timeout: Duration,
         connect_timeout: Duration,
-    ) -> Result<(Box<dyn Stream + 'a>, TcpStream, Admission), Failure> {
+    ) -> Result<Open<'a>, Failure> {
         let from = socket.peer();
         let crowded = async {
             sleep(CROWDED_TIMEOUT).await;
             let _ = self.is_crowded.subscribe().wait_for(|is_crowded| *is_crowded).await;
         };
         let accepted = tokio::select! {
-            accepted = timeout(handshake_timeout, self.handshake(socket)) => {
+            accepted = timeout(handshake_timeout, self.handshake(socket, connect_timeout)) => {
                 accepted.unwrap_or_else(|_| Err("it has not finished within handshake_timeout_ms".to_owned()))
             }
             () = crowded => Err(format!("it is slow, and {MAX_HANDSHAKES} handshakes are under way")),
         };
-        let (stream, caller) = match accepted {
+        let (caller, peer) = match accepted {
             Ok(accepted) => accepted.ok_or(Failure::Handshake)?,
             Err(why) => {
                 self.warn(&self.failed_handshakes, format!("a handshake has failed: from={from} error={why:?}"));
                 return Err(Failure::Handshake);
             }
         };
-        let admission = self.proxy.callers.admit(&self.proxy, &caller).await.map_err(|why| {
-            let caller = &caller.service;
+        let admission = self.proxy.callers.admit(&self.proxy, &peer.id).await.map_err(|why| {
+            let caller = &peer.id.service;
             self.warn(&self.refusals, format!("a caller is refused: caller={caller:?} from={from} reason={why:?}"));
             Failure::Refused
         })?;
         drop(handshake);
-        let local = self.connect(connect_timeout).await.map_err(|why| {
-            let text = format!("the service cannot be reached: address={} error={why:?}", self.local);
-            self.warn(&self.local_failures, text);
-            Failure::Refused
-        })?;
-        Ok((stream, local, admission))
+        let local = self.connect(connect_timeout).await.ok_or(Failure::Refused)?;
+        socket::reset_on_close(&local);
+        Ok(Open { caller, peer, local, admission })
     }
 
-    /// Returns `None` if the other side closes without a word, as the sidecar's check does.
-    async fn handshake<'a>(&self, socket: &'a mut Socket) -> Result<Option<(Box<dyn Stream + 'a>, ServiceId)>, String> {
+    /// Returns `None` if the other side closes without a word, as the sidecar's check does, or if the service is still
+    /// down.
+    async fn handshake<'a>(
+        &self,
+        socket: &'a mut Socket,
+        connect_timeout: Duration,
+    ) -> Result<Option<(Box<dyn Stream + 'a>, Peer)>, String> {
         if !socket.begins().await {
+            return Ok(None);
+        }
+        // Callers only try the next instance until the handshake is over. This connection carries no byte.
+        if self.is_down.load(Ordering::Relaxed) && self.connect(connect_timeout).await.is_none() {
             return Ok(None);
         }
         let Proxy { identity, api, service, .. } = &*self.proxy;
@@ -133,17 +157,29 @@ impl Public {
         Ok(Some((Box::new(stream), caller)))
     }
 
-    async fn connect(&self, limit: Duration) -> Result<TcpStream, String> {
-        if self.local.port == 0 {
-            return Err("its registration has no port".to_owned());
-        }
-        let late = |_| "no answer within local_connect_timeout_ms".to_owned();
-        timeout(limit, socket::connect(&self.local)).await.map_err(late)?
+    /// Connects to the service, or logs why that fails.
+    async fn connect(&self, limit: Duration) -> Option<TcpStream> {
+        let late = |_| Err("no answer within local_connect_timeout_ms".to_owned());
+        let connected = match self.local.port {
+            0 => Err("its registration has no port".to_owned()),
+            _ => timeout(limit, socket::connect(&self.local)).await.unwrap_or_else(late),
+        };
+        self.is_down.store(connected.is_err(), Ordering::Relaxed);
+        let text = |why: String| format!("the service cannot be reached: address={} error={why:?}", self.local);
+        connected.map_err(|why| self.warn(&self.local_failures, text(why))).ok()
     }
 
     fn warn(&self, kind: &Seldom, text: String) {
         super::warn(kind, &self.proxy.service, &text);
     }
+}
+
+/// A connection that is passed on.
+struct Open<'a> {
+    caller: Box<dyn Stream + 'a>,
+    peer: Peer,
+    local: TcpStream,
+    admission: Admission,
 }
 
 /// Why a connection is not passed on. It is in the log.

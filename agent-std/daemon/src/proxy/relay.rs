@@ -9,31 +9,54 @@ use std::{
     mem::MaybeUninit,
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use agent_base::connect::Stream;
 use bytes::{Buf as _, Bytes};
-use tokio::io::ReadBuf;
+use tokio::{
+    io::ReadBuf,
+    time::{Sleep, sleep},
+};
 
 /// Number of bytes that are passed on at a time. rustls takes 64 KB at most, with the headers of its records.
 pub(super) const CHUNK: usize = 48 * 1024;
+/// How long the other side may take to read what a broken side had sent.
+pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How a connection or one of its directions has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// The sender has said that this was all, and all was passed on.
+    Closed,
+    /// Bytes may be missing.
+    Broken,
+}
 
 /// Returns when both directions have ended, or when one side is broken and the other has all that it had sent. The end
-/// of one direction is passed on, and the other one stays open.
-pub(super) async fn relay(one: &mut dyn Stream, other: &mut dyn Stream) {
+/// of one direction is passed on, and the other one stays open. A break is not passed on: the caller resets both sides.
+pub(super) async fn relay(one: &mut dyn Stream, other: &mut dyn Stream) -> End {
     let (mut forth, mut back, mut is_turn_of_back) = (Direction::default(), Direction::default(), false);
+    let mut delivery: Option<Pin<Box<Sleep>>> = None;
     poll_fn(|cx| {
         // A busy direction uses up the task's budget, so they take turns in being the first.
         is_turn_of_back = !is_turn_of_back;
         for is_back in [is_turn_of_back, !is_turn_of_back] {
-            if is_back { back.poll(cx, other, one) } else { forth.poll(cx, one, other) }
+            if is_back { back.poll(cx, other, one, &mut forth) } else { forth.poll(cx, one, other, &mut back) }
         }
-        match (forth.end(), back.end()) {
-            (Some(_), Some(_)) | (Some(End::Broken), _) | (_, Some(End::Broken)) => Poll::Ready(()),
+        match (forth.end, back.end) {
+            (Some(End::Closed), Some(End::Closed)) => Poll::Ready(End::Closed),
+            (Some(_), Some(_)) => Poll::Ready(End::Broken),
+            _ if forth.has_delivered_break() || back.has_delivered_break() => Poll::Ready(End::Broken),
+            // A side that waits for its writes to be read may never read.
+            _ if forth.is_broken() || back.is_broken() => {
+                let delivery = delivery.get_or_insert_with(|| Box::pin(sleep(DELIVERY_TIMEOUT)));
+                delivery.as_mut().poll(cx).map(|()| End::Broken)
+            }
             _ => Poll::Pending,
         }
     })
-    .await;
+    .await
 }
 
 #[derive(Default)]
@@ -42,23 +65,34 @@ struct Direction {
     unsent: Bytes,
     /// How the sender has ended.
     read_end: Option<End>,
-    is_done: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
-    Closed,
-    Broken,
+    /// Whether a write to the sender has found it reset. The system reports that once, and then an ordinary end.
+    is_sender_reset: bool,
+    end: Option<End>,
 }
 
 impl Direction {
-    fn poll(&mut self, cx: &mut Context<'_>, from: &mut dyn Stream, to: &mut dyn Stream) {
-        // After a failed write, the other direction still delivers what the receiver has said before it went away.
-        self.is_done = self.is_done || self.poll_copy(cx, from, to).is_ready();
+    /// After a failed write, the `opposite` direction still delivers what the receiver has said before it went away.
+    fn poll(&mut self, cx: &mut Context<'_>, from: &mut dyn Stream, to: &mut dyn Stream, opposite: &mut Direction) {
+        if self.end.is_some() {
+            return;
+        }
+        match self.poll_copy(cx, from, to) {
+            Poll::Pending => {}
+            Poll::Ready(Ok(())) => self.end = self.read_end,
+            Poll::Ready(Err(error)) => {
+                self.end = Some(End::Broken);
+                // A broken pipe means that the receiver had closed its direction before it was reset.
+                opposite.is_sender_reset = error.kind() != io::ErrorKind::BrokenPipe;
+            }
+        }
     }
 
-    fn end(&self) -> Option<End> {
-        self.is_done.then(|| self.read_end.unwrap_or(End::Closed))
+    fn is_broken(&self) -> bool {
+        [self.end, self.read_end].contains(&Some(End::Broken))
+    }
+
+    fn has_delivered_break(&self) -> bool {
+        self.end.is_some() && self.read_end == Some(End::Broken)
     }
 
     fn poll_copy(&mut self, cx: &mut Context<'_>, from: &mut dyn Stream, to: &mut dyn Stream) -> Poll<io::Result<()>> {
@@ -94,10 +128,10 @@ impl Direction {
             let before = read.remaining();
             self.read_end = match Pin::new(&mut *from).poll_read(cx, read) {
                 Poll::Pending => return,
-                Poll::Ready(Ok(())) => (read.remaining() == before).then_some(End::Closed),
-                // Many programs end TLS without saying so. Go takes that for an ordinary end, too.
-                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Some(End::Closed),
-                Poll::Ready(Err(_)) => Some(End::Broken),
+                Poll::Ready(Ok(())) if read.remaining() < before => None,
+                Poll::Ready(Ok(())) if !self.is_sender_reset => Some(End::Closed),
+                // This includes TLS without `close_notify`, which is how a proxy ends that was killed.
+                Poll::Ready(_) => Some(End::Broken),
             };
         }
     }
@@ -128,7 +162,7 @@ mod tests {
             tokio::join!(say, from.read_to_end(&mut heard)).1.unwrap();
             heard
         };
-        let (left, right, ()) = tokio::join!(talk(left, 500_000), talk(right, 9000), relay(&mut one, &mut other));
-        assert!(left == bytes[..9000] && right == bytes);
+        let (left, right, end) = tokio::join!(talk(left, 500_000), talk(right, 9000), relay(&mut one, &mut other));
+        assert!(left == bytes[..9000] && right == bytes && end == End::Closed);
     }
 }

@@ -1,4 +1,7 @@
 //! The TCP connections of a proxy.
+//!
+//! An ordinary close says "this was all". So a connection that carries a call ends with a reset unless both directions
+//! were complete. The system does that, also if the task is cancelled or the process is killed.
 
 use std::{
     io::{self, IoSlice},
@@ -8,14 +11,23 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{connect::keep_alive, text::io_error_text};
+use agent_base::{connect::keep_alive, os::unacknowledged_bytes, text::io_error_text};
 use bytes::{Buf as _, Bytes};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    time::{Instant, sleep},
 };
 
-use super::{Address, relay::CHUNK};
+use super::{
+    Address,
+    relay::{CHUNK, DELIVERY_TIMEOUT, End},
+};
+
+/// Interval between checks whether the last bytes before a reset have arrived.
+const DELIVERY_INTERVAL: Duration = Duration::from_millis(10);
+/// The time that they get on a system that does not say.
+const DELIVERY_GUESS: Duration = Duration::from_millis(200);
 
 /// A connection below TLS. rustls reads 4 KB at a time, so this reads more with each system call and keeps the rest.
 /// It has no buffer while it is idle.
@@ -37,6 +49,33 @@ pub(super) fn prepare(stream: &TcpStream) {
     let _ = keep_alive(stream);
 }
 
+/// Makes the connection end with a reset, unless [`finish`] finds it complete.
+pub(super) fn reset_on_close(stream: &TcpStream) {
+    let _ = socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO));
+}
+
+/// Takes [`reset_on_close`] back.
+pub(super) fn close_normally(stream: &TcpStream) {
+    let _ = socket2::SockRef::from(stream).set_linger(None);
+}
+
+/// Prepares both connections of a relay for being closed. A reset discards what the system has not sent yet, so this
+/// waits for that, but no longer than [`DELIVERY_TIMEOUT`].
+pub(super) async fn finish(streams: [&TcpStream; 2], end: End) {
+    if end == End::Closed {
+        return streams.into_iter().for_each(close_normally);
+    }
+    let began = Instant::now();
+    let is_sending = |stream: &TcpStream| {
+        // A connection that was reset has no peer.
+        let has_bytes = unacknowledged_bytes(stream).map_or(began.elapsed() < DELIVERY_GUESS, |count| count > 0);
+        has_bytes && stream.peer_addr().is_ok()
+    };
+    while streams.into_iter().any(is_sending) && began.elapsed() < DELIVERY_TIMEOUT {
+        sleep(DELIVERY_INTERVAL).await;
+    }
+}
+
 impl Socket {
     pub fn new(stream: TcpStream) -> Self {
         Socket { stream, ahead: Bytes::new() }
@@ -52,9 +91,8 @@ impl Socket {
         self.stream.peer_addr().map_or_else(|_| "unknown".to_owned(), |address| address.to_string())
     }
 
-    /// Makes the connection end with a reset, so that the other side cannot take it for a half-closed one.
-    pub fn reset(&self) {
-        let _ = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+    pub fn stream(&self) -> &TcpStream {
+        &self.stream
     }
 }
 

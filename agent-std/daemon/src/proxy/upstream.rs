@@ -5,10 +5,10 @@
 use std::{sync::Arc, time::Duration};
 
 use agent_base::{
-    connect::Stream,
     logging::Seldom,
     url::{escape_path, escape_query},
 };
+use agent_rpc::tls::mesh::{OutgoingTls, Peer};
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use tokio::{
@@ -110,19 +110,27 @@ impl Upstream {
     /// Serves a connection until it ends.
     pub async fn serve(self: Arc<Self>, mut local: TcpStream, limit: Duration) {
         socket::prepare(&local);
+        socket::reset_on_close(&local);
+        let Proxy { identity, service, .. } = &*self.proxy;
         // An open connection does not keep the memory that these steps need.
-        let opened = Box::pin(self.open(Instant::now() + limit)).await;
-        match opened {
-            Ok(mut instance) => relay(&mut local, &mut instance).await,
+        let (mut instance, peer) = match Box::pin(self.open(Instant::now() + limit)).await {
+            Ok(opened) => opened,
             Err(why) => {
                 let text = format!("{} cannot be called: error={why:?}", self.destination);
-                super::warn(&self.failures, &self.proxy.service, &text);
+                return super::warn(&self.failures, service, &text);
             }
-        }
+        };
+        socket::reset_on_close(instance.get_ref().0.stream());
+        let end = tokio::select! {
+            biased;
+            () = identity.distrusted(service, &peer) => return,
+            end = relay(&mut local, &mut *instance) => end,
+        };
+        socket::finish([&local, instance.get_ref().0.stream()], end).await;
     }
 
     /// Tries the instances in random order.
-    async fn open(&self, deadline: Instant) -> Result<Box<dyn Stream>, String> {
+    async fn open(&self, deadline: Instant) -> Result<(Box<OutgoingTls<Socket>>, Peer), String> {
         let late = |what: &str| format!("no {what} within connect_timeout_ms");
         let Proxy { identity, api, service, .. } = &*self.proxy;
         let tls = timeout_at(deadline, identity.current(api, service)).await.map_err(|_| late("own certificate"))??;
@@ -139,7 +147,7 @@ impl Upstream {
                 async { tls.connect(Socket::new(socket::connect(&address).await?), datacenter, &found.service).await };
             let share = deadline.saturating_duration_since(Instant::now()) / SHARES.min(instances.len() + 1) as u32;
             match timeout(share, attempt).await.unwrap_or_else(|_| Err(late("answer"))) {
-                Ok(stream) => return Ok(Box::new(stream)),
+                Ok((stream, peer)) => return Ok((Box::new(stream), peer)),
                 Err(cause) => why = format!("{address}: {cause}"),
             }
         }

@@ -39,3 +39,16 @@ pub fn file_in_memory(bytes: &[u8]) -> io::Result<(PathBuf, File)> {
 pub fn limit_confirmation(stream: &TcpStream, limit: Duration) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_user_timeout(Some(limit))
 }
+
+/// Returns how many of the bytes that were written the peer's system has not acknowledged yet.
+///
+/// # Errors
+/// The system's error.
+pub fn unacknowledged_bytes(stream: &TcpStream) -> io::Result<usize> {
+    let mut count: libc::c_int = 0;
+    // SAFETY: the descriptor is open while `stream` is borrowed, and this request writes one `int` to the pointer.
+    match unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) } {
+        0 => Ok(count.try_into().unwrap_or_default()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

@@ -28,6 +28,14 @@ pub fn limit_confirmation(_stream: &TcpStream, _limit: Duration) -> io::Result<(
     Ok(())
 }
 
+/// Only Linux says how many bytes the peer's system has not acknowledged yet.
+///
+/// # Errors
+/// Always.
+pub fn unacknowledged_bytes(_stream: &TcpStream) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Has no effect: the system decides by itself which pages of a program stay in memory.
 ///
 /// # Errors

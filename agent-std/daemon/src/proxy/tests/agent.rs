@@ -20,6 +20,8 @@ pub struct MockAgent {
 pub struct State {
     pub index: u64,
     pub authority: MeshAuthority,
+    /// Other roots that are trusted, in PEM.
+    pub retired: String,
     /// The year in which new leaves end.
     pub leaves_end: i32,
     /// Whether it answers as an agent of Consul does: only the list of intentions blocks.
@@ -37,6 +39,7 @@ impl MockAgent {
         let state = State {
             index: 1,
             authority: MeshAuthority::new("first"),
+            retired: String::new(),
             leaves_end: 2090,
             is_consul: false,
             denied: "nobody",
@@ -74,7 +77,8 @@ impl MockAgent {
         let instances: Value = state.instances.iter().map(instance).collect();
         let body = match path.split('/').skip(2).collect::<Vec<_>>()[..] {
             ["agent", "connect", "ca", "roots"] => {
-                json!({"TrustDomain": TRUST_DOMAIN, "Roots": [{"RootCert": state.authority.root}]})
+                let roots = [&state.authority.root, &state.retired].map(|root| json!({"RootCert": root}));
+                json!({"TrustDomain": TRUST_DOMAIN, "Roots": roots})
             }
             ["agent", "connect", "ca", "leaf", service] => {
                 let (chain, key) = state.authority.leaf(service, state.leaves_end);

@@ -1,6 +1,7 @@
 //! Two proxies on loopback, of `web` and of `db`, with an agent in memory.
 
 mod agent;
+mod breaks;
 
 use std::{
     io,
@@ -59,6 +60,12 @@ impl Pair {
         ends
     }
 
+    /// Waits until both proxies have the last change. Each follows the roots, a leaf and the intentions.
+    async fn has_read_all(&self) {
+        let next = format!("index={}&wait=5m", self.agent.state.borrow().index);
+        until(async || self.agent.count(&next) == 6).await;
+    }
+
     /// Checks that a call ends without a connection to the service.
     async fn is_refused(&self) {
         let mut caller = connect(&self.upstream).await.unwrap();
@@ -89,6 +96,10 @@ fn set(config: &watch::Sender<Option<Config>>, address: &Address, change: impl F
         let route = change(listeners.remove(address));
         listeners.extend(route.map(|route| (address.clone(), route)));
     });
+}
+
+fn rotate(state: &mut State) {
+    state.retired = std::mem::replace(&mut state.authority, MeshAuthority::new("second")).root;
 }
 
 async fn connect(address: &Address) -> io::Result<TcpStream> {
@@ -208,10 +219,8 @@ async fn an_expired_leaf_is_replaced_once_for_all_who_wait() {
 async fn new_roots_and_other_changes_leave_connections_open() {
     let pair = Pair::start(|_| {}).await;
     let mut call = pair.call().await;
-    pair.agent.change(|state| state.authority = MeshAuthority::new("second"));
-    let next = format!("index={}&wait=5m", pair.agent.state.borrow().index);
-    // Both proxies follow the roots, a leaf and the intentions.
-    until(async || pair.agent.count(&next) == 6).await;
+    pair.agent.change(rotate);
+    pair.has_read_all().await;
     set(&pair.db, &pair.public, |route| match route? {
         Route::Public { local, .. } => Some(Route::Public { local, connect_timeout: LIMIT, handshake_timeout: LIMIT }),
         Route::Upstream { .. } => None,
@@ -252,4 +261,46 @@ async fn silent_connections_end_and_do_not_keep_callers_out() {
     drop(silent);
     limit(Duration::from_secs(2)).await;
     ends(&mut connect(&pair.public).await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn a_denial_that_no_blocking_read_reports_closes_open_connections() {
+    let pair = Pair::start(|_| {}).await;
+    let mut call = pair.call().await;
+    // The rounds after the last change are over by then.
+    let before = pair.agent.count("/authorize");
+    until(async || pair.agent.count("/authorize") > before + 16).await;
+    pair.agent.change_silently(|state| state.denied = "web");
+    ends(&mut call.1).await;
+}
+
+#[tokio::test]
+async fn a_leaf_that_is_not_valid_does_not_replace_one_that_is() {
+    let pair = Pair::start(|_| {}).await;
+    pair.call().await;
+    pair.agent.change(|state| state.leaves_end = 2020);
+    pair.has_read_all().await;
+    pair.call().await;
+}
+
+#[tokio::test]
+async fn callers_pass_over_an_instance_whose_service_is_down_until_it_is_back() {
+    let mut pair = Pair::start(|_| {}).await;
+    let (public, service) = (free_address(), free_address());
+    let config = Config::new("db", vec![(public.clone(), Route::public(service.clone()))]).ok();
+    let config = watch::Sender::new(config);
+    let _second = tokio::spawn(run(Api(pair.agent.clone()), config.subscribe()));
+    until(async || connect(&public).await.is_ok()).await;
+    pair.agent.change(|state| state.instances = vec![public.port]);
+    pair.is_refused().await;
+    pair.agent.change(|state| state.instances = vec![public.port, public.port, pair.public.port]);
+    for _ in 0..8 {
+        pair.call().await;
+    }
+    pair.agent.change(|state| state.instances = vec![public.port]);
+    pair.service = TcpListener::bind((LOOPBACK, service.port)).await.unwrap();
+    let caller = connect(&pair.upstream).await.unwrap();
+    let accept = async || timeout(LIMIT, pair.service.accept()).await.unwrap().unwrap().0;
+    ends(&mut accept().await).await;
+    works(&mut (caller, accept().await)).await;
 }

@@ -9,16 +9,20 @@ mod service_id;
 mod tests;
 mod verify;
 
-use std::{io, net::Ipv4Addr, sync::Arc};
+use std::{
+    io,
+    net::Ipv4Addr,
+    sync::{Arc, Weak},
+};
 
 use agent_base::connect::Stream;
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, Error, OtherError, ServerConfig,
+    AlertDescription, CertificateError, ClientConfig, CommonState, Error, OtherError, ServerConfig,
     client::Resumption,
     server::NoServerSessionStorage,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use rustls_pki_types::{PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
@@ -29,6 +33,9 @@ use super::{ALL, algorithms, files, roots::Roots};
 /// Maximum size of a record in bytes. It costs under 1 % more bytes than the usual 16 KB, and a board needs a quarter
 /// of the buffer.
 const MAX_RECORD: usize = 4096;
+
+/// A connection to another service.
+pub type OutgoingTls<S> = tokio_rustls::client::TlsStream<S>;
 
 /// What a service trusts.
 #[derive(Clone, Debug)]
@@ -78,11 +85,33 @@ impl Leaf {
     }
 }
 
+/// What the other side of a connection has presented. It is kept while the connection is open, so that the connection can
+/// end with the trust in its root.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// Whom its certificate names.
+    pub id: ServiceId,
+    chain: Vec<CertificateDer<'static>>,
+    is_caller: bool,
+    /// When the chain was verified, and with which roots.
+    verified: UnixTime,
+    roots: Weak<Roots>,
+}
+
+impl Peer {
+    fn of(connection: &CommonState, is_caller: bool, roots: &Arc<Roots>) -> Result<Self, String> {
+        let chain = connection.peer_certificates().unwrap_or_default().to_vec();
+        let id = ServiceId::of(chain.first().ok_or("it presented no certificate")?)?;
+        Ok(Peer { id, chain, is_caller, verified: UnixTime::now(), roots: Arc::downgrade(roots) })
+    }
+}
+
 /// Both ends of TLS for one service.
 #[derive(Debug)]
 pub struct MeshTls {
     /// What it presents.
     pub leaf: Leaf,
+    roots: Arc<Roots>,
     peers: Arc<Peers>,
     server: Arc<ServerConfig>,
     /// Accepts no server. Each connection gets a copy that accepts one service.
@@ -117,17 +146,16 @@ impl MeshTls {
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
         client.max_fragment_size = Some(MAX_RECORD);
-        Ok(MeshTls { leaf, peers, server: Arc::new(server), client })
+        Ok(MeshTls { leaf, roots: trust.roots.clone(), peers, server: Arc::new(server), client })
     }
 
     /// Makes the handshake with a caller, and returns who that is. Intentions are not looked at.
     ///
     /// # Errors
     /// Why it has failed. In the text, "it" is the caller.
-    pub async fn accept<S: Stream>(&self, stream: S) -> Result<(impl Stream + use<S>, ServiceId), String> {
+    pub async fn accept<S: Stream>(&self, stream: S) -> Result<(impl Stream + use<S>, Peer), String> {
         let stream = TlsAcceptor::from(self.server.clone()).accept(stream).await.map_err(|error| explain(&error))?;
-        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let caller = ServiceId::of(presented.ok_or("it presented no certificate")?)?;
+        let caller = Peer::of(stream.get_ref().1, true, &self.roots)?;
         Ok((stream, caller))
     }
 
@@ -140,11 +168,24 @@ impl MeshTls {
         stream: S,
         datacenter: &str,
         service: &str,
-    ) -> Result<impl Stream + use<S>, String> {
+    ) -> Result<(OutgoingTls<S>, Peer), String> {
         let mut config = self.client.clone();
         config.dangerous().set_certificate_verifier(Arc::new(Wanted::new(self.peers.clone(), datacenter, service)));
         let unused = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
-        TlsConnector::from(Arc::new(config)).connect(unused, stream).await.map_err(|error| explain(&error))
+        let stream = TlsConnector::from(Arc::new(config)).connect(unused, stream).await;
+        let stream = stream.map_err(|error| explain(&error))?;
+        let server = Peer::of(stream.get_ref().1, false, &self.roots)?;
+        Ok((stream, server))
+    }
+
+    /// Whether these roots would have accepted `peer` at the time of its handshake.
+    pub fn trusts(&self, peer: &Peer) -> bool {
+        peer.roots.as_ptr() == Arc::as_ptr(&self.roots) || self.peers.has_root_of(peer)
+    }
+
+    /// Whether `peer` is of the same trust domain, which means of the same cluster.
+    pub fn shares_domain_with(&self, peer: &Peer) -> bool {
+        self.peers.is_own_domain(&peer.id)
     }
 }
 

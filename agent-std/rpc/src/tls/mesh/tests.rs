@@ -53,10 +53,10 @@ fn tls(trusted: &MeshAuthority, (chain, key): (String, String)) -> MeshTls {
 async fn call(caller: &MeshTls, server: &MeshTls, wanted: &str) -> Result<String, String> {
     let (one, other) = duplex(1 << 16);
     let (called, accepted) = tokio::join!(caller.connect(one, "dc1", wanted), server.accept(other));
-    let (mut called, (mut accepted, id)) = (called?, accepted?);
+    let ((mut called, _), (mut accepted, peer)) = (called?, accepted?);
     called.write_all(b"x").await.unwrap();
     assert_eq!(accepted.read_u8().await.unwrap(), b'x');
-    Ok(id.service)
+    Ok(peer.id.service)
 }
 
 #[tokio::test]
@@ -80,4 +80,15 @@ async fn a_new_root_that_the_old_one_has_signed_is_accepted() {
         tls(&old, (chain + &old.cross_sign(&new), key))
     };
     assert_eq!(call(&crossed("web"), &crossed("db"), "db").await.unwrap(), "web");
+}
+
+#[test]
+fn a_leaf_that_may_sign_certificates_or_revocation_lists_is_no_service() {
+    for usage in [rcgen::KeyUsagePurpose::KeyCertSign, rcgen::KeyUsagePurpose::CrlSign] {
+        let mut params = rcgen::CertificateParams::default();
+        params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature, usage];
+        let (chain, _) = MeshAuthority::new("ours").leaf_from(params, "web", 2090);
+        let why = ServiceId::of(&files::certificates(chain.as_bytes()).unwrap()[0]).unwrap_err();
+        assert!(why.contains("keyCertSign or cRLSign"), "{why}");
+    }
 }

@@ -1,7 +1,8 @@
 //! Verifies the leaves of other services: the chain as between agents, and then whom they name.
 
-use std::sync::Arc;
+use std::{net::Ipv4Addr, sync::Arc};
 
+use agent_base::name_case::fold;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -10,7 +11,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::{ServiceId, Trust};
+use super::{Peer, ServiceId, Trust};
 use crate::tls::verify::{Clients, Verify};
 
 /// The authority has signed the certificate, but not for a service that is accepted here.
@@ -35,10 +36,24 @@ impl Peers {
         })
     }
 
+    /// Verifies the chain of an open connection again.
+    pub fn has_root_of(&self, peer: &Peer) -> bool {
+        let Some((first, others)) = peer.chain.split_first() else { return false };
+        if peer.is_caller {
+            return self.clients.verify_client_cert(first, others, peer.verified).is_ok();
+        }
+        let unused = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
+        self.servers.verify_server_cert(first, others, &unused, &[], peer.verified).is_ok()
+    }
+
+    pub fn is_own_domain(&self, id: &ServiceId) -> bool {
+        id.domain.eq_ignore_ascii_case(&self.domain)
+    }
+
     /// Returns the service of this trust domain that the certificate names.
     fn service(&self, certificate: &CertificateDer<'_>) -> Result<ServiceId, Error> {
         let id = ServiceId::of(certificate).map_err(wrong)?;
-        if !id.domain.eq_ignore_ascii_case(&self.domain) {
+        if !self.is_own_domain(&id) {
             return Err(wrong(format!("its certificate is for the trust domain {}, not {}", id.domain, self.domain)));
         }
         Ok(id)
@@ -98,7 +113,7 @@ pub(super) struct Wanted {
 
 impl Wanted {
     pub fn new(peers: Arc<Peers>, datacenter: &str, service: &str) -> Self {
-        Wanted { peers, datacenter: datacenter.to_lowercase(), service: service.to_lowercase() }
+        Wanted { peers, datacenter: fold(datacenter).into(), service: fold(service).into() }
     }
 }
 
@@ -113,7 +128,7 @@ impl ServerCertVerifier for Wanted {
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.peers.servers.verify_server_cert(certificate, others, name, ocsp, now)?;
         let ServiceId { datacenter, service, .. } = self.peers.service(certificate)?;
-        if datacenter.to_lowercase() != self.datacenter || service.to_lowercase() != self.service {
+        if fold(&datacenter) != self.datacenter || fold(&service) != self.service {
             let wanted = format!("{} in {}", self.service, self.datacenter);
             return Err(wrong(format!("its certificate is for {service} in {datacenter}, not for {wanted}")));
         }
