@@ -36,7 +36,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::server::{CallError, Freshness, Server, Unanswered, outcome};
+use super::{
+    endpoint::default_verdict,
+    server::{CallError, Freshness, Server, Unanswered, outcome},
+};
 
 /// How long a restore may still be completed by the next leader after leadership has changed.
 const RESTORE_TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -121,7 +124,9 @@ impl Server {
         let _turn = self.shared.snapshots.workers.acquire().await;
         match request.op {
             SnapshotRequest::SAVE => self.save(request.allow_stale).await,
-            SnapshotRequest::RESTORE => Ok((self.restore(archive.clone()).await?, Bytes::new())),
+            SnapshotRequest::RESTORE => {
+                Ok((self.restore(archive.clone(), request.ignore_intentions).await?, Bytes::new()))
+            }
             op => Err(CallError::refused(format!("unrecognized snapshot op {op}")).into()),
         }
     }
@@ -173,11 +178,22 @@ impl Server {
     }
 
     /// Restores an archive. The whole archive is read and checked before the first piece goes to the log.
-    async fn restore(&self, archive: Bytes) -> Result<QueryMeta, Unanswered> {
+    async fn restore(&self, archive: Bytes, ignore_intentions: bool) -> Result<QueryMeta, Unanswered> {
         let refused = |error: String| Unanswered::from(CallError::refused(error));
         let read = tokio::task::spawn_blocking(move || packed(&archive));
         let read = read.await.map_err(|error| refused(format!("failed to read snapshot: {error}")))?;
         let (meta, packed, idle) = read.map_err(refused)?;
+        let is_open = self.shared.config.mesh.enabled && default_verdict(&self.shared).allowed;
+        if is_open && !ignore_intentions && idle.kept.contains_key(Idle::NEWER_INTENTIONS) {
+            return Err(refused(format!(
+                "failed to restore: the archive has {}, which have no effect here, so the calls that they deny would \
+                 be allowed. Set default_intention_policy = \"deny\" on the servers, or restore with \
+                 -ignore-intentions (over HTTP: ?ignore-intentions); nothing was changed",
+                Idle::NEWER_INTENTIONS
+            )));
+        }
+        let signer = || self.store().state().authorities().first().map(|active| active.certificate.clone());
+        let signed_before = signer();
         // Until the last piece is there, the disk may hold each piece four times: in the log, in a temporary file of
         // Raft, in one of the store, and in a Raft snapshot. Check the free space first, because a server that cannot
         // write its log stops.
@@ -210,6 +226,9 @@ impl Server {
         self.sessions().restart(&self.store().state());
         if self.acls().is_none() && self.store().state().acl().tokens().next().is_some() {
             log::warn!("restore: the archive has ACLs, but everybody may read and write while acl.enabled is not set");
+        }
+        if signed_before.is_some() && signer() != signed_before {
+            log::warn!("restore: the archive's root signs certificates now: if its key was replaced, replace it again");
         }
         log::info!("restored the archive {} of index {}", meta.id, meta.index);
         let index = self.store().state().restored_index();

@@ -130,6 +130,9 @@ pub struct SnapshotRequest {
     pub allow_stale: bool,
     /// [`SnapshotRequest::SAVE`] or [`SnapshotRequest::RESTORE`].
     pub op: i64,
+    /// Restores an archive even if its intentions have no effect here, so that calls which they deny are allowed.
+    #[serde(skip_serializing_if = "super::is_zero")]
+    pub ignore_intentions: bool,
 }
 
 impl SnapshotRequest {

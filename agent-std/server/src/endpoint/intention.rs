@@ -17,6 +17,10 @@ const LONGEST_KEY: usize = 128;
 const MOST_PAIRS: usize = 64;
 /// Maximum number of names in one `Match`. The answer may have all intentions for each of them.
 const MOST_NAMES: usize = 256;
+/// Maximum length of a name, a namespace or an address in an intention, in bytes. No certificate has a longer name.
+const LONGEST_NAME: usize = 1024;
+/// Maximum size of the intentions in one answer, in bytes of memory. This is enough for 60,000 without `Meta`.
+const MAX_ANSWER: usize = 32 << 20;
 
 with_meta!(IntentionMatchesReply);
 
@@ -46,10 +50,9 @@ const INTENTION: Shape = Shape::Fields(&[
     ("Precedence", Shape::Number),
 ]);
 
+/// `get` and `list` only copy what the caller may see.
 impl AclFilter for IntentionsReply {
-    fn remove_unreadable(&mut self, may: &dyn Authorizer) {
-        self.intentions.iter_mut().for_each(|all| all.retain(|intention| sees(may, intention)));
-    }
+    fn remove_unreadable(&mut self, _: &dyn Authorizer) {}
 }
 
 /// Whoever may ask about a name sees all rules that apply to it.
@@ -145,6 +148,9 @@ fn problems(intention: &Intention) -> Vec<String> {
     let mut problems: Vec<String> = unnamed.map(|(side, ..)| format!("{side}Name must be set")).collect();
     for (side, namespace, name) in sides {
         for (field, text) in [("NS", namespace), ("Name", name)] {
+            if text.len() > LONGEST_NAME {
+                problems.push(format!("{side}{field} exceeds maximum length {LONGEST_NAME}"));
+            }
             if text != WILDCARD && text.contains(WILDCARD) {
                 problems.push(format!("{side}{field}: wildcard character '*' cannot be used with partial values"));
             }
@@ -155,6 +161,9 @@ fn problems(intention: &Intention) -> Vec<String> {
     }
     if intention.description.len() > LONGEST_TEXT {
         problems.push(format!("Description exceeds maximum length {LONGEST_TEXT}"));
+    }
+    if intention.default_addr.len() > LONGEST_NAME {
+        problems.push(format!("DefaultAddr exceeds maximum length {LONGEST_NAME}"));
     }
     let meta = || intention.meta.iter().flatten();
     if meta().count() > MOST_PAIRS {
@@ -190,8 +199,13 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
 }
 
 pub(super) async fn list(call: Call<'_>) -> CallResult {
-    call.read(interests, |context, _: &DcRequest| {
-        let intentions = Some(context.state.intentions().into_iter().cloned().collect());
+    call.read(interests, |context, args: &DcRequest| {
+        // Only what the caller gets counts for the limit. `Call::read` has refused a filter that is malformed.
+        let filter = Some(&args.options.filter).filter(|text| !text.is_empty());
+        let filter = filter.and_then(|text| Filter::new(text, &INTENTION).ok());
+        let mut found = context.state.intentions();
+        found.retain(|rule| sees(context.may, rule) && filter.as_ref().is_none_or(|filter| filter.matches(*rule)));
+        let intentions = Some(copied(found, &mut 0)?);
         Ok((context.state.intentions_index(), IntentionsReply { intentions, meta: QueryMeta::default() }))
     })
     .await
@@ -205,24 +219,47 @@ pub(super) async fn matching(call: Call<'_>) -> CallResult {
         if names.len() > MOST_NAMES {
             return Err(CallError::refused(format!("intentions can be matched for {MOST_NAMES} names at most")));
         }
+        if names.iter().any(|entry| entry.name.len().max(entry.namespace.len()) > LONGEST_NAME) {
+            return Err(CallError::refused(format!("a name may have {LONGEST_NAME} bytes at most")));
+        }
         require(names.iter().all(|entry| context.may.allows_intention(Access::Read, &entry.name)))?;
         // Consul's agents do not know `default_intention_policy`. They obey it because it looks like an intention.
         let mesh = &context.shared.config.mesh;
         let with_default = wanted.with_default || mesh.enabled && mesh.allows_by_default.is_some();
         let last = with_default.then(|| Intention::by_default(by_default(context.shared)));
+        let mut bytes = 0;
         let of_name = |name: &IntentionName| {
-            let found = match wanted.r#type.as_str() {
+            let mut found = match wanted.r#type.as_str() {
                 "source" => context.state.intentions_from(name),
                 "destination" => context.state.intentions_to(name),
                 other => return Err(CallError::refused(format!("invalid intention match type: {other}"))),
             };
-            let all: Vec<Intention> = found.into_iter().chain(&last).cloned().collect();
-            Ok(Some(all).filter(|all| !all.is_empty()))
+            found.extend(&last);
+            Ok(Some(copied(found, &mut bytes)?).filter(|all| !all.is_empty()))
         };
         let matches = names.iter().map(of_name).collect::<Result<_, _>>()?;
         Ok((context.state.intentions_index(), IntentionMatchesReply { matches, meta: QueryMeta::default() }))
     })
     .await
+}
+
+/// Copies intentions for an answer that has `bytes` so far, unless it would exceed [`MAX_ANSWER`].
+fn copied(found: Vec<&Intention>, bytes: &mut usize) -> Result<Vec<Intention>, CallError> {
+    *bytes += found.iter().map(|intention| size(intention)).sum::<usize>();
+    if *bytes > MAX_ANSWER {
+        let limit = MAX_ANSWER >> 20;
+        let why = format!("{TOO_MANY_INTENTIONS}, more than {limit} MiB: ask for fewer names, or use a filter");
+        return Err(CallError::refused(why));
+    }
+    Ok(found.into_iter().cloned().collect())
+}
+
+/// Estimates the memory of a copy, in bytes.
+fn size(intention: &Intention) -> usize {
+    let Intention { id, description, source_ns, source_name, destination_ns, destination_name, .. } = intention;
+    let texts = [id, description, source_ns, source_name, destination_ns, destination_name, &intention.default_addr];
+    let meta = intention.meta.iter().flatten().flat_map(|(key, value)| [key, value]);
+    size_of::<Intention>() + texts.into_iter().chain(meta).map(|text| size_of::<String>() + text.len()).sum::<usize>()
 }
 
 /// Says whether one service may connect to another.
@@ -253,7 +290,7 @@ pub(super) async fn check(call: Call<'_>) -> CallResult {
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }
 
-fn by_default(shared: &Shared) -> IntentionVerdict {
+pub(crate) fn by_default(shared: &Shared) -> IntentionVerdict {
     let acls = shared.config.acls.as_ref().map(|acls| acls.allows_by_default());
     IntentionVerdict::by_default(shared.config.mesh.allows_by_default, acls)
 }

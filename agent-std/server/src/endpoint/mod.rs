@@ -32,7 +32,7 @@ use agent_base::{
     BoxFuture,
     filter::{Filter, Shape, shape},
     model::*,
-    msgpack,
+    msgpack, name_case,
 };
 use agent_rpc::{
     Reply, RpcError,
@@ -48,6 +48,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use acl_filter::AclFilter;
 pub(crate) use acl_filter::sees_instance;
 pub(crate) use catalog::{matching_instances, service_interests};
+pub(crate) use intention::by_default as default_verdict;
 use unsupported::EmptyField;
 
 use super::server::{CallError, Freshness, Lock, Shared};
@@ -285,11 +286,11 @@ fn topic(topic: Topic) -> Interest {
 }
 
 fn node_topic(name: &str) -> Interest {
-    topic(Topic::Node(name.to_lowercase().into()))
+    topic(Topic::Node((*name_case::fold(name)).into()))
 }
 
 fn service_topic(name: &str) -> Interest {
-    topic(Topic::Service(name.to_lowercase().into()))
+    topic(Topic::Service((*name_case::fold(name)).into()))
 }
 
 /// Whether `meta` contains all pairs of `wanted`.

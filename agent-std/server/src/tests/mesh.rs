@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use agent_base::{ca_config::CaConfig, spiffe::SpiffeId};
+use agent_base::{ca_config::CaConfig, config_entry::ConfigEntry, spiffe::SpiffeId};
 use agent_config::Mesh;
-use agent_store::authority::service_request;
+use agent_store::{archive, authority::service_request};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -88,4 +88,43 @@ async fn every_agent_learns_that_the_servers_deny_by_default() {
     assert_eq!(actions(Some(false), false).await, ["default/web allow", "*/* deny"]);
     assert_eq!(actions(None, false).await, ["default/web allow"]);
     assert_eq!(actions(None, true).await, ["default/web allow", "*/* allow"]);
+}
+
+#[tokio::test]
+async fn an_answer_with_too_many_intentions_is_refused() {
+    let (rpc, _, _tasks) = meshed(Mesh::default());
+    let meta: Map<String> = (0..64).map(|key| (key.to_string(), "v".repeat(512))).collect();
+    let rule = |source: String| json!({"SourceName": source, "DestinationName": "*", "Action": "allow", "Meta": meta});
+    for source in 0..5 {
+        apply(&rpc, "create", rule(source.to_string())).await.unwrap();
+    }
+    let matching = async |count: usize| {
+        let entries = vec![json!({"Namespace": "default", "Name": "db"}); count];
+        let request = json!({"Match": {"Type": "destination", "Entries": entries}});
+        rpc.call::<_, IntentionMatchesReply>("Intention.Match", &request).await.map(|reply| reply.matches.len())
+    };
+    assert!(matching(256).await.unwrap_err().to_string().starts_with(TOO_MANY_INTENTIONS));
+    assert_eq!(matching(2).await, Ok(2));
+    let why = apply(&rpc, "create", rule("a".repeat(1025))).await.unwrap_err();
+    assert!(why.contains("SourceName exceeds maximum length 1024"), "{why}");
+}
+
+#[tokio::test]
+async fn an_archive_whose_denials_would_be_lost_needs_a_flag() {
+    let entry = ConfigEntryRequest { entry: ConfigEntry::named("service-intentions", "db"), ..<_>::default() };
+    // The header, and a record of kind 22.
+    let state = [&b"\x81\xa9LastIndex\x05\x16"[..], &agent_base::msgpack::to_vec(&entry).unwrap()].concat();
+    let (meta, mut bytes) = (archive::Meta { version: 1, id: "2-5-1".into(), ..<_>::default() }, Vec::new());
+    archive::write(meta, 1, |out| out.write_all(&state), &mut bytes).unwrap();
+    for (allows_by_default, ignore_intentions, is_restored) in
+        [(None, false, false), (None, true, true), (Some(false), false, true)]
+    {
+        let (rpc, _, _tasks) = meshed(Mesh { allows_by_default, ..Mesh::default() });
+        let (datacenter, op) = ("dc1".into(), SnapshotRequest::RESTORE);
+        let request = SnapshotRequest { datacenter, op, ignore_intentions, ..<_>::default() };
+        match rpc.snapshot(request, bytes.clone().into()).await {
+            Ok(_) => assert!(is_restored),
+            Err(why) => assert!(!is_restored && why.to_string().contains("-ignore-intentions"), "{why}"),
+        }
+    }
 }

@@ -62,6 +62,11 @@ pub struct Idle {
     pub kept: Counts,
 }
 
+impl Idle {
+    /// The name in [`Idle::kept`] of the configuration entries that hold intentions.
+    pub const NEWER_INTENTIONS: &str = "intentions of Consul 1.9 or later";
+}
+
 /// A record that is stored without being decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OpaqueRecord {

@@ -207,7 +207,7 @@ impl Loading {
             // It is stored without being decoded, so that an archive for Consul contains it again.
             CONFIG_ENTRY => {
                 let name = match value.windows(NEWER_INTENTIONS.len()).any(|part| part == NEWER_INTENTIONS) {
-                    true => "intentions of Consul 1.9 or later",
+                    true => Idle::NEWER_INTENTIONS,
                     false => "configuration entry of a later version",
                 };
                 self.opaque.push(OpaqueRecord { kind, value: ByteString(value.to_vec()) });
