@@ -1,6 +1,6 @@
 //! `intention create`: creates or replaces intentions, from two names or from files.
 
-use agent_base::{go_json, text::uuid};
+use agent_base::{go_json, name_case::same, text::uuid};
 use clap::ArgMatches;
 use hyper::Method;
 use serde_json::{Map, Value};
@@ -40,6 +40,8 @@ pub(crate) const SPEC: Spec = Spec {
 
 /// Maximum length of standard input, in bytes. An intention with all the metadata that servers accept has 42 KB.
 const FILE_BYTES: u64 = 1 << 20;
+/// The fields that the servers set. A file may have them, because it may be an answer of the API.
+const SET_BY_SERVERS: [&str; 6] = ["Precedence", "CreatedAt", "UpdatedAt", "Hash", "CreateIndex", "ModifyIndex"];
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let meta = flags::pairs(matches, "meta")?;
@@ -52,7 +54,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if allow || deny || !meta.is_empty() {
             context.hint("-allow, -deny and -meta have no effect on files, which have the fields Action and Meta");
         }
-        args.iter().map(|file| from_file(context, file)).collect()
+        let flag = [("allow", allow), ("deny", deny)].into_iter().find_map(|(flag, is_on)| is_on.then_some(flag));
+        let read = |file: &String| match (from_file(context, file)?, flag) {
+            (Intention { action, .. }, Some(flag)) if action != flag => {
+                Err(format!("{file}: its Action is {action:?}, which contradicts -{flag}"))
+            }
+            (intention, _) => Ok(intention),
+        };
+        args.iter().map(read).collect()
     } else {
         from_names(&args, if deny { "deny" } else { "allow" }, meta).map(|one| vec![one])
     };
@@ -132,17 +141,25 @@ fn from_file(context: &mut Context<'_>, file: &str) -> Result<Intention, String>
 }
 
 /// Reads an intention as Go does: the case of a field's name does not matter, and `null` means that it is missing.
+/// Unknown fields are refused, as by the API. Without `Permissions` or `SourcePeer`, an intention would allow more.
 fn parse(bytes: &[u8]) -> Result<Intention, String> {
     let text = agent_config::load::encoding::decode(bytes)?;
     let given: Value = serde_json::from_str(&text).map_err(|error| go_json::sentence(text.as_bytes(), &error))?;
     let (Value::Object(given), Ok(Value::Object(known))) = (given, serde_json::to_value(Intention::default())) else {
         return Err("a file must have one intention, which is an object in JSON".to_owned());
     };
-    let field = |(name, value): (String, Value)| {
-        let name = known.keys().find(|known| known.eq_ignore_ascii_case(&name))?;
-        (!value.is_null()).then(|| (name.clone(), value))
-    };
-    let fields: Map<String, Value> = given.into_iter().filter_map(field).collect();
+    let mut fields = Map::new();
+    for (name, value) in given.into_iter().filter(|(_, value)| !value.is_null()) {
+        if let Some(known) = known.keys().find(|known| known.eq_ignore_ascii_case(&name)) {
+            if fields.insert(known.clone(), value).is_some() {
+                return Err(format!("the field {known} is given twice"));
+            }
+        } else if !SET_BY_SERVERS.iter().any(|known| known.eq_ignore_ascii_case(&name)) {
+            return Err(format!(
+                "unknown field {name:?}: an intention allows or denies all calls between two services"
+            ));
+        }
+    }
     serde_json::from_value(fields.into()).map_err(|error| error.to_string())
 }
 
@@ -173,9 +190,7 @@ fn surprise(context: &Context<'_>, client: &Client, new: &Intention) -> Option<S
 /// first.
 fn overruled(new: &Intention, others: &[Intention]) -> Option<String> {
     let is_pair = |destination: &str| {
-        others.iter().any(|one| {
-            one.source().eq_ignore_ascii_case(&new.source()) && one.destination().eq_ignore_ascii_case(destination)
-        })
+        others.iter().any(|one| same(&one.source(), &new.source()) && same(&one.destination(), destination))
     };
     let stronger = others.iter().find(|one| {
         let destination = one.destination();
@@ -191,10 +206,19 @@ mod tests {
 
     #[test]
     fn files_are_read_as_people_write_them() {
-        let text = "\u{feff}{\"sourcename\": \"a\", \"DestinationName\": \"b\", \"ACTION\": \"deny\", \"Description\": null, \"x\": 1}";
+        let text = "\u{feff}{\"sourcename\": \"a\", \"DestinationName\": \"b\", \"ACTION\": \"deny\", \"Description\": null, \"hash\": 1}";
         assert_eq!(parse(text.as_bytes()).unwrap().to_string(), "a => b (deny)");
         assert!(parse(b"[{}]").unwrap_err().starts_with("a file must have one intention"));
         assert_eq!(parse(b"{").unwrap_err(), "unexpected end of JSON input");
+    }
+
+    #[test]
+    fn a_field_that_would_narrow_an_intention_is_not_dropped() {
+        for field in ["Permissions", "SourcePeer", "sourcepartition", "JWT"] {
+            let why = parse(format!(r#"{{"SourceName": "a", "Action": "allow", "{field}": "x"}}"#).as_bytes());
+            assert!(why.unwrap_err().starts_with(&format!("unknown field {field:?}")));
+        }
+        assert_eq!(parse(br#"{"Action": "deny", "action": "allow"}"#).unwrap_err(), "the field Action is given twice");
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub(super) mod matching;
 
 use std::{collections::BTreeMap, fmt};
 
-use agent_base::url;
+use agent_base::{name_case::same, url};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
@@ -79,10 +79,7 @@ impl fmt::Display for Intention {
 
 /// Returns a name as people write it, which is without the default namespace.
 fn full_name(namespace: &str, name: &str) -> String {
-    match namespace {
-        "" | DEFAULT => name.to_owned(),
-        _ => format!("{namespace}/{name}"),
-    }
+    if namespace.is_empty() || same(namespace, DEFAULT) { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
 /// Returns the namespace and the name of `NAME` or `NAMESPACE/NAME`.
@@ -106,9 +103,15 @@ fn matching(client: &Client, by: &str, name: &str) -> Result<Vec<Intention>, Cli
     Ok(found.remove(name).flatten().unwrap_or_default())
 }
 
-/// Returns the intention with exactly these names. Consul 1.8.7 has no route for this, so the list is searched.
+/// Returns the intention with these names, in any letter case. Consul 1.8.7 has no route for this, so the list is searched.
 fn named(client: &Client, source: &str, destination: &str) -> Result<Option<Intention>, ClientError> {
-    Ok(all(client)?.into_iter().find(|one| one.source() == source && one.destination() == destination))
+    let is_named = |own: String, given: &str| {
+        let (namespace, name) = split_name(given);
+        same(&own, &full_name(namespace, name))
+    };
+    // The list of all intentions may be too large for one answer.
+    let candidates = all(client).or_else(|error| matching(client, "destination", destination).map_err(|_| error))?;
+    Ok(candidates.into_iter().find(|one| is_named(one.source(), source) && is_named(one.destination(), destination)))
 }
 
 /// Returns a client, and the ID that the arguments `ID` or `SRC DST` mean.
