@@ -7,6 +7,7 @@
 //!
 //! The machines of `cluster create` have the settings of the last step from the start. They only need their tokens.
 
+mod mesh;
 mod refusals;
 mod rights;
 
@@ -138,7 +139,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if !new.is_empty() || !waiting.is_empty() {
         return hand_out(context, &new, &waiting);
     }
-    if allows { deny(context, &api, &folder, &members) } else { done(context, &api, &folder, &machines) }
+    if allows { deny(context, &api, &folder, &members, &machines) } else { done(context, &api, &folder, &machines) }
 }
 
 /// Returns the API with the management token of the folder, and the agents that this token may see.
@@ -284,9 +285,13 @@ fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member]) ->
 }
 
 /// Step 3: what no rule allows is refused.
-fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member]) -> Outcome {
+fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member], machines: &[Machine]) -> Outcome {
     context.say("Step 3 of 3: what no rule allows is refused.\n");
     context.say(&refusals::list(api)?);
+    if mesh::is_on(api) {
+        context.say(&mesh::refusals(api, machines, context.product.command())?);
+        context.say(mesh::KEYS);
+    }
     for name in folder::machines(folder) {
         if let Some(acls) = folder::acls(folder, &name)?
             && !acls.denies

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use agent_base::name_case::fold;
 use agent_devices::{DEVICE, KEYS, LOCKS, MQTT, SERVICE as GATEWAY, UDP};
 use serde_json::{Value, json};
 
@@ -74,8 +75,11 @@ fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
         let services = api
             .read("/v1/catalog/services", &query)
             .map_err(|error| format!("Error reading the services of devices: {error}"))?;
-        rules.extend(services.as_object().into_iter().flatten().map(|(service, _)| rule("service", service, "write")));
+        rules.extend(services.as_object().into_iter().flatten().flat_map(|(service, _)| writes(service)));
     }
+    // Devices of both kinds may have the same service, and a policy has one rule for each name.
+    let mut seen = BTreeSet::new();
+    rules.retain(|rule| seen.insert(rule.clone()));
     Ok(rules)
 }
 
@@ -88,8 +92,7 @@ fn registered(api: &Api, name: &str) -> Result<BTreeSet<String>, String> {
         .read(&path("/v1/catalog/node", name), &[])
         .map_err(|error| format!("Error reading the services of {name}: {error}"))?;
     let services = node["Services"].as_object().into_iter().flatten().map(|(_, service)| text(service, "Service"));
-    let mut rules: BTreeSet<String> =
-        services.filter(|service| *service != "consul").map(|service| rule("service", service, "write")).collect();
+    let mut rules: BTreeSet<String> = services.filter(|service| *service != "consul").flat_map(writes).collect();
     // The agent itself writes the check `serfHealth`.
     if checks.iter().any(|check| text(check, "ServiceID").is_empty() && text(check, "CheckID") != "serfHealth") {
         rules.insert(rule("node", name, "write"));
@@ -130,6 +133,11 @@ fn merged(before: &str, mut rules: Vec<String>) -> Option<String> {
 /// What a rule is about, without the right that it gives.
 fn subject(rule: &str) -> &str {
     rule.split(" { ").next().unwrap_or(rule)
+}
+
+/// Returns the rules for writing a service. A name with capital letters needs the right in lower case, too.
+fn writes(service: &str) -> BTreeSet<String> {
+    [service, &fold(service)].map(|name| rule("service", name, "write")).into()
 }
 
 fn rule(kind: &str, name: &str, access: &str) -> String {
