@@ -6,7 +6,7 @@ use agent_base::ca_config::{CaConfig, check_provider};
 use serde_json::Value;
 
 use crate::{
-    Keys,
+    Keys, duration,
     schema::{
         One, Setting,
         Shape::{self, Bool},
@@ -26,7 +26,31 @@ pub struct Mesh {
     pub allows_by_default: Option<bool>,
     /// After a new root has begun to sign, each certificate is renewed at a random moment within this time.
     pub renewal_spread: Duration,
+    /// The setting because of which the mesh is off on this server, although `connect.enabled` is set.
+    pub obstacle: Option<MeshObstacle>,
 }
+
+/// A setting that the mesh cannot work with. Releases without the mesh have ignored it, so the server must still start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MeshObstacle {
+    /// `ca_provider` promises that the key of the authority is kept elsewhere.
+    CaProvider,
+    /// `ca_config` is invalid.
+    CaConfig,
+}
+
+impl MeshObstacle {
+    /// The name of the setting in the block `connect`.
+    pub fn key(self) -> &'static str {
+        match self {
+            MeshObstacle::CaProvider => "ca_provider",
+            MeshObstacle::CaConfig => "ca_config",
+        }
+    }
+}
+
+/// The default of `test_ca_leaf_root_change_spread`, which is Consul's.
+const RENEWAL_SPREAD: Duration = Duration::from_secs(30);
 
 settings! {
     /// `connect`, as written.
@@ -38,7 +62,7 @@ settings! {
         /// Turns the service mesh on.
         enabled: Option<bool>;
         /// The time within which certificates are renewed after the root has changed.
-        test_ca_leaf_root_change_spread: Duration = Duration::from_secs(30) => zero_is_default;
+        test_ca_leaf_root_change_spread: String;
     }
     unused {
         key("enable_mesh_gateway_wan_federation", Bool).warn(ON, "there are no mesh gateways"),
@@ -62,20 +86,20 @@ impl Setting for Written {
 
 /// Checks the settings. `is_primary` says whether the agent is in the primary datacenter.
 ///
-/// # Errors
-/// A setting is wrong, or promises that the key of the authority is kept elsewhere.
-pub(super) fn resolve(
-    keys: &Keys,
-    (dev, server): (bool, bool),
-    is_primary: bool,
-    warnings: &mut Vec<String>,
-) -> Result<Mesh, String> {
+/// Releases without the mesh have started with any value of these settings. So a wrong one causes a warning, and has the
+/// effect that lets the fewest calls through.
+pub(super) fn resolve(keys: &Keys, (dev, server): (bool, bool), is_primary: bool, warnings: &mut Vec<String>) -> Mesh {
     let connect = &keys.connect;
     let allows_by_default = match keys.default_intention_policy.as_str() {
         "" => None,
         "allow" => Some(true),
         "deny" => Some(false),
-        other => return Err(format!("default_intention_policy must be \"allow\" or \"deny\", and is {other:?}")),
+        other => {
+            warnings.push(format!(
+                "default_intention_policy must be \"allow\" or \"deny\", and is {other:?}: \"deny\" applies"
+            ));
+            Some(false)
+        }
     };
     // A mesh of its own would ignore the intentions of the primary datacenter, which promise protection everywhere.
     if server && !is_primary && connect.enabled == Some(true) {
@@ -84,14 +108,27 @@ pub(super) fn resolve(
                 .to_owned(),
         );
     }
-    let enabled = server && is_primary && connect.enabled.unwrap_or(dev);
+    let is_wanted = server && is_primary && connect.enabled.unwrap_or(dev);
+    let obstacle = is_wanted.then(|| obstacle(connect)).flatten().map(|(obstacle, why)| {
+        warnings.push(format!("the service mesh is off because of connect.{}: {why}", obstacle.key()));
+        obstacle
+    });
+    let enabled = is_wanted && obstacle.is_none();
     let ca_config = if enabled { connect.ca_config.0.clone() } else { CaConfig::default() };
-    if enabled && !connect.ca_provider.is_empty() {
-        check_provider(&connect.ca_provider).map_err(|why| format!("connect.ca_provider: {why}"))?;
-    }
-    ca_config.check().map_err(|why| format!("connect.ca_config: {why}"))?;
     warnings.extend(ca_config.unknown_names().map(|name| format!("config key connect.ca_config.{name} has no effect")));
-    Ok(Mesh { enabled, ca_config, allows_by_default, renewal_spread: connect.test_ca_leaf_root_change_spread })
+    let spread = Some(&connect.test_ca_leaf_root_change_spread).filter(|text| !text.is_empty()).and_then(|text| {
+        let warning = |why| format!("config key connect.test_ca_leaf_root_change_spread has no effect: {why}");
+        duration::parse(text).map_err(|why| warnings.push(warning(why))).ok()
+    });
+    let renewal_spread = spread.filter(|spread| !spread.is_zero()).unwrap_or(RENEWAL_SPREAD);
+    Mesh { enabled, ca_config, allows_by_default, renewal_spread, obstacle }
+}
+
+/// Returns the first setting that the mesh cannot work with, and why.
+fn obstacle(connect: &ConnectKeys) -> Option<(MeshObstacle, String)> {
+    let provider = Some(&connect.ca_provider).filter(|name| !name.is_empty());
+    let of_provider = provider.and_then(|name| check_provider(name).err()).map(|why| (MeshObstacle::CaProvider, why));
+    of_provider.or_else(|| connect.ca_config.0.check().err().map(|why| (MeshObstacle::CaConfig, why)))
 }
 
 #[cfg(test)]
@@ -101,7 +138,7 @@ mod tests {
     use super::*;
     use crate::load::Loaded;
 
-    fn read(keys: Value, (dev, server): (bool, bool), is_primary: bool) -> (Result<Mesh, String>, Vec<String>) {
+    fn read(keys: Value, (dev, server): (bool, bool), is_primary: bool) -> (Mesh, Vec<String>) {
         let mut warnings = Vec::new();
         (resolve(&Loaded::from_json(keys).unwrap().keys, (dev, server), is_primary, &mut warnings), warnings)
     }
@@ -109,37 +146,47 @@ mod tests {
     #[test]
     fn servers_of_the_primary_datacenter_have_the_mesh() {
         let on = || json!({"connect": {"enabled": true}});
-        let is_on = |keys, role, is_primary| read(keys, role, is_primary).0.unwrap().enabled;
+        let is_on = |keys, role, is_primary| read(keys, role, is_primary).0.enabled;
         assert!(is_on(on(), (false, true), true) && is_on(json!({}), (true, true), true));
         assert!(!is_on(json!({}), (false, true), true) && !is_on(on(), (false, false), true));
         assert!(!is_on(json!({"connect": {"enabled": false}}), (true, true), true));
         let (mesh, warnings) = read(on(), (false, true), false);
-        assert!(!mesh.unwrap().enabled && warnings[0].contains("only works in the primary datacenter"));
+        assert!(!mesh.enabled && warnings[0].contains("only works in the primary datacenter"));
     }
 
     #[test]
-    fn a_key_that_should_be_elsewhere_is_refused_by_name() {
+    fn a_key_that_should_be_elsewhere_turns_the_mesh_off() {
         let vault = || json!({"connect": {"enabled": true, "ca_provider": "vault", "ca_config": {"token": "xyzzy"}}});
-        let why = read(vault(), (false, true), true).0.unwrap_err();
-        assert!(why.starts_with("connect.ca_provider: CA provider \"vault\" is not implemented"), "{why}");
+        let (mesh, warnings) = read(vault(), (false, true), true);
+        assert_eq!((mesh.enabled, mesh.obstacle), (false, Some(MeshObstacle::CaProvider)));
+        assert!(
+            warnings[0].contains("off because of connect.ca_provider: CA provider \"vault\" is not"),
+            "{warnings:?}"
+        );
         // Clients often share a file with their servers, and have no use for the setting.
-        assert!(read(vault(), (false, false), true).0.is_ok());
+        assert!(read(vault(), (false, false), true).1.is_empty());
         assert!(!format!("{:?}", Loaded::from_json(vault()).unwrap().keys).contains("xyzzy"));
     }
 
     #[test]
     fn values_are_checked() {
         let with = |config: Value| json!({"connect": {"enabled": true, "ca_config": config}});
-        let mesh = read(with(json!([{"leaf_cert_ttl": "6h"}])), (false, true), true).0.unwrap();
+        let mesh = read(with(json!([{"leaf_cert_ttl": "6h"}])), (false, true), true).0;
         assert_eq!(mesh.ca_config.rules().unwrap().leaf_lifetime, Duration::from_secs(6 * 3600));
-        let why = read(with(json!({"leaf_cert_ttl": "1m"})), (false, true), true).0.unwrap_err();
-        assert!(why.starts_with("connect.ca_config: leaf cert TTL"), "{why}");
-        let why = read(with(json!({"private_key": "/etc/root.key"})), (false, true), true).0.unwrap_err();
-        assert!(why.ends_with("and not the name of a file"), "{why}");
+        for (config, why) in [
+            (json!({"leaf_cert_ttl": "1m"}), "connect.ca_config: leaf cert TTL"),
+            (json!({"private_key": "/etc/root.key"}), "and not the name of a file"),
+        ] {
+            let (mesh, warnings) = read(with(config), (false, true), true);
+            assert!(!mesh.enabled && mesh.obstacle == Some(MeshObstacle::CaConfig) && warnings[0].contains(why));
+        }
         let warnings = read(with(json!({"leaf_cert_tll": "6h", "rotation_period": "6h"})), (false, true), true).1;
         assert_eq!(warnings, ["config key connect.ca_config.leaf_cert_tll has no effect"]);
-        let policy = |word: &str| read(json!({"default_intention_policy": word}), (false, false), true).0;
-        assert_eq!(policy("deny").unwrap().allows_by_default, Some(false));
-        assert!(policy("no").unwrap_err().contains("must be \"allow\" or \"deny\""));
+        let policy = |word: &str| read(json!({"default_intention_policy": word}), (false, false), true);
+        assert_eq!(policy("deny").0.allows_by_default, Some(false));
+        let (mesh, warnings) = policy("no");
+        assert!(mesh.allows_by_default == Some(false) && warnings[0].contains("must be \"allow\" or \"deny\""));
+        let (mesh, warnings) = read(json!({"connect": {"test_ca_leaf_root_change_spread": "x"}}), (true, true), true);
+        assert!(mesh.enabled && mesh.renewal_spread == RENEWAL_SPREAD && warnings.len() == 1);
     }
 }

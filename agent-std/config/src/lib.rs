@@ -49,7 +49,7 @@ pub use acl::{Acl, AclDefault, AclDown, AclTokens};
 pub use addresses_and_ports::{Listen, Ports};
 pub use auto_encrypt::AutoEncrypt;
 pub use broker::Broker;
-pub use connect::Mesh;
+pub use connect::{Mesh, MeshObstacle};
 pub use devices::DeviceGateway;
 pub use dns::{DnsConfig, Recursor, SoaKeys};
 pub use given::GivenSettings;

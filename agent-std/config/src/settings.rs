@@ -200,7 +200,7 @@ impl Settings {
         let primary_datacenter = primary.map_or(keys.datacenter.clone(), |name| name.to_ascii_lowercase());
         validate::datacenter("primary_datacenter", &primary_datacenter)?;
         let is_primary = primary_datacenter.eq_ignore_ascii_case(&keys.datacenter);
-        let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings)?;
+        let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings);
         let web = web::resolve(&keys, dev, &mut found, &mut warnings)?;
         let tagged_addresses = node::addresses(&keys, advertised, &mut found)?;
         let allowed_members = node::allowed(&keys)?;

@@ -258,6 +258,7 @@ impl LocalAgent for Local {
                     (text, _) => text,
                 };
                 let end = info.tag(certificate_end::TAG).and_then(certificate_end::trouble);
+                let end = end.into_iter().chain(info.tag(crate::mesh_obstacle::TAG).map(crate::mesh_obstacle::trouble));
                 let all: Vec<String> = [first].into_iter().filter(|text| !text.is_empty()).chain(end).collect();
                 Member { trouble: all.join("; "), ..member(info) }
             };

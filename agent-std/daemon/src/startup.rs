@@ -117,6 +117,9 @@ impl Startup {
         let (lan, lan_core) = lan::start(config, node_id, self.seed, lan, host, tasks).await?;
         tasks.spawn(super::footprint::release_unused_program());
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
+        if let Some(obstacle) = config.mesh.obstacle {
+            super::mesh_obstacle::announce(lan.clone(), obstacle).await;
+        }
         let members = Members::default();
         let (servers_out, servers) = watch::channel(Vec::<ServerInfo>::new());
         let (news_out, news) = mpsc::channel(NEWS);

@@ -25,7 +25,7 @@ pub struct Watch {
 pub(super) enum State {
     /// It runs.
     Runs { plan: Plan, handler: Handler },
-    /// It needs a feature that this agent does not have. The agent logs that, and starts without the watch.
+    /// It needs a feature that this agent does not have, or is an invalid one of the mesh. The agent logs that, and starts without the watch.
     Never(String),
     /// It is invalid, and the agent does not start.
     Wrong(String),
@@ -35,8 +35,11 @@ impl Watch {
     /// Reads a watch. Errors are stored for [`check`].
     pub fn read(raw: &RawWatch) -> Watch {
         let name = name(raw.keys());
+        let is_of_mesh = raw.keys().get("type").is_some_and(|kind| kind == "connect_roots" || kind == "connect_leaf");
         let state = match read(raw.keys().clone()) {
             Ok(state) => state,
+            // Releases without the mesh have started with any parameters of these types.
+            Err(Refusal::Wrong(why)) if is_of_mesh => State::Never(why),
             Err(Refusal::Wrong(why)) => State::Wrong(why),
             Err(Refusal::Missing(what)) => State::Never(what.to_owned()),
         };
@@ -168,6 +171,14 @@ mod tests {
         let watch = Watch::read(&written);
         assert!(matches!(watch.state, State::Never(_)), "{watch:?}");
         assert_eq!(check(&[written]), Ok(()));
+    }
+
+    #[test]
+    fn an_invalid_watch_of_the_mesh_does_not_stop_the_agent() {
+        for written in [json!({"type": "connect_leaf", "args": ["a"]}), json!({"type": "connect_roots"})] {
+            assert!(matches!(resolve(written.clone()).state, State::Never(_)));
+            assert_eq!(check(&[raw(written)]), Ok(()));
+        }
     }
 
     #[test]
