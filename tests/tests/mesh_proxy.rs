@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::{
-    io::Read as _,
+    io::{ErrorKind, Read as _},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     process::Command,
     thread,
@@ -18,6 +18,10 @@ use agent_tests::{
     mesh::{self, Echo, Plan, Proxy, ProxyCommand, Service},
     ports::Network,
     process::Process,
+    scenario::{
+        mesh_denials::{self, Denial, Fault, Round},
+        mesh_trust,
+    },
     subject::Program::{self, Consul, Lictor},
     wait,
 };
@@ -310,6 +314,89 @@ fn the_first_call_after_the_clock_has_jumped_succeeds() {
         db.call("web").unwrap();
     }
     open.iter().try_for_each(mesh::echoes).unwrap();
+}
+
+/// `LICTOR_SEED` in the environment replays the plan of an earlier run.
+#[test]
+fn no_random_fault_of_the_servers_lets_a_denied_caller_through() {
+    let given = std::env::var("LICTOR_SEED").ok().map(|seed| seed.parse().unwrap());
+    let seed = given.unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
+    let rounds = mesh_denials::plan(seed, agent_tests::repetitions(2, 30));
+    mesh_denials::run(&rounds).unwrap_or_else(|error| panic!("LICTOR_SEED={seed}: {error}"));
+}
+
+fn denied_during(fault: Fault) {
+    mesh_denials::run(&[Round { fault, denial: Denial::Intention, rotates: false }]).unwrap();
+}
+
+#[test]
+fn a_server_that_lags_takes_no_denial_back() {
+    denied_during(Fault::Lag(2));
+}
+
+#[test]
+fn a_denial_after_an_outage_closes_open_connections() {
+    denied_during(Fault::Outage);
+}
+
+#[test]
+fn a_denial_after_a_restore_on_new_servers_closes_open_connections() {
+    denied_during(Fault::NewServers);
+}
+
+#[test]
+fn a_transfer_looks_broken_if_a_proxy_is_killed() {
+    let [agent] = cluster([Lictor], &[], &json!({}), Own::default);
+    let listener = TcpListener::bind((agent.gossip().ip(), 0)).unwrap();
+    let plan = Plan { name: "db", address: listener.local_addr().ok(), ..Plan::default() };
+    let (web, mut db) = (start(&agent, OURS, "web", &["db"]), Service::start(&agent, OURS, plan).unwrap());
+    mesh::has_instances(&agent, "db", 1).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut caller =
+        wait::until("the upstream", SETTLE_TIMEOUT, || Ok(TcpStream::connect(web.upstream("db")?)?)).unwrap();
+    std::io::Write::write_all(&mut caller, b"half").unwrap();
+    let mut service = wait::until("the call", SETTLE_TIMEOUT, || Ok(listener.accept()?.0)).unwrap();
+    [&caller, &service].iter().for_each(|end| end.set_read_timeout(Some(SETTLE_TIMEOUT)).unwrap());
+    service.read_exact(&mut [0; 4]).unwrap();
+    db.command.as_mut().unwrap().process.kill().unwrap();
+    for mut end in [caller, service] {
+        assert_eq!(end.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    }
+}
+
+#[test]
+fn no_spelling_of_a_name_gets_past_a_token() {
+    mesh_trust::names_in_another_case().unwrap();
+}
+
+#[test]
+fn commands_find_intentions_in_any_case_and_drop_no_field() {
+    mesh_trust::commands_for_intentions().unwrap();
+}
+
+#[test]
+fn acl_enable_names_the_calls() {
+    mesh_trust::acl_enable_names_the_calls().unwrap();
+}
+
+#[test]
+fn another_provider_turns_the_mesh_off() {
+    mesh_trust::another_provider_turns_the_mesh_off().unwrap();
+}
+
+#[test]
+fn a_restore_names_the_root_that_returns() {
+    mesh_trust::a_restore_names_the_root_that_returns().unwrap();
+}
+
+#[test]
+fn a_leaf_from_the_future_is_replaced() {
+    mesh_trust::a_leaf_from_the_future_is_replaced().unwrap();
+}
+
+#[test]
+fn a_root_outlives_a_wrong_clock() {
+    mesh_trust::a_root_outlives_a_wrong_clock().unwrap();
 }
 
 /// Behind Consul's proxy this fails, because that promises HTTP/2 for every service.

@@ -16,6 +16,8 @@ pub mod lost_rights;
 pub mod member;
 pub mod mesh_answers;
 pub mod mesh_authority;
+pub mod mesh_denials;
+pub mod mesh_trust;
 pub mod mixed;
 pub mod mixed_consul;
 pub mod pool;

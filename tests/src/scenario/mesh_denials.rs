@@ -1,0 +1,284 @@
+//! A denied service never gets through, whatever happens to the servers.
+//!
+//! Three servers and a client, which is the proxy of `web` and `db`. In each round, `web` is allowed and has an open
+//! connection. Then it is denied during a fault. Two seconds after the denial was acknowledged, and after the client
+//! has reached a leader again, no byte passes on that connection or on a new one.
+
+use std::{
+    net::TcpStream,
+    time::{Duration, Instant},
+};
+
+use agent_core::rand::Rng;
+use serde_json::{Value, json};
+
+use crate::{
+    Result,
+    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    mesh::{self, Plan, Proxy, Service},
+    ports::Network,
+    subject::Program::Lictor,
+    wait, watch_time,
+};
+
+/// The time within which a denial takes effect.
+const DEADLINE: Duration = Duration::from_secs(2);
+const WEB: &str = "/v1/connect/intentions/exact?source=web&destination=db";
+const ALL: &str = "/v1/connect/intentions/exact?source=*&destination=db";
+
+/// What happens to the servers. The numbers are indexes of servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// This server is off during the denial. Then it is the only one that runs.
+    Lag(usize),
+    /// This server hangs during the denial.
+    Hang(usize),
+    /// All servers are off for a while before the denial.
+    Outage,
+    /// Before the denial, all servers lose their data and restore a snapshot with lower indexes.
+    NewServers,
+}
+
+/// What denies the caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// Its intention is changed.
+    Intention,
+    /// Its exception to a wildcard is deleted.
+    Deletion,
+    /// `default_intention_policy` is changed.
+    Default,
+    /// A snapshot with a denial is restored.
+    Restore,
+}
+
+/// One denial.
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// What happens meanwhile.
+    pub fault: Fault,
+    /// What denies the caller.
+    pub denial: Denial,
+    /// Whether the root is being replaced at the same time.
+    pub rotates: bool,
+}
+
+/// Returns random rounds. The first one always has a server that lags.
+pub fn plan(seed: u64, rounds: u32) -> Vec<Round> {
+    let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 8]));
+    let round = |number| {
+        let server = rng.below(3);
+        let faults = [Fault::Lag(server), Fault::Hang(server), Fault::Outage, Fault::NewServers];
+        let denials = [Denial::Intention, Denial::Deletion, Denial::Default, Denial::Restore];
+        let fault = faults[if number == 0 { 0 } else { rng.below(faults.len()) }];
+        Round { fault, denial: denials[rng.below(denials.len())], rotates: rng.below(2) == 0 }
+    };
+    (0..rounds).map(round).collect()
+}
+
+/// Runs the rounds on one cluster.
+///
+/// # Errors
+///
+/// When a denied caller gets through, or an allowed one does not. The message names the round.
+pub fn run(rounds: &[Round]) -> Result<()> {
+    let mut world = World::start()?;
+    for (number, round) in rounds.iter().enumerate() {
+        world.play(*round).map_err(|error| format!("round {number}, {round:?}: {error}"))?;
+    }
+    Ok(())
+}
+
+struct World {
+    servers: Vec<Agent>,
+    client: Agent,
+    web: Service,
+    _db: Service,
+    /// The server that is off or hangs.
+    away: Option<usize>,
+    denies_by_default: bool,
+}
+
+impl World {
+    fn start() -> Result<Self> {
+        let network = Network::free(4)?;
+        let settings = |host: u8| {
+            json!({
+                "connect": {"enabled": true, "test_ca_leaf_root_change_spread": "1s"},
+                "lictor": {"proxies": true},
+                "log_level": "info",
+                "node_id": format!("00000000-0000-4000-8000-00000000000{host}"),
+                "retry_join": (1..=4).map(|host| network.address(host).to_string()).collect::<Vec<_>>(),
+            })
+        };
+        let start = |host, role| Agent::start(network, host, Lictor, role, &settings(host));
+        let servers = (1..=3).map(|host| start(host, Role::Server(3))).collect::<Result<_>>()?;
+        let mut client = start(4, Role::Client(3))?;
+        client.ready()?;
+        let web = Service::start(&client, Proxy::Agent, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;
+        let _db = Service::start(&client, Proxy::Agent, Plan { name: "db", ..Plan::default() })?;
+        Ok(World { servers, client, web, _db, away: None, denies_by_default: false })
+    }
+
+    fn play(&mut self, Round { fault, denial, rotates }: Round) -> Result<()> {
+        let denying = self.allow(denial)?;
+        let open = self.web.reaches("db")?;
+        if rotates {
+            let config = json!({"PrivateKey": rcgen::KeyPair::generate()?.serialize_pem(), "ActivationDelay": "1s"});
+            self.write("PUT", "/v1/connect/ca/configuration", &json!({"Provider": "consul", "Config": config}))?;
+        }
+        self.settle()?;
+        self.begin(fault)?;
+        mesh::echoes(&open).map_err(|error| format!("an allowed connection has ended: {error}"))?;
+        match denial {
+            Denial::Intention => self.write("PUT", WEB, &json!({"Action": "deny"}))?,
+            Denial::Deletion => self.write("DELETE", WEB, &Value::Null)?,
+            Denial::Default => self.set_default(true)?,
+            Denial::Restore => self.restore(&denying)?,
+        }
+        self.is_closed_in_time(&open)?;
+        self.end(fault)?;
+        self.stays_denied(Duration::from_millis(500))
+    }
+
+    /// Allows the caller in a way that `denial` ends. Returns the snapshot that it needs.
+    fn allow(&mut self, denial: Denial) -> Result<Vec<u8>> {
+        let mut denying = Vec::new();
+        self.write("DELETE", ALL, &Value::Null)?;
+        match denial {
+            Denial::Intention => {}
+            Denial::Deletion => self.write("PUT", ALL, &json!({"Action": "deny"}))?,
+            Denial::Restore => {
+                self.write("PUT", WEB, &json!({"Action": "deny"}))?;
+                mesh::has_instances(&self.client, "db", 1)?;
+                denying = self.save()?;
+            }
+            Denial::Default => {
+                self.set_default(false)?;
+                return self.write("DELETE", WEB, &Value::Null).map(|()| denying);
+            }
+        }
+        self.write("PUT", WEB, &json!({"Action": "allow"})).map(|()| denying)
+    }
+
+    fn begin(&mut self, fault: Fault) -> Result<()> {
+        match fault {
+            Fault::Lag(server) => self.servers[*self.away.insert(server)].kill(),
+            Fault::Hang(server) => self.servers[*self.away.insert(server)].pause(),
+            Fault::Outage => {
+                self.servers.iter_mut().try_for_each(Agent::kill)?;
+                let outage = watch_time(Duration::from_secs(2), Duration::from_secs(30));
+                wait::holds("calls without servers", outage, || self.web.call("db").map(drop))?;
+                self.servers.iter_mut().try_for_each(Agent::restart)?;
+                self.client_reaches_leader()
+            }
+            Fault::NewServers => {
+                let snapshot = self.save()?;
+                let other = "/v1/connect/intentions/exact?source=other&destination=db";
+                (0..40).try_for_each(|_| self.write("PUT", other, &json!({"Action": "allow"})))?;
+                for server in &mut self.servers {
+                    server.kill()?;
+                    std::fs::remove_dir_all(server.data(""))?;
+                }
+                // Until the restore, the new servers have no intention that allows the open connection.
+                self.denies_by_default = false;
+                self.servers.iter().try_for_each(|server| server.set(&json!({"default_intention_policy": "allow"})))?;
+                self.servers.iter_mut().try_for_each(Agent::restart)?;
+                self.restore(&snapshot)?;
+                self.client_reaches_leader()
+            }
+        }
+    }
+
+    fn end(&mut self, fault: Fault) -> Result<()> {
+        let Some(away) = self.away else { return Ok(()) };
+        if fault == Fault::Lag(away) {
+            self.present().try_for_each(Agent::kill)?;
+            self.servers[away].restart()?;
+            // Answers about services are read again after five seconds, and from any server.
+            self.stays_denied(Duration::from_secs(7))?;
+        } else {
+            self.servers[away].resume()?;
+        }
+        // It may become the leader, so it needs the setting of the others.
+        self.servers[away].kill()?;
+        self.servers[away].set(&self.default_setting())?;
+        if fault == Fault::Lag(away) {
+            self.present().try_for_each(Agent::restart)?;
+        }
+        self.away = None;
+        self.servers[away].restart()?;
+        self.client_reaches_leader()
+    }
+
+    /// No new connection is made until then, because it could make the agent ask the servers.
+    fn is_closed_in_time(&self, open: &TcpStream) -> Result<()> {
+        let acknowledged = Instant::now();
+        wait::until("the deadline", 2 * DEADLINE, || wait::check(acknowledged.elapsed() >= DEADLINE, String::new))?;
+        wait::check(mesh::echoes(open).is_err(), || "the denied caller's open connection still works".to_owned())?;
+        self.stays_denied(Duration::from_millis(300))
+    }
+
+    fn stays_denied(&self, span: Duration) -> Result<()> {
+        wait::holds("the denial", span, || wait::check(self.web.call("db").is_err(), || "a call gets through".into()))
+    }
+
+    /// Restarts the servers with another default. A client only learns of it when it reaches a leader again.
+    fn set_default(&mut self, denies: bool) -> Result<()> {
+        if std::mem::replace(&mut self.denies_by_default, denies) == denies {
+            return Ok(());
+        }
+        let setting = self.default_setting();
+        self.present().try_for_each(|server| server.set(&setting).and_then(|()| server.kill()))?;
+        self.present().try_for_each(Agent::restart)?;
+        self.client_reaches_leader()
+    }
+
+    fn default_setting(&self) -> Value {
+        json!({"default_intention_policy": if self.denies_by_default { "deny" } else { "allow" }})
+    }
+
+    fn present(&mut self) -> impl Iterator<Item = &mut Agent> {
+        let away = self.away;
+        self.servers.iter_mut().enumerate().filter(move |(at, _)| Some(*at) != away).map(|(_, server)| server)
+    }
+
+    /// Repeats a request to a server that runs until it succeeds.
+    fn ask<T>(&self, what: &str, request: impl Fn(&Agent) -> Result<T>) -> Result<T> {
+        let server = &self.servers[usize::from(self.away == Some(0))];
+        wait::until(what, SETTLE_TIMEOUT, || request(server))
+    }
+
+    fn write(&self, method: &str, path: &str, body: &Value) -> Result<()> {
+        self.ask(path, |server| mesh::ask(server, method, path, "", body).map(drop))
+    }
+
+    fn save(&self) -> Result<Vec<u8>> {
+        self.ask("a snapshot", |server| server.http.get_bytes("/v1/snapshot"))
+    }
+
+    fn restore(&self, snapshot: &[u8]) -> Result<()> {
+        self.ask("a restore", |server| {
+            let answer = server.http.put_bytes("/v1/snapshot", snapshot)?;
+            wait::check(answer.status == 200, || answer.body)
+        })
+    }
+
+    fn client_reaches_leader(&self) -> Result<()> {
+        wait::until("a leader", SETTLE_TIMEOUT, || self.client.http.get("/v1/catalog/nodes?consistent").map(drop))
+    }
+
+    /// Waits until all servers vote and have the same intentions, so that one of them can be spared.
+    fn settle(&self) -> Result<()> {
+        self.ask("three equal voters", |first| {
+            let raft = first.http.get("/v1/operator/raft/configuration")?;
+            let voters = crate::http::list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count();
+            wait::check(voters == 3, || raft.to_string())?;
+            let wanted = first.http.get("/v1/connect/intentions")?;
+            self.servers.iter().try_for_each(|server| {
+                let found = server.http.get("/v1/connect/intentions?stale")?;
+                wait::check(found == wanted, || format!("{} has {found}", server.name))
+            })
+        })
+    }
+}
