@@ -366,6 +366,7 @@ const PARTS: &[Part] = &[
             ("lictor members", Shows("server-1", "alive")),
             ("# servers", IsValid("server-1")),
             ("# clients", IsValid("server-1")),
+            ("lictor { board_channel", IsValid("server-1")),
             ("acl {", IsValid("server-1")),
             ("key_prefix", Skips(RULES)),
             ("lictor acl token clone", Skips(IDS)),
