@@ -53,6 +53,9 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
             "no server offers the encrypted channel that it requires. Upgrade the servers, and enable ACLs and \
              `board_channel` on them"
         }
+        Some(SyncProblem::Rejected) => {
+            "the servers reject its registration. Check its log, and that no other node has its name or its node ID"
+        }
         _ => {
             // The value comes from a peer, and the text is printed on terminals.
             let is_plain = value.len() <= MAX_VALUE && value.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-');
