@@ -23,6 +23,9 @@ use crate::{
 
 /// The time within which a denial takes effect.
 const DEADLINE: Duration = Duration::from_secs(2);
+/// After a change of intentions, a proxy judges its callers again for about five seconds. That would hide a denial that
+/// the agent does not report.
+const QUIET: Duration = Duration::from_secs(6);
 const WEB: &str = "/v1/connect/intentions/exact?source=web&destination=db";
 const ALL: &str = "/v1/connect/intentions/exact?source=*&destination=db";
 
@@ -128,8 +131,12 @@ impl World {
             self.write("PUT", "/v1/connect/ca/configuration", &json!({"Provider": "consul", "Config": config}))?;
         }
         self.settle()?;
+        if matches!(fault, Fault::Hang(_)) {
+            wait::holds("the allowed connection", QUIET, || mesh::echoes(&open))?;
+        }
         self.begin(fault)?;
-        mesh::echoes(&open).map_err(|error| format!("an allowed connection has ended: {error}"))?;
+        let quiet = if fault == Fault::NewServers { QUIET } else { Duration::from_millis(1) };
+        wait::holds("the allowed connection", quiet, || mesh::echoes(&open))?;
         match denial {
             Denial::Intention => self.write("PUT", WEB, &json!({"Action": "deny"}))?,
             Denial::Deletion => self.write("DELETE", WEB, &Value::Null)?,
@@ -167,7 +174,7 @@ impl World {
             Fault::Hang(server) => self.servers[*self.away.insert(server)].pause(),
             Fault::Outage => {
                 self.servers.iter_mut().try_for_each(Agent::kill)?;
-                let outage = watch_time(Duration::from_secs(2), Duration::from_secs(30));
+                let outage = watch_time(QUIET, Duration::from_secs(30));
                 wait::holds("calls without servers", outage, || self.web.call("db").map(drop))?;
                 self.servers.iter_mut().try_for_each(Agent::restart)?;
                 self.client_reaches_leader()
@@ -196,7 +203,7 @@ impl World {
             self.present().try_for_each(Agent::kill)?;
             self.servers[away].restart()?;
             // Answers about services are read again after five seconds, and from any server.
-            self.stays_denied(Duration::from_secs(7))?;
+            self.stays_denied(Duration::from_secs(9))?;
         } else {
             self.servers[away].resume()?;
         }
@@ -220,7 +227,12 @@ impl World {
     }
 
     fn stays_denied(&self, span: Duration) -> Result<()> {
-        wait::holds("the denial", span, || wait::check(self.web.call("db").is_err(), || "a call gets through".into()))
+        let caller = json!({"Target": "db", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc1/svc/web"});
+        wait::holds("the denial", span, || {
+            let answer = mesh::ask(&self.client, "POST", "/v1/agent/connect/authorize", "", &caller)?;
+            wait::check(answer["Authorized"] == false, || answer.to_string())?;
+            wait::check(self.web.call("db").is_err(), || "a call gets through".into())
+        })
     }
 
     /// Restarts the servers with another default. A client only learns of it when it reaches a leader again.
@@ -268,17 +280,24 @@ impl World {
         wait::until("a leader", SETTLE_TIMEOUT, || self.client.http.get("/v1/catalog/nodes?consistent").map(drop))
     }
 
-    /// Waits until all servers vote and have the same intentions, so that one of them can be spared.
+    /// Waits until all servers vote and have the same data, so that one of them can be spared.
     fn settle(&self) -> Result<()> {
-        self.ask("three equal voters", |first| {
+        self.ask("three voters", |first| {
             let raft = first.http.get("/v1/operator/raft/configuration")?;
             let voters = crate::http::list(&raft["Servers"]).iter().filter(|server| server["Voter"] == true).count();
-            wait::check(voters == 3, || raft.to_string())?;
-            let wanted = first.http.get("/v1/connect/intentions")?;
-            self.servers.iter().try_for_each(|server| {
-                let found = server.http.get("/v1/connect/intentions?stale")?;
-                wait::check(found == wanted, || format!("{} has {found}", server.name))
-            })
-        })
+            wait::check(voters == 3, || raft.to_string())
+        })?;
+        // A server stores that an entry is committed with a later one. Only then does it know it after a restart.
+        for _ in 0..2 {
+            self.write("PUT", "/v1/kv/settled", &Value::Null)?;
+            self.ask("three equal servers", |first| {
+                let wanted = first.http.get("/v1/kv/settled")?;
+                self.servers.iter().try_for_each(|server| {
+                    let found = server.http.get("/v1/kv/settled?stale")?;
+                    wait::check(found == wanted, || format!("{} has {found}", server.name))
+                })
+            })?;
+        }
+        Ok(())
     }
 }
