@@ -36,6 +36,9 @@ const WAIT: Duration = Duration::from_secs(50);
 const PATIENCE: Duration = Duration::from_micros(WAIT.as_micros() + WAIT.as_micros() / 16 + ANSWER.as_micros());
 /// 1 s: minimum time between two reads, so that a key that changes all the time does not keep a small board busy.
 const PAUSE: Duration = Duration::from_secs(1);
+/// 100 ms: time in which the application can react to a value by watching another key, as an OTA update does for each chunk.
+/// A read that had already begun would be cancelled with its connection, and the next one would need a handshake.
+const REACTION: Duration = Duration::from_millis(100);
 /// 10 s: time between two reads of an agent that polls.
 const POLL: Duration = Duration::from_secs(10);
 /// 15 s, plus a random time of up to 15 s: the wait after a failure, as in anti-entropy.
@@ -173,7 +176,7 @@ impl<'m> Watch<'m> {
         known.index = if index < known.index { 0 } else { index };
         self.news = known.told != Some(self.arriving);
         known.told = Some(self.arriving);
-        self.due = self.due.max(now);
+        self.due = self.due.max(if self.news { now + REACTION } else { now });
     }
 }
 
