@@ -198,6 +198,14 @@ impl<'m> Link<'m> {
         done
     }
 
+    /// Makes a refused registration a problem that the cluster shows, as [`Agent::mark_incomplete`] says.
+    ///
+    /// # Panics
+    /// As [`Link::command`].
+    pub fn mark_incomplete(&self) {
+        self.input(|agent, _| agent.mark_incomplete());
+    }
+
     /// Watches a second key, as [`Agent::watch_second`] says.
     ///
     /// # Errors

@@ -244,14 +244,18 @@ fn make(
 #[cfg(feature = "services")]
 #[inline(never)]
 fn register(link: Handle, registrations: &'static [u8]) {
-    let refuse = |name: &str, why: &str| log!(error, "settings: {} was refused: {}", name, why);
+    let refuse = |name: &str, why: &str| {
+        log!(error, "settings: {} was refused: {}", name, why);
+        link.mark_incomplete();
+    };
     register_all(registrations, |command| link.command(command), refuse);
 }
 
 #[cfg(not(feature = "services"))]
-fn register(_link: Handle, registrations: &'static [u8]) {
+fn register(link: Handle, registrations: &'static [u8]) {
     if !registrations.is_empty() {
         log!(error, "settings: this firmware was built without services of the settings; none is registered");
+        link.mark_incomplete();
     }
 }
 

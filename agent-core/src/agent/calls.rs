@@ -65,11 +65,13 @@ impl Agent<'_> {
                 })
             }
             StreamInput::Eof | StreamInput::Failed => {
+                let was_idle = self.session.is_free();
+                let arrival = self.session.on_end();
                 // A server closes the channel when the token is no longer valid. The next sync finds that out.
-                if self.session.is_encrypted && self.session.is_free() {
+                if self.session.is_encrypted && (was_idle || matches!(arrival, Arrival::Again)) {
                     self.sync.on_server_joined(now, &mut self.rng, self.pool.size());
                 }
-                self.session.on_end()
+                arrival
             }
         };
         match (input, self.session.stream) {
@@ -111,6 +113,7 @@ impl Agent<'_> {
                 let problem = self.explain_failure(failure);
                 if matches!(task, Task::Sync(_)) {
                     self.sync.set_problem(problem);
+                    self.note_problem(now, Some(problem));
                     warn!(
                         "the catalog is not up to date: the server {} {}",
                         crate::wire::ip::text(self.session.server.address.ip()).as_str(),

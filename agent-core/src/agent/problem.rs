@@ -14,10 +14,12 @@ pub(super) struct Problem {
     /// When `latest` becomes `current`, or when the tag is written again. [`Instant::END`]: there is nothing to do.
     pub(super) due: Instant,
     is_published: bool,
+    is_incomplete: bool,
 }
 
 impl Problem {
-    pub(super) const NONE: Self = Problem { current: None, latest: None, due: Instant::END, is_published: false };
+    pub(super) const NONE: Self =
+        Problem { current: None, latest: None, due: Instant::END, is_published: false, is_incomplete: false };
 }
 
 /// How long a problem must last before it counts, so that a restart of one server does not change the tags of all boards.
@@ -48,6 +50,12 @@ impl Agent<'_> {
         self.renew_problem_tag();
     }
 
+    /// Notes that a service or check that this agent should have was refused, and that nobody else sees that error. Until the
+    /// next start, [`Agent::sync_problem`] is [`SyncProblem::Incomplete`] unless there is another one.
+    pub fn mark_incomplete(&mut self) {
+        self.problem.is_incomplete = true;
+    }
+
     /// Writes the tag again, because the application has replaced all tags.
     pub(super) fn renew_problem_tag(&mut self) {
         if self.problem.current.is_some() && self.problem.due == Instant::END {
@@ -59,6 +67,7 @@ impl Agent<'_> {
     pub(super) fn note_problem(&mut self, now: Instant, problem: Option<SyncProblem>) {
         let problem = match problem {
             Some(SyncProblem::Denied) if self.node.token.is_empty() => Some(SyncProblem::NoToken),
+            None if self.problem.is_incomplete => Some(SyncProblem::Incomplete),
             other => other,
         };
         if problem != self.problem.latest {

@@ -21,6 +21,8 @@ pub enum SyncProblem {
     NoChannel,
     /// The servers reject a registration for another reason, such as a name that a node with another ID has.
     Rejected,
+    /// The agent itself has refused a service or check of its settings or firmware, for example for lack of memory.
+    Incomplete,
 }
 
 impl SyncProblem {
@@ -36,6 +38,7 @@ impl SyncProblem {
         Self::Denied,
         Self::NoChannel,
         Self::Rejected,
+        Self::Incomplete,
     ];
 
     /// The value of the gossip tag. The meaning of a value never changes.
@@ -48,6 +51,7 @@ impl SyncProblem {
             SyncProblem::Denied => "denied",
             SyncProblem::NoChannel => "no-channel",
             SyncProblem::Rejected => "rejected",
+            SyncProblem::Incomplete => "incomplete",
         }
     }
 

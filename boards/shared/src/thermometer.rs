@@ -180,6 +180,7 @@ fn begin<M: Memory, F: NorFlash>(
     metered::begin(lictor);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         log!(error, "the service was refused");
+        lictor.mark_incomplete();
     }
     #[cfg(feature = "tls")]
     if let Some(tls) = &start.tls {

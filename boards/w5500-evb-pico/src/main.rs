@@ -203,6 +203,7 @@ async fn main(spawner: Spawner) {
     lictor.use_channel(Some(&entropy), more.require_channel);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         defmt::error!("the service was refused");
+        lictor.mark_incomplete();
     }
     if let Some(store) = store {
         spawner.spawn(save(store, lictor).expect("started once"));

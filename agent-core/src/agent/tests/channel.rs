@@ -222,6 +222,26 @@ fn calls_and_a_watch_have_a_channel_each_and_reveal_nothing() {
 }
 
 #[test]
+fn slow_reads_of_one_key_after_another_share_a_handshake() {
+    let mut site = Site::new(ChannelMode::Required, TOKEN).with(1, true, Manner::Serves);
+    (site.world.server.entry, site.world.server.index) = (Some(("chunk".into(), 3)), 3);
+    site.run(5);
+    for (number, key) in ["a", "b", "c"].into_iter().enumerate() {
+        site.world.agent.command(site.world.now, Command::Watch { key }).unwrap();
+        site.world.now += secs(2);
+        while site.world.watched.len() == number {
+            assert!(site.world.now < Instant::ZERO + secs(30), "{key} is never read");
+            site.world.now += Duration::from_millis(40);
+            site.world.agent.handle_timeout(site.world.now);
+            site.pump();
+        }
+        site.world.agent.handle_timeout(site.world.now);
+        site.pump();
+    }
+    assert_eq!(site.dialled.len(), 2);
+}
+
+#[test]
 fn a_board_that_requires_the_channel_never_sends_plain_text() {
     use Refusal::{NotEnabled, NotReady, UnknownToken, UnknownVersion};
     for (has_tag, manner, problem) in [
@@ -358,6 +378,15 @@ fn the_tag_names_what_the_servers_answer() {
         site.run(125);
         assert!(site.is_registered() && site.problem().is_none(), "{error}");
     }
+}
+
+#[test]
+fn a_service_that_the_agent_itself_has_refused_is_a_problem() {
+    let mut site = Site::new(ChannelMode::Required, TOKEN).with(1, true, Manner::Serves);
+    site.world.agent.mark_incomplete();
+    site.run(5);
+    assert!(site.is_registered());
+    assert_eq!(site.problem(), Some(SyncProblem::Incomplete));
 }
 
 #[test]

@@ -40,10 +40,10 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
             "the servers require TLS. On Lictor's servers, enable `board_channel` and provision it with `lictor device \
              provision -cluster=DIR`. Consul's servers need a board with a TLS certificate"
         }
-        Some(SyncProblem::NoToken) => "it has no ACL token. Provision it with one: see `lictor device provision -h`",
+        Some(SyncProblem::NoToken) => "it has no ACL token. Provision it with `lictor device provision -cluster=DIR`",
         Some(SyncProblem::TokenRefused) => {
-            "the servers refuse its ACL token. The token was deleted, has expired, or lacks the role lictor-board: \
-             provision it with a new one"
+            "the servers refuse its ACL token. The token was deleted, has expired, or lacks the role lictor-board. \
+             `lictor device admit` adds the role, and `lictor device provision -cluster=DIR` makes a new token"
         }
         Some(SyncProblem::Denied) => {
             "its ACL token lacks a permission. Grant it node:write for its node and service:write for its services: see \
@@ -56,6 +56,10 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
         Some(SyncProblem::Rejected) => {
             "the servers reject its registration. Its log has their error. Another node may have its name or ID: see \
              `lictor device remove -h`"
+        }
+        Some(SyncProblem::Incomplete) => {
+            "its firmware has refused a service or check. It has no room for it, or lacks a feature: read its log, and \
+             remove services or checks from its settings"
         }
         _ => {
             // The value comes from a peer, and the text is printed on terminals.
