@@ -33,6 +33,7 @@ pub fn follows_the_manual() -> Result<()> {
     a_failure_leaves_nothing(&cluster)?;
     an_existing_token_gets_the_role(&cluster)?;
     a_board_is_removed(&cluster)?;
+    deleted_rights_are_restored(&cluster)?;
     a_device_reports(&cluster, port)?;
     cluster.servers[0].set(&json!({ "lictor": { "devices": devices, "board_channel": false } }))?;
     cluster.restart()?;
@@ -157,6 +158,21 @@ fn a_board_is_removed(cluster: &SecureCluster) -> Result<()> {
     refuses(remove("north"), "There is no device north")?;
     refuses(remove("server-1"), "There is no device server-1")?;
     cluster.provision("north", &[]).map(drop)
+}
+
+fn deleted_rights_are_restored(cluster: &SecureCluster) -> Result<()> {
+    refuses(cluster.provision("hot", &["-keep-token"]), "there is no token to keep")?;
+    let secret = token(&cluster.provision("hot", &[])?)?;
+    let lose = |kind: &str, name: &str| cluster.manage(&["acl", kind, "delete", &format!("-name={name}")]);
+    lose("policy", "lictor-board-hot")?;
+    lose("role", "lictor-board")?;
+    wait::check(token(&cluster.provision("hot", &[])?)? == secret, || "the board has lost its token".into())?;
+    let own = cluster.servers[0].http.send("GET", "/v1/acl/token/self", &secret, "")?.body_mut().read_to_string()?;
+    wait::check(own.contains("\"lictor-board-hot\"") && own.contains("\"lictor-board\""), || {
+        "a link is missing".into()
+    })?;
+    lose("policy", "lictor-board-hot")?;
+    says(cluster.run(&["device", "remove", "-cluster=cluster", "hot"]), "and deleted its token")
 }
 
 fn token(image: &[u8]) -> Result<String> {

@@ -1,6 +1,6 @@
 //! The ACL objects of boards: one policy for each board, its token, and the role that makes a token a key of the channel.
 //!
-//! The tokens of a board are those that have both its policy and the role.
+//! A token of a board has its policy, the role and its description. It is still found if one of the three was lost.
 
 use agent_core::wire::channel::ROLE;
 use serde_json::{Value, json};
@@ -32,8 +32,13 @@ impl BoardAcls {
 
     /// Returns the accessor IDs of a board's tokens, the newest first.
     pub fn tokens_of(&self, board: &str) -> Vec<String> {
-        let Some(policy) = self.policy(board) else { return Vec::new() };
-        let is_own = |token: &&Value| links(token, "Policies").any(|link| link["ID"] == policy) && has_role(token);
+        let (policy, description) = (self.policy(board), description(board));
+        let is_own = |token: &&Value| {
+            let has_policy = links(token, "Policies").any(|link| link["ID"].as_str() == policy);
+            let is_described = text(token, "Description").eq_ignore_ascii_case(&description);
+            let has_no_other = links(token, "Policies").next().is_none();
+            has_policy && has_role(token) || is_described && (has_policy || has_no_other)
+        };
         let mut own: Vec<&Value> = self.tokens.iter().filter(is_own).collect();
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
         own.into_iter().map(|token| text(token, "AccessorID").to_owned()).collect()
@@ -64,6 +69,11 @@ pub fn policy_name(board: &str) -> String {
         _ => format!("_{byte:02x}"),
     };
     format!("{ROLE}-{}", board.to_ascii_lowercase().bytes().map(escape).collect::<String>())
+}
+
+/// Returns the description of a board's policy and token.
+pub fn description(board: &str) -> String {
+    format!("board {board}")
 }
 
 /// Whether a token is a key of the channel.
@@ -127,5 +137,11 @@ mod tests {
         };
         assert_eq!(acls.tokens_of("Oven"), ["new", "old"]);
         assert!(acls.tokens_of("hall").is_empty());
+        // Somebody has deleted the role, the policy, or both. The last token was made by hand, with a policy of its own.
+        let described =
+            |id: &str, policies: Value| json!({ "AccessorID": id, "Description": "board oven", "Policies": policies });
+        let tokens = [("a", json!([{ "ID": "p" }])), ("b", Value::Null), ("c", json!([{ "ID": "q" }]))];
+        let acls = BoardAcls { tokens: tokens.map(|(id, policies)| described(id, policies)).into(), ..acls };
+        assert_eq!(acls.tokens_of("oven"), ["a", "b"]);
     }
 }

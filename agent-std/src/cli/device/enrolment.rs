@@ -40,8 +40,8 @@ enum Existing {
 struct Plan {
     name: String,
     secret: String,
-    /// Whether the token is still to be created.
-    is_new: bool,
+    /// The token that the board keeps. `None`: a new one is to be created.
+    kept: Option<Value>,
     /// The accessor IDs of the tokens that the new one replaces. `None`: no board is replaced.
     replaces: Option<Vec<String>>,
 }
@@ -101,6 +101,13 @@ impl Enrolment {
             let plan = enrolment.plan_one(board, existing).map_err(|why| board.error(&why))?;
             enrolment.plans.push(plan);
         }
+        // In a table, new boards may stand beside those that keep their tokens.
+        if existing == Existing::KeepToken && enrolment.plans.iter().all(|plan| plan.kept.is_none()) {
+            return Err(
+                "-keep-token: there is no token to keep. Check the name, or leave the flag out for a new board"
+                    .to_owned(),
+            );
+        }
         let gossip_keys = cluster_settings::gossip_keys(&enrolment.admin)?;
         for (board, plan) in boards.iter_mut().zip(&enrolment.plans) {
             (board.keys, board.token) = (gossip_keys.clone(), plan.secret.clone());
@@ -121,14 +128,19 @@ impl Enrolment {
         for (number, image) in images.iter().enumerate() {
             let name = self.plans[number].name.clone();
             let rules = self.rules(&name, image)?;
-            let policy = self.write_policy(&name, rules, self.plans[number].is_new);
+            let policy = self.write_policy(&name, rules, self.plans[number].kept.is_none());
             let policy = policy.map_err(|error| format!("Error writing the policy of {name}: {error}"))?;
-            let Plan { secret, is_new: true, .. } = &self.plans[number] else { continue };
+            let Plan { secret, kept, .. } = &self.plans[number];
+            if let Some(token) = kept {
+                self.repair(token, &policy, &role)
+                    .map_err(|error| format!("Error writing the token of {name}: {error}"))?;
+                continue;
+            }
             // With an ID of our own, the token can also be deleted if the answer gets lost.
             let accessor = uuid();
             self.undo.push(Undo::Delete(token_path(&accessor)));
             let token = json!({
-                "AccessorID": accessor, "SecretID": secret, "Description": format!("board {name}"),
+                "AccessorID": accessor, "SecretID": secret, "Description": board_acls::description(&name),
                 "Policies": [{ "ID": policy }], "Roles": [{ "ID": role }],
             });
             let created = self.admin.put("/v1/acl/token", &token);
@@ -156,8 +168,8 @@ impl Enrolment {
     /// # Errors
     /// A request has failed. The new settings are valid.
     pub fn finish(self, context: &mut Context<'_>) -> Result<(), String> {
-        for Plan { name, is_new, replaces, .. } in &self.plans {
-            context.say(&match is_new {
+        for Plan { name, kept, replaces, .. } in &self.plans {
+            context.say(&match kept.is_none() {
                 true => format!("Created the token of {name}, with the policy {}", board_acls::policy_name(name)),
                 false => format!("{name} keeps its token"),
             });
@@ -193,8 +205,9 @@ impl Enrolment {
 
     fn plan_one(&self, board: &Board, existing: Existing) -> Result<Plan, String> {
         let name = board.input.name.trim().to_owned();
+        self.check_conflicts(&name, board)?;
         let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
-        let new = |replaces| Plan { name: name.clone(), secret: uuid(), is_new: true, replaces };
+        let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces };
         match owner {
             Some(Owner::Machine) => return Err(format!("{name} is the name of a machine: choose another one")),
             Some(Owner::SleepingDevice) => {
@@ -215,7 +228,7 @@ impl Enrolment {
                 return Err(format!("the token of {name} cannot be read: that needs acl = \"write\""));
             }
             if existing == Existing::KeepToken || previous.as_ref().is_some_and(|previous| previous.token == secret) {
-                return Ok(Plan { name, secret: secret.to_owned(), is_new: false, replaces: None });
+                return Ok(Plan { name, secret: secret.to_owned(), kept: Some(token.clone()), replaces: None });
             }
         }
         Err(match tokens.is_empty() {
@@ -228,6 +241,36 @@ impl Enrolment {
                  Pass -keep-token if these are new settings for the same board"
             ),
         })
+    }
+
+    /// Links a board's token to its policy and the role again, if it has lost one of them.
+    fn repair(&self, token: &Value, policy: &str, role: &str) -> Result<(), ClientError> {
+        let mut repaired = token.clone();
+        for (field, id) in [("Policies", policy), ("Roles", role)] {
+            if board_acls::links(token, field).all(|link| link["ID"] != id) {
+                repaired[field] = board_acls::links(token, field).cloned().chain([json!({ "ID": id })]).collect();
+            }
+        }
+        if repaired == *token {
+            return Ok(());
+        }
+        self.admin.put(&token_path(text(token, "AccessorID")), &repaired).map(drop)
+    }
+
+    /// Refuses a node ID or an address that another member has.
+    fn check_conflicts(&self, name: &str, board: &Board) -> Result<(), String> {
+        let id = board.input.node_id.trim();
+        for other in self.nodes.members.iter().filter(|other| !other.name.eq_ignore_ascii_case(name)) {
+            if !id.is_empty() && other.tag("id").eq_ignore_ascii_case(id) {
+                return Err(format!("node_id is that of the member {}: remove it, or choose another one", other.name));
+            }
+            if other.is_alive()
+                && board.input.advertise.is_some_and(|own| (other.addr, other.port) == ((*own.ip()).into(), own.port()))
+            {
+                return Err(format!("advertise is the address of the member {}: choose another one", other.name));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the rules for the firmware, and for everything in the settings.
@@ -259,7 +302,7 @@ impl Enrolment {
         let Some(id) = self.acls.policy(name) else {
             let policy = json!({
                 "Name": board_acls::policy_name(name),
-                "Description": format!("board {name}"),
+                "Description": board_acls::description(name),
                 "Rules": policy::extend("", &rules),
             });
             let id = text(&self.admin.put("/v1/acl/policy", &policy)?, "ID").to_owned();

@@ -3,6 +3,7 @@
 use agent_base::url::escape_path;
 use agent_devices::{DEVICE, KEYS};
 use agent_embedded::report::BOARD;
+use agent_rpc::listing::registration::UNREGISTERED;
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -20,9 +21,9 @@ pub enum Owner {
     Machine,
     /// A device that reports to a gateway.
     SleepingDevice,
-    /// A board that has registered.
+    /// A board, also one that has never registered.
     Board,
-    /// A member or node that does not say what it is, such as a board that cannot register.
+    /// A member or node that does not say what it is.
     Unknown,
 }
 
@@ -60,7 +61,7 @@ impl Nodes {
             Some(Owner::Machine)
         } else if has_meta(DEVICE) || self.records.iter().any(has_record) {
             Some(Owner::SleepingDevice)
-        } else if has_meta(BOARD) {
+        } else if has_meta(BOARD) || has_meta(UNREGISTERED) {
             Some(Owner::Board)
         } else {
             (member.is_some() || node.is_some()).then_some(Owner::Unknown)
@@ -109,13 +110,18 @@ mod tests {
         let nodes = Nodes {
             members: serde_json::from_value(json!([member("web", "1"), member("oven", "0"), member("mute", "0")]))
                 .unwrap(),
-            catalog: vec![node("off", AGENT_META), node("lamp", DEVICE), node("oven", BOARD)],
+            catalog: vec![
+                node("off", AGENT_META),
+                node("lamp", DEVICE),
+                node("oven", BOARD),
+                node("new", UNREGISTERED),
+            ],
             records: vec![format!("{KEYS}door")],
         };
         for (names, owner) in [
             (["Web", "off"], Some(Owner::Machine)),
             (["lamp", "Door"], Some(Owner::SleepingDevice)),
-            (["oven", "OVEN"], Some(Owner::Board)),
+            (["new", "OVEN"], Some(Owner::Board)),
             (["mute", "Mute"], Some(Owner::Unknown)),
             (["free", "doo"], None),
         ] {

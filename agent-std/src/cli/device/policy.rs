@@ -83,18 +83,12 @@ impl Rule {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let node = single(&flags::values(matches, "args"), "Missing NODE argument")?;
     let (mut services, mut keys) = (flags::values(matches, "service"), flags::values(matches, "key"));
-    // A name with capital letters needs the right in lower case, too.
-    for folded in services.iter().map(|name| fold(name).into_owned()).collect::<Vec<_>>() {
-        if !services.contains(&folded) {
-            services.push(folded);
-        }
-    }
     let prefix = flags::value(matches, "prefix");
     if flags::is_on(matches, "gateway") {
         if !keys.is_empty() {
             return Err(Failure::Usage("-key is for boards: leave it out with -gateway.".to_owned()));
         }
-        gateway(context, &node, prefix.unwrap_or_default(), &services);
+        gateway(context, &node, prefix.unwrap_or_default(), &with_lower_case(&services));
         return Ok(());
     }
     if prefix.is_some() {
@@ -128,11 +122,18 @@ pub(super) fn board_rules(node: &str, needs: Needs) -> [(&'static str, Vec<Rule>
             "The board registers itself with its checks, and says how far away it is.",
             vec![Rule::new("node", node, "write")],
         ),
-        ("Its services.", each("service", needs.services, "write")),
+        ("Its services.", each("service", with_lower_case(&needs.services), "write")),
         ("What it watches.", each("key", needs.keys, "read")),
         ("Its updates.", updates),
         ("What its DNS finds.", vec![Rule::new("node_prefix", "", "read"), Rule::new("service_prefix", "", "read")]),
     ]
+}
+
+/// Returns the names of services, each once. One with capital letters needs the right in lower case, too.
+fn with_lower_case(services: &[String]) -> Vec<String> {
+    let mut seen = HashSet::new();
+    let spellings = services.iter().flat_map(|name| [name.clone(), fold(name).into_owned()]);
+    spellings.filter(|name| seen.insert(name.clone())).collect()
 }
 
 /// Appends rules to the text of a policy, except those for names that it has a rule for.
@@ -236,6 +237,15 @@ mod tests {
         }
         let ran = run_with(Product::Lictor, &["device", "policy"], &[], "");
         assert_eq!((ran.code, ran.err.as_str()), (1, "Missing NODE argument\n"));
+    }
+
+    #[test]
+    fn a_service_with_capital_letters_can_be_written() {
+        let needs = Needs { services: vec!["Web".to_owned()], keys: Vec::new(), firmware: None };
+        let rules: Vec<_> = board_rules("oven", needs).into_iter().flat_map(|(_, rules)| rules).collect();
+        let policies = vec![Arc::new(Rules::parse(&extend("", &rules), 0).unwrap())];
+        let board = RuleAuthorizer::new(&TokenRules { policies, ..<_>::default() }, "dc1", AclDefault::Deny);
+        assert!(board.allows(Access::Write, Resource::Service("Web")));
     }
 
     #[test]

@@ -9,6 +9,11 @@ use agent_config::{
 use agent_embedded::registration::{Check, Kind, Registration, Service};
 use serde_json::{Value, json};
 
+/// The IDs of the service and the check that only servers write.
+const RESERVED: [&str; 2] = ["consul", agent_base::model::SERF_HEALTH];
+/// Number of services and of checks that most firmware in `boards/` has room for, beside its own.
+const ROOM: (usize, usize) = (3, 5);
+
 /// Encodes `services` and `checks` into `out`, and returns the bytes.
 ///
 /// # Errors
@@ -21,6 +26,7 @@ pub fn registrations(services: Value, checks: Value, out: &mut [u8]) -> Result<&
     // A later definition would replace an earlier one with the same ID.
     let mut ids = HashSet::new();
     let mut claim = |kind: &'static str, id: &str| match ids.insert((kind, id.to_owned())) {
+        true if RESERVED.contains(&id) => Err(format!("the ID {id:?} is reserved for servers: choose another one")),
         true => Ok(()),
         false => Err(format!("two {kind} have the ID {id:?}: give each an \"id\" of its own")),
     };
@@ -40,6 +46,25 @@ pub fn registrations(services: Value, checks: Value, out: &mut [u8]) -> Result<&
     }
     let len = all - rest.len();
     Ok(&out[..len])
+}
+
+/// Returns a warning if encoded registrations are more than the firmware in `boards/` has room for.
+pub fn crowded(mut encoded: &[u8]) -> Option<String> {
+    let (mut services, mut checks) = (0, 0);
+    while let Some((registration, rest)) = Registration::decode(encoded) {
+        match registration {
+            Registration::Service(service) => (services, checks) = (services + 1, checks + service.checks.len()),
+            Registration::Check(_) => checks += 1,
+        }
+        encoded = rest;
+    }
+    (services > ROOM.0 || checks > ROOM.1).then(|| {
+        format!(
+            "Warning: the settings have {services} services and {checks} checks. Beside its own, most firmware in boards/ has \
+             room for {} and {}",
+            ROOM.0, ROOM.1
+        )
+    })
 }
 
 fn encode<'o>(registration: Registration<'_>, out: &'o mut [u8]) -> Result<&'o mut [u8], String> {

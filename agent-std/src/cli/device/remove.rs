@@ -67,10 +67,10 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
         Err(error) => return Err(board_acls::unreadable(&error, context.product.command()).into()),
     };
     let policy = acls.as_ref().and_then(|acls| acls.policy(name));
-    if owner != Some(Owner::Board) && policy.is_none() {
+    let tokens = acls.as_ref().map_or(Vec::new(), |acls| acls.tokens_of(name));
+    if owner != Some(Owner::Board) && policy.is_none() && tokens.is_empty() {
         return Err(missing().into());
     }
-    let tokens = acls.as_ref().map_or(Vec::new(), |acls| acls.tokens_of(name));
     for accessor in &tokens {
         admin.delete(&token_path(accessor)).map_err(|error| format!("Error deleting the token of {name}: {error}"))?;
     }
@@ -83,7 +83,7 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
         admin.delete(&policy_path(id)).map_err(|error| format!("Error deleting the policy of {name}: {error}"))?;
     }
     context.say(&format!("Removed board: {name}{}", if tokens.is_empty() { "" } else { ", and deleted its token" }));
-    if acls.is_some() && policy.is_none() {
+    if acls.is_some() && policy.is_none() && tokens.is_empty() {
         context.complain(&format!(
             "Warning: `device provision -cluster` did not create the token of {name}. If it has one, delete it yourself"
         ));

@@ -17,7 +17,7 @@ use super::{registrations::registrations, rules};
 #[serde(deny_unknown_fields, default)]
 pub struct Input {
     pub name: String,
-    node_id: String,
+    pub node_id: String,
     pub datacenter: Option<String>,
     network: Value,
     pub advertise: Option<SocketAddrV4>,
