@@ -88,7 +88,11 @@ pub fn acl_enable_names_the_calls() -> Result<()> {
     let _web = Service::start(&server, Proxy::Agent, plan)?;
     mesh::intend(&server, "", "web", "allow", "cache")?;
     wait::until("the sidecar", SETTLE_TIMEOUT, || server.shows_service(&server.name, "Web-sidecar-proxy"))?;
-    run(&server, folder.path(), "acl enable")?;
+    let proxy = json!({"Name": "out", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "ext"}});
+    mesh::ask(&server, "PUT", "/v1/agent/service/register", "", &proxy)?;
+    wait::until("the proxy", SETTLE_TIMEOUT, || server.shows_service(&server.name, "out"))?;
+    let said = run(&server, folder.path(), "acl enable")?;
+    check(said.contains("So first give a token to each other program") && !said.contains("Nothing is"), || said)?;
     let said = run(&server, folder.path(), "acl enable")?;
     let commands: Vec<&str> =
         said.lines().filter_map(|line| line.split_once("intention create ")).map(|it| it.1).collect();
@@ -101,7 +105,9 @@ pub fn acl_enable_names_the_calls() -> Result<()> {
         token.trim(),
         &Value::Null,
     )?;
-    check(text(&policy, "Rules").contains("service \"web\""), || policy.to_string())
+    check(["service \"web\"", "service \"ext\""].iter().all(|rule| text(&policy, "Rules").contains(rule)), || {
+        policy.to_string()
+    })
 }
 
 /// A server with an authority that Lictor does not have starts without the mesh, and `status` says so.

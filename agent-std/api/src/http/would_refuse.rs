@@ -51,7 +51,9 @@ impl Authorizer for Noting {
     fn allows(&self, access: Access, resource: Resource<'_>) -> bool {
         // Reads of nodes and services are not refused, but their answers get shorter. A list asks about each row.
         let is_listed = access == Access::Read && matches!(resource, Resource::Node(_) | Resource::Service(_));
-        if !is_listed && self.may.is_by_default(access, resource) {
+        // With this read, `acl enable` finds out the default policy.
+        let is_probe = matches!(resource, Resource::Key(WOULD_REFUSE));
+        if !is_listed && !is_probe && self.may.is_by_default(access, resource) {
             self.note(spelled(access, resource));
         }
         self.may.allows(access, resource)

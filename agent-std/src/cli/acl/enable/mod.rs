@@ -142,7 +142,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
     if !new.is_empty() || !waiting.is_empty() {
-        return hand_out(context, &new, &waiting);
+        return hand_out(context, &api, &new, &waiting);
     }
     if allows { deny(context, &api, &folder, &members, &machines) } else { done(context, &api, &folder, &machines) }
 }
@@ -267,8 +267,9 @@ fn allows_by_default(api: &Api) -> Result<bool, String> {
 }
 
 /// Step 2: each agent gets its tokens.
-fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member]) -> Outcome {
-    context.say("Step 2 of 3: each agent gets its own tokens. Nothing is refused.\n");
+fn hand_out(context: &mut Context<'_>, api: &Api, new: &[&Machine], waiting: &[&Member]) -> Outcome {
+    let refused = if mesh::is_on(api) { mesh::UNREGISTERED } else { "Nothing is refused.\n" };
+    context.say(&format!("Step 2 of 3: each agent gets its own tokens. {refused}"));
     let (servers, clients): (Vec<&Machine>, Vec<&Machine>) = new.iter().copied().partition(|machine| machine.is_server);
     if !servers.is_empty() {
         let command = format!("run `{} reload` on these servers", context.product.command());

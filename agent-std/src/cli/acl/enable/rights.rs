@@ -97,8 +97,11 @@ fn registered(api: &Api, name: &str) -> Result<BTreeSet<String>, String> {
     let node = api
         .read(&path("/v1/catalog/node", name), &[])
         .map_err(|error| format!("Error reading the services of {name}: {error}"))?;
-    let services = node["Services"].as_object().into_iter().flatten().map(|(_, service)| text(service, "Service"));
-    let mut rules: BTreeSet<String> = services.filter(|service| *service != "consul").flat_map(writes).collect();
+    let services = node["Services"].as_object().into_iter().flatten();
+    // A proxy also needs the certificate of its destination, which may be registered elsewhere, or not at all.
+    let names =
+        services.flat_map(|(_, service)| [text(service, "Service"), text(&service["Proxy"], "DestinationServiceName")]);
+    let mut rules: BTreeSet<String> = names.filter(|name| !["", "consul"].contains(name)).flat_map(writes).collect();
     // The agent itself writes the check `serfHealth`.
     if checks.iter().any(|check| text(check, "ServiceID").is_empty() && text(check, "CheckID") != "serfHealth") {
         rules.insert(rule("node", name, "write"));
