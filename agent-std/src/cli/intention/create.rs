@@ -51,15 +51,20 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let args = flags::values(matches, "args");
     let intentions = if flags::is_on(matches, "file") {
-        if allow || deny || !meta.is_empty() {
-            context.hint("-allow, -deny and -meta have no effect on files, which have the fields Action and Meta");
-        }
         let flag = [("allow", allow), ("deny", deny)].into_iter().find_map(|(flag, is_on)| is_on.then_some(flag));
-        let read = |file: &String| match (from_file(context, file)?, flag) {
-            (Intention { action, .. }, Some(flag)) if action != flag => {
-                Err(format!("{file}: its Action is {action:?}, which contradicts -{flag}"))
+        let read = |file: &String| {
+            let mut intention = from_file(context, file)?;
+            match (intention.action.as_str(), flag) {
+                ("", Some(flag)) => flag.clone_into(&mut intention.action),
+                (action, Some(flag)) if action != flag => {
+                    return Err(format!("{file}: its Action is {action:?}, which contradicts -{flag}"));
+                }
+                _ => {}
             }
-            (intention, _) => Ok(intention),
+            if !meta.is_empty() {
+                intention.meta.get_or_insert_default().extend(meta.iter().cloned());
+            }
+            Ok(intention)
         };
         args.iter().map(read).collect()
     } else {
@@ -160,7 +165,12 @@ fn parse(bytes: &[u8]) -> Result<Intention, String> {
             ));
         }
     }
-    serde_json::from_value(fields.into()).map_err(|error| error.to_string())
+    let intention: Intention = serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
+    // As an argument, this means a namespace and a name. Here, it would be a name that no service has.
+    if let Some(name) = [&intention.source_name, &intention.destination_name].iter().find(|name| name.contains('/')) {
+        return Err(format!("{name:?} is not the name of a service: leave out the namespace and the slash"));
+    }
+    Ok(intention)
 }
 
 /// Returns why a new intention does less than people expect, if that is certain.
