@@ -1,19 +1,19 @@
 //! Judges callers by the intentions: when they connect, whenever intentions change, and at an interval.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use agent_base::url::escape_query;
-use agent_rpc::tls::mesh::ServiceId;
+use agent_rpc::{acl::NOT_FOUND, tls::mesh::ServiceId};
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::{
     sync::{Notify, Semaphore, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -46,6 +46,8 @@ struct Caller {
     id: ServiceId,
     /// Each connection has a receiver, and ends when this is dropped.
     connections: watch::Sender<()>,
+    /// When the agent was asked for its last judgement.
+    judged: Option<Instant>,
 }
 
 /// The permission of a connection.
@@ -83,7 +85,7 @@ impl Callers {
             if !open.contains_key(&caller.uri) {
                 open.retain(|_, caller| !caller.connections.is_closed());
             }
-            let new = || Caller { id: caller.clone(), connections: watch::Sender::default() };
+            let new = || Caller { id: caller.clone(), connections: watch::Sender::default(), judged: None };
             Admission(open.entry(caller.uri.clone()).or_insert_with(new).connections.subscribe())
         };
         self.admitted.notify_one();
@@ -100,10 +102,10 @@ impl Callers {
         let judge = async {
             changed.notified().await;
             loop {
-                let (mut pauses, mut judged) = (PAUSES.iter(), HashSet::new());
+                let (mut pauses, change) = (PAUSES.iter(), Instant::now());
                 loop {
                     let pause = pauses.next();
-                    self.judge_again(proxy, &mut judged, pause.is_none()).await;
+                    self.judge_again(proxy, change, pause.is_none()).await;
                     let Some(pause) = pause else { break changed.notified().await };
                     if timeout(*pause, changed.notified()).await.is_ok() {
                         break;
@@ -167,18 +169,14 @@ impl Callers {
         }
     }
 
-    /// Closes the connections of denied callers. In the last round, also of those that could not be judged in any.
-    /// `judged` has the others.
-    async fn judge_again(&self, proxy: &Proxy, judged: &mut HashSet<ServiceId>, is_last: bool) {
+    /// Closes the connections of denied callers. In the last round, also of those that have not been judged since `change`.
+    async fn judge_again(&self, proxy: &Proxy, change: Instant, is_last: bool) {
         for caller in self.open_callers() {
+            let is_judged = || self.open().get(&caller.uri).is_some_and(|caller| caller.judged >= Some(change));
             let why = match self.judge(proxy, &caller).await {
                 Ok(Judgement { authorized: false, reason }) => reason,
-                Ok(_) => {
-                    judged.insert(caller);
-                    continue;
-                }
-                Err(error) if is_last && !judged.contains(&caller) => format!("it cannot be judged: {error}"),
-                Err(_) => continue,
+                Err(error) if is_last && !is_judged() => format!("it cannot be judged: {error}"),
+                Ok(_) | Err(_) => continue,
             };
             self.close(proxy, &caller, &why);
         }
@@ -204,7 +202,19 @@ impl Callers {
     async fn judge(&self, proxy: &Proxy, caller: &ServiceId) -> Result<Judgement, ApiError> {
         let _turn = self.questions.acquire().await;
         let body = json!({"Target": proxy.service, "ClientCertURI": caller.uri, "ClientCertSerial": caller.serial});
-        proxy.api.json(&Request::with_body(Method::POST, "/v1/agent/connect/authorize", &body)).await
+        let asked = Instant::now();
+        let judgement =
+            match proxy.api.json(&Request::with_body(Method::POST, "/v1/agent/connect/authorize", &body)).await {
+                // With a deleted token, the proxy would never see a denial. Other refusals may end when the agent has joined.
+                Err(ApiError::Status(403, text)) if text.ends_with(NOT_FOUND) => {
+                    Judgement { authorized: false, reason: "the token of this proxy does not exist".to_owned() }
+                }
+                answer => answer?,
+            };
+        if let Some(caller) = self.open().get_mut(&caller.uri) {
+            caller.judged = caller.judged.max(Some(asked));
+        }
+        Ok(judgement)
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Caller>> {

@@ -30,6 +30,8 @@ pub struct State {
     pub denied: &'static str,
     /// Whether `authorize` fails.
     pub is_broken: bool,
+    /// Whether `authorize` does not know the proxy's token.
+    pub is_token_deleted: bool,
     /// The ports of the instances of each service.
     pub instances: Vec<u16>,
 }
@@ -44,6 +46,7 @@ impl MockAgent {
             is_consul: false,
             denied: "nobody",
             is_broken: false,
+            is_token_deleted: false,
             instances: Vec::new(),
         };
         Arc::new(MockAgent { state: watch::Sender::new(state), asked: Mutex::default() })
@@ -85,6 +88,9 @@ impl MockAgent {
                 json!({"CertPEM": chain, "PrivateKeyPEM": key})
             }
             ["agent", "connect", "authorize"] if state.is_broken => return head.status(500).body("no".into()).unwrap(),
+            ["agent", "connect", "authorize"] if state.is_token_deleted => {
+                return head.status(403).body("ACL not found".into()).unwrap();
+            }
             ["agent", "connect", "authorize"] => {
                 let question: Value = serde_json::from_slice(&request.body).unwrap();
                 let is_denied = question["ClientCertURI"].as_str().unwrap().ends_with(state.denied);

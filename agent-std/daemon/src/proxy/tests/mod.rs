@@ -178,6 +178,26 @@ async fn open_connections_end_if_they_cannot_be_judged_after_a_change() {
 }
 
 #[tokio::test]
+async fn a_connection_that_was_judged_after_a_change_outlives_the_agent() {
+    let pair = Pair::start(|_| {}).await;
+    pair.has_read_all().await;
+    let mut call = pair.call().await;
+    // The agent stops during the rounds that follow the proxy's first read. These last 5.2 s.
+    pair.agent.change_silently(|state| state.is_broken = true);
+    let failed = pair.agent.count("/authorize");
+    until(async || pair.agent.count("/authorize") >= failed + 10).await;
+    works(&mut call).await;
+}
+
+#[tokio::test]
+async fn open_connections_end_with_the_token_of_the_proxy() {
+    let pair = Pair::start(|_| {}).await;
+    let mut call = pair.call().await;
+    pair.agent.change_silently(|state| state.is_token_deleted = true);
+    ends(&mut call.1).await;
+}
+
+#[tokio::test]
 async fn instances_that_refuse_or_are_silent_are_passed_over() {
     let (closed, silent) = (free_address(), TcpListener::bind((LOOPBACK, 0)).await.unwrap());
     let pair = Pair::start(|state| state.instances.extend([closed.port; 5])).await;
