@@ -86,6 +86,12 @@ impl Identity {
         }
     }
 
+    /// Waits until the agent refuses the leaf to this token, or until it no longer does.
+    pub async fn until_refused_is(&self, is_refused: bool) {
+        // The sender is a part of `self`, so this cannot fail.
+        let _ = self.state.subscribe().wait_for(|state| state.refusal.is_some() == is_refused).await;
+    }
+
     /// Returns the TLS for a handshake. Timers stand still while a machine sleeps, and clocks are set. So this looks at
     /// the wall clock, and replaces an invalid leaf first, once for all connections that wait.
     ///

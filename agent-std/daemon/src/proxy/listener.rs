@@ -26,13 +26,7 @@ pub(super) async fn run(proxy: Arc<Proxy>, address: Address, mut routes: watch::
         // The sidecar's check must not pass before callers can be served.
         proxy.identity.loaded().await;
     }
-    let mut retry = Retry::new(format!("{}: cannot listen on {address} for {route}", proxy.service));
-    let listener = loop {
-        match bind(&address).await {
-            Ok(listener) => break listener,
-            Err(error) => retry.failed(advice(&error, &route)).await,
-        }
-    };
+    let mut listener = listen(&proxy, &address, &route).await;
     loop {
         log::info!(target: LOG, "{}: listening on {address} for {route}", proxy.service);
         let mut tasks = JoinSet::new();
@@ -51,6 +45,13 @@ pub(super) async fn run(proxy: Arc<Proxy>, address: Address, mut routes: watch::
                     Err(error) => accept_failed(LOG, &error).await,
                 },
                 Some(_) = tasks.join_next() => {}
+                // Nobody can be served, so the sidecar's check must fail.
+                () = proxy.identity.until_refused_is(true), if matches!(side, Side::Public(_)) => {
+                    drop(listener);
+                    log::warn!(target: LOG, "{}: {address} is closed until the token gets the certificate", proxy.service);
+                    proxy.identity.until_refused_is(false).await;
+                    listener = listen(&proxy, &address, &route).await;
+                }
                 changed = routes.changed() => {
                     if changed.is_err() {
                         return;
@@ -61,6 +62,17 @@ pub(super) async fn run(proxy: Arc<Proxy>, address: Address, mut routes: watch::
                     }
                 }
             }
+        }
+    }
+}
+
+/// Tries until it works.
+async fn listen(proxy: &Proxy, address: &Address, route: &Route) -> TcpListener {
+    let mut retry = Retry::new(format!("{}: cannot listen on {address} for {route}", proxy.service));
+    loop {
+        match bind(address).await {
+            Ok(listener) => return listener,
+            Err(error) => retry.failed(advice(&error, route)).await,
         }
     }
 }

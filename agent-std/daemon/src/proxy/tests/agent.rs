@@ -30,7 +30,7 @@ pub struct State {
     pub denied: &'static str,
     /// Whether `authorize` fails.
     pub is_broken: bool,
-    /// Whether `authorize` does not know the proxy's token.
+    /// Whether `authorize` and the leaves do not know the proxy's token.
     pub is_token_deleted: bool,
     /// The ports of the instances of each service.
     pub instances: Vec<u16>,
@@ -83,14 +83,14 @@ impl MockAgent {
                 let roots = [&state.authority.root, &state.retired].map(|root| json!({"RootCert": root}));
                 json!({"TrustDomain": TRUST_DOMAIN, "Roots": roots})
             }
+            ["agent", "connect", "authorize"] | ["agent", "connect", "ca", "leaf", _] if state.is_token_deleted => {
+                return head.status(403).body("ACL not found".into()).unwrap();
+            }
             ["agent", "connect", "ca", "leaf", service] => {
                 let (chain, key) = state.authority.leaf(service, state.leaves_end);
                 json!({"CertPEM": chain, "PrivateKeyPEM": key})
             }
             ["agent", "connect", "authorize"] if state.is_broken => return head.status(500).body("no".into()).unwrap(),
-            ["agent", "connect", "authorize"] if state.is_token_deleted => {
-                return head.status(403).body("ACL not found".into()).unwrap();
-            }
             ["agent", "connect", "authorize"] => {
                 let question: Value = serde_json::from_slice(&request.body).unwrap();
                 let is_denied = question["ClientCertURI"].as_str().unwrap().ends_with(state.denied);

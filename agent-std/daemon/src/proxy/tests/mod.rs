@@ -198,6 +198,18 @@ async fn open_connections_end_with_the_token_of_the_proxy() {
 }
 
 #[tokio::test]
+async fn the_check_of_a_sidecar_fails_while_its_token_gets_no_certificate() {
+    let pair = Pair::start(|_| {}).await;
+    pair.agent.change(|state| state.is_token_deleted = true);
+    until(async || connect(&pair.public).await.is_err()).await;
+    pair.agent.change(|state| state.is_token_deleted = false);
+    until(async || connect(&pair.public).await.is_ok()).await;
+    // The caller's proxy asks for its leaf again at a time of its own.
+    pair.has_read_all().await;
+    pair.call().await;
+}
+
+#[tokio::test]
 async fn instances_that_refuse_or_are_silent_are_passed_over() {
     let (closed, silent) = (free_address(), TcpListener::bind((LOOPBACK, 0)).await.unwrap());
     let pair = Pair::start(|state| state.instances.extend([closed.port; 5])).await;
