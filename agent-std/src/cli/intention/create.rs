@@ -3,6 +3,7 @@
 use agent_base::{go_json, name_case::same, text::uuid};
 use clap::ArgMatches;
 use hyper::Method;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::{ALL, DEFAULT, Intention, PATH, all, check::decide, named, path_of};
@@ -145,12 +146,37 @@ fn from_file(context: &mut Context<'_>, file: &str) -> Result<Intention, String>
     parse(&bytes).map_err(|why| format!("{file}: {why}"))
 }
 
+/// All fields of an object. A [`Value`] keeps only the last of two with the same name, which may allow what the first denies.
+struct Fields(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Fields(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}
+
 /// Reads an intention as Go does: the case of a field's name does not matter, and `null` means that it is missing.
 /// Unknown fields are refused, as by the API. Without `Permissions` or `SourcePeer`, an intention would allow more.
 fn parse(bytes: &[u8]) -> Result<Intention, String> {
     let text = agent_config::load::encoding::decode(bytes)?;
     let given: Value = serde_json::from_str(&text).map_err(|error| go_json::sentence(text.as_bytes(), &error))?;
-    let (Value::Object(given), Ok(Value::Object(known))) = (given, serde_json::to_value(Intention::default())) else {
+    let given = if given.is_object() { serde_json::from_str(&text).ok() } else { None };
+    let (Some(Fields(given)), Ok(Value::Object(known))) = (given, serde_json::to_value(Intention::default())) else {
         return Err("a file must have one intention, which is an object in JSON".to_owned());
     };
     let mut fields = Map::new();
@@ -228,7 +254,9 @@ mod tests {
             let why = parse(format!(r#"{{"SourceName": "a", "Action": "allow", "{field}": "x"}}"#).as_bytes());
             assert!(why.unwrap_err().starts_with(&format!("unknown field {field:?}")));
         }
-        assert_eq!(parse(br#"{"Action": "deny", "action": "allow"}"#).unwrap_err(), "the field Action is given twice");
+        for twice in [br#"{"Action": "deny", "action": "allow"}"#, br#"{"Action": "deny", "Action": "allow"}"#] {
+            assert_eq!(parse(twice).unwrap_err(), "the field Action is given twice");
+        }
     }
 
     #[test]
