@@ -32,7 +32,8 @@ pub(crate) fn everywhere(config: &ServerConfig, unknown: Unknown) -> Result<(), 
 fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> Result<(), String> {
     servers.iter().try_for_each(|server| match member_of(server, members) {
         Some(member) if member.tag(TAG).is_none() => Err(format!(
-            "the server {:?} has no service mesh yet: upgrade it and set connect.enabled there, or remove it",
+            "the server {:?} has no service mesh yet: upgrade it and set connect.enabled there, or remove it. \
+             If it has both, `lictor status` names the setting that turns its mesh off",
             member.name
         )),
         None if unknown == Unknown::Waits => {

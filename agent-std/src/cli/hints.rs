@@ -113,7 +113,10 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
             Some(format!("the cluster does not check tokens yet: `{command} acl enable` turns that on, step by step"))
         }
         500 if failed.text.contains("Connect must be enabled") => {
-            Some("the service mesh is off: set `connect { enabled = true }` on all servers, and restart them".to_owned())
+            Some(format!(
+                "the service mesh is off: set `connect {{ enabled = true }}` on all servers, and restart them. \
+                 If they have it, `{command} status` names the setting that turns it off"
+            ))
         }
         500 if failed.text.contains("duplicate intention found") => {
             Some("-replace overwrites it. Write the names as they stand there".to_owned())
