@@ -103,6 +103,7 @@ fn a_name_has_one_token(cluster: &SecureCluster) -> Result<()> {
     fs::remove_file(cluster.path("oven.img"))?;
     refuses(cluster.provision("Oven", &[]), "is in use")?;
     refuses(cluster.provision("server-1", &["-replace"]), "the name of a machine")?;
+    refuses(cluster.provision("stove", &["-out=cluster/management-token"]), "not the image of a board")?;
     wait::check(token(&cluster.provision("oven", &["-keep-token"])?)? == first, || "-keep-token did not".into())?;
     // The board may still run with its first settings.
     says(cluster.manage(&["acl", "policy", "read", "-name=lictor-board-oven"]), "service \"heat\"")?;

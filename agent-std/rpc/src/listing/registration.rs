@@ -43,7 +43,7 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
         Some(SyncProblem::NoToken) => "it has no ACL token. Provision it with `lictor device provision -cluster=DIR`",
         Some(SyncProblem::TokenRefused) => {
             "the servers refuse its ACL token. The token was deleted, has expired, or lacks the role lictor-board. \
-             `lictor device admit` adds the role, and `lictor device provision -cluster=DIR` makes a new token"
+             `lictor device admit` adds the role, and `lictor device provision -cluster=DIR -replace` makes a new token"
         }
         Some(SyncProblem::Denied) => {
             "its ACL token lacks a permission. Grant it node:write for its node and service:write for its services: see \

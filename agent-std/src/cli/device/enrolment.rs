@@ -11,7 +11,7 @@ use std::path::Path;
 
 use agent_base::text::{is_uuid, uuid};
 use agent_embedded::{
-    provision::{MoreSettings, Settings},
+    provision::{Error, MoreSettings, Settings},
     registration::Registration,
 };
 use clap::ArgMatches;
@@ -171,7 +171,7 @@ impl Enrolment {
         for Plan { name, kept, replaces, .. } in &self.plans {
             context.say(&match kept.is_none() {
                 true => format!("Created the token of {name}, with the policy {}", board_acls::policy_name(name)),
-                false => format!("{name} keeps its token"),
+                false => format!("{name} keeps its token, with the policy {}", board_acls::policy_name(name)),
             });
             let Some(tokens) = replaces else { continue };
             for accessor in tokens {
@@ -185,7 +185,7 @@ impl Enrolment {
             }
             if tokens.is_empty() {
                 context.complain(&format!(
-                    "Warning: this command did not create the old token of {name}. If there is one, delete it yourself"
+                    "Warning: {name} has no old token that this command has created. If it has another one, delete that yourself"
                 ));
             }
             // Another board has another node ID, with which the old node would be in conflict. But a running board whose
@@ -206,6 +206,13 @@ impl Enrolment {
     fn plan_one(&self, board: &Board, existing: Existing) -> Result<Plan, String> {
         let name = board.input.name.trim().to_owned();
         self.check_conflicts(&name, board)?;
+        let previous = board.out.as_deref().and_then(files::previous).filter(|bytes| !bytes.is_empty());
+        // The cluster's folder has files of which there is no other copy.
+        if previous.as_deref().is_some_and(|bytes| Settings::decode(bytes) == Err(Error::NotSettings)) {
+            return Err(
+                "-out names a file that is not the image of a board: choose another one, or delete it".to_owned()
+            );
+        }
         let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
         let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces };
         match owner {
@@ -218,7 +225,6 @@ impl Enrolment {
             _ => {}
         }
         // If the output file has the board's token, the command is being repeated for the same board.
-        let previous = board.out.as_deref().and_then(files::previous);
         let previous = previous.as_deref().and_then(|image| Settings::decode(image).ok());
         for accessor in &tokens {
             let token = self.admin.get(&token_path(accessor));
@@ -233,8 +239,8 @@ impl Enrolment {
         }
         Err(match tokens.is_empty() {
             true => format!(
-                "the name {name} is in use, by a node whose token this command did not create. Choose another name, or \
-                 pass -replace to give this name a new token"
+                "the name {name} is in use, by a node whose token was deleted, or was not created by this command. Choose \
+                 another name, or pass -replace to give this name a new token"
             ),
             false => format!(
                 "the name {name} is in use. Pass -replace if another board takes its place, which deletes the old token. \

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use agent_embedded::{
     provision::{MAX_IMAGE, MoreSettings, Network, Ports, Settings, UPDATE_KEYS, Wifi},
+    registration::Registration,
     serial,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -174,13 +175,40 @@ pub fn unreachable(settings: &Settings<'_>) -> Option<String> {
     unresolvable(settings)
 }
 
-/// Returns a warning if a board cannot look up its seeds, or if DNS cannot find the board. It also applies to emulated boards.
+/// Returns a warning if a board cannot look up its seeds or use its gateway, or if DNS cannot find the board or a service. It
+/// also applies to emulated boards.
 pub fn unresolvable(settings: &Settings<'_>) -> Option<String> {
     let has_dns = !matches!(settings.network, Network::Static { dns: None, .. });
     let is_name = |seed: &str| seed.parse::<IpAddr>().is_err() && seed.parse::<SocketAddr>().is_err();
     match settings.seeds.iter().find(|seed| !has_dns && is_name(seed)) {
         Some(name) => Some(format!("Warning: the board cannot look up {name}, because \"network\" has no \"dns\"")),
-        None => agent_config::undiscoverable(settings.node_name).map(|why| format!("Warning: {why}")),
+        None => (foreign_gateway(settings.network).or_else(|| agent_config::undiscoverable(settings.node_name)))
+            .or_else(|| undiscoverable_service(settings.registrations))
+            .map(|why| format!("Warning: {why}")),
+    }
+}
+
+fn foreign_gateway(network: Network) -> Option<String> {
+    let Network::Static { address, prefix, gateway: Some(gateway), .. } = network else { return None };
+    let common_bits = (u32::from_be_bytes(address) ^ u32::from_be_bytes(gateway)).leading_zeros();
+    (common_bits < u32::from(prefix)).then(|| {
+        format!(
+            "the gateway {} is outside the board's subnet, so no other subnet can be reached",
+            Ipv4Addr::from(gateway)
+        )
+    })
+}
+
+fn undiscoverable_service(mut registrations: &[u8]) -> Option<String> {
+    loop {
+        let (registration, rest) = Registration::decode(registrations)?;
+        if let Registration::Service(service) = registration
+            && agent_config::undiscoverable(service.name).is_some()
+        {
+            let name = service.name;
+            return Some(format!("DNS cannot find the service {name:?}: use 1 to 63 letters, digits and dashes"));
+        }
+        registrations = rest;
     }
 }
 

@@ -119,6 +119,8 @@ fn doubtful_settings_cause_a_warning() {
     for (flags, content, why) in [
         (&["-token-file=FILE", "-"][..], "hens", "is not a UUID"),
         (&["FILE"], r#"{"name": "Door 1"}"#, "will not be discoverable"),
+        (&["FILE"], r#"{"services": [{"name": "my door"}]}"#, "DNS cannot find the service"),
+        (&["FILE"], r#"{"network": {"address": "10.0.0.7/24", "gateway": "10.0.1.1"}}"#, "outside the board's subnet"),
         (&["-each=FILE"], "name,wifi\nnorth,barn \n", "line 2: blanks around"),
     ] {
         let (code, messages, is_written) = provision(flags, content);
