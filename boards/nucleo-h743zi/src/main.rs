@@ -105,14 +105,14 @@ async fn main(_spawner: Spawner) {
     let tls = credentials.map(|credentials| Tls { secure: &SECURE, time_server: tls::time_server(credentials) });
     // The interrupts of all peripherals have a higher priority.
     interrupt::CEC.set_priority(Priority::P15);
-    WORK.start(interrupt::CEC).spawn(work(chip, [seed, entropy], tls).expect("started once"));
+    WORK.start(interrupt::CEC).spawn(work(chip, seed, entropy, tls).expect("started once"));
     if let Some(credentials) = credentials {
         tls::run(&SECURE, credentials, secret, BUFFERS.take()).await
     }
 }
 
 #[embassy_executor::task]
-async fn work(chip: Peripherals, [seed, entropy]: [[u8; 32]; 2], tls: Option<Tls>) -> ! {
+async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<Tls>) -> ! {
     static PACKETS: StaticCell<PacketQueue<4, 4>> = StaticCell::new();
     // The longest line must fit, because the driver does not wake tasks that wait for room.
     static BUFFERS: ConstStaticCell<[[u8; 256]; 2]> = ConstStaticCell::new([[0; 256]; 2]);
