@@ -1,4 +1,5 @@
 //! The bytes of the channel. `agent-server` tests both sides against the crate `snow`.
+#![allow(clippy::unwrap_used, reason = "clippy does not see that a module behind `cfg(all(test, …))` is a test")]
 
 use proptest::prelude::*;
 use serde_json::Value;

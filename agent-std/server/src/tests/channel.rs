@@ -323,7 +323,8 @@ async fn replayed_and_damaged_messages_have_no_effect() {
     replay.write_all(&call).await.unwrap();
     assert!(is_closed(&mut replay).await);
 
-    let damages: [fn(&mut Board, &[u8]) -> Vec<u8>; 5] = [
+    type Damage = fn(&mut Board, &[u8]) -> Vec<u8>;
+    let damages: [Damage; 5] = [
         |board, call| board.seal(call).iter().enumerate().map(|(at, byte)| byte ^ u8::from(at == 30)).collect(),
         |board, call| [board.seal(b""), board.seal(call)].concat(),
         |board, call| board.seal(&[call, &[0xc0; 512][call.len() - 1..]].concat()),
