@@ -362,7 +362,17 @@ fn a_device_keeps_its_node_whoever_reads_the_broker() {
     assert_eq!(bench.nodes(), [("kuche", Status::Critical, NEVER)]);
 }
 
+/// The CPU time of this thread. Unlike the clock, it does not count the time in which other programs run.
+#[cfg(target_os = "linux")]
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    // Fields 14 and 15 of proc_pid_stat(5), in ticks of 10 ms. The name before them may have blanks.
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+    Duration::from_millis(10) * fields.skip(11).take(2).map(|ticks| ticks.parse::<u32>().unwrap()).sum::<u32>()
+}
+
 /// The agent answers nobody while it works on the messages of a broker, so a bridge that goes must not cost much.
+#[cfg(target_os = "linux")]
 #[test]
 fn thousands_of_devices_are_deleted_at_once() {
     const DEVICES: usize = 10_000;
@@ -370,7 +380,7 @@ fn thousands_of_devices_are_deleted_at_once() {
     let bench = Bench::new();
     let topics: Vec<String> = (0..DEVICES).map(|number| format!("ha/sensor/d{number}/config")).collect();
     let mut now = Duration::ZERO;
-    let start = std::time::Instant::now();
+    let start = cpu_time();
     for has_gone in [false, true] {
         for (number, topic) in topics.iter().enumerate() {
             let about = json!({"dev": {"ids": number}, "avty": [{"t": "bridge/state"}, {"t": format!("d/{number}")}]});
@@ -382,7 +392,8 @@ fn thousands_of_devices_are_deleted_at_once() {
         let reports = announced.reports(now, &bench.gateway);
         assert_eq!((reports.len(), announced.len()), (DEVICES, if has_gone { 0 } else { DEVICES }));
     }
-    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
+    let spent = cpu_time() - start;
+    assert!(!spent.is_zero() && spent < Duration::from_secs(3), "{spent:?}");
 }
 
 #[test]
