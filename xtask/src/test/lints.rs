@@ -61,7 +61,10 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         let examples =
             ["test", "--doc", "--quiet", "--locked", "--package", "agent-core", "--package", "agent-embedded"];
         ends.push(quietly("examples in the docs", cargo(&examples).args(FEATURES)));
-        ends.push(systems::check());
+        if long {
+            // This compiles every dependency for two more systems.
+            ends.push(systems::check());
+        }
         ends.push(licences());
         ends.push(types());
     }
