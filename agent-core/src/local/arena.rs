@@ -1,8 +1,8 @@
 //! An arena: it allocates blocks of any length in memory that the caller lends.
 //!
 //! Blocks follow each other without gaps, each after a header that names its owner. Freeing a block only marks it. When
-//! the end of the region is reached, one pass moves all blocks together and tells the owners their new offsets. Only
-//! that pass takes time in proportion to the length of the region.
+//! more is freed than in use, or the end of the region is reached, one pass moves all blocks together and tells the
+//! owners their new offsets. So the part of a large region that is ever written is at most twice what is stored.
 
 use core::ops::Range;
 
@@ -43,7 +43,7 @@ impl<'m> Arena<'m> {
         if Self::cost(len) > self.room() {
             return None;
         }
-        if Self::cost(len) > self.bytes.len() - self.used {
+        if self.freed > self.used / 2 || Self::cost(len) > self.bytes.len() - self.used {
             self.compact(moved);
         }
         let at = self.used;
@@ -117,6 +117,19 @@ impl<'m> Arena<'m> {
 mod tests {
     use super::*;
     use crate::rand::Rng;
+
+    #[test]
+    fn a_block_that_is_replaced_again_and_again_stays_at_the_start() {
+        let mut memory = [0u8; 8192];
+        let mut arena = Arena::new(&mut memory);
+        let mut old = 0;
+        for _ in 0..1000 {
+            let new = arena.allocate(0, 100, &mut |_, at| old = at).unwrap();
+            arena.free(old);
+            old = new;
+            assert!(arena.used <= 3 * Arena::cost(100), "{}", arena.used);
+        }
+    }
 
     #[test]
     fn blocks_keep_their_bytes_through_compaction() {
