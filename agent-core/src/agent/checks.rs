@@ -43,6 +43,7 @@ impl<'m> Agent<'m> {
             Work::Deregister => {
                 if let Some(service) = self.local.service_of(index) {
                     self.local.remove(service as u16);
+                    self.local.reaped = true;
                 }
             }
             Work::Connect => {

@@ -19,8 +19,7 @@ use crate::{
     dns::{self, Instance, Kind, Lookup, Outcome, Transport, serve_stale},
     memory::least,
     net::{NOWHERE, SocketAddr},
-    rpc::Task,
-    serf::filter::has,
+    rpc::{ErrorKind, Task},
     time::{Duration, Instant},
     wire::rpc::{Instance as Record, Item, Method, mix_texts, request},
 };
@@ -185,11 +184,12 @@ impl<'m> DnsTables<'m> {
     pub(super) fn on_end(&mut self, now: Instant, index: u16, error: Option<&str>) {
         if let Some(slot) = self.look_ups.get_mut(usize::from(index)) {
             slot.answer = AnswerState::Failed;
-            if error.is_some_and(|text| has(text, "ACL not found") || has(text, "Permission denied")) {
+            let kind = error.map_or(ErrorKind::Other, ErrorKind::of);
+            if kind.is_denied() {
                 (slot.answer, slot.is_learnt, slot.count) = (AnswerState::Refused, false, 0);
             }
             // The error for an unknown datacenter is an answer too.
-            if error.is_some_and(|text| text.is_empty() || has(text, "No path to datacenter")) {
+            if matches!(kind, ErrorKind::None | ErrorKind::NoDatacenter) {
                 slot.begin();
                 (slot.answer, slot.is_learnt, slot.learnt) = (AnswerState::Known, true, now);
             }

@@ -351,6 +351,23 @@ impl<'m> Agent<'m> {
         &self.local
     }
 
+    /// Lends memory for an index of the services and checks. With it, a change takes about the same time however many of
+    /// them there are. It is worth its memory from some hundred entries on.
+    ///
+    /// # Errors
+    /// [`ConfigError::Region`]: something has been registered already, or a table has more than
+    /// [`LocalIndex::SLOTS`](crate::local::LocalIndex::SLOTS) slots.
+    #[cfg(feature = "index")]
+    pub fn index_local(&mut self, memory: &'m mut crate::local::LocalIndex) -> Result<(), ConfigError> {
+        self.local.use_index(memory).then_some(()).ok_or(ConfigError::Region("index"))
+    }
+
+    /// Whether the agent itself has deregistered a service since the last call, because a check was critical for longer
+    /// than its `deregister_critical_after`.
+    pub fn take_reaped(&mut self) -> bool {
+        core::mem::take(&mut self.local.reaped)
+    }
+
     /// The ID of the check called `name`, for [`Agent::handle_check`]. It is valid until the check is registered again.
     pub fn check_id(&mut self, name: &str) -> Option<CheckId> {
         let index = self.local.check_index(name)?;

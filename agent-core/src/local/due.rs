@@ -23,8 +23,8 @@ pub(crate) enum Due {
 impl Local<'_> {
     /// Earliest moment at which a check has something to do, or [`NEVER`].
     pub(crate) fn next_due(&mut self) -> Instant {
-        let checks = self.slots.checks();
-        *self.next_due.get_or_insert_with(|| checks.iter().map(due_of).fold(NEVER, Instant::min))
+        self.slots.refresh();
+        *self.next_due.get_or_insert_with(|| self.slots.earliest_due())
     }
 
     /// A check that has something to do at `now`: a run, the deregistration of its service or the sync of a deferred
@@ -35,13 +35,13 @@ impl Local<'_> {
             return None;
         }
         self.next_due = None;
-        self.slots.checks().iter().position(|check| due_of(check) <= now)
+        self.slots.first_due(now)
     }
 
     /// What the check in slot `index` has to do at `now`.
     pub(crate) fn due_work(&mut self, index: usize, now: Instant) -> Option<Due> {
         self.next_due = None;
-        let check = self.slots.checks_mut().get_mut(index)?;
+        let check = self.slots.check_mut(index)?;
         let flags = &mut check.slot.flags;
         if *flags & flag::DEFERRED != 0 && check.defer <= now {
             *flags &= !(flag::DEFERRED | flag::IN_SYNC);
@@ -67,7 +67,7 @@ fn reap_at(check: &CheckSlot) -> Instant {
 }
 
 /// When a check has something to do.
-fn due_of(check: &CheckSlot) -> Instant {
+pub(super) fn due_of(check: &CheckSlot) -> Instant {
     let flags = check.slot.flags;
     if !check.slot.is_live() {
         return NEVER;

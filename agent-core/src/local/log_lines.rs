@@ -27,6 +27,7 @@ mod lines {
     use crate::{
         health::Health,
         local::{CHECK, Check, CheckType, Key, Local, SPARE, id_key, slot::flag, sync::Call, text},
+        rpc::ErrorKind,
     };
 
     /// Longest cause in a log line, in bytes. The catalog has the whole output.
@@ -104,14 +105,15 @@ mod lines {
 
     pub(super) fn reply(local: &Local<'_>, call: Call, error: &str) {
         // An old server may lack a method, and a server may have no entry to remove. Neither is an error.
-        if error.contains("can't find method") || error.contains("Unknown ") {
+        let kind = ErrorKind::of(error);
+        if matches!(kind, ErrorKind::UnknownMethod | ErrorKind::UnknownEntry) {
             return;
         }
         let id = |key: Key| local.slots.get(key).map(|slot| text(local.record(slot), id_key(key)));
         if !error.is_empty() {
             log::error!(target: "agent.anti_entropy", "failed to sync remote state: error={error:?}");
             if let Call::Push(key) = call
-                && error.contains("Permission denied")
+                && kind == ErrorKind::Denied
             {
                 let kind = if key & CHECK == 0 { "Service" } else { "Check" };
                 log::warn!("{kind} registration blocked by ACLs: id={}", Value(id(key).unwrap_or_default()));
@@ -123,9 +125,8 @@ mod lines {
             Call::Node => log::info!("Synced node info"),
             Call::Push(_) => {
                 // A call for a service also carries some of its checks.
-                for key in [0, CHECK].into_iter().flat_map(|kind| local.slots.keys(kind)) {
-                    let sent = local.slots.get(key).is_some_and(|slot| slot.flags & flag::SENT != 0);
-                    match id(key).filter(|_| sent) {
+                for key in [0, CHECK].into_iter().flat_map(|kind| local.slots.all_marked(kind, flag::SENT)) {
+                    match id(key) {
                         Some(id) if key & CHECK == 0 => log::info!("Synced service: service={}", Value(id)),
                         Some(id) => log::info!("Synced check: check={}", Value(id)),
                         None => {}

@@ -5,6 +5,7 @@
 //! service.rs   record and view of a service             ├─ tables and one arena (arena.rs), all lent
 //! check.rs     the same of a check, and its runs        │
 //! slot.rs      what both have in common                 ┘
+//! index.rs     lets searches in large tables skip most slots
 //! mesh.rs      the fields of a record that only services in the service mesh have
 //! target.rs    the other side of TCP and HTTP checks
 //! state.rs     health and output of checks as they change, and when a service that stays critical is removed
@@ -19,6 +20,8 @@
 mod arena;
 mod check;
 pub(crate) mod due;
+#[cfg_attr(not(feature = "index"), path = "index_disabled.rs")]
+mod index;
 mod log_lines;
 pub(crate) mod mesh;
 mod register;
@@ -37,6 +40,8 @@ pub use crate::api::{CheckDef, CheckKind, ServiceDef};
 pub use check::CheckType as Judge; // its old name
 pub(crate) use check::{AS_GET, CheckJob, HttpJob};
 pub use check::{Check, CheckSlot, CheckType};
+#[cfg(feature = "index")]
+pub use index::LocalIndex;
 pub use service::Service;
 pub use slot::Slot as ServiceSlot;
 pub(crate) use target::{HTTP, TCP, Url, parse as parse_target};
@@ -108,6 +113,8 @@ pub struct Local<'m> {
     spare: Text<MAX_ID>,
     /// [`CHECK`] if that entry is a check, and 0 if it is a service.
     spare_kind: Key,
+    /// A service was deregistered because it was critical for too long, and the owner has not asked for that yet.
+    pub(crate) reaped: bool,
     /// Some check has the flag `ASK`.
     asking: bool,
     /// When the next check has something to do, if known.
@@ -132,6 +139,7 @@ impl<'m> Local<'m> {
             revived: false,
             spare: Text::EMPTY,
             spare_kind: 0,
+            reaped: false,
             asking: false,
             next_due: None,
         }
@@ -155,6 +163,29 @@ impl<'m> Local<'m> {
     /// The check with this id.
     pub fn check(&self, id: &str) -> Option<Check<'_>> {
         self.check_at(self.check_index(id)?)
+    }
+
+    /// The checks of the service with this id, in no particular order. An empty id stands for the node.
+    pub fn checks_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = Check<'a>> + use<'a, 'm> {
+        let service = if service_id.is_empty() { Some(0) } else { self.find_live(0, service_id).map(|key| key + 1) };
+        let next = move |after| self.slots.check_of(service?, after);
+        let keys = core::iter::successors(next(None), move |&key| next(Some(key)));
+        keys.filter_map(|key| self.check_at(usize::from(key & !CHECK)))
+    }
+
+    /// Whether the servers refuse a service or check: see [`Service::is_denied`] and [`Check::is_denied`].
+    pub fn has_denied(&self) -> bool {
+        self.has_marked(slot::flag::DENIED)
+    }
+
+    fn has_marked(&self, marks: u16) -> bool {
+        self.slots.marked(SERVICE, marks).is_some() || self.slots.marked(CHECK, marks).is_some()
+    }
+
+    /// See [`Agent::index_local`](crate::agent::Agent::index_local).
+    #[cfg(feature = "index")]
+    pub(crate) fn use_index(&mut self, memory: &'m mut LocalIndex) -> bool {
+        self.slots.use_index(memory)
     }
 
     /// The worst state of a service's own checks and of the node's checks. DNS answers depend on it.
@@ -186,15 +217,9 @@ impl<'m> Local<'m> {
         usize::from(self.slots.checks().get(index)?.slot.service).checked_sub(1)
     }
 
-    /// The first slot of `kind` that `wanted` accepts.
-    fn first(&self, kind: Key, wanted: &dyn Fn(&Slot) -> bool) -> Option<Key> {
-        self.slots.keys(kind).find(|&key| self.slots.get(key).is_some_and(wanted))
-    }
-
     /// The slot of the service or check `id`, deleted or not.
     fn find(&self, kind: Key, id: &str) -> Option<Key> {
-        let hash = hash(0, id.as_bytes());
-        self.first(kind, &|slot| slot.hash == hash && text(self.record(slot), id_key(kind)) == id)
+        self.slots.with_hash(kind, hash(0, id.as_bytes()), &|slot| text(self.record(slot), id_key(kind)) == id)
     }
 
     /// The slot of the service or check `id`, unless it is deleted.

@@ -139,10 +139,10 @@ impl Local<'_> {
                 bytes += Arena::cost(self.put_check(now, rng, def, &names, writes.then_some((owner, flags)))?);
                 new[1] += usize::from(self.find_live(CHECK, names.id).is_none());
             }
-            if new[0] > self.room_for(0) {
+            if !self.has_room(0, new[0]) {
                 return Err(CommandError::Full("services"));
             }
-            if new[1] > self.room_for(CHECK) {
+            if !self.has_room(CHECK, new[1]) {
                 return Err(CommandError::Full("checks"));
             }
             if bytes > self.arena.room() && !writes {
@@ -153,10 +153,11 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// Number of slots of `kind` that new entries can take, including those of deleted entries.
-    fn room_for(&self, kind: Key) -> usize {
-        let live = |&key: &Key| self.slots.get(key).is_some_and(Slot::is_live);
-        self.slots.capacity(kind) - self.slots.keys(kind).filter(live).count()
+    /// Whether there are slots of `kind` for `new` entries. Those of deleted entries count.
+    fn has_room(&self, kind: Key, new: usize) -> bool {
+        let never_used = self.slots.capacity(kind) - self.slots.keys(kind).len();
+        let Some(last) = new.checked_sub(never_used + 1) else { return true };
+        self.slots.all_marked(kind, flag::FREE | flag::DELETED).nth(last).is_some()
     }
 
     /// Validates a check and returns the bytes that it takes. The check is written only if `owner` is given: the index
@@ -195,7 +196,7 @@ impl Local<'_> {
         let Some((owner, flags)) = owner else { return Ok(len) };
 
         let (key, mut slot) = self.write(CHECK, names.id, len, &emit).ok_or(CommandError::Full("text"))?;
-        let Some(check) = self.slots.checks_mut().get_mut(usize::from(key & !CHECK)) else { return Ok(len) };
+        let Some(check) = self.slots.check_mut(usize::from(key & !CHECK)) else { return Ok(len) };
         if check.slot.is_live() {
             let text = check.output_in(self.arena.get(check.slot.at));
             check.output_len = text.floor_char_boundary(limit) as u16;
@@ -245,10 +246,8 @@ impl Local<'_> {
     /// Deletes an entry. The catalog removes a service's checks together with the service, so their slots are freed at
     /// once.
     pub(crate) fn remove(&mut self, key: Key) {
-        for check in self.slots.keys(CHECK) {
-            if self.slots.get(check).is_some_and(|slot| slot.service == key + 1) {
-                self.free(check);
-            }
+        while let Some(check) = self.slots.check_of(key + 1, None) {
+            self.free(check);
         }
         if let Some(slot) = self.slots.get_mut(key) {
             slot.flags = flag::USED | flag::DELETED | (slot.flags & (flag::SEEN | flag::SERVICE_TOKEN));
@@ -278,10 +277,15 @@ impl Local<'_> {
 
     /// Frees the slot of an entry and its block.
     pub(super) fn free(&mut self, key: Key) {
-        if let Some(slot) = self.slots.get_mut(key) {
-            self.arena.free(slot.at);
-            *slot = Slot::EMPTY;
+        self.replace(key, Slot::EMPTY);
+    }
+
+    /// Gives a slot another entry, and frees the block of the old one.
+    fn replace(&mut self, key: Key, new: Slot) {
+        if let Some(old) = self.slots.get(key) {
+            self.arena.free(old.at);
         }
+        self.slots.replace(key, new);
         self.next_due = None;
     }
 
@@ -295,12 +299,12 @@ impl Local<'_> {
     /// Returns the slot of `id`, or else a free one. If there is none, a deleted entry loses its slot; the next full
     /// sync finds that entry again.
     fn vacate(&mut self, kind: Key, id: &str) -> Option<Key> {
-        let free = |slot: &Slot| slot.flags == 0;
-        let found = self.find(kind, id).or_else(|| self.first(kind, &free)).or_else(|| self.slots.grow(kind));
+        let found = self.find(kind, id).or_else(|| self.slots.marked(kind, flag::FREE));
+        let found = found.or_else(|| self.slots.grow(kind));
         if found.is_some() {
             return found;
         }
-        let key = self.first(kind, &|slot| slot.flags & flag::DELETED != 0)?;
+        let key = self.slots.marked(kind, flag::DELETED)?;
         self.free(key);
         self.strays_left = true;
         Some(key)
@@ -329,10 +333,7 @@ impl Local<'_> {
             && self.used_bytes(&old) == self.used_bytes(&slot);
         slot.flags |= old.flags & if same { flag::KNOWN } else { flag::SEEN };
         self.revived |= old.flags & flag::DELETED != 0;
-        self.free(key);
-        if let Some(place) = self.slots.get_mut(key) {
-            *place = slot;
-        }
+        self.replace(key, slot);
     }
 
     /// The part of a block that is in use, which ends with the record.

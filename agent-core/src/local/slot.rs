@@ -35,6 +35,10 @@ pub(super) mod flag {
     pub const DENIED: u16 = 2048;
     /// The check uses the token of its service if it has none of its own.
     pub const SERVICE_TOKEN: u16 = 4096;
+    /// Only in [`Slot::marks`](super::Slot::marks): the slot is free.
+    pub const FREE: u16 = 8192;
+    /// Only in [`Slot::marks`](super::Slot::marks): a call has to register or remove the entry.
+    pub const PENDING: u16 = 16384;
     /// Flags that stay valid as long as the record does not change.
     pub const KNOWN: u16 = IN_SYNC | SEEN | SENT | HELD | DEFERRED | STALE | DENIED;
 }
@@ -63,6 +67,15 @@ impl Slot {
     /// Whether the slot has an entry that is not deleted.
     pub(super) fn is_live(&self) -> bool {
         self.flags & (flag::USED | flag::DELETED) == flag::USED
+    }
+
+    /// Its flags, with those that follow from them. Searches look for these.
+    pub(super) fn marks(&self) -> u16 {
+        match self.flags {
+            0 => flag::FREE,
+            flags if flags & (flag::IN_SYNC | flag::HELD) == 0 => flags | flag::PENDING,
+            flags => flags,
+        }
     }
 
     /// The record in this slot's block. Other bytes may follow it.

@@ -26,7 +26,7 @@ pub(crate) enum Output<'a> {
 impl Local<'_> {
     /// The slot at `index`, if it contains a check that is not deleted.
     pub(crate) fn live_check(&mut self, index: usize) -> Option<&mut CheckSlot> {
-        self.slots.checks_mut().get_mut(index).filter(|check| check.slot.is_live())
+        self.slots.check_mut(index).filter(|check| check.slot.is_live())
     }
 
     /// Index of the check `id`.
@@ -100,18 +100,16 @@ impl Local<'_> {
         if !self.asking {
             return None;
         }
-        let next = self.slots.checks_mut().iter_mut().position(|check| {
-            let asks = check.slot.is_live() && check.slot.flags & flag::ASK != 0;
-            check.slot.flags &= !flag::ASK;
-            asks
-        });
+        // A check loses this flag when it is deleted.
+        let next = self.slots.marked(CHECK, flag::ASK);
         self.asking = next.is_some();
-        next
+        self.slots.get_mut(next?)?.flags &= !flag::ASK;
+        Some(usize::from(next? & !CHECK))
     }
 
     /// Appends to the scratch area of the check in slot `index` (HTTP only). Returns false if not everything fitted.
     pub(crate) fn scratch_push(&mut self, index: usize, bytes: &[u8]) -> bool {
-        let Some(check) = self.slots.checks_mut().get_mut(index) else { return false };
+        let Some(check) = self.slots.check_mut(index) else { return false };
         let area = check.scratch_in(self.arena.get_mut(check.slot.at));
         let room = area.get_mut(usize::from(check.scratch_len)..).unwrap_or_default();
         let taken = bytes.len().min(room.len());
@@ -122,7 +120,7 @@ impl Local<'_> {
 
     /// The scratch area of the check in slot `index`, and the slot, which knows how much of the area is in use.
     pub(crate) fn scratch(&mut self, index: usize) -> Option<(&mut [u8], &mut CheckSlot)> {
-        let check = self.slots.checks_mut().get_mut(index)?;
+        let check = self.slots.check_mut(index)?;
         Some((check.scratch_in(self.arena.get_mut(check.slot.at)), check))
     }
 
@@ -130,7 +128,7 @@ impl Local<'_> {
     pub(crate) fn report(&mut self, now: Instant, rng: &mut Rng, index: usize, health: Health, output: &Output<'_>) {
         let (interval, discards) = (self.update_interval, self.discards_output);
         let output = if discards { &Output::Parts(&[]) } else { output };
-        let Some(check) = self.slots.checks_mut().get_mut(index) else { return };
+        let Some(check) = self.slots.check_mut(index) else { return };
         let block = self.arena.get_mut(check.slot.at);
         let first = check.output_len == 0;
         let changed = check.say(block, output);

@@ -12,12 +12,12 @@
 use super::{
     CHECK, Key, Local, NEVER, SPARE, id_key, log_lines,
     register::RESERVED,
-    slot::{Slot, alone, field, flag, text, token},
+    slot::{alone, field, flag, text, token},
 };
 use crate::{
     api::SyncProblem,
     rand::Rng,
-    serf::filter::has,
+    rpc::ErrorKind,
     time::{Duration, Instant},
     wire::{
         msgpack::Writer,
@@ -258,11 +258,9 @@ impl Sync {
 
     fn finish(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         self.step = Step::Rest;
-        let mut flags = 0;
-        local.each(&mut |slot| flags |= if slot.flags & flag::USED != 0 { slot.flags } else { 0 });
-        self.problem = match self.node_denied || flags & flag::DENIED != 0 {
+        self.problem = match self.node_denied || local.has_denied() {
             true => Some(self.denial),
-            false => (flags & flag::HELD != 0).then_some(SyncProblem::Rejected),
+            false => local.has_marked(flag::HELD).then_some(SyncProblem::Rejected),
         };
         if self.full {
             self.full_due = now + self.every + some_of(self.every, rng, members);
@@ -347,18 +345,18 @@ impl Sync {
         local: &mut Local<'_>,
     ) {
         log_lines::reply(local, call, error);
-        if has(error, "No cluster leader") || has(error, "rate limit") {
+        let kind = ErrorKind::of(error);
+        if kind == ErrorKind::Later {
             return self.retry_later(now, rng, members, local);
         }
         // If permission is denied, retries at every step would only load the servers. The next full sync tries once.
-        let is_unknown = has(error, "ACL not found");
-        let denied = is_unknown || has(error, "Permission denied");
+        let denied = kind.is_denied();
         if denied {
-            self.denial = if is_unknown { SyncProblem::TokenRefused } else { SyncProblem::Denied };
+            self.denial = if kind == ErrorKind::UnknownToken { SyncProblem::TokenRefused } else { SyncProblem::Denied };
         }
         let done = error.is_empty() || (denied && !matches!(call, Call::Services | Call::Checks));
         match call {
-            Call::Services if has(error, "can't find method") && !self.old_servers => self.old_servers = true,
+            Call::Services if kind == ErrorKind::UnknownMethod && !self.old_servers => self.old_servers = true,
             Call::Services | Call::Checks | Call::Node if !done => {
                 self.problem = Some(if denied { self.denial } else { SyncProblem::Rejected });
                 self.retry_later(now, rng, members, local);
@@ -386,8 +384,7 @@ impl Sync {
                 self.dropped |= error.is_empty();
                 local.spare.clear();
             }
-            // The server says "Unknown service ID" or "Unknown check ID" if it has no such entry.
-            Call::Drop(key) if done || has(error, "Unknown ") => {
+            Call::Drop(key) if done || kind == ErrorKind::UnknownEntry => {
                 // An entry that was registered again in the meantime stays, and is out of sync.
                 if local.slots.get(key).is_some_and(|slot| slot.flags & flag::DELETED != 0) {
                     self.dropped |= !denied;
@@ -396,7 +393,7 @@ impl Sync {
             }
             // The catalog has lost the service: register it again with its checks. If that has just been tried, they
             // wait.
-            Call::Push(key) if has(error, "Missing service registration") && local.renew_service(key) => {}
+            Call::Push(key) if kind == ErrorKind::MissingService && local.renew_service(key) => {}
             Call::Push(key) | Call::Drop(key) => {
                 self.held_until = retry_at(now, rng, members);
                 if let Some(slot) = local.slots.get_mut(key) {
@@ -414,15 +411,17 @@ impl Sync {
 
 impl Local<'_> {
     fn clear_flags(&mut self, flags: u16) {
-        self.each(&mut |slot| slot.flags &= !flags);
+        self.change_flags(flags, flags, 0);
     }
 
-    fn each(&mut self, change: &mut dyn FnMut(&mut Slot)) {
-        for &kind in &[0, CHECK] {
-            for key in self.slots.keys(kind) {
+    /// Changes the flags of all slots that have one of the flags `of`.
+    fn change_flags(&mut self, of: u16, clear: u16, set: u16) {
+        for mut from in [0, CHECK] {
+            while let Some(key) = self.slots.marked(from, of) {
                 if let Some(slot) = self.slots.get_mut(key) {
-                    change(slot);
+                    slot.flags = (slot.flags & !clear) | set;
                 }
+                from = key + 1;
             }
         }
     }
@@ -485,12 +484,12 @@ impl Local<'_> {
 
     fn next_push(&self) -> Option<Call> {
         let flags_of = |key| self.slots.get(key).map_or(0, |slot| slot.flags);
-        let wanted = |slot: &Slot| {
-            // If the server refused a service, it would refuse its checks as well.
-            let orphaned = slot.service > 0 && flags_of(slot.service - 1) & flag::HELD != 0;
-            slot.flags & (flag::USED | flag::IN_SYNC | flag::HELD) == flag::USED && !orphaned
+        // If the server refused a service, it would refuse its checks as well.
+        let is_possible = |&key: &Key| {
+            self.slots.get(key).is_some_and(|slot| slot.service == 0 || flags_of(slot.service - 1) & flag::HELD == 0)
         };
-        match self.first(0, &wanted).or_else(|| self.first(CHECK, &wanted)) {
+        let check = || self.slots.all_marked(CHECK, flag::PENDING).find(is_possible);
+        match self.slots.marked(0, flag::PENDING).or_else(check) {
             Some(key) if flags_of(key) & flag::DELETED != 0 => Some(Call::Drop(key)),
             Some(key) => Some(Call::Push(key)),
             None => (!self.spare.is_empty()).then_some(Call::Drop(SPARE | self.spare_kind)),
@@ -504,9 +503,10 @@ impl Local<'_> {
     fn mark_sent(&mut self, key: Key) {
         self.clear_flags(flag::SENT);
         let mut room = self.mark(key, self.record_limit);
-        for check in self.slots.keys(CHECK) {
-            let theirs = |slot: &&mut Slot| slot.service == key + 1 && slot.is_live();
-            let Some(slot) = self.slots.get_mut(check).filter(theirs) else { continue };
+        let mut after = None;
+        while let Some(check) = self.slots.check_of(key + 1, after) {
+            after = Some(check);
+            let Some(slot) = self.slots.get_mut(check).filter(|slot| slot.is_live()) else { continue };
             slot.flags = (slot.flags | flag::STALE) & !flag::IN_SYNC;
             if slot.flags & flag::HELD == 0 && self.token_of(check) == self.token_of(key) {
                 room = self.mark(check, room);
@@ -540,18 +540,13 @@ impl Local<'_> {
 
     /// Records of the checks that are marked as sent.
     fn sent_checks(&self) -> impl Iterator<Item = &[u8]> {
-        let sent = self.slots.checks().iter().filter(|check| check.slot.flags & flag::SENT != 0);
-        sent.map(|check| alone(self.record(&check.slot)))
+        self.slots.all_marked(CHECK, flag::SENT).filter_map(|key| Some(alone(self.record(self.slots.get(key)?))))
     }
 
     /// The call under way is done. If its token lacked the right, its entries wait for the next full sync.
     fn on_pushed(&mut self, denied: bool) {
         self.changed = true;
         let result = flag::IN_SYNC | if denied { flag::DENIED } else { 0 };
-        self.each(&mut |slot| {
-            if slot.flags & flag::SENT != 0 {
-                slot.flags = (slot.flags & !(flag::SENT | flag::STALE | flag::DENIED)) | result;
-            }
-        });
+        self.change_flags(flag::SENT, flag::SENT | flag::STALE | flag::DENIED, result);
     }
 }

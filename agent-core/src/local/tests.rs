@@ -732,3 +732,45 @@ proptest! {
         prop_assert_eq!(ours, theirs);
     }
 }
+
+/// The tables have several groups of the index, and fill up now and then.
+#[cfg(feature = "index")]
+#[test]
+fn the_index_changes_no_result() {
+    let mut index = <LocalIndex as zerocopy::FromZeros>::new_zeroed();
+    for seed in 0..4 {
+        let (mut plain, mut indexed) = (Memory::new(140, 200, 1 << 20), Memory::new(140, 200, 1 << 20));
+        let mut sides = [plain.local(), indexed.local()]
+            .map(|local| (local, Sync::new(at(0), FULL), Rng::from_seed(&[1; 32]), Server::default()));
+        assert!(sides[1].0.use_index(&mut index));
+        let mut choice = Rng::from_seed(&[seed; 32]);
+        for second in 0..2000 {
+            let (now, step, checks) = (at(second), choice.below(12), vec![TTL; choice.below(3)]);
+            let (service, check) = (format!("s{}", choice.below(200)), format!("c{}", choice.below(100)));
+            let seen = sides.each_mut().map(|(local, sync, rng, server)| {
+                let result = match step {
+                    0..5 => local.register(now, rng, &ServiceDef { id: &service, checks: &checks, ..web() }),
+                    5 => local.deregister(&service),
+                    6 => local.register_check(now, rng, &CheckDef { id: &check, service_id: &service, ..TTL }),
+                    7 => local.register_check(now, rng, &CheckDef { id: &check, ..TTL }),
+                    8 => local.deregister_check(&check),
+                    9 => crate::checks::ttl::update(now, rng, local, &check, Health::Passing, &service),
+                    _ => Ok(()),
+                };
+                let due = local.due_check(now).inspect(|&index| local.unschedule(index));
+                while step > 9 && call(now, sync, local, rng, server) {}
+                for owner in ["", &service] {
+                    let found: BTreeSet<&str> = local.checks_of(owner).map(|check| check.id()).collect();
+                    let all = local.checks().filter(|check| check.service_id() == owner);
+                    assert_eq!(found, all.map(|check| check.id()).collect());
+                }
+                let in_sync = local.checks().filter(Check::in_sync).count();
+                (result, due, local.next_due(), in_sync, server.services.len(), server.checks.len())
+            });
+            assert_eq!(seen[0], seen[1], "seed {seed}, second {second}");
+        }
+        assert_eq!(sides[0].3.services, sides[1].3.services);
+        assert_eq!(sides[0].3.checks, sides[1].3.checks);
+        assert!(sides[1].0.services().count() > 64);
+    }
+}

@@ -1,0 +1,50 @@
+//! What the error in a server's reply means. Consul's RPC carries an error as text alone, and every server that forwards
+//! a call puts a prefix before it (rpc.md §5). Nothing else in the core searches such a text.
+
+use crate::serf::filter::has;
+
+/// The results of a call that the core tells apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// The call has succeeded.
+    None,
+    /// There is no leader, or the limit for calls is reached.
+    Later,
+    /// The token does not exist.
+    UnknownToken,
+    /// The token lacks a right.
+    Denied,
+    /// The server is too old for the method.
+    UnknownMethod,
+    /// No server of that datacenter is known.
+    NoDatacenter,
+    /// The service of a check is not in the catalog.
+    MissingService,
+    /// The service or check to remove is not in the catalog.
+    UnknownEntry,
+    /// Any other error.
+    Other,
+}
+
+impl ErrorKind {
+    /// Classifies the error of a reply, which is empty on success.
+    pub(crate) fn of(error: &str) -> Self {
+        const KNOWN: &[(&str, ErrorKind)] = &[
+            ("No cluster leader", ErrorKind::Later),
+            ("rate limit", ErrorKind::Later),
+            ("ACL not found", ErrorKind::UnknownToken),
+            ("Permission denied", ErrorKind::Denied),
+            ("can't find method", ErrorKind::UnknownMethod),
+            ("No path to datacenter", ErrorKind::NoDatacenter),
+            ("Missing service registration", ErrorKind::MissingService),
+            ("Unknown ", ErrorKind::UnknownEntry),
+        ];
+        let unknown = if error.is_empty() { ErrorKind::None } else { ErrorKind::Other };
+        KNOWN.iter().find(|(part, _)| has(error, part)).map_or(unknown, |&(_, kind)| kind)
+    }
+
+    /// Whether the token was refused.
+    pub(crate) fn is_denied(self) -> bool {
+        matches!(self, ErrorKind::UnknownToken | ErrorKind::Denied)
+    }
+}
