@@ -20,6 +20,8 @@ pub(super) async fn node_checks(call: Call<'_>) -> CallResult {
 
 pub(super) async fn service_checks(call: Call<'_>) -> CallResult {
     let interests = |args: &ServiceRequest| vec![service_topic(&args.service_name)];
+    // All checks are read to find these.
+    call.shared.config.store.give_way(&[topic(Topic::Checks)]).await;
     call.read(interests, |context, args| {
         if args.tag_filter {
             return Err(CallError::refused("Tag filtering is not supported"));

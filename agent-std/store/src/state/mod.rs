@@ -27,6 +27,7 @@ mod instances;
 mod intention;
 mod kv;
 mod listed;
+mod load;
 mod machine;
 mod query;
 mod read;

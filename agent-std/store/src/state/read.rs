@@ -7,17 +7,12 @@ use std::{
     sync::Arc,
 };
 
-use agent_base::{
-    long_work::{LONG, UNIT},
-    model::{CheckServiceNode, DirEntry, Map, NodeCoordinate, NodeInfo, ServiceNode, Session},
-};
+use agent_base::model::{CheckServiceNode, DirEntry, Map, NodeCoordinate, NodeInfo, ServiceNode, Session};
 
 use super::{
-    acl::acl_topic,
     kv::with_prefix,
     records::{ById, CheckRecord, HasId as _, ServiceRecord},
     tables::{NodeEntry, State, fold},
-    watch::{Interest, Topic},
 };
 
 /// Minimum length of a prefix that finds a node by its id.
@@ -151,37 +146,6 @@ impl State {
     /// The keys that begin with `prefix`.
     pub fn keys_below<'a, 'p>(&'a self, prefix: &'p str) -> impl Iterator<Item = &'a Arc<DirEntry>> + use<'a, 'p> {
         with_prefix(&self.kv, prefix).map(|(_, entry)| entry)
-    }
-
-    /// Estimates how much has to be done to read what `interest` stands for, in the unit of [`LONG`]. Does not count
-    /// much further than that.
-    pub(super) fn load(&self, interest: &Interest) -> usize {
-        let of_entry = |entry: &DirEntry| 1 + entry.value.as_ref().map_or(0, |value| value.0.len() / UNIT);
-        match interest {
-            Interest::Prefix(prefix) => {
-                let mut load = 0;
-                let mut entries = with_prefix(&self.kv, prefix);
-                while load < LONG
-                    && let Some((_, entry)) = entries.next()
-                {
-                    load += of_entry(entry);
-                }
-                load
-            }
-            Interest::Topic(Topic::Key(key)) => self.kv.get(key).map_or(0, |entry| of_entry(entry)),
-            Interest::Topic(Topic::Service(name)) => self.services.get(name).map_or(0, |entry| entry.instances.len()),
-            Interest::Topic(Topic::Mesh(name)) => self.serving(name).map(|entry| entry.instances.len()).sum(),
-            Interest::Topic(Topic::Node(name)) => {
-                self.nodes.get(name).map_or(0, |entry| entry.services.len() + entry.checks.len())
-            }
-            Interest::Topic(Topic::Nodes | Topic::Services | Topic::Checks | Topic::Coordinates) => self.nodes.len(),
-            Interest::Topic(Topic::Sessions | Topic::SessionsOf(_)) => self.sessions.len(),
-            Interest::Topic(Topic::Queries) => self.queries.len(),
-            Interest::Topic(Topic::ConfigEntries) => self.config_entries.len(),
-            Interest::Topic(topic @ Topic::Session(_)) if *topic == acl_topic() => self.acl.tokens().take(LONG).count(),
-            Interest::Topic(Topic::Intentions) => self.intentions.len(),
-            Interest::Topic(Topic::Session(_) | Topic::Authorities) => 1,
-        }
     }
 
     /// A session by its id.
