@@ -247,6 +247,10 @@ impl Change {
         else {
             return false;
         };
+        // The checks of services go first, or the removal of each service would read all of them.
+        checks.iter().filter(|check| !check.service_id().is_empty()).for_each(|check| {
+            self.remove_check(key, check.id());
+        });
         services.iter().for_each(|service| {
             self.remove_service(key, service.id());
         });
