@@ -5,7 +5,7 @@
 //! it to the leader, unless it is a save that may be stale.
 
 use std::{
-    io::{BufWriter, IntoInnerError},
+    io::{BufWriter, IntoInnerError, Write},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -27,6 +27,7 @@ use agent_store::{
     consensus::ConsensusError,
     raft::Suffrage,
     state::{Idle, RestorePiece, State, command::Command},
+    stored_gzip::StoredGzip,
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -265,19 +266,22 @@ fn packed(archive: &[u8]) -> Result<(Meta, Bytes, Idle), String> {
             .map_err(|error| error.to_string())?;
     // If gzip has saved less than a third, as with keys or archives as values, it is not worth the seconds that it takes.
     let is_dense = archive.len() as u64 > meta.size.unsigned_abs() / 3 * 2;
-    let level = if is_dense { Compression::none() } else { Compression::fast() };
     let pack = || {
-        let mut out = BufWriter::new(GzEncoder::new(BufWriter::new(Spool::new()?), level));
-        state.write_snapshot(&mut out)?;
-        out.into_inner()
-            .map_err(IntoInnerError::into_error)?
-            .finish()?
-            .into_inner()
-            .map_err(IntoInnerError::into_error)?
-            .finish()
+        let spool = BufWriter::with_capacity(PIECE, Spool::new()?);
+        let spool = match is_dense {
+            true => write_state(&state, StoredGzip::new(spool)?)?.finish()?,
+            false => write_state(&state, GzEncoder::new(spool, Compression::fast()))?.finish()?,
+        };
+        spool.into_inner().map_err(IntoInnerError::into_error)?.finish()
     };
     let packed = pack().map_err(|error| format!("failed to pack snapshot: {error}"))?;
     Ok((meta, packed, idle))
+}
+
+fn write_state<W: Write>(state: &State, out: W) -> std::io::Result<W> {
+    let mut out = BufWriter::new(out);
+    state.write_snapshot(&mut out)?;
+    out.into_inner().map_err(IntoInnerError::into_error)
 }
 
 /// Serves one connection after its first byte.

@@ -14,8 +14,9 @@ use std::io::{self, Read, Write};
 use agent_base::{archive_limits::MAX_STATE, spool::Spool};
 use bytes::Bytes;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
+// Without a processor's instructions for SHA-256, ring takes half the time of sha2.
+use ring::digest::{Context, SHA256, digest};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
@@ -117,7 +118,7 @@ pub fn write(
     meta.size = i64::try_from(bytes).map_err(io::Error::other)?;
     let mut text = serde_json::to_vec(&meta).map_err(io::Error::other)?;
     text.push(b'\n');
-    let sums = format!("{}  {META}\n{state_sum}  {STATE}\n", hex(&Sha256::digest(&text)));
+    let sums = format!("{}  {META}\n{state_sum}  {STATE}\n", hex(digest(&SHA256, &text).as_ref()));
 
     let mut tar = tar::Builder::new(GzEncoder::new(io::BufWriter::new(out), Compression::fast()));
     tar.append(&header(META, text.len() as u64, unix_seconds)?, &text[..])?;
@@ -154,7 +155,7 @@ pub fn read<T>(
                     return Err(ArchiveError::Large { file: STATE, octets: bytes, limit: MAX_STATE });
                 }
                 let state = state.take().expect("`state` is taken only once, because `made` is set afterwards");
-                let mut body = SummedReader { from: &mut entry, sum: Sha256::new(), bytes: 0, failed: None };
+                let mut body = SummedReader { from: &mut entry, sum: Context::new(&SHA256), bytes: 0, failed: None };
                 let result = state(&mut body);
                 // Report damaged compression first, because it explains any error that `state` returned.
                 let rest = io::copy(&mut body, &mut io::sink());
@@ -164,7 +165,7 @@ pub fn read<T>(
                 if body.bytes < bytes {
                     return Err(cut_off());
                 }
-                made = Some((hex(&body.sum.finalize()), result));
+                made = Some((hex(body.sum.finish().as_ref()), result));
             }
             _ => return Err(ArchiveError::Unexpected(name)),
         }
@@ -174,7 +175,7 @@ pub fn read<T>(
     let missing = |name: &str| ArchiveError::Tar(format!("{name} is missing"));
     let (meta, sums) = (meta.ok_or_else(|| missing(META))?, sums.ok_or_else(|| missing(SUMS))?);
     let (state_sum, result) = made.ok_or_else(|| missing(STATE))?;
-    check_sums(&sums, &[(META, hex(&Sha256::digest(&meta))), (STATE, state_sum)])?;
+    check_sums(&sums, &[(META, hex(digest(&SHA256, &meta).as_ref())), (STATE, state_sum)])?;
     let meta: Meta =
         serde_json::from_slice(&meta).map_err(|error| ArchiveError::Tar(format!("{META} is malformed: {error}")))?;
     if meta.version != 1 {
@@ -246,16 +247,16 @@ fn hex(bytes: &[u8]) -> String {
 /// Computes the checksum of everything that is written to the file.
 struct Summed {
     out: Spool,
-    sum: Sha256,
+    sum: Context,
 }
 
 impl Summed {
     fn new(out: Spool) -> Self {
-        Summed { out, sum: Sha256::new() }
+        Summed { out, sum: Context::new(&SHA256) }
     }
 
     fn finish(self) -> io::Result<(u64, String, Bytes)> {
-        Ok((self.out.written(), hex(&self.sum.finalize()), self.out.finish()?))
+        Ok((self.out.written(), hex(self.sum.finish().as_ref()), self.out.finish()?))
     }
 }
 
@@ -273,7 +274,7 @@ impl Write for Summed {
 
 struct SummedReader<R> {
     from: R,
-    sum: Sha256,
+    sum: Context,
     bytes: u64,
     failed: Option<io::Error>,
 }

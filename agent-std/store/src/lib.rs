@@ -7,3 +7,4 @@ pub mod authority;
 pub mod consensus;
 pub mod raft;
 pub mod state;
+pub mod stored_gzip;
