@@ -25,7 +25,9 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
         let begun = Instant::now();
         register(&server, &bodies)?;
         table.put("registrations", "1/s", side, nodes as f64 / begun.elapsed().as_secs_f64());
-        table.put("server with the catalog: RSS", "MiB", side, Usage::of(server.id())?.resident);
+        let usage = Usage::of(server.id())?;
+        table.put("server with the catalog: private", "MiB", side, usage.private);
+        table.put("server with the catalog: RSS", "MiB", side, usage.resident);
 
         server.kill()?;
         let restarted = Instant::now();

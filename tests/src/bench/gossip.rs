@@ -67,6 +67,7 @@ fn side_alone(table: &mut Table, side: Program, members: u8, span: Duration, rou
     table.put("gossip: bytes per idle member", "1/s", side, (loopback()? - bytes) / seconds / f64::from(members));
     for (before, after) in before.iter().zip(after) {
         table.put("gossip: CPU per idle member", "s/min", side, (after.cpu - before.cpu) / seconds * 60.0);
+        table.put("gossip: private per member", "MiB", side, after.private);
         table.put("gossip: RSS per member", "MiB", side, after.resident);
     }
 

@@ -16,8 +16,6 @@ use crate::{
 
 /// Pause after the last member is seen. Then elections, first registrations and their log lines are over.
 const QUIET_TIME: Duration = Duration::from_secs(10);
-/// Number of looks at the resident memory. It rises and falls by a third, because our agents give pages back now and then.
-const SAMPLES: u32 = 100;
 
 /// Names of the figures for servers and for a client: processor time, switches, resident and private memory, threads.
 const NAMES: [[&str; 5]; 2] = [
@@ -53,26 +51,15 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     for (_, agents) in &clusters {
         before.push((Instant::now(), read(agents)?));
     }
-    let mut samples = clusters.iter().map(|_| Vec::new()).collect::<Vec<_>>();
-    for _ in 0..SAMPLES {
-        thread::sleep(span / SAMPLES);
-        for ((_, agents), samples) in clusters.iter().zip(&mut samples) {
-            samples.push(read(agents)?);
-        }
-    }
-    for (((side, agents), (since, before)), samples) in clusters.iter().zip(before).zip(samples) {
+    thread::sleep(span);
+    for ((side, agents), (since, before)) in clusters.iter().zip(before) {
         let (after, minutes) = (read(agents)?, since.elapsed().as_secs_f64() / 60.0);
         for (host, (before, after)) in before.iter().zip(after).enumerate() {
             let [cpu, switches, resident, private, threads] = NAMES[usize::from(host == 3)];
             table.put(cpu, "s/min", *side, (after.cpu - before.cpu) / minutes);
             table.put(switches, "1/s", *side, (after.switches - before.switches) / minutes / 60.0);
-            table.put(
-                resident,
-                "MiB",
-                *side,
-                samples.iter().map(|all| all[host].resident).sum::<f64>() / f64::from(SAMPLES),
-            );
             table.put(private, "MiB", *side, after.private);
+            table.put(resident, "MiB", *side, after.resident);
             table.put(threads, "", *side, after.threads);
         }
     }

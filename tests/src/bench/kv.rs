@@ -75,6 +75,9 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
                 let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0-0?stale", "");
                 let (_, work) = worked(servers, || load::during(span, follower.http.address(), FEW, read))?;
                 table.put("3 servers, 16 readers: processor time of a stale GET at a follower", "µs", side, work);
+                let read = |connection: &mut Connection, _, _| connection.request("GET", "/v1/kv/0-0-0?consistent", "");
+                let (_, work) = worked(servers, || load::during(span, follower.http.address(), FEW, read))?;
+                table.put("3 servers, 16 readers: processor time of a consistent GET at a follower", "µs", side, work);
             }
             Ok(())
         })?;

@@ -15,6 +15,7 @@ pub mod proc;
 pub mod proxy;
 pub mod reads;
 pub mod restore;
+pub mod services;
 pub mod start;
 pub mod table;
 pub mod watch;

@@ -4,19 +4,22 @@ use std::process::ExitCode;
 
 use agent_tests::{
     Result,
-    bench::{Plan, catalog, failover, gossip, idle, kv, lists, proxy, reads, restore, start, table::Table, watch},
+    bench::{
+        Plan, catalog, failover, gossip, idle, kv, lists, proxy, reads, restore, services, start, table::Table, watch,
+    },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
     ("reads", |table, plan| reads::run(table, plan.load)),
     ("watch", |table, plan| watch::run(table, plan.watchers)),
     ("catalog", |table, plan| catalog::run(table, plan.nodes)),
+    ("services", |table, plan| services::run(table, plan.nodes)),
     ("lists", |table, plan| lists::run(table, plan.nodes)),
     ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
