@@ -115,7 +115,6 @@ impl Startup {
     ) -> Result<(Gossip, mpsc::Receiver<MemberNews>), StartError> {
         let Startup { config, node_id, .. } = self;
         let (lan, lan_core) = lan::start(config, node_id, self.seed, lan, host, tasks).await?;
-        tasks.spawn(super::footprint::release_unused_program());
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
         if let Some(obstacle) = config.mesh.obstacle {
             super::mesh_obstacle::announce(lan.clone(), obstacle).await;

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 
 pub use self::{
     machine::describe_machine,
-    process::{memory_use, process_use, release_program},
+    process::{memory_use, process_use},
     routes::default_route,
 };
 

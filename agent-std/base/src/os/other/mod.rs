@@ -35,11 +35,3 @@ pub fn limit_confirmation(_stream: &TcpStream, _limit: Duration) -> io::Result<(
 pub fn unacknowledged_bytes(_stream: &TcpStream) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
 }
-
-/// Has no effect: the system decides by itself which pages of a program stay in memory.
-///
-/// # Errors
-/// None.
-pub fn release_program() -> io::Result<()> {
-    Ok(())
-}
