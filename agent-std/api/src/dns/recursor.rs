@@ -7,6 +7,11 @@ use std::{
 
 use agent_base::log_seldom;
 use agent_core::{checks::Health, dns::Transport};
+use hickory_proto::{
+    op::{Header, Message, MessageType, OpCode, Query, ResponseCode},
+    rr::{Name, Record, RecordType},
+    serialize::binary::{BinDecodable as _, BinDecoder},
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
@@ -15,20 +20,8 @@ use tokio::{
 
 use super::{HostAddress, Row, Settings, rng};
 
-/// Length of the header in front of the question.
-const HEADER: usize = 12;
-/// Record types of IPv4 and IPv6 addresses.
-const A: u8 = 1;
-const AAAA: u8 = 28;
-/// The reply flag, in the third byte of the header.
-const QR: u8 = 0x80;
-/// The flag for a reply that was cut, in the third byte.
-const TC: u8 = 0x02;
-/// "Recursion available" in the fourth byte.
+/// "Recursion available", in the fourth byte of a message.
 const RA: u8 = 0x80;
-/// Response codes that count as answers, in the lower half of the fourth byte.
-const NO_ERROR: u8 = 0;
-const NX_DOMAIN: u8 = 3;
 
 /// The first answer of a recursor, over the same transport as the query. `None`: no recursor has one.
 pub(super) async fn ask(settings: &Settings, query: &[u8], via: Transport) -> Option<Vec<u8>> {
@@ -46,12 +39,14 @@ pub(super) async fn ask(settings: &Settings, query: &[u8], via: Transport) -> Op
         };
         match timeout(settings.rules.recursor_timeout, exchange).await {
             Ok(Ok(mut reply)) => {
-                if matches!(reply[3] & 0x0f, NO_ERROR | NX_DOMAIN) {
+                let code = Head::of(&reply)?.header.metadata.response_code;
+                if is_answer(code) {
+                    // Clients get the recursor's own bytes, whatever kinds of records they contain.
                     reply[..2].copy_from_slice(&query[..2]);
                     reply[3] |= RA;
                     return Some(reply);
                 }
-                let code = reply[3] & 0x0f;
+                let code = code.low();
                 log::debug!(target: "agent.dns", "recurse failed for question: recursor={recursor} rcode={code}");
             }
             Ok(Err(error)) => failed(recursor, &error),
@@ -72,18 +67,16 @@ fn failed(recursor: SocketAddr, why: &dyn std::fmt::Display) {
 /// The addresses of host `name`: IPv6 if `query` asks for AAAA records, otherwise IPv4. `None`: no recursor knows
 /// any.
 pub(super) async fn addresses(settings: &Settings, name: &str, query: &[u8]) -> Option<Vec<Row>> {
-    let rtype = if query.get(name_end(query, HEADER)?..)?.starts_with(&[0, AAAA]) { AAAA } else { A };
-    // One question, recursion desired.
-    let mut question = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in name.split('.') {
-        question.push(u8::try_from(label.len()).ok()?);
-        question.extend_from_slice(label.as_bytes());
-    }
-    question.extend_from_slice(&[0, 0, rtype, 0, 1]);
+    let is_v6 = Head::of(query)?.question?.query_type == RecordType::AAAA;
+    let name = Name::from_labels(name.split('.').map(str::as_bytes)).ok()?;
+    let mut question = Message::new(0, MessageType::Query, OpCode::Query);
+    question.metadata.recursion_desired = true;
+    question.add_query(Query::query(name, if is_v6 { RecordType::AAAA } else { RecordType::A }));
+    let question = question.to_vec().ok()?;
     let mut reply = ask(settings, &question, Transport::Udp).await?;
     // If not all addresses fit into a datagram, get them over TCP (RFC 7766). Keep some of the time that the caller
     // waits: if there is no answer over TCP, some addresses are better than none.
-    if reply[2] & TC != 0
+    if Head::of(&reply)?.header.metadata.truncation
         && let Ok(Some(whole)) =
             timeout(settings.rules.recursor_timeout / 2, ask(settings, &question, Transport::Tcp)).await
     {
@@ -96,32 +89,40 @@ pub(super) async fn addresses(settings: &Settings, name: &str, query: &[u8]) -> 
 
 /// The addresses in the answers of a reply. `None`: the reply is malformed.
 fn addresses_in(reply: &[u8]) -> Option<Vec<IpAddr>> {
-    let number = |at: usize| Some(u16::from_be_bytes(reply.get(at..at + 2)?.try_into().ok()?));
-    let (mut at, mut found) = (name_end(reply, HEADER)? + 4, Vec::new());
-    for _ in 0..number(6)? {
-        at = name_end(reply, at)?;
-        let (rtype, data) = (number(at)?, at + 10);
-        at = data + usize::from(number(at + 8)?);
-        let data = reply.get(data..at)?;
-        if rtype == u16::from(A) {
-            found.extend(<[u8; 4]>::try_from(data).map(IpAddr::from));
-        } else if rtype == u16::from(AAAA) {
-            found.extend(<[u8; 16]>::try_from(data).map(IpAddr::from));
-        }
+    let Head { header, mut rest, .. } = Head::of(reply)?;
+    let mut found = Vec::new();
+    for _ in 0..header.counts.answers {
+        found.extend(Record::read(&mut rest).ok()?.data.ip_addr());
     }
     Some(found)
 }
 
-/// The offset behind the name that begins at `at`.
-fn name_end(message: &[u8], mut at: usize) -> Option<usize> {
-    loop {
-        match *message.get(at)? {
-            0 => return Some(at + 1),
-            // A compression pointer ends the name here.
-            0xc0.. => return Some(at + 2),
-            len => at += 1 + usize::from(len),
+/// The beginning of a message.
+struct Head<'a> {
+    header: Header,
+    /// Its first question.
+    question: Option<Query>,
+    /// Its records.
+    rest: BinDecoder<'a>,
+}
+
+impl<'a> Head<'a> {
+    /// `None`: the message is malformed.
+    fn of(message: &'a [u8]) -> Option<Self> {
+        let mut rest = BinDecoder::new(message);
+        let header = Header::read(&mut rest).ok()?;
+        let mut question = None;
+        // Servers that refuse a query may count its question without repeating it.
+        for _ in 0..if rest.is_empty() { 0 } else { header.counts.queries } {
+            question.get_or_insert(Query::read(&mut rest).ok()?);
         }
+        Some(Head { header, question, rest })
     }
+}
+
+/// Whether a reply with this code goes to the client. Otherwise the next recursor is asked.
+fn is_answer(code: ResponseCode) -> bool {
+    matches!(code, ResponseCode::NoError | ResponseCode::NXDomain)
 }
 
 /// Asks over UDP. Every query has its own port, which makes replies hard to forge.
@@ -153,21 +154,15 @@ async fn by_tcp(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     Ok(reply)
 }
 
-/// Whether `reply` has the reply flag and the ID and question of `query`. `query` was parsed before, so its question is
-/// complete and not compressed.
+/// Whether `reply` has the reply flag and the ID and question of `query`. Names are compared without regard to case.
 fn is_reply(query: &[u8], reply: &[u8]) -> bool {
-    let question = |message: &[u8]| {
-        let mut at = 12;
-        while *message.get(at)? != 0 {
-            at += 1 + usize::from(*message.get(at)?);
-        }
-        message.get(12..at + 5).map(<[u8]>::to_ascii_lowercase)
-    };
+    let (Some(query), Some(reply)) = (Head::of(query), Head::of(reply)) else { return false };
+    let said = reply.header.metadata;
     // A server that refuses or does not understand a query may answer with the header alone. An answer that clients get
     // must have the question.
-    let is_bare = reply.len() == HEADER && !matches!(reply[3] & 0x0f, NO_ERROR | NX_DOMAIN);
-    let is_answer = reply.len() >= 12 && reply[..2] == query[..2] && reply[2] & QR != 0;
-    is_answer && (is_bare || question(query) == question(reply))
+    let is_bare = reply.question.is_none() && !is_answer(said.response_code);
+    let is_ours = said.id == query.header.metadata.id && said.message_type == MessageType::Response;
+    is_ours && (is_bare || query.question == reply.question)
 }
 
 #[cfg(test)]
@@ -176,6 +171,20 @@ mod tests {
 
     use super::*;
 
+    const QR: u8 = 0x80;
+    const NO_ERROR: u8 = 0;
+    const NX_DOMAIN: u8 = 3;
+
+    #[test]
+    fn a_reply_has_the_question_in_any_case() {
+        let message =
+            |flags: u8, letter: u8, rtype: u8| [7, 7, flags, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, letter, 0, 0, rtype, 0, 1];
+        let query = message(1, b'a', 1);
+        assert!(is_reply(&query, &message(QR, b'A', 1)));
+        assert!(!is_reply(&query, &message(QR, b'b', 1)), "another name");
+        assert!(!is_reply(&query, &message(QR, b'a', 28)), "another type");
+    }
+
     #[test]
     fn a_refusal_may_lack_the_question() {
         let query = [7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, b'a', 0, 0, 1, 0, 1];
@@ -183,7 +192,7 @@ mod tests {
         assert!(is_reply(&query, &bare(QR, 5)) && is_reply(&query, &bare(QR, 1)));
         assert!(!is_reply(&query, &bare(QR, NO_ERROR)) && !is_reply(&query, &bare(QR, NX_DOMAIN)));
         assert!(!is_reply(&query, &bare(0, 5)), "a query");
-        assert!(!is_reply(&[8; 19], &bare(QR, 5)), "another query");
+        assert!(!is_reply(&[&[8, 8], &query[2..]].concat(), &bare(QR, 5)), "another query");
     }
 
     proptest! {
