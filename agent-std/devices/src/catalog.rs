@@ -12,7 +12,7 @@ use agent_base::model::{
     self, DirEntry, HealthCheck, Map, Node, NodeService, TxnCheckOp, TxnKvOp, TxnNodeOp, TxnOp, TxnServiceOp,
 };
 use agent_embedded::sleeping::Status;
-pub use agent_rpc::listing::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
+pub use agent_listing::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
 use serde::Deserialize;
 
 use crate::{

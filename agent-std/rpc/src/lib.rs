@@ -15,7 +15,6 @@ pub mod client;
 pub mod connections;
 pub mod error;
 pub mod exchange;
-pub mod listing;
 pub mod pool;
 pub mod rate;
 pub mod read_hook;

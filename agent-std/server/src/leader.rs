@@ -31,7 +31,8 @@ use agent_base::{
     },
 };
 use agent_core::pool::MemberStatus;
-use agent_rpc::{RpcError, listing::registration};
+use agent_listing::registration;
+use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,
     raft::{self, Suffrage},

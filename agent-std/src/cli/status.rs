@@ -1,10 +1,8 @@
 //! `status`: what the overview of the web UI shows, as text.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::time::{Duration, UNIX_EPOCH};
 
+use agent_listing::{Leader, Overview, Problem, ProblemKind};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,17 +29,6 @@ pub(super) const SPEC: Spec = Spec {
 
 /// Longest cause in the table, in characters. `-format=json` has the whole output.
 const CAUSE: usize = 80;
-/// The kind of problem of nodes that cannot register.
-const REGISTRATION: &str = "registration";
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Leader {
-    leader: bool,
-    /// When it was last heard of, in Unix milliseconds; 0 if nobody knows.
-    since: u64,
-    failed: Vec<String>,
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -56,36 +43,6 @@ struct Member {
     alive: bool,
     server: bool,
     trouble: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Overview {
-    nodes: Counts,
-    services: Counts,
-    boards: Counts,
-    problems: Vec<Problem>,
-    problem_count: usize,
-}
-
-/// Numbers by status.
-type Counts = BTreeMap<String, usize>;
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Problem {
-    /// `failed`, `registration`, `maintenance` or `check`.
-    kind: String,
-    status: String,
-    /// Name of the check.
-    name: String,
-    output: String,
-    service_name: String,
-    nodes: Vec<String>,
-    node_count: usize,
-    service_count: usize,
-    /// Unix milliseconds; 0 if nobody knows.
-    since: u64,
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -107,17 +64,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             let all = json!({ "Leader": leader, "Servers": servers, "Overview": overview });
             serde_json::to_string_pretty(&all).map_err(|error| error.to_string())?
         }
-        false => text(&read(leader)?, &read::<Servers>(servers)?.rows, &read(overview)?),
+        false => text(&read(&leader)?, &read::<Servers>(&servers)?.rows, &read(&overview)?),
     });
     warn_of_end(context, &client);
     if has_leader { Ok(()) } else { Err(Failure::Code(1)) }
 }
 
-fn read<T: serde::de::DeserializeOwned>(value: Value) -> Result<T, String> {
-    serde_json::from_value(value).map_err(|error| format!("Error reading the status: {error}"))
+fn read<'a, T: Deserialize<'a>>(value: &'a Value) -> Result<T, String> {
+    T::deserialize(value).map_err(|error| format!("Error reading the status: {error}"))
 }
 
-fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
+fn text(leader: &Leader, members: &[Member], overview: &Overview<'_>) -> String {
     let mut lines = Vec::new();
     if !leader.leader {
         let since = time(leader.since).map_or_else(String::new, |time| format!(" since {time}"));
@@ -129,16 +86,19 @@ fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
         members.iter().filter(|one| one.server && one.alive).map(|one| one.name.clone()).collect();
     let mut rows = vec![row(["Servers", &servers.len().to_string(), &list(&servers)])];
     for (name, counts) in [("Nodes", &overview.nodes), ("Services", &overview.services), ("Boards", &overview.boards)] {
-        let all: usize = counts.values().sum();
+        let all: usize = counts.each().iter().map(|(_, count)| count).sum();
         if all > 0 || name != "Boards" {
-            let parts =
-                counts.iter().filter(|(_, count)| **count > 0).map(|(status, count)| format!("{count} {status}"));
-            rows.push(row([name, &all.to_string(), &parts.rev().collect::<Vec<_>>().join(", ")]));
+            let parts = counts
+                .each()
+                .into_iter()
+                .filter(|(_, count)| *count > 0)
+                .map(|(status, count)| format!("{count} {status}"));
+            rows.push(row([name, &all.to_string(), &parts.collect::<Vec<_>>().join(", ")]));
         }
     }
     lines.push(columns(&rows));
     // The table has no room for what to do about these problems. Gossip may report the same as the catalog.
-    let unregistered = || overview.problems.iter().filter(|problem| problem.kind == REGISTRATION);
+    let unregistered = || overview.problems.iter().filter(|problem| problem.kind == ProblemKind::Registration);
     let mut troubles: Vec<String> =
         unregistered().map(|problem| printable(&format!("{}: {}", places(problem), problem.output))).collect();
     let others = members.iter().filter(|one| unregistered().all(|problem| problem.output != one.trouble));
@@ -154,7 +114,7 @@ fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
     let mut rows = vec![row(["Problem", "Status", "Nodes", "Since", "Cause"])];
     for problem in &overview.problems {
         let since = time(problem.since).unwrap_or_default();
-        rows.push(row([&subject(problem), &problem.status, &places(problem), &since, &cause(problem)]));
+        rows.push(row([&subject(problem), problem.status, &places(problem), &since, &cause(problem)]));
     }
     lines.push(format!("\n{}", columns(&rows)));
     let hidden = overview.problem_count - overview.problems.len().min(overview.problem_count);
@@ -165,29 +125,31 @@ fn text(leader: &Leader, members: &[Member], overview: &Overview) -> String {
 }
 
 /// What has the problem.
-fn subject(problem: &Problem) -> String {
-    match (problem.kind.as_str(), problem.service_name.as_str(), problem.name.as_str()) {
-        ("failed", ..) => "no answer".to_owned(),
-        (REGISTRATION, ..) => "registration".to_owned(),
-        ("maintenance", "", _) => "maintenance".to_owned(),
-        ("maintenance", service, _) => format!("{service}: maintenance"),
+fn subject(problem: &Problem<'_>) -> String {
+    match (problem.kind, problem.service_name, problem.name) {
+        (ProblemKind::Failed, ..) => "no answer".to_owned(),
+        (ProblemKind::Registration, ..) => "registration".to_owned(),
+        (ProblemKind::Maintenance, "", _) => "maintenance".to_owned(),
+        (ProblemKind::Maintenance, service, _) => format!("{service}: maintenance"),
         (_, "", "") => format!("{} services", problem.service_count),
         (_, "", check) => check.to_owned(),
         (_, service, check) => format!("{service}: {check}"),
     }
 }
 
-fn places(problem: &Problem) -> String {
+fn places(problem: &Problem<'_>) -> String {
     let hidden = problem.node_count.saturating_sub(problem.nodes.len());
     let more = if hidden > 0 { format!(" and {hidden} more") } else { String::new() };
-    list(&problem.nodes) + &more
+    problem.nodes.join(", ") + &more
 }
 
 /// The first line of the output that says something.
-fn cause(problem: &Problem) -> String {
+fn cause(problem: &Problem<'_>) -> String {
     let line = problem.output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     // The advice after the first sentence is printed above the table.
-    let line = printable(line.split_once(". ").filter(|_| problem.kind == REGISTRATION).map_or(line, |parts| parts.0));
+    let line = printable(
+        line.split_once(". ").filter(|_| problem.kind == ProblemKind::Registration).map_or(line, |parts| parts.0),
+    );
     match line.char_indices().nth(CAUSE) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,
@@ -207,12 +169,11 @@ fn time(unix_millis: u64) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn overview(problems: Value, count: usize) -> Overview {
-        read(json!({
+    fn overview(problems: Value, count: usize) -> Value {
+        json!({
             "Nodes": { "passing": 2, "warning": 0, "critical": 1 }, "Services": { "passing": 4, "warning": 0, "critical": 0 },
             "Boards": { "passing": 0, "warning": 0, "critical": 0 }, "Problems": problems, "ProblemCount": count,
-        }))
-        .unwrap()
+        })
     }
 
     fn servers() -> Vec<Member> {
@@ -222,39 +183,39 @@ mod tests {
 
     #[test]
     fn a_healthy_cluster_takes_a_few_lines() {
-        let leader = Leader { leader: true, since: 0, failed: Vec::new() };
+        let leader = Leader { leader: true, ..Leader::default() };
         assert_eq!(
-            text(&leader, &servers(), &overview(json!([]), 0)),
+            text(&leader, &servers(), &read(&overview(json!([]), 0)).unwrap()),
             "Servers   2  s1, s2\nNodes     3  2 passing, 1 critical\nServices  4  4 passing\n\nNo check fails."
         );
     }
 
     #[test]
     fn a_member_that_cannot_register_is_explained_once() {
-        let leader = Leader { leader: true, since: 0, failed: Vec::new() };
+        let leader = Leader { leader: true, ..Leader::default() };
         let why = "cannot register: no token. Provision it";
         let mut members = servers();
         members[2].trouble = why.to_owned();
         let problems =
             json!([{ "Kind": "registration", "Status": "warning", "Nodes": ["web"], "NodeCount": 1, "Output": why }]);
-        let shown = text(&leader, &members, &overview(problems, 1));
+        let shown = text(&leader, &members, &read(&overview(problems, 1)).unwrap());
         assert!(shown.ends_with("\nregistration  warning  web           cannot register: no token"), "{shown}");
         assert_eq!(shown.matches(&format!("\nweb: {why}\n")).count(), 1, "{shown}");
         // An older leader does not write the problem into the catalog.
-        let shown = text(&leader, &members, &overview(json!([]), 0));
+        let shown = text(&leader, &members, &read(&overview(json!([]), 0)).unwrap());
         assert!(shown.ends_with(&format!("\nweb: {why}")), "{shown}");
     }
 
     #[test]
     fn problems_have_their_causes() {
-        let leader = Leader { leader: false, since: 1_766_433_600_000, failed: vec!["s3".into()] };
+        let leader = Leader { leader: false, since: 1_766_433_600_000, servers: 3, failed: vec!["s3".into()] };
         let problems = json!([
             { "Kind": "failed", "Status": "critical", "Nodes": ["s3"], "NodeCount": 1, "Since": 1_766_433_600_000_u64,
               "Output": "Agent not live or unreachable" },
             { "Kind": "check", "Status": "warning", "Name": "disk", "ServiceName": "db", "Nodes": ["a", "b"],
               "NodeCount": 4, "Output": "\n  91 % full\nof 10 GB" },
         ]);
-        let text = text(&leader, &servers(), &overview(problems, 3));
+        let text = text(&leader, &servers(), &read(&overview(problems, 3)).unwrap());
         assert!(text.starts_with("The cluster has no leader since 2025-12-22T20:00:00Z, so nothing"), "{text}");
         assert!(
             text.contains("\nno answer  critical  s3               2025-12-22T20:00:00Z  Agent not live"),

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use agent_base::listed::{CheckView, NodeView};
-use agent_rpc::listing::{CHANGES, Day, ListingQuery, OVERVIEW, Overview, Page, Since};
+use agent_listing::{CHANGES, Day, ListingQuery, OVERVIEW, Overview, Page, Since};
 
 use super::{transitions::newest, *};
 

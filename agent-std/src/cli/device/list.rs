@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_devices as sleeping;
-use agent_rpc::listing::{registration, reported};
+use agent_listing::{registration, reported};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 

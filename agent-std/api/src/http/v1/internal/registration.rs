@@ -7,7 +7,7 @@ use agent_base::{
     listed::NodeView,
     model::{HealthCheck, Map, NodeInfo, PASSING, SERF_HEALTH, WARNING},
 };
-use agent_rpc::listing::registration::{TAG, UNREGISTERED, is_firmware, reported_problem};
+use agent_listing::registration::{TAG, UNREGISTERED, is_firmware, reported_problem};
 
 use super::{Api, ApiRequest, servers};
 

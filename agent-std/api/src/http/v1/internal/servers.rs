@@ -7,7 +7,8 @@ use std::{
 };
 
 use agent_base::model::{HealthChecksReply, NodeRequest, QueryOptions};
-use agent_rpc::{authorizer::Resource, listing::registration};
+use agent_listing::{Leader, registration};
+use agent_rpc::authorizer::Resource;
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -19,19 +20,6 @@ const PATIENCE: Duration = Duration::from_millis(2500);
 /// [`Member::status`] of a member that is alive, and of one that does not answer.
 const ALIVE: u8 = 1;
 const FAILED: u8 = 4;
-
-#[derive(Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Leader {
-    /// Whether a leader answers, and a majority of the servers follows it.
-    leader: bool,
-    /// When it was last heard of, in Unix milliseconds. 0 if it answers, or if that is unknown.
-    since: u64,
-    /// Number of servers that gossip knows, without those that have left.
-    servers: usize,
-    /// Names of the servers that do not answer the gossip of other members.
-    failed: Vec<String>,
-}
 
 /// Returns whether there is a leader, and if not, since when, and which servers have failed.
 pub(super) async fn leader(api: &Api, ask: &ApiRequest) -> Result {

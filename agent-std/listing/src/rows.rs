@@ -16,14 +16,14 @@ use agent_embedded::{
     report::{BOARD, CHECK, FIRMWARE},
     update::{RELEASE, UPDATE},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     device,
     registration::{UNREGISTERED, problem_check},
     search::{Field, Search, Searched},
 };
-use crate::listing::reported;
+use crate::reported;
 
 /// Number of rows in a page: the default and the maximum.
 pub const ROWS: u64 = 100;
@@ -119,7 +119,8 @@ impl<'a> ListingQuery<'a> {
 }
 
 /// Number of checks or of items by status.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Counts {
     passing: usize,
     warning: usize,
@@ -129,6 +130,11 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Each status with its number.
+    pub fn each(&self) -> [(&'static str, usize); 4] {
+        [(WARNING, self.warning), (PASSING, self.passing), (MAINTENANCE, self.maintenance), (CRITICAL, self.critical)]
+    }
+
     /// Counts one more. An unknown status counts as critical.
     pub fn add(&mut self, status: &str) {
         match status {

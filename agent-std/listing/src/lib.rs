@@ -1,4 +1,4 @@
-//! Lists of nodes and services for the web UI: searched, sorted, and one page at a time.
+//! Lists of nodes and services for the web UI and for `status`: searched, sorted, and one page at a time.
 //!
 //! Lictor's servers create a list from their store, and copy only the rows of one page. All checks of 10,000 nodes
 //! would take 11 MiB. Consul's servers cannot create such lists. In their clusters, the agent that serves the web UI
@@ -6,6 +6,7 @@
 
 mod day;
 pub mod device;
+mod leader;
 mod map;
 mod overview;
 mod problems;
@@ -15,8 +16,10 @@ mod search;
 
 pub use agent_base::listed::{CheckView, NodeView};
 pub use day::Day;
+pub use leader::Leader;
 pub use overview::{CHANGES, Overview};
-pub use rows::{ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
+pub use problems::{Problem, ProblemKind};
+pub use rows::{Counts, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
 
 /// The name by which a request for a list asks for the overview instead.

@@ -91,7 +91,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::listing::{ListingQuery, Overview, Page};
+    use crate::{ListingQuery, Overview, Page};
 
     #[test]
     fn each_reason_has_its_own_text() {

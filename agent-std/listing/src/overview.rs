@@ -6,7 +6,7 @@ use agent_base::{
     listed::{CheckView, NodeView},
     model::{CheckTransition, ListingRequest},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Day, MOST_ROWS,
@@ -22,24 +22,30 @@ const DATED: usize = 100;
 /// Maximum number of changes in the overview.
 pub const CHANGES: u64 = 50;
 
-#[derive(Serialize)]
+/// The answer of `/v1/internal/ui/overview`. It borrows its texts from the nodes, or from the JSON that it is read from.
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Overview<'a> {
     /// Number of nodes by status.
-    nodes: Counts,
-    services: Counts,
-    boards: Counts,
+    pub nodes: Counts,
+    pub services: Counts,
+    pub boards: Counts,
+    #[serde(default)]
     devices: Counts,
+    #[serde(default)]
     checks: Counts,
     /// The most severe problems come first, and among equal ones the latest.
-    problems: Vec<Problem<'a>>,
-    problem_count: usize,
+    #[serde(borrow)]
+    pub problems: Vec<Problem<'a>>,
+    /// Number of all problems, also of those that are left out.
+    pub problem_count: usize,
     /// The newest change comes first. `None` if the servers keep no history.
+    #[serde(skip_deserializing)]
     changes: Option<Vec<CheckTransition>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     map: Option<Map<'a>>,
     /// The last 24 hours, if the request asks for them and the servers know them.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub day: Option<Day>,
     /// Maximum number of problems.
     #[serde(skip)]

@@ -11,7 +11,7 @@ use agent_base::{
     listed::{CheckView, NodeView},
     model::{CRITICAL, NODE_MAINTENANCE, SERF_HEALTH, WARNING, is_maintenance, is_zero},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{
     registration::problem_check,
@@ -49,30 +49,48 @@ struct Affected<'a> {
     name: &'a str,
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
+/// The kinds of causes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProblemKind {
+    /// The other members do not reach a node.
+    Failed,
+    /// Nodes cannot register.
+    Registration,
+    /// A node or a service is in maintenance.
+    Maintenance,
+    /// A check fails. A kind that only later versions know is read as this one.
+    #[default]
+    #[serde(other)]
+    Check,
+}
+
+/// Failing checks with one cause.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct Problem<'a> {
-    /// `failed`, `registration`, `maintenance` or `check`.
-    kind: &'static str,
+    pub kind: ProblemKind,
     /// A check of a service is only `critical` if the service has no healthy instance.
-    pub status: &'static str,
+    pub status: &'a str,
     /// Name of the check. Empty for other kinds.
-    name: &'a str,
+    pub name: &'a str,
     /// Output of the check that has changed last, or the reason of a maintenance.
-    output: &'a str,
+    pub output: &'a str,
     /// Type of the check, if it has no output: `ttl`, `http`, …
     #[serde(rename = "Type", skip_serializing_if = "str::is_empty")]
     check_type: &'a str,
     /// Service of the check. Empty if it is about nodes, or about several services.
-    service_name: &'a str,
+    pub service_name: &'a str,
     /// The first nodes.
-    nodes: Vec<&'a str>,
-    node_count: usize,
+    #[serde(borrow)]
+    pub nodes: Vec<&'a str>,
+    pub node_count: usize,
     /// Number of checks that this problem consists of.
     checks: usize,
     /// The affected services with the fewest healthy instances.
+    #[serde(skip_deserializing)]
     services: Vec<Affected<'a>>,
-    service_count: usize,
+    pub service_count: usize,
     /// Number of affected services without any healthy instance.
     down: usize,
     /// When it began in Unix milliseconds, or 0 if that is unknown.
@@ -186,12 +204,12 @@ fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Opt
     affected.sort_unstable();
     let down = affected.iter().filter(|service| service.healthy == 0).count();
     let (kind, name, service_name, status) = match cause {
-        Cause::Failed { .. } => ("failed", "", "", CRITICAL),
-        Cause::Registration { .. } => ("registration", "", "", WARNING),
-        Cause::Maintenance { service, .. } => ("maintenance", "", service, MAINTENANCE),
+        Cause::Failed { .. } => (ProblemKind::Failed, "", "", CRITICAL),
+        Cause::Registration { .. } => (ProblemKind::Registration, "", "", WARNING),
+        Cause::Maintenance { service, .. } => (ProblemKind::Maintenance, "", service, MAINTENANCE),
         Cause::Check { service, name, status } => {
             let is_worst = severity(status) == severity(CRITICAL) && (down > 0 || service.is_empty());
-            ("check", name, service, if is_worst { CRITICAL } else { WARNING })
+            (ProblemKind::Check, name, service, if is_worst { CRITICAL } else { WARNING })
         }
         Cause::Output { status, .. } => {
             let is_worst = severity(status) == severity(CRITICAL) && down > 0;
@@ -199,7 +217,7 @@ fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Opt
             let name = latest.name();
             let name = if checks.iter().all(|check| check.name() == name) { name } else { "" };
             let service = if let [only] = affected[..] { only.name } else { "" };
-            ("check", name, service, if is_worst { CRITICAL } else { WARNING })
+            (ProblemKind::Check, name, service, if is_worst { CRITICAL } else { WARNING })
         }
     };
     let output = match cause {
@@ -213,7 +231,7 @@ fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Opt
         status,
         name,
         output: &output[..output.floor_char_boundary(OUTPUT)],
-        check_type: if kind == "check" && output.is_empty() { latest.kind() } else { "" },
+        check_type: if kind == ProblemKind::Check && output.is_empty() { latest.kind() } else { "" },
         service_name,
         node_count: nodes.len(),
         nodes: nodes.into_iter().take(NAMED).collect(),
