@@ -129,6 +129,23 @@ impl LocalAgent for Local {
         Box::pin(async { self.checks.lock().unwrap().clone() })
     }
 
+    fn service(&self, id: String) -> BoxFuture<'_, Option<NodeService>> {
+        Box::pin(async move { self.services().await.remove(&id) })
+    }
+
+    fn instances(&self, name: String) -> BoxFuture<'_, Vec<NodeService>> {
+        Box::pin(async move { self.services().await.into_values().filter(|it| it.service == name).collect() })
+    }
+
+    fn check(&self, id: String) -> BoxFuture<'_, Option<HealthCheck>> {
+        Box::pin(async move { self.checks().await.remove(&id) })
+    }
+
+    fn checks_for(&self, id: String) -> BoxFuture<'_, Vec<HealthCheck>> {
+        let counts = move |check: &HealthCheck| check.service_id.is_empty() || check.service_id == id;
+        Box::pin(async move { self.checks().await.into_values().filter(counts).collect() })
+    }
+
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>> {
         Box::pin(async { self.events.lock().unwrap().clone() })
     }

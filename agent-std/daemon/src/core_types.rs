@@ -27,11 +27,20 @@ pub(super) fn networks(given: &[IpNet]) -> Vec<Network> {
 
 /// Returns all checks of this agent, whose node is called `node`.
 pub(super) async fn checks(handle: &Handle<AgentKind>, node: String) -> Vec<HealthCheck> {
+    let list = handle.with(move |agent, _| agent.local().checks().map(|it| check(&node, agent.local(), &it)).collect());
+    list.await.unwrap_or_default()
+}
+
+/// Returns the checks that count for the service `id`, sorted by their IDs: its own and those of the node.
+pub(super) async fn checks_for(handle: &Handle<AgentKind>, node: String, id: String) -> Vec<HealthCheck> {
     let list = handle.with(move |agent, _| {
         let local = agent.local();
-        local.checks().map(|c| check(&node, &c, local.service(c.service_id()))).collect::<Vec<_>>()
+        let own = local.checks_of(&id).filter(|_| !id.is_empty());
+        own.chain(local.checks_of("")).map(|it| check(&node, local, &it)).collect()
     });
-    list.await.unwrap_or_default()
+    let mut list: Vec<HealthCheck> = list.await.unwrap_or_default();
+    list.sort_by(|one, other| one.check_id.cmp(&other.check_id));
+    list
 }
 
 /// What the core needs to know about a check besides its definition.
@@ -116,7 +125,8 @@ pub(super) fn mesh(service: &core_local::Service<'_>) -> Mesh {
     msgpack::from_slice(service.record()).unwrap_or_default()
 }
 
-fn check(node: &str, check: &core_local::Check<'_>, service: Option<core_local::Service<'_>>) -> HealthCheck {
+pub(super) fn check(node: &str, local: &core_local::Local<'_>, check: &core_local::Check<'_>) -> HealthCheck {
+    let service = local.service(check.service_id());
     let tags = service.map(|service| service.tags().map(str::to_owned).collect()).unwrap_or_default();
     HealthCheck {
         node: node.to_owned(),

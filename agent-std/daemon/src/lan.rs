@@ -142,7 +142,9 @@ pub(super) async fn drive(
     let clock = Clock::start();
     let mut heap = AgentHeap::new(PoolSizes::default());
     let networks = core_types::networks(&core.config.allowed_members.lan);
-    let mut agent = Agent::new(&config, heap.regions(), seed, clock.now())?;
+    let (regions, index) = heap.regions();
+    let mut agent = Agent::new(&config, regions, seed, clock.now())?;
+    agent.index_local(index)?;
     agent.admit_only(&networks);
     driver::run::<AgentKind>(agent, clock, sockets, host, inbox).await;
     Ok(())

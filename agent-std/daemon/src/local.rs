@@ -25,7 +25,7 @@ use agent_base::{
 };
 use agent_config::{
     Settings,
-    definition::{Check, Service, sidecar_id},
+    definition::{Check, Service},
 };
 use agent_core::{
     agent::{Agent, Command, CommandError},
@@ -33,18 +33,21 @@ use agent_core::{
     local as core_local,
     pool::{MemberStatus, Pool},
 };
-use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, listing::registration, tls::Security};
+use agent_listing::registration;
+use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, tls::Security};
 use agent_server::leader::{DENIED_TAG, denied_text};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, broadcast, watch};
 
 use super::{
     SettingsReader, certificate_end,
-    core_types::{checks, member, service},
+    checks::last_results::LastResults,
+    core_types::{self, checks, member, service},
     events::{EventMessage, Troubles, listen},
     join,
-    last_results::LastResults,
-    persisted_registrations::{Entry, EntryKind, PersistedRegistrations, Report},
-    registrations::{self, Configured},
+    registrations::{
+        self, Configured,
+        persisted::{Entry, EntryKind, PersistedRegistrations, Report},
+    },
     wan::Wan,
 };
 use crate::driver::{AgentKind, CommandFailed, Handle, Scripts};
@@ -53,6 +56,9 @@ use crate::driver::{AgentKind, CommandFailed, Handle, Scripts};
 pub(super) const ALIAS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time that an alias check waits for a server's answer.
 pub(super) const ALIAS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Number of changes of services that wait for a slow receiver.
+const SERVICE_CHANGES: usize = 64;
 
 /// In the section `agent` of `info`: the changed settings that a reload has read, but that only a restart applies. It
 /// is missing if there are none.
@@ -85,6 +91,8 @@ pub struct Local {
 /// State that lasts longer than a single call.
 pub(super) struct Shared {
     pub changes: watch::Sender<u64>,
+    /// Which services were registered or deregistered. A receiver that lags must read all of them again.
+    pub services: broadcast::Sender<ServiceChange>,
     pub events: Mutex<VecDeque<UserEvent>>,
     pub troubles: Mutex<Troubles>,
     /// Key of the host's job for each check, by the check's ID.
@@ -101,6 +109,22 @@ pub(super) struct Shared {
     pub is_powerless: watch::Sender<bool>,
 }
 
+/// The services that may have changed.
+#[derive(Clone, Debug)]
+pub(super) enum ServiceChange {
+    /// The one with this ID.
+    One(String),
+    /// Any of them.
+    Any,
+}
+
+impl Shared {
+    /// Tells the receivers of [`Shared::services`], if there are any.
+    pub fn announce(&self, change: ServiceChange) {
+        let _ = self.services.send(change);
+    }
+}
+
 impl Local {
     /// Creates the API of the agent behind `handle`. `wan` is the second pool of a server.
     pub fn new(
@@ -114,6 +138,7 @@ impl Local {
     ) -> Self {
         let shared = Arc::new(Shared {
             changes: watch::Sender::new(0),
+            services: broadcast::Sender::new(SERVICE_CHANGES),
             events: Mutex::default(),
             troubles: Mutex::default(),
             keys: Mutex::default(),
@@ -126,9 +151,9 @@ impl Local {
         let own = Arc::new(OwnTokens::new(&config));
         tokio::spawn(super::tokens::pass_to_core(own.clone(), handle.clone()));
         tokio::spawn(listen(handle.clone(), shared.clone(), config.clone()));
-        tokio::spawn(registrations::follow(handle.clone(), scripts.clone(), shared.clone()));
+        tokio::spawn(registrations::tidy::follow(handle.clone(), scripts.clone(), shared.clone()));
         if !config.lictor.serf_only {
-            tokio::spawn(super::denied_registrations::announce(handle.clone(), shared.is_powerless.subscribe()));
+            tokio::spawn(registrations::denied::announce(handle.clone(), shared.is_powerless.subscribe()));
         }
         tokio::spawn(join::log_retries(handle.clone(), config.retry_join.clone()));
         let configured = tokio::sync::Mutex::default();
@@ -283,6 +308,38 @@ impl LocalAgent for Local {
         })
     }
 
+    fn service(&self, id: String) -> BoxFuture<'_, Option<NodeService>> {
+        Box::pin(async move {
+            let found = self.handle.with(move |agent, _| agent.local().service(&id).map(|it| service(&it)));
+            found.await.ok().flatten()
+        })
+    }
+
+    fn instances(&self, name: String) -> BoxFuture<'_, Vec<NodeService>> {
+        Box::pin(async move {
+            let list = self.handle.with(move |agent, _| {
+                agent.local().services().filter(|it| it.name() == name).map(|it| service(&it)).collect()
+            });
+            let mut list: Vec<NodeService> = list.await.unwrap_or_default();
+            list.sort_by(|one, other| one.id.cmp(&other.id));
+            list
+        })
+    }
+
+    fn check(&self, id: String) -> BoxFuture<'_, Option<HealthCheck>> {
+        Box::pin(async move {
+            let node = self.config.node_name.clone();
+            let found = self.handle.with(move |agent, _| {
+                agent.local().check(&id).map(|check| core_types::check(&node, agent.local(), &check))
+            });
+            found.await.ok().flatten()
+        })
+    }
+
+    fn checks_for(&self, service_id: String) -> BoxFuture<'_, Vec<HealthCheck>> {
+        Box::pin(core_types::checks_for(&self.handle, self.config.node_name.clone(), service_id))
+    }
+
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>> {
         Box::pin(
             async move { self.shared.events.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect() },
@@ -297,30 +354,32 @@ impl LocalAgent for Local {
         Box::pin(async move {
             let mut persisted = self.shared.persisted.lock().await;
             let sidecar = self.sidecar_from(&mut service).await?;
-            self.put_with_sidecar(service.clone(), sidecar.clone(), replace).await?;
             // The sidecar is written first. Without the file of its service, it is removed at the next start.
             let both = || sidecar.iter().chain([&service]);
+            let entries: Vec<Entry> = both().flat_map(registrations::entries).collect();
+            let mut touched = self.family(&service.id).await?;
+            touched.extend(entries.iter().map(Entry::key));
+            let put = self.put_with_sidecar(service.clone(), sidecar.clone(), replace).await;
+            if put.is_ok() && replace {
+                touched.extend(
+                    persisted.take_back(|check| both().any(|it| check.service_id == it.id)).iter().map(Entry::key),
+                );
+            }
+            self.tidy_only(touched, &mut persisted).await;
+            put?;
             self.show_at_once(both().flat_map(|it| &it.checks).map(|check| check.id.clone()).collect()).await?;
-            if replace {
-                persisted.take_back(|check| both().any(|it| check.service_id == it.id));
-            }
-            if replace || (sidecar.is_none() && persisted.has(&(EntryKind::Service, sidecar_id(&service.id)))) {
-                self.tidy(&mut persisted).await;
-            }
-            for entry in both().flat_map(registrations::entries) {
-                persisted.put(entry).await?;
-            }
-            Ok(())
+            persisted.put(entries).await
         })
     }
 
     fn deregister_service(&self, id: String) -> BoxFuture<'_, Result<(), LocalError>> {
         Box::pin(async move {
             let mut persisted = self.shared.persisted.lock().await;
+            let mut touched = self.family(&id).await?;
             // This also deletes the files of checks that wait for a valid definition of the service.
-            persisted.take_back(|check| check.service_id == id);
+            touched.extend(persisted.take_back(|check| check.service_id == id).iter().map(Entry::key));
             self.remove_service(id).await?;
-            self.tidy(&mut persisted).await;
+            self.tidy_only(touched, &mut persisted).await;
             Ok(())
         })
     }
@@ -330,7 +389,7 @@ impl LocalAgent for Local {
             let mut persisted = self.shared.persisted.lock().await;
             self.put_check(check.clone()).await?;
             self.show_at_once(vec![check.id.clone()]).await?;
-            persisted.put(Entry::Check(check)).await
+            persisted.put(vec![Entry::Check(check)]).await
         })
     }
 
@@ -338,8 +397,8 @@ impl LocalAgent for Local {
         Box::pin(async move {
             let mut persisted = self.shared.persisted.lock().await;
             persisted.take_back(|check| check.id == id);
-            self.remove_check(id).await?;
-            self.tidy(&mut persisted).await;
+            self.remove_check(id.clone()).await?;
+            self.tidy_only([(EntryKind::Check, id)].into(), &mut persisted).await;
             Ok(())
         })
     }
@@ -351,8 +410,13 @@ impl LocalAgent for Local {
             // expire, and the check would become critical.
             let ttl = self.tell_ttl(id.clone(), health, output.clone()).await?;
             let mut persisted = self.shared.persisted.lock().await;
+            let name = id.clone();
+            if self.command(move |agent, _| agent.local().check(&name).is_none()).await? {
+                // It was deregistered meanwhile, and nothing would remove the file.
+                return Ok(());
+            }
             // The report is valid even if it could not be written to disk.
-            if let Err(error) = persisted.put(Entry::Ttl(Report::new(id, health, output, ttl))).await {
+            if let Err(error) = persisted.put(vec![Entry::Ttl(Report::new(id, health, output, ttl))]).await {
                 // While the disk is full, each report of each check fails.
                 log_seldom!(warn, "{error}");
             }
@@ -461,7 +525,7 @@ impl LocalAgent for Local {
             };
             let fired: Result<agent_base::model::EventFireReply, _> =
                 self.rpc.call("Internal.EventFire", &request).await;
-            fired.map(|_| ()).map_err(|error| LocalError::Failed(error.to_string()))
+            Ok(fired.map(drop)?)
         })
     }
 

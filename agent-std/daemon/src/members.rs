@@ -13,8 +13,8 @@ use agent_server::leader::{DENIED_TAG, MemberNews};
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
 use crate::{
-    denied_registrations::has_gateway,
     driver::{AgentKind, Handle, Machine as _, MachineKind, Notice},
+    registrations::denied::has_gateway,
 };
 
 /// A copy of the member table. Cheap to clone.

@@ -4,7 +4,7 @@
 //! its checks and the files agree.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet},
     iter,
     sync::{Arc, PoisonError},
     time::Duration,
@@ -21,29 +21,35 @@ use agent_config::{
 use agent_core::{
     agent::{Agent, Command, CommandError},
     checks::Health,
-    local as core_local,
     time::Instant,
 };
-use tokio::sync::broadcast::error::RecvError;
 
-use super::{
-    alias_check::{self, Alias},
-    core_types::{HostCheck, with_check, with_service},
-    docker_check, grpc_check, http_check,
-    last_results::LastResult,
-    local::{Local, Shared, refused},
-    persisted_registrations::{Entry, EntryKind, Key, PersistedRegistrations, with_reports},
+use self::{
+    persisted::{Entry, EntryKind, Key, PersistedRegistrations, with_reports},
+    tidy::Live,
 };
-use crate::driver::{AgentKind, Handle, HostJob, Notice, Script, Scripts, Stopped};
+use super::{
+    checks::{
+        alias::{self, Alias},
+        docker, grpc, http,
+        last_results::LastResult,
+    },
+    core_types::{HostCheck, with_check, with_service},
+    local::{Local, ServiceChange, refused},
+};
+use crate::driver::{HostJob, Script};
 
+pub(crate) mod denied;
+pub(crate) mod first_sync;
+pub(crate) mod from_consul;
+pub(crate) mod persisted;
 mod sidecar_ports;
 mod sidecars;
+pub(crate) mod tidy;
 
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
 /// has run for the first time.
 const DEREGISTER_MIN: Duration = Duration::from_secs(60);
-/// Time between a change in the core and the cleanup after it, so that one cleanup handles several changes.
-const CLEANUP_DELAY: Duration = Duration::from_secs(1);
 
 /// What the core has registered from files, with the original definitions.
 pub(super) type Configured = BTreeMap<Key, Entry>;
@@ -195,17 +201,16 @@ impl Local {
         let keys = service.checks.iter().zip(&jobs).map(|(check, job)| (check.id.clone(), job.key)).collect();
         let states: Vec<_> =
             service.checks.iter().zip(&jobs).map(|(check, job)| self.first_state(check, job)).collect();
+        let id = service.id.clone();
         let put = move |agent: &mut Agent<'_>, now| {
             with_service(&service, &jobs, |def| agent.register_in_mesh(now, def, &mesh))?;
             for ((check, job), state) in service.checks.iter().zip(&jobs).zip(&states) {
                 begin_with(agent, now, check, job, state.as_ref())?;
             }
             if replace {
-                let other = |check: &core_local::Check<'_>| {
-                    check.service_id() == service.id && service.checks.iter().all(|own| own.id != check.id())
-                };
-                let gone: Vec<String> =
-                    agent.local().checks().filter(other).map(|check| check.id().to_owned()).collect();
+                let own: BTreeSet<&str> = service.checks.iter().map(|check| check.id.as_str()).collect();
+                let all = agent.local().checks_of(&service.id).map(|check| check.id());
+                let gone: Vec<String> = all.filter(|id| !own.contains(id)).map(str::to_owned).collect();
                 for id in &gone {
                     let _ = agent.command(now, Command::DeregisterCheck { id });
                 }
@@ -214,6 +219,7 @@ impl Local {
         };
         let result = self.command(put).await.and_then(|put| put.map_err(refused));
         self.settle_jobs(keys, result.is_ok());
+        self.shared.announce(ServiceChange::One(id));
         result
     }
 
@@ -280,11 +286,6 @@ impl Local {
         })
     }
 
-    /// See [`tidy`].
-    pub(super) async fn tidy(&self, persisted: &mut PersistedRegistrations) {
-        tidy(&self.handle, &self.scripts, &self.shared, persisted).await;
-    }
-
     /// Returns the state that a check has before its first run, unless it is the usual one. A check that can never run
     /// is critical, with the reason as its output. Others keep their last result over a short restart.
     fn first_state(&self, check: &Check, job: &HostCheck) -> Option<LastResult> {
@@ -315,9 +316,9 @@ impl Local {
                 Some(HostJob::Script(Script { args: args.clone(), output_max: check.output_max_size }))
             }
             CheckKind::Alias { node, service } => Some(self.alias(check, node, service)),
-            CheckKind::Http { .. } => http_check::job(&check.kind, check.output_max_size, &self.security),
-            CheckKind::Grpc { .. } => grpc_check::job(&check.kind, &self.security),
-            CheckKind::Docker { .. } => docker_check::job(&check.kind, check.output_max_size),
+            CheckKind::Http { .. } => http::job(&check.kind, check.output_max_size, &self.security),
+            CheckKind::Grpc { .. } => grpc::job(&check.kind, &self.security),
+            CheckKind::Docker { .. } => docker::job(&check.kind, check.output_max_size),
             _ => None,
         };
         HostCheck { key: job.map_or(0, |job| self.scripts.insert(job)), obstacle }
@@ -352,7 +353,7 @@ impl Local {
         HostJob::CheckFunction(Arc::new(move |_| {
             let (alias, handle, rpc) = (alias.clone(), handle.clone(), rpc.clone());
             let token = if token.is_empty() { own.default() } else { token.expose().to_owned() };
-            Box::pin(async move { alias_check::look(&alias, &handle, &rpc, token).await })
+            Box::pin(async move { alias::look(&alias, &handle, &rpc, token).await })
         }))
     }
 }
@@ -375,7 +376,11 @@ fn begin_with(
     state: Option<&LastResult>,
 ) -> Result<(), CommandError> {
     let Some(LastResult { health, output, left }) = state else { return Ok(()) };
-    let ttl = Check { kind: CheckKind::Ttl(CLEANUP_DELAY), deregister_critical_after: Duration::ZERO, ..check.clone() };
+    let ttl = Check {
+        kind: CheckKind::Ttl(Duration::from_secs(1)),
+        deregister_critical_after: Duration::ZERO,
+        ..check.clone()
+    };
     put_alone(agent, now, &ttl, &HostCheck { key: 0, obstacle: None })?;
     agent.command(now, Command::UpdateTtl { id: &check.id, health: *health, output })?;
     put_alone(agent, now, check, job)?;
@@ -411,61 +416,6 @@ fn raise_deregister_time(check: &mut Check) {
             check.id
         );
         check.deregister_critical_after = DEREGISTER_MIN;
-    }
-}
-
-/// IDs of all services and checks in the core.
-pub(super) struct Live {
-    services: HashSet<String>,
-    checks: HashSet<String>,
-}
-
-impl Live {
-    pub(super) async fn of(handle: &Handle<AgentKind>) -> Result<Self, Stopped> {
-        let live = handle.with(|agent, _| {
-            let local = agent.local();
-            let services = local.services().map(|service| service.id().to_owned()).collect();
-            Live { services, checks: local.checks().map(|check| check.id().to_owned()).collect() }
-        });
-        live.await
-    }
-
-    pub(super) fn has(&self, (kind, id): &Key) -> bool {
-        match kind {
-            EntryKind::Service => self.services.contains(id),
-            EntryKind::Check | EntryKind::Ttl => self.checks.contains(id),
-        }
-    }
-}
-
-/// Removes the sidecars, jobs and files of services and checks that the core does not have.
-async fn tidy(handle: &Handle<AgentKind>, scripts: &Scripts, shared: &Shared, persisted: &mut PersistedRegistrations) {
-    sidecars::remove_orphans(handle).await;
-    let Ok(live) = Live::of(handle).await else { return };
-    shared.keys.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, key| {
-        let stays = live.checks.contains(id);
-        if !stays {
-            scripts.remove(*key);
-        }
-        stays
-    });
-    shared.results.retain(|id| live.checks.contains(id));
-    persisted.retain(|key| live.has(key)).await;
-}
-
-/// Cleans up after the core, which removes services on its own when they have been critical for too long.
-pub(super) async fn follow(handle: Handle<AgentKind>, scripts: Scripts, shared: Arc<Shared>) {
-    let mut notices = handle.subscribe();
-    loop {
-        match notices.recv().await {
-            Ok(Notice::Local | Notice::Lagged) | Err(RecvError::Lagged(_)) => {}
-            Ok(_) => continue,
-            Err(RecvError::Closed) => return,
-        }
-        tokio::time::sleep(CLEANUP_DELAY).await;
-        notices = notices.resubscribe();
-        let mut persisted = shared.persisted.lock().await;
-        tidy(&handle, &scripts, &shared, &mut persisted).await;
     }
 }
 

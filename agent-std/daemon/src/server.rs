@@ -309,7 +309,7 @@ impl Running {
         let removed = async {
             loop {
                 let answer = rpc.call::<_, RaftConfigurationReply>("Operator.RaftGetConfiguration", &request).await;
-                if answer.as_ref().is_err_and(lacks_rights) {
+                if answer.as_ref().is_err_and(RpcError::is_denied) {
                     log::warn!(
                         "the agent's token may not read raft's configuration: this server stops without waiting for its removal"
                     );
@@ -419,11 +419,6 @@ impl Running {
             ]),
         );
     }
-}
-
-/// Whether a server has refused a call because of its token.
-fn lacks_rights(error: &RpcError) -> bool {
-    matches!(error, RpcError::Endpoint(why) if why.contains("Permission denied") || why.contains("ACL not found"))
 }
 
 /// Formats the servers for `info`.

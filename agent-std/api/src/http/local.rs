@@ -9,7 +9,7 @@ use agent_base::{
 };
 use agent_config::definition::{Check, Service};
 use agent_core::checks::Health;
-use agent_rpc::acl::own_tokens::OwnTokens;
+use agent_rpc::{RpcError, acl::own_tokens::OwnTokens};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -118,6 +118,9 @@ pub enum LocalError {
     /// The command failed. The text is what the client sees, with status 500.
     #[error("{0}")]
     Failed(String),
+    /// A call to the servers has failed.
+    #[error(transparent)]
+    Call(#[from] RpcError),
 }
 
 /// The agent's own state and commands. A command is complete when its future returns.
@@ -130,6 +133,14 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn services(&self) -> BoxFuture<'_, Map<NodeService>>;
     /// Registered checks by id, with their latest state.
     fn checks(&self) -> BoxFuture<'_, Map<HealthCheck>>;
+    /// The service with this id. Unlike [`LocalAgent::services`], this takes the same time however many there are.
+    fn service(&self, id: String) -> BoxFuture<'_, Option<NodeService>>;
+    /// The services with this name, sorted by id.
+    fn instances(&self, name: String) -> BoxFuture<'_, Vec<NodeService>>;
+    /// The check with this id.
+    fn check(&self, id: String) -> BoxFuture<'_, Option<HealthCheck>>;
+    /// The checks that count for a service, sorted by id: its own and those of the node.
+    fn checks_for(&self, service_id: String) -> BoxFuture<'_, Vec<HealthCheck>>;
     /// The last 256 events that concern this agent, the oldest first.
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>>;
     /// A number that changes with every change of services, checks or events; for blocking reads.

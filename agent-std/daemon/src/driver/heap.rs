@@ -3,7 +3,7 @@
 
 use agent_core::{
     agent::{ConnectionSlot, Regions},
-    local::{CheckSlot, LocalRegions, ServiceSlot},
+    local::{CheckSlot, LocalIndex, LocalRegions, ServiceSlot},
     membership::{BroadcastSlot, MemberSlot},
     pool::{DATAGRAM_MIN, DEFLATE, INFLATE_MIN, PoolRegions, Queues, RelaySlot, StreamSlot},
     serf::{EventSlot, IntentSlot, SeenSlot},
@@ -94,10 +94,10 @@ pool_heap! { |members, streams|
     deflate: [u8] = slots(DEFLATE.max(UNTOUCHED), 0),
 }
 
-/// Maximum number of services on this agent.
-const SERVICES: usize = 4096;
+/// Maximum number of services on this agent: 4,096.
+const SERVICES: usize = LocalIndex::SLOTS;
 /// Maximum number of checks on this agent.
-const CHECKS: usize = 4096;
+const CHECKS: usize = LocalIndex::SLOTS;
 /// Size of the memory for registrations and the outputs of checks: 68 MiB. If each check has 4 KiB of output, all
 /// checks together fill a quarter of it. Only the part in use takes memory.
 const LOCAL_TEXT: usize = 68 << 20;
@@ -112,6 +112,7 @@ pub struct AgentHeap {
     services: Box<[ServiceSlot]>,
     checks: Box<[CheckSlot]>,
     text: Box<[u8]>,
+    index: Box<LocalIndex>,
     connections: Box<[ConnectionSlot]>,
     request: Box<[u8]>,
 }
@@ -124,14 +125,15 @@ impl AgentHeap {
             services: zeroed(SERVICES),
             checks: zeroed(CHECKS),
             text: slots(LOCAL_TEXT, 0),
+            index: LocalIndex::new_box_zeroed().expect("the system has no memory left"),
             connections: slots(CONNECTIONS, ConnectionSlot::EMPTY),
             request: slots(REQUEST, 0),
         }
     }
 
-    /// Lends all of the memory.
-    pub fn regions(&mut self) -> Regions<'_> {
-        Regions {
+    /// Lends all of the memory: what an agent needs, and the index of its services and checks.
+    pub fn regions(&mut self) -> (Regions<'_>, &mut LocalIndex) {
+        let regions = Regions {
             pool: self.pool.regions(),
             local: LocalRegions { services: &mut self.services, checks: &mut self.checks, text: &mut self.text },
             connections: &mut self.connections,
@@ -139,7 +141,8 @@ impl AgentHeap {
             queries: &mut [],
             look_ups: &mut [],
             watch: &mut [],
-        }
+        };
+        (regions, &mut self.index)
     }
 }
 

@@ -3,7 +3,7 @@
 //! This module changes services, checks, and all settings that no other part of the agent owns. The other parts follow
 //! [`Local::settings`] and apply the settings that they own. All other changes take effect at the next start.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use agent_api::{dns, http::local::LocalError};
 use agent_base::{config_entry::ConfigEntry, model::ConfigEntryRequest};
@@ -11,9 +11,10 @@ use agent_config::{Settings, definition::Check};
 use agent_rpc::RpcError;
 
 use super::Local;
-use crate::{
-    persisted_registrations::{Entry, EntryKind, Key},
-    registrations::{Live, defined, log_invalid_definitions},
+use crate::registrations::{
+    defined, log_invalid_definitions,
+    persisted::{Entry, EntryKind, Key},
+    tidy::Live,
 };
 
 impl Local {
@@ -76,10 +77,11 @@ impl Local {
         known.retain(|key, _| !persisted.has(key));
         let mut ports = self.ports().await?;
         // The ports of services that are no longer in the files are free.
+        let services: BTreeSet<&String> = config.services.iter().map(|service| &service.id).collect();
         ports.retain(|id, _| {
             !known.contains_key(&(EntryKind::Service, id.clone()))
                 || config.definitions.refused_service(id)
-                || config.services.iter().any(|service| service.id == *id)
+                || services.contains(id)
         });
         let config = &*self.with_sidecars(config, ports).await;
         log_invalid_definitions(&config.definitions, "what was registered before stays as it is");

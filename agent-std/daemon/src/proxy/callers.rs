@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use agent_base::url::escape_query;
-use agent_rpc::{acl::NOT_FOUND, tls::mesh::ServiceId};
+use agent_base::{error_kind::ErrorKind, url::escape_query};
+use agent_rpc::tls::mesh::ServiceId;
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -206,7 +206,7 @@ impl Callers {
         let judgement =
             match proxy.api.json(&Request::with_body(Method::POST, "/v1/agent/connect/authorize", &body)).await {
                 // With a deleted token, the proxy would never see a denial. Other refusals may end when the agent has joined.
-                Err(ApiError::Status(403, text)) if text.ends_with(NOT_FOUND) => {
+                Err(ApiError::Status(403, text)) if ErrorKind::of(&text) == ErrorKind::UnknownToken => {
                     Judgement { authorized: false, reason: "the token of this proxy does not exist".to_owned() }
                 }
                 answer => answer?,

@@ -4,12 +4,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use agent_api::http::{self, local::LocalAgent as _};
+use agent_api::http;
 use agent_base::{BoxFuture, model::NodeService};
 use bytes::Bytes;
 use hyper::Response;
 use tokio::{
-    sync::watch,
+    sync::{broadcast::error::RecvError, watch},
     task::{AbortHandle, JoinSet},
 };
 
@@ -18,7 +18,10 @@ use super::{
     api::{Agent, Api, Request},
     config::Config,
 };
-use crate::local::Local;
+use crate::{
+    core_types,
+    local::{Local, ServiceChange},
+};
 
 /// The proxy of one registration.
 struct Sidecar {
@@ -32,23 +35,23 @@ struct Sidecar {
 pub(crate) async fn run(api: http::Api, local: Arc<Local>) {
     let settings = &api.settings;
     let host = if settings.bind_addr.is_unspecified() { settings.advertise_addr } else { settings.bind_addr };
-    let (mut changes, mut tasks) = (local.changes(), JoinSet::new());
+    let (mut changes, mut tasks) = (local.shared.services.subscribe(), JoinSet::new());
     let mut sidecars: BTreeMap<String, Sidecar> = BTreeMap::new();
+    let mut change = ServiceChange::Any;
     loop {
-        changes.borrow_and_update();
-        // Nothing is registered meanwhile, so that no proxy gets the token of a later registration with its ID.
-        let unchanged = local.shared.persisted.lock().await;
-        let (mut registrations, tokens) = (local.services().await, tokens(&local).await);
-        drop(unchanged);
-        let Some(mut tokens) = tokens else { return };
-        registrations.retain(|_, service| is_wanted(service));
-        for (id, sidecar) in sidecars.extract_if(.., |id, _| !registrations.contains_key(id)) {
+        let Some(proxies) = proxies(&local, change.clone()).await else { return };
+        let ended: Vec<_> = match change {
+            ServiceChange::One(id) => {
+                proxies.is_empty().then(|| sidecars.remove_entry(&id)).flatten().into_iter().collect()
+            }
+            ServiceChange::Any => sidecars.extract_if(.., |id, _| !proxies.contains_key(id)).collect(),
+        };
+        for (id, sidecar) in ended {
             log::info!(target: LOG, "stopped: proxy={id:?}");
             sidecar.task.abort();
         }
         while tasks.try_join_next().is_some() {}
-        for (id, registration) in registrations {
-            let Some(token) = tokens.remove(&id) else { continue };
+        for (id, (registration, token)) in proxies {
             let sidecar = sidecars.entry(id).or_insert_with(|| {
                 let (config, token) = (watch::Sender::new(None), watch::Sender::new(String::new()));
                 let agent = OwnAgent { api: api.clone(), token: token.subscribe() };
@@ -66,9 +69,14 @@ pub(crate) async fn run(api: http::Api, local: Arc<Local>) {
                 sidecar.registration = registration;
             }
         }
-        if changes.changed().await.is_err() {
-            return;
-        }
+        change = match changes.recv().await {
+            Ok(change) => change,
+            Err(RecvError::Lagged(_)) => {
+                changes = changes.resubscribe();
+                ServiceChange::Any
+            }
+            Err(RecvError::Closed) => return,
+        };
     }
 }
 
@@ -84,12 +92,20 @@ fn read(registration: &NodeService) -> Result<Config, String> {
     Config::of(&serde_json::to_value(registration).map_err(|error| error.to_string())?)
 }
 
-/// Returns the token of each service by its ID. It is empty if the service has none. `None`: the agent stops.
-async fn tokens(local: &Local) -> Option<BTreeMap<String, String>> {
-    let all = local.handle.with(|agent, _| {
-        agent.local().services().map(|service| (service.id().to_owned(), service.token().to_owned())).collect()
+/// Returns the proxies among the changed services by their IDs, each with its token. That is empty if the service has
+/// none. `None`: the agent stops.
+async fn proxies(local: &Local, change: ServiceChange) -> Option<BTreeMap<String, (NodeService, String)>> {
+    // A registration that is under way may still be taken back.
+    let _unchanged = local.shared.persisted.lock().await;
+    let found = local.handle.with(move |agent, _| {
+        let changed: Vec<_> = match &change {
+            ServiceChange::One(id) => agent.local().service(id).into_iter().collect(),
+            ServiceChange::Any => agent.local().services().collect(),
+        };
+        let changed = changed.iter().map(|it| (core_types::service(it), it.token().to_owned()));
+        changed.filter(|(service, _)| is_wanted(service)).map(|proxy| (proxy.0.id.clone(), proxy)).collect()
     });
-    all.await.ok()
+    found.await.ok()
 }
 
 /// This agent, with the token of one registration. If that is empty, the default token counts.

@@ -4,14 +4,19 @@
 //! A sidecar that came over HTTP has its port in its own file. The ports of those in the configuration are in [`FILE`].
 //! Without it, a new definition would move the ports of all later ones at the next start.
 
-use std::{borrow::Cow, collections::BTreeMap, fs, io, path::PathBuf};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::PathBuf,
+};
 
 use agent_api::http::local::LocalError;
 use agent_base::whole_file;
 use agent_config::{Settings, definition::Service};
 
 use super::sidecars::proxy_address;
-use crate::{local::Local, persisted_registrations::Entry};
+use crate::{local::Local, registrations::persisted::Entry};
 
 /// The file in the data directory. It exists only if the configuration has had a sidecar.
 const FILE: &str = "sidecar-ports.json";
@@ -33,7 +38,7 @@ impl Local {
     /// No port is left. The text is Consul's.
     pub(crate) async fn sidecar_from(&self, service: &mut Service) -> Result<Option<Service>, LocalError> {
         let Some(mut sidecar) = service.take_sidecar() else { return Ok(None) };
-        let mut ports = self.ports().await?;
+        let mut ports = if sidecar.port == 0 { self.ports().await? } else { Ports::new() };
         ports.insert(service.id.clone(), service.port);
         self.complete(&mut sidecar, &mut ports)
             .map_err(|why| LocalError::Failed(format!("Bad request: Invalid SidecarService: {why}")))?;
@@ -50,13 +55,15 @@ impl Local {
         let is_open = |service: &Service| service.mesh.is_sidecar && service.port == 0;
         let given = config.services.iter().filter(|service| !is_open(service));
         ports.extend(given.map(|service| (service.id.clone(), service.port)));
+        let defined: BTreeSet<&String> = config.services.iter().map(|service| &service.id).collect();
+        let mut used: BTreeSet<u16> = ports.values().copied().collect();
         for (id, port) in &saved {
-            let is_defined = config.services.iter().any(|service| service.id == *id);
-            if (is_defined || config.definitions.refused_service(id)) && !ports.values().any(|used| used == port) {
-                ports.entry(id.clone()).or_insert(*port);
+            let is_wanted = defined.contains(id) || config.definitions.refused_service(id);
+            if is_wanted && !ports.contains_key(id) && used.insert(*port) {
+                ports.insert(id.clone(), *port);
             }
         }
-        let mut left_out = Vec::new();
+        let mut left_out = BTreeSet::new();
         for sidecar in config.services.iter_mut().filter(|service| service.mesh.is_sidecar) {
             if let Err(why) = self.complete(sidecar, &mut ports) {
                 let owner = sidecar.sidecar_of().unwrap_or_default().to_owned();
@@ -65,9 +72,10 @@ impl Local {
             }
         }
         config.services.retain(|service| !left_out.contains(&service.id));
+        let sidecars: BTreeSet<&String> =
+            config.services.iter().filter(|it| it.mesh.is_sidecar).map(|it| &it.id).collect();
         ports.retain(|id, _| {
-            let is_sidecar = config.services.iter().any(|service| service.mesh.is_sidecar && service.id == *id);
-            is_sidecar || (saved.contains_key(id) && config.definitions.refused_service(id))
+            sidecars.contains(id) || (saved.contains_key(id) && config.definitions.refused_service(id))
         });
         if ports != saved {
             self.save_ports(ports).await;
@@ -82,7 +90,12 @@ impl Local {
         let port = match (sidecar.port, u16::try_from(min), u16::try_from(max)) {
             (0, Ok(min @ 1..), Ok(max @ 1..)) => {
                 let own = ports.get(&sidecar.id).copied().filter(|port| (min..=max).contains(port));
-                own.or_else(|| (min..=max).find(|port| !ports.values().any(|used| used == port))).ok_or_else(|| {
+                let lowest = || {
+                    let used: BTreeSet<u16> =
+                        ports.values().copied().filter(|port| (min..=max).contains(port)).collect();
+                    (min..=max).find(|port| !used.contains(port))
+                };
+                own.or_else(lowest).ok_or_else(|| {
                     format!("no port provided for sidecar_service and none left in the configured range [{min}, {max}]")
                 })?
             }

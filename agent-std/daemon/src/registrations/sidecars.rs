@@ -4,20 +4,25 @@
 //! [`Mesh::is_sidecar`](agent_config::definition::Mesh::is_sidecar) say to which service it belongs. A proxy that was
 //! registered by itself stays, whatever its ID is.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use agent_api::http::local::LocalError;
 use agent_config::{
     Settings,
     definition::{Check, CheckKind, Service, owner_id, sidecar_id},
 };
-use agent_core::agent::Command;
+use agent_core::{
+    agent::{Agent, Command},
+    time::Instant,
+};
 
 use crate::{
     core_types::mesh,
-    driver::{AgentKind, Handle},
     local::Local,
-    persisted_registrations::{Entry, EntryKind, Key},
+    registrations::persisted::{Entry, EntryKind, Key},
 };
 
 impl Local {
@@ -72,13 +77,15 @@ pub(super) fn aim_checks(entries: &mut [Entry], config: &Settings) {
         Entry::Service(service) if service.mesh.is_sidecar && service.address.is_empty() => Some(service.clone()),
         _ => None,
     });
-    for mut sidecar in sidecars.collect::<Vec<_>>() {
+    let sidecars: Vec<Service> = sidecars.collect();
+    let checks = entries.iter().enumerate().filter_map(|(at, entry)| match entry {
+        Entry::Check(check) => Some(((check.id.clone(), check.name.clone()), at)),
+        _ => None,
+    });
+    let checks: BTreeMap<(String, String), usize> = checks.collect();
+    for mut sidecar in sidecars {
         sidecar.complete_sidecar(sidecar.port, proxy_address(config));
-        let position = |default: &Check| {
-            entries.iter().position(|entry| {
-                matches!(entry, Entry::Check(check) if (&check.id, &check.name) == (&default.id, &default.name))
-            })
-        };
+        let position = |default: &Check| checks.get(&(default.id.clone(), default.name.clone())).copied();
         if let [listening, alias] = &sidecar.checks[..]
             && let (Some(at), Some(_)) = (position(listening), position(alias))
             && let Entry::Check(Check { kind: CheckKind::Tcp { target, .. }, .. }) = &mut entries[at]
@@ -89,20 +96,19 @@ pub(super) fn aim_checks(entries: &mut [Entry], config: &Settings) {
     }
 }
 
-/// Removes the sidecars whose service was deregistered, by its owner or because it was critical for too long.
-pub(super) async fn remove_orphans(handle: &Handle<AgentKind>) {
-    let removed = handle.with(|agent, now| {
+/// Removes those sidecars among `keys` whose service was deregistered, by its owner or because it was critical for too
+/// long. Returns their keys and those of their checks.
+pub(super) fn remove_orphans(agent: &mut Agent<'_>, now: Instant, keys: &BTreeSet<Key>) -> Vec<Key> {
+    let mut removed = Vec::new();
+    for (_, id) in keys.iter().filter(|(kind, _)| *kind == EntryKind::Service) {
         let local = agent.local();
-        let orphans = local.services().filter(|service| {
-            owner_id(service.id()).is_some_and(|owner| local.service(owner).is_none()) && mesh(service).is_sidecar
-        });
-        let orphans: Vec<String> = orphans.map(|service| service.id().to_owned()).collect();
-        for id in &orphans {
+        let has_no_owner = owner_id(id).is_some_and(|owner| local.service(owner).is_none());
+        if has_no_owner && local.service(id).is_some_and(|service| mesh(&service).is_sidecar) {
+            removed.extend(super::tidy::with_checks(local, id));
             let _ = agent.command(now, Command::Deregister { id });
         }
-    });
-    // An agent that has stopped has nothing to remove.
-    let _ = removed.await;
+    }
+    removed
 }
 
 /// Returns the keys of the sidecars in `entries` whose service is now `defined` in a file, and those of their checks.

@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::timeout};
 use super::*;
 use crate::{
     SettingsReader,
-    driver::{self, Host, PlainDial},
+    driver::{self, AgentKind, Host, PlainDial, Scripts},
     lan::{Core, drive},
     ports::gossip_sockets,
     recursors,

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
-use super::{begins_alone, bootstrap_expect::ExpectedServers, lacks_rights};
+use super::{begins_alone, bootstrap_expect::ExpectedServers};
 use crate::{
     driver::{AgentKind, Handle},
     members::{Members, rpc_address},
@@ -198,7 +198,7 @@ async fn ask_for_removal(
         let request = RaftRemovePeerRequest { id: own.id.clone(), datacenter, token, ..<_>::default() };
         let args = agent_base::msgpack::to_vec(&request)?;
         answer = server.pool().call(address, "Operator.RaftRemovePeerByID", &args).await.map(drop);
-        if !answer.as_ref().is_err_and(lacks_rights) {
+        if !answer.as_ref().is_err_and(agent_rpc::RpcError::is_denied) {
             break;
         }
     }
@@ -272,7 +272,7 @@ async fn ask_for_cluster(
                 let reply: RaftConfigurationReply = agent_base::msgpack::from_slice(&reply).ok()?;
                 return Some(reply.servers.unwrap_or_default());
             }
-            Err(error) if lacks_rights(&error) => {}
+            Err(error) if error.is_denied() => {}
             Err(_) => return None,
         }
     }

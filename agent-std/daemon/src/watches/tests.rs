@@ -42,6 +42,18 @@ impl LocalAgent for Idle {
     fn checks(&self) -> BoxFuture<'_, Map<HealthCheck>> {
         ready(<_>::default())
     }
+    fn service(&self, _: String) -> BoxFuture<'_, Option<NodeService>> {
+        ready(None)
+    }
+    fn instances(&self, _: String) -> BoxFuture<'_, Vec<NodeService>> {
+        ready(<_>::default())
+    }
+    fn check(&self, _: String) -> BoxFuture<'_, Option<HealthCheck>> {
+        ready(None)
+    }
+    fn checks_for(&self, _: String) -> BoxFuture<'_, Vec<HealthCheck>> {
+        ready(<_>::default())
+    }
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>> {
         let event = |id: &str, name: &str| UserEvent { id: id.into(), name: name.into(), ..<_>::default() };
         ready(vec![event("ca5c73a3-b745-b212-ab23-4428ac6aa8cc", "deploy"), event("1", REMOTE_EXEC_EVENT)])

@@ -5,7 +5,7 @@ use agent_base::{
     model::HealthCheck,
 };
 use agent_config::{
-    definition::{Check, RawCheck, remote_scripts_off},
+    definition::{Check, CheckError, RawCheck, remote_scripts_off},
     load, schema,
 };
 use agent_core::checks::Health;
@@ -44,8 +44,8 @@ async fn may_change(api: &Api, ask: &ApiRequest) -> std::result::Result<(), Http
     if may.allows_all() && !has_acls {
         return Ok(());
     }
-    match api.local.checks().await.get(&ask.rest) {
-        Some(check) => may_write(may, owner(check)),
+    match api.local.check(ask.rest.clone()).await {
+        Some(check) => may_write(may, owner(&check)),
         // As in Consul, this is only an error if ACLs are on.
         None if has_acls => Err(HttpError::new(500, format!("Unknown check {:?}", ask.rest))),
         None => Ok(()),
@@ -64,14 +64,13 @@ pub(super) fn filter(ask: &ApiRequest, shape: &Shape) -> std::result::Result<Opt
 
 pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     let mut value = body::value(&ask.body)?;
-    let failed = |why: String| HttpError::bad(format!("Request decode failed: {why}"));
-    load::parse_body(schema::CHECK, &mut value).map_err(failed)?;
-    let raw = RawCheck::deserialize(&value).map_err(|error| failed(error.to_string()))?;
+    load::parse_body(schema::CHECK, &mut value).map_err(body::failed)?;
+    let raw = RawCheck::deserialize(&value).map_err(|error| body::failed(error.to_string()))?;
     let warnings = raw.warnings();
-    let mut check = raw.resolve(None, None).map_err(|why| match why.starts_with("Status for checks") {
+    let mut check = raw.resolve(None, None).map_err(|error| match error {
         // Consul has another text for this error, but only here.
-        true => HttpError::bad("Bad check status"),
-        false => HttpError::bad(why),
+        CheckError::Status => HttpError::bad("Bad check status"),
+        error => HttpError::bad(error),
     })?;
     if check.kind.runs_program() && !api.settings.enable_script_checks {
         return Err(HttpError::new(500, remote_scripts_off(api.settings.enable_local_script_checks)));
@@ -80,15 +79,15 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     // A check of an unknown service counts as a check of the node, until it is refused below.
     let service = match check.service_id.as_str() {
         "" => None,
-        id => api.local.services().await.remove(id),
+        id => api.local.service(id.to_owned()).await,
     };
     let node = Resource::Node(&api.settings.node_name);
     may_write(may, service.as_ref().map_or(node, |service| Resource::Service(&service.service)))?;
     if !check.service_id.is_empty() && service.is_none() {
         return Err(HttpError::new(500, format!("ServiceID {:?} does not exist", check.service_id)));
     }
-    if let Some(known) = api.local.checks().await.get(&check.id) {
-        may_write(may, owner(known))?;
+    if let Some(known) = api.local.check(check.id.clone()).await {
+        may_write(may, owner(&known))?;
     }
     api.lend_token(ask, &mut check.token);
     warnings.iter().for_each(|warning| log::warn!("check {:?}: {warning}", check.id));

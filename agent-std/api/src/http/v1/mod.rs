@@ -190,7 +190,7 @@ async fn begin_maintenance(
     default: &str,
 ) -> std::result::Result<(), HttpError> {
     let reason = ask.params.first("reason");
-    if reason.is_empty() && api.local.checks().await.contains_key(id) {
+    if reason.is_empty() && api.local.check(id.to_owned()).await.is_some() {
         return Ok(());
     }
     let mut check = agent_config::definition::Check {

@@ -101,7 +101,7 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
         changes.borrow_and_update();
         // The token may lose its rights during the wait.
         let may = api.authorizer(ask).await?;
-        let Some(service) = api.local.services().await.remove(&ask.rest) else {
+        let Some(service) = api.local.service(ask.rest.clone()).await else {
             return Err(HttpError::new(404, format!("unknown service ID: {}", ask.rest)));
         };
         may.require(Access::Read, Resource::Service(&service.service))?;
@@ -158,10 +158,9 @@ const REPLACE: &str = "replace-existing-checks";
 
 pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     let mut value = body::value(&ask.body)?;
-    let failed = |why: String| HttpError::bad(format!("Request decode failed: {why}"));
     check_ids(&mut value);
-    load::parse_body(schema::SERVICE, &mut value).map_err(failed)?;
-    let raw = RawService::deserialize(&value).map_err(|error| failed(error.to_string()))?;
+    load::parse_body(schema::SERVICE, &mut value).map_err(body::failed)?;
+    let raw = RawService::deserialize(&value).map_err(|error| body::failed(error.to_string()))?;
     let warnings = raw.warnings();
     let mut service = raw.resolve().map_err(HttpError::bad)?;
     let script = service.and_sidecar().flat_map(|it| &it.checks).any(|check| check.kind.runs_program());
@@ -169,13 +168,12 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::new(500, remote_scripts_off(api.settings.enable_local_script_checks)));
     }
     let may = &*api.authorizer(ask).await?;
-    let known = api.local.services().await;
-    may_register(may, &service, &known)?;
+    may_register(api, may, &service).await?;
     match service.sidecar.as_deref() {
-        Some(sidecar) if sidecar.token.is_empty() => may_register(may, sidecar, &known)?,
+        Some(sidecar) if sidecar.token.is_empty() => may_register(api, may, sidecar).await?,
         Some(sidecar) => {
             let own = ApiRequest { token: sidecar.token.expose().to_owned(), ..ask.clone() };
-            may_register(&*api.authorizer(&own).await?, sidecar, &known)?;
+            may_register(api, &*api.authorizer(&own).await?, sidecar).await?;
         }
         None => {}
     }
@@ -189,12 +187,9 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
 }
 
 /// Checks the rights for the name of a service, for that of the one that it replaces, and for the destination of a proxy.
-fn may_register(
-    may: &dyn Authorizer,
-    service: &Service,
-    known: &Map<NodeService>,
-) -> std::result::Result<(), HttpError> {
-    let replaced = known.get(&service.id).map(|known| &known.service);
+async fn may_register(api: &Api, may: &dyn Authorizer, service: &Service) -> std::result::Result<(), HttpError> {
+    let known = api.local.service(service.id.clone()).await;
+    let replaced = known.as_ref().map(|known| &known.service);
     let destination = (service.mesh.kind == CONNECT_PROXY).then_some(&service.mesh.proxy.destination_service_name);
     let mut names = [&service.name].into_iter().chain(replaced).chain(destination);
     names.try_for_each(|name| may_write(may, Resource::Service(name)))
@@ -207,7 +202,7 @@ pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> Result {
     let may = &*api.authorizer(ask).await?;
     let has_acls = api.options.has_acls();
     if !may.allows_all() || has_acls {
-        match api.local.services().await.get(&ask.rest) {
+        match api.local.service(ask.rest.clone()).await {
             Some(service) => may_write(may, Resource::Service(&service.service))?,
             None if has_acls => return Err(unknown(&ask.rest)),
             None => {}
@@ -224,7 +219,7 @@ pub(super) async fn maintenance(api: &Api, ask: &ApiRequest) -> Result {
     }
     let on = enable(ask)?;
     let may = &*api.authorizer(ask).await?;
-    let Some(service) = api.local.services().await.remove(id) else {
+    let Some(service) = api.local.service(id.clone()).await else {
         return Err(match api.options.has_acls() {
             true => unknown(id),
             false => HttpError::new(404, format!("No service registered with ID {id:?}")),
@@ -275,9 +270,8 @@ fn status_of(word: &str) -> u16 {
 }
 
 /// Returns the checks that count for a service: its own and those of the node.
-fn checks_of(checks: &Map<HealthCheck>, id: &str) -> Vec<HealthCheck> {
-    let own = checks.values().filter(|check| check.service_id.is_empty() || check.service_id == id);
-    let mut own: Vec<HealthCheck> = own.cloned().collect();
+async fn checks_of(api: &Api, id: &str) -> Vec<HealthCheck> {
+    let mut own = api.local.checks_for(id.to_owned()).await;
     own.iter_mut().for_each(HealthCheck::for_json);
     own
 }
@@ -288,7 +282,7 @@ pub(super) async fn health_by_id(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::new(500, "Bad request: Missing serviceID"));
     }
     let may = api.authorizer(ask).await?;
-    let Some(service) = api.local.services().await.remove(&ask.rest) else {
+    let Some(service) = api.local.service(ask.rest.clone()).await else {
         let reason = format!("ServiceId {} not found", ask.rest);
         let reply = match text {
             true => Reply::json(&reason),
@@ -297,7 +291,7 @@ pub(super) async fn health_by_id(api: &Api, ask: &ApiRequest) -> Result {
         return Ok(reply.with_status(404).with_header("X-Consul-Reason", reason));
     };
     may.require(Access::Read, Resource::Service(&service.service))?;
-    let checks = checks_of(&api.local.checks().await, &ask.rest);
+    let checks = checks_of(api, &ask.rest).await;
     let word = worst(checks.iter());
     let reply = match text {
         true => plain(word),
@@ -312,18 +306,15 @@ pub(super) async fn health_by_name(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::new(500, "Bad request: Missing service Name"));
     }
     api.authorizer(ask).await?.require(Access::Read, Resource::Service(&ask.rest))?;
-    let all = api.local.checks().await;
-    let found: Vec<Health> = api
-        .local
-        .services()
-        .await
-        .into_iter()
-        .filter(|(_, service)| service.service == ask.rest)
-        .map(|(id, service)| {
-            let checks = checks_of(&all, &id);
-            Health { aggregated_status: worst(checks.iter()), service: Some(service.into()), checks: Some(checks) }
-        })
-        .collect();
+    let mut found = Vec::new();
+    for service in api.local.instances(ask.rest.clone()).await {
+        let checks = checks_of(api, &service.id).await;
+        found.push(Health {
+            aggregated_status: worst(checks.iter()),
+            service: Some(service.into()),
+            checks: Some(checks),
+        });
+    }
     if found.is_empty() {
         let reason = format!("ServiceName {} Not Found", ask.rest);
         let reply = if text { plain(&reason) } else { Reply::json(&found) };

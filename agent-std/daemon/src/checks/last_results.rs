@@ -3,7 +3,7 @@
 //!
 //! A result is valid for one interval of its check after the agent has stopped, and the check runs again within that
 //! time. It is not used if the machine has started anew, or if the check has changed. TTL checks have
-//! [`Report`](super::persisted_registrations::Report)s instead.
+//! [`Report`](crate::registrations::persisted::Report)s instead.
 
 use std::{
     collections::HashMap,
@@ -46,7 +46,7 @@ struct Saved {
 
 /// A result that is still valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct LastResult {
+pub(crate) struct LastResult {
     pub health: Health,
     pub output: String,
     /// Time for which it is valid.
@@ -55,7 +55,7 @@ pub(super) struct LastResult {
 
 /// The results of checks before and after a restart.
 #[derive(Debug, Default)]
-pub(super) struct LastResults {
+pub(crate) struct LastResults {
     /// The results from before the restart, by the ID of the check.
     before: Mutex<HashMap<String, Saved>>,
     /// Fingerprint and interval of each check that runs now.
@@ -98,10 +98,17 @@ impl LastResults {
         result
     }
 
-    /// Forgets the checks for which `stays` returns false.
-    pub fn retain(&self, stays: impl Fn(&str) -> bool) {
-        self.before.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, _| stays(id));
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).retain(|id, _| stays(id));
+    /// The IDs of the checks of which anything is known.
+    pub fn ids(&self) -> Vec<String> {
+        let mut ids: Vec<String> = self.before.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect();
+        ids.extend(self.running.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned());
+        ids
+    }
+
+    /// Forgets a check.
+    pub fn forget(&self, id: &str) {
+        self.before.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
 
     /// Writes the current results for the next start.

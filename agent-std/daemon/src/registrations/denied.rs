@@ -24,12 +24,12 @@ const MAX_NAMES: usize = 120;
 
 /// Whether this value of the tag says that the member's gateway for devices lacks its rights. If only its service is refused, it still
 /// works.
-pub(super) fn has_gateway(names: &str) -> bool {
+pub(crate) fn has_gateway(names: &str) -> bool {
     names.split([',', ' ']).any(|name| name == agent_devices::SERVICE)
 }
 
 /// Keeps the tag up to date until the driver stops. `is_powerless`: the servers refuse the token of the gateway for devices.
-pub(super) async fn announce(handle: Handle<AgentKind>, mut is_powerless: watch::Receiver<bool>) {
+pub(crate) async fn announce(handle: Handle<AgentKind>, mut is_powerless: watch::Receiver<bool>) {
     let mut notices = handle.subscribe();
     let mut announced = String::new();
     loop {
@@ -61,6 +61,9 @@ pub(super) async fn announce(handle: Handle<AgentKind>, mut is_powerless: watch:
 
 /// Returns the services that the servers refuse, and the checks whose service they accept.
 fn denied(local: &local::Local<'_>) -> Vec<String> {
+    if !local.has_denied() {
+        return Vec::new();
+    }
     let services = local.services().filter(|service| service.is_denied());
     let mut names: Vec<String> = services.map(|service| format!("service:{}", service.id())).collect();
     let is_of_denied = |check: &local::Check<'_>| local.service(check.service_id()).is_some_and(|it| it.is_denied());

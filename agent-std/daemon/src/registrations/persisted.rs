@@ -30,19 +30,19 @@ const FORMAT: u8 = 2;
 
 /// The kind of item in a file. Services are sorted before the checks that need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum EntryKind {
+pub(crate) enum EntryKind {
     Service,
     Check,
     Ttl,
 }
 
 /// Identifies a file by its kind and by the ID of the service or check.
-pub(super) type Key = (EntryKind, String);
+pub(crate) type Key = (EntryKind, String);
 
 /// The content of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "entries only live while they are read or written")]
-pub(super) enum Entry {
+pub(crate) enum Entry {
     /// A service without its checks. They have their own files, because they can be added and removed separately.
     Service(Service),
     Check(Check),
@@ -51,7 +51,7 @@ pub(super) enum Entry {
 
 /// The last report that the owner of a TTL check has sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     pub id: String,
     pub output: String,
     status: String,
@@ -82,12 +82,12 @@ impl Report {
 }
 
 /// Whether anything was registered over HTTP in this data directory before.
-pub(super) fn exist(data_dir: &Path) -> bool {
+pub(crate) fn exist(data_dir: &Path) -> bool {
     data_dir.join(FOLDER).exists()
 }
 
 /// Writes the first entries of a data directory that has none, either all or none of them.
-pub(super) fn begin_with(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
+pub(crate) fn begin_with(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
     let draft = data_dir.join(format!("{FOLDER}.new"));
     // An earlier start may have been interrupted.
     let _ = fs::remove_dir_all(&draft);
@@ -105,7 +105,7 @@ fn since_1970() -> Duration {
 
 /// The persisted registrations.
 #[derive(Debug)]
-pub(super) struct PersistedRegistrations {
+pub(crate) struct PersistedRegistrations {
     /// `None` if nothing is written to disk. Then only `known` is updated.
     folder: Option<PathBuf>,
     known: BTreeSet<Key>,
@@ -155,54 +155,49 @@ impl PersistedRegistrations {
         entries
     }
 
-    /// Writes an entry, and replaces an earlier one.
+    /// Writes entries in this order, and replaces earlier ones.
     ///
     /// # Errors
-    /// The entry could not be written. The service or check is registered, but a restart will not restore it as it is
-    /// now.
-    pub async fn put(&mut self, entry: Entry) -> Result<(), LocalError> {
-        let key = entry.key();
-        self.waiting.retain(|waiting| waiting.key() != key);
-        let Some(folder) = self.folder.clone() else {
-            self.known.insert(key);
-            return Ok(());
-        };
-        let path = path(&folder, &key);
-        let file = path.clone();
-        let write = move || -> io::Result<()> {
-            let bytes = serde_json::to_vec(&(FORMAT, &entry))?;
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-            match entry {
-                // Reports are repeated every few seconds, so a sync is not worth its cost.
-                Entry::Ttl(_) => fs::write(&file, bytes),
-                Entry::Service(_) | Entry::Check(_) => whole_file::write(&file, &bytes),
-            }
-        };
+    /// An entry could not be written. The services or checks are registered, but a restart will not restore them as they
+    /// are now.
+    pub async fn put(&mut self, entries: Vec<Entry>) -> Result<(), LocalError> {
+        let keys: BTreeSet<Key> = entries.iter().map(Entry::key).collect();
+        self.waiting.retain(|waiting| !keys.contains(&waiting.key()));
+        // Some of the files may exist after an error, and must be removed with their service or check.
+        self.known.extend(keys);
+        let Some(folder) = self.folder.clone() else { return Ok(()) };
         // Disks can be slow, and gossip must not wait for them.
-        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| {
-            let path = path.display();
-            LocalError::Failed(format!("{path}: {error}; {:?} is registered, but only until the agent stops", key.1))
-        })?;
-        self.known.insert(key);
-        Ok(())
+        let written = tokio::task::spawn_blocking(move || entries.iter().try_for_each(|entry| write(&folder, entry)));
+        written.await.unwrap_or_else(|error| Err(LocalError::Failed(error.to_string())))
     }
 
     /// Removes the files of all items for which `stays` returns false.
     pub async fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
-        let (known, gone) = std::mem::take(&mut self.known).into_iter().partition(stays);
-        self.known = known;
-        let Some(folder) = self.folder.clone().filter(|_| !gone.is_empty()) else { return };
+        let gone = self.known.iter().filter(|key| !stays(key)).cloned().collect();
+        self.remove(gone).await;
+    }
+
+    /// Removes the files of those of `keys` that have one, unless they are set aside.
+    pub async fn remove(&mut self, mut keys: Vec<Key>) {
+        keys.retain(|key| self.known.remove(key));
+        let Some(folder) = self.folder.clone().filter(|_| !keys.is_empty()) else { return };
         // Disks can be slow, and gossip must not wait for them.
-        let removed = tokio::task::spawn_blocking(move || remove(&folder, &gone)).await;
+        let removed = tokio::task::spawn_blocking(move || remove(&folder, &keys)).await;
         if let Err(error) = removed {
             log::error!("removing the files of what was deregistered: {error}");
         }
     }
 
+    /// The keys of all entries, except for those that are set aside.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.known.iter()
+    }
+
     /// Sets checks aside until their service can be registered. Their files stay.
     pub fn set_aside(&mut self, checks: Vec<Entry>) {
-        self.known.retain(|key| checks.iter().all(|check| check.key() != *key));
+        for check in &checks {
+            self.known.remove(&check.key());
+        }
         self.waiting.extend(checks);
     }
 
@@ -231,8 +226,34 @@ pub fn with_reports(entries: Vec<Entry>, is_taken: impl Fn(&Entry) -> bool) -> (
     entries.into_iter().partition(belongs)
 }
 
+/// Writes the file of an entry.
+fn write(folder: &Path, entry: &Entry) -> Result<(), LocalError> {
+    let key = entry.key();
+    let path = path(folder, &key);
+    let attempt = || {
+        let bytes = serde_json::to_vec(&(FORMAT, entry))?;
+        match entry {
+            // Reports are repeated every few seconds, so a sync is not worth its cost.
+            Entry::Ttl(_) => fs::write(&path, bytes),
+            Entry::Service(_) | Entry::Check(_) => whole_file::write(&path, &bytes),
+        }
+    };
+    let written = attempt().or_else(|error| match error.kind() {
+        io::ErrorKind::NotFound => {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            whole_file::sync_directory(folder.parent().unwrap_or(folder))?;
+            attempt()
+        }
+        _ => Err(error),
+    });
+    written.map_err(|error| {
+        let path = path.display();
+        LocalError::Failed(format!("{path}: {error}; {:?} is registered, but only until the agent stops", key.1))
+    })
+}
+
 /// Removes the files of `gone`.
-fn remove(folder: &Path, gone: &BTreeSet<Key>) {
+fn remove(folder: &Path, gone: &[Key]) {
     for key in gone {
         let path = path(folder, key);
         if let Err(error) = fs::remove_file(&path)
@@ -327,7 +348,7 @@ mod tests {
             Entry::Ttl(Report::new("ttl".into(), Health::Warning, "hm".into(), Duration::from_secs(3600))),
         ];
         for entry in entries.iter().rev() {
-            persisted.put(entry.clone()).await.unwrap();
+            persisted.put(vec![entry.clone()]).await.unwrap();
         }
         let names = || fs::read_dir(folder.path().join(FOLDER)).unwrap().map(|file| file.unwrap().path());
         assert_eq!(names().count(), 4, "no id leaves the folder");

@@ -16,8 +16,8 @@ use tokio::{
 };
 
 use crate::{
+    checks::http::job as https_job,
     http_client::{Endpoint, exchange},
-    https_job,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -44,7 +44,7 @@ struct Check {
 }
 
 /// Returns the job of a check in a container, or `None` for all other checks.
-pub(super) fn job(kind: &CheckKind, most: usize) -> Option<HostJob> {
+pub(crate) fn job(kind: &CheckKind, most: usize) -> Option<HostJob> {
     let CheckKind::Docker { container, args, .. } = kind else { return None };
     let (container, args) = (container.clone(), args.clone());
     let host = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());

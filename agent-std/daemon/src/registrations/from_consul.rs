@@ -1,7 +1,7 @@
 //! Takes over what was registered over HTTP before the agent was moved from Consul.
 //!
 //! Consul's agents have a file for each service, check and report below `services/`, `checks/` and `checks/state/` in
-//! the data directory. At the first start there, they become [our own files](super::persisted_registrations). Consul's
+//! the data directory. At the first start there, they become [our own files](super::persisted). Consul's
 //! files are left as they are, and never read again.
 
 use std::{
@@ -19,8 +19,8 @@ use agent_core::checks::Health;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
-use super::{
-    persisted_registrations::{self, Entry, Report},
+use crate::{
+    registrations::persisted::{self, Entry, Report},
     serf_snapshot,
 };
 
@@ -62,9 +62,9 @@ struct StateFile {
 }
 
 /// Takes over the registrations in Consul's files, unless this data directory has been Lictor's before.
-pub(super) fn take_over(config: &Settings) {
+pub(crate) fn take_over(config: &Settings) {
     let Some(data_dir) = config.data_dir.as_deref().filter(|_| !config.dev) else { return };
-    let is_ours = persisted_registrations::exist(data_dir)
+    let is_ours = persisted::exist(data_dir)
         || serf_snapshot::path(config, false).is_some_and(|path| serf_snapshot::is_lictors(&path));
     if is_ours {
         return;
@@ -76,7 +76,7 @@ pub(super) fn take_over(config: &Settings) {
     let count = |wanted: fn(&Entry) -> bool| entries.iter().filter(|entry| wanted(entry)).count();
     let services = count(|entry| matches!(entry, Entry::Service(_)));
     let checks = count(|entry| matches!(entry, Entry::Check(_)));
-    match persisted_registrations::begin_with(data_dir, &entries) {
+    match persisted::begin_with(data_dir, &entries) {
         Ok(()) => {
             log::info!("took over from Consul what was registered over HTTP: services={services} checks={checks}")
         }
@@ -208,7 +208,7 @@ mod tests {
     fn registrations_of_consul_are_taken_over_once() {
         let folder = tempfile::tempdir().unwrap();
         let config = consuls(folder.path());
-        let load = || persisted_registrations::PersistedRegistrations::new(&config).load();
+        let load = || persisted::PersistedRegistrations::new(&config).load();
         take_over(&config);
         let entries = load();
         let [Entry::Service(web), Entry::Service(sidecar), checks @ .., Entry::Ttl(report)] = &entries[..] else {

@@ -12,7 +12,7 @@ use crate::driver::{BoxWire, Destination, Dial, PlainDial, Why};
 const RPC_PLAIN: u8 = 0;
 
 /// Opens connections. Those to servers have to wait until `registered` is `true`.
-pub(super) struct AfterRegistering {
+pub(crate) struct AfterRegistering {
     pub registered: watch::Receiver<bool>,
     pub security: Security,
 }

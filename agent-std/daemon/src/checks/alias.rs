@@ -8,7 +8,7 @@ use crate::driver::{AgentKind, Handle};
 
 /// The target of an alias check.
 #[derive(Clone)]
-pub(super) struct Alias {
+pub(crate) struct Alias {
     /// ID of the alias check itself, whose own result must not count.
     pub id: String,
     /// Name of the node.
@@ -22,7 +22,7 @@ pub(super) struct Alias {
 }
 
 /// Runs the check once, and returns its health and output.
-pub(super) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> (Health, String) {
+pub(crate) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, token: String) -> (Health, String) {
     let looked = if alias.node.eq_ignore_ascii_case(&alias.own_node) {
         Ok(here(alias, handle).await)
     } else {
@@ -35,9 +35,9 @@ pub(super) async fn look(alias: &Alias, handle: &Handle<AgentKind>, rpc: &Rpc, t
     }
 }
 
-/// Returns the checks of this node, or `None` if the node does not have the service.
+/// Returns the checks of this node that count, or `None` if the node does not have the service.
 async fn here(alias: &Alias, handle: &Handle<AgentKind>) -> Option<Vec<HealthCheck>> {
-    let checks = super::core_types::checks(handle, alias.own_node.clone()).await;
+    let checks = crate::core_types::checks_for(handle, alias.own_node.clone(), alias.service.clone()).await;
     let service = alias.service.clone();
     let exists = alias.is_seen(&checks)
         || handle.with(move |agent, _| agent.local().service(&service).is_some()).await.unwrap_or_default();

@@ -1,0 +1,10 @@
+//! The checks that the host runs for the core, and their results over a restart. The core runs TCP checks and watches
+//! TTLs itself, and the driver runs scripts.
+
+pub(crate) mod alias;
+pub(crate) mod docker;
+pub(crate) mod grpc;
+pub(crate) mod http;
+#[cfg(test)]
+mod https_tests;
+pub(crate) mod last_results;
