@@ -92,8 +92,15 @@ fn literal(bytes: &[u8], error: &serde_json::Error) -> Option<(&'static str, cha
     })
 }
 
+/// The bytes before the character that an error points at.
+pub fn before<'a>(bytes: &'a [u8], error: &serde_json::Error) -> &'a [u8] {
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n').take(error.line().saturating_sub(1));
+    let end = lines.map(<[u8]>::len).sum::<usize>() + error.column().saturating_sub(1);
+    bytes.get(..end).unwrap_or(bytes)
+}
+
 /// The character that an error points at.
-fn character(bytes: &[u8], error: &serde_json::Error) -> Option<char> {
+pub fn character(bytes: &[u8], error: &serde_json::Error) -> Option<char> {
     let line = bytes.split(|byte| *byte == b'\n').nth(error.line().checked_sub(1)?)?;
     let rest = line.get(error.column().checked_sub(1)?..)?;
     let end = rest.len().min(4);

@@ -40,13 +40,13 @@ pub fn parse_file(text: &str) -> Result<Value, String> {
     let text = if text.contains("\r\n") { Cow::Owned(text.replace("\r\n", "\n")) } else { Cow::Borrowed(text) };
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     let is_json = text.trim_start().starts_with('{');
-    let mut reader = Reader { text, at: 0, is_json };
+    let mut reader = Reader { text, at: 0, is_json, is_cut_off: false };
     let object = if is_json { reader.json() } else { reader.object(None, MAX_DEPTH) };
     object.map(Value::Object).map_err(|why| {
         let before = text.get(..reader.at).unwrap_or(text);
         let line = before.rsplit('\n').next().unwrap_or_default();
         // Consul counts the end of the file as one more character.
-        let end = usize::from(!is_json && why.ends_with("got: EOF"));
+        let end = usize::from(!is_json && reader.is_cut_off);
         format!("At {}:{}: {why}", before.matches('\n').count() + 1, line.chars().count() + 1 + end)
     })
 }
@@ -58,6 +58,8 @@ struct Reader<'a> {
     text: &'a str,
     at: usize,
     is_json: bool,
+    /// The text has ended inside a block.
+    is_cut_off: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -126,6 +128,7 @@ impl<'a> Reader<'a> {
                 return Ok(object);
             }
             if next.is_none() {
+                self.is_cut_off = true;
                 return Err("object expected closing RBRACE got: EOF".into());
             }
             let begin = self.at;

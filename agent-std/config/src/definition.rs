@@ -15,6 +15,6 @@ pub use check::{
     Check, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, SCRIPT_TIMEOUT, UnsupportedKind, remote_scripts_off,
 };
 pub use mesh::{Mesh, proxy_number, proxy_port};
-pub use raw_check::RawCheck;
+pub use raw_check::{CheckError, RawCheck};
 pub use service::{RawService, Service};
 pub use sidecar::{owner_id, sidecar_id};

@@ -25,9 +25,9 @@ pub(super) fn services(keys: &Keys, found: &mut ErrorList) -> Vec<Service> {
 pub(super) fn checks(keys: &Keys, found: &mut ErrorList) -> Vec<Check> {
     let raw = keys.checks.iter().chain(&keys.check).cloned().enumerate();
     let resolved = raw.map(|(index, raw)| {
-        raw.resolve(None, None).map_err(|why| match why.contains(": invalid duration: ") {
-            true => format!("check[].{why}"),
-            false => format!("check[{index}]: {why}"),
+        raw.resolve(None, None).map_err(|why| match why {
+            crate::definition::CheckError::Duration(_) => format!("check[].{why}"),
+            _ => format!("check[{index}]: {why}"),
         })
     });
     resolved.filter_map(|check| found.keep(check)).collect()

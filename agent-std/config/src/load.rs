@@ -210,11 +210,10 @@ fn json(bytes: &[u8]) -> Result<Value, String> {
 fn no_json(text: &str, error: &serde_json::Error) -> String {
     let said = go_json::sentence(text.as_bytes(), error);
     let said = said.split(" at line ").next().unwrap_or_default();
-    let hint = match error.to_string() {
-        why if why.starts_with("trailing comma") => ": there is a comma too many before it",
-        _ if said.starts_with("invalid character '/'") || said.starts_with("invalid character '#'") => {
-            ": JSON has no comments"
-        }
+    let before = || go_json::before(text.as_bytes(), error).trim_ascii_end();
+    let hint = match go_json::character(text.as_bytes(), error).filter(|_| error.is_syntax()) {
+        Some('}' | ']') if before().ends_with(b",") => ": there is a comma too many before it",
+        Some('/' | '#') => ": JSON has no comments",
         _ => "",
     };
     format!("{said} at line {} column {}{hint}", error.line(), error.column())

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use agent_base::error_kind::ErrorKind;
 use agent_embedded::sleeping::{Answer, MAX_DATAGRAM, Sealed, Tag};
 
 use crate::{
@@ -22,7 +23,6 @@ use crate::{
     stats::{Stats, count},
 };
 use refusal::Refusal;
-pub(crate) use rights::NO_TOKEN;
 use rights::Rights;
 
 /// Maximum number of devices. Each gateway reads the nodes of all of them every minute: some 5 MB for this many.
@@ -406,7 +406,7 @@ impl Gateway {
             Err(WriteError::Record) => device.retry = now + READ_PAUSE,
             Err(WriteError::Refused(why)) => {
                 (device.retry, device.is_refused) = (now + REFUSED_PAUSE, true);
-                self.rights.is_refused |= why.contains(NO_TOKEN);
+                self.rights.is_refused |= ErrorKind::of(&why) == ErrorKind::UnknownToken;
                 // The device asks again, and another gateway may have the right.
                 self.answers.retain(|answer| answer.device.as_deref() != Some(name));
                 if may_log(&mut self.complaints.refused_write, now) {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use agent_base::{
+    error_kind::ErrorKind,
     model::{
         CRITICAL, CheckServiceNodesReply, ChecksInStateRequest, DcRequest, KeyRequest, Map, QueryOptions, SERF_HEALTH,
         ServiceRequest, TxnError, TxnReply, TxnRequest,
@@ -29,7 +30,7 @@ use crate::{
     SERVICE,
     catalog::{Change, CheckRows, DEVICE, Entry, NodeRows, UDP, entries},
     device::{Gateways, Own},
-    gateway::{Action, Gateway, NO_TOKEN, WriteError},
+    gateway::{Action, Gateway, WriteError},
     mqtt::lock,
     record::{KEYS, RecordRows},
     stats::Stats,
@@ -215,7 +216,7 @@ pub(crate) fn end_call(gateway: &mut Gateway, now: Duration, done: Result<Done, 
             gateway.take_others(now, gateways);
             gateway.take_nodes(now, nodes);
         }
-        Ok(Done::Read(Err(RpcError::Endpoint(why)))) if why.contains(NO_TOKEN) => {
+        Ok(Done::Read(Err(why))) if why.kind() == ErrorKind::UnknownToken => {
             log::debug!("reading the nodes of devices: {why}");
             gateway.read_refused(now);
         }
@@ -388,12 +389,12 @@ impl Cluster {
     }
 }
 
-/// Returns why a transaction failed. The texts are Consul's.
+/// Returns why a transaction failed.
 fn refusal(errors: &[TxnError]) -> WriteError {
-    if errors.iter().any(|error| error.op_index == 0 && error.what.contains("index is stale")) {
+    if errors.iter().any(|error| error.op_index == 0 && ErrorKind::of(&error.what) == ErrorKind::StaleIndex) {
         return WriteError::Node;
     }
-    if errors.iter().any(|error| error.what.contains("check") && error.what.contains(KEYS)) {
+    if errors.iter().any(|error| ErrorKind::of(&error.what) == ErrorKind::KeyChanged) {
         return WriteError::Record;
     }
     let texts: Vec<&str> = errors.iter().map(|error| error.what.as_str()).collect();

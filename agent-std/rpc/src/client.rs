@@ -8,6 +8,7 @@ use std::{
 
 use agent_base::{
     BoxFuture,
+    error_kind::ErrorKind,
     metrics::Count,
     model::{QueryMeta, SnapshotRequest},
     rpc_method::RpcMethod,
@@ -23,10 +24,6 @@ use super::{Caller, Pool, Reply, RpcError, rate::Bucket, snapshot_call};
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 /// The random wait before a retry is shorter than this: a sixteenth of [`HOLD_TIMEOUT`].
 pub const MAX_RETRY_PAUSE: Duration = Duration::from_millis(HOLD_TIMEOUT.as_millis() as u64 / 16);
-
-/// The error with which servers since Consul 1.15 refuse calls above their `request_limits`. Such a call was not
-/// carried out.
-const ELSEWHERE: &str = "rate limit exceeded, try again later or against a different server";
 
 /// A server as gossip knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,13 +133,13 @@ impl Client {
             let asked = Instant::now();
             let error = match self.pool.call(address, method, &args).await {
                 Ok(reply) => return Ok(reply.into()),
-                Err(RpcError::Endpoint(text)) if text.contains(ELSEWHERE) => {
+                Err(error) if error.kind() == ErrorKind::ServerBusy => {
                     self.failed(address);
                     if Instant::now() < deadline {
                         self.pause(&mut failed).await;
                         continue;
                     }
-                    RpcError::Endpoint(text)
+                    error
                 }
                 Err(RpcError::Endpoint(text)) => RpcError::Endpoint(format!("rpc error making call: {text}")),
                 Err(error) => {

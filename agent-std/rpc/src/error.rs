@@ -1,6 +1,6 @@
 //! Errors of calls, with Consul's texts. Clients search for parts of these texts (rpc.md §5).
 
-use agent_base::msgpack;
+use agent_base::{error_kind::ErrorKind, msgpack};
 
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,19 +32,23 @@ impl RpcError {
         RpcError::Endpoint(text.into())
     }
 
+    /// Says what has gone wrong. Only a server's text is searched: the system's own errors may contain the same words.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            RpcError::Endpoint(text) => ErrorKind::of(text),
+            RpcError::NoLeader => ErrorKind::NoLeader,
+            RpcError::NoServers => ErrorKind::NoServers,
+            RpcError::Connect(_) | RpcError::Broken(_) | RpcError::Codec(_) => ErrorKind::Other,
+        }
+    }
+
     /// Whether a server refused the token: it does not exist, or it lacks the right.
     pub fn is_denied(&self) -> bool {
-        // Only servers refuse tokens. The system's own errors may contain the same words.
-        let RpcError::Endpoint(text) = self else { return false };
-        ["ACL not found", "Permission denied"].iter().any(|known| text.contains(known))
+        self.kind().is_denied()
     }
 
     /// Whether this agent or the called server found that the cluster has no leader.
     pub fn is_no_leader(&self) -> bool {
-        match self {
-            RpcError::NoLeader => true,
-            RpcError::Endpoint(text) => text.contains("No cluster leader"),
-            _ => false,
-        }
+        self.kind() == ErrorKind::NoLeader
     }
 }

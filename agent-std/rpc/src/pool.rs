@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{connect::keep_alive, msgpack, number::AtomicU64};
+use agent_base::{connect::keep_alive, error_kind::ErrorKind, msgpack, number::AtomicU64};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     net::{TcpSocket, TcpStream},
@@ -98,7 +98,9 @@ impl Pool {
         // The server also closes the stream after an unknown method or invalid arguments.
         let goes_on = match &answer {
             Ok(_) => true,
-            Err(RpcError::Endpoint(text)) => !text.contains("rpc: ") && !text.contains("msgpack"),
+            Err(error @ RpcError::Endpoint(_)) => {
+                !matches!(error.kind(), ErrorKind::UnknownMethod | ErrorKind::InvalidCall)
+            }
             Err(_) => false,
         };
         if goes_on {

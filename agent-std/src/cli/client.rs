@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use agent_base::text::io_error_text;
+use agent_base::{error_kind::ErrorKind, text::io_error_text};
 use agent_daemon::{
     http_client::{Endpoint, endpoint},
     proxy::RemoteAgent,
@@ -207,14 +207,15 @@ impl Client {
             Response { status, body: response.into_body() }
         });
         let failed = match &answer {
-            Ok(Response { status: status @ (403 | 500), body }) => {
-                Some((*status, String::from_utf8_lossy(body).into()))
+            Ok(Response { status: status @ (401 | 403 | 500), body }) => {
+                Some((*status, String::from_utf8_lossy(body).into_owned()))
             }
             Ok(_) => None,
             Err(error) => Some((0, error.to_string())),
         };
         if let (Some((status, text)), Ok(mut last)) = (failed, self.failed.lock()) {
-            *last = Some(FailedRequest { remote: self.remote.clone(), method, path: path.to_owned(), status, text });
+            let (remote, kind) = (self.remote.clone(), ErrorKind::of(&text));
+            *last = Some(FailedRequest { remote, method, path: path.to_owned(), status, text, kind });
         }
         answer
     }

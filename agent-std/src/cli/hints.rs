@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::product::Product;
+use agent_base::{
+    error_kind::{self, ErrorKind},
+    product::Product,
+};
 use agent_config::schema::{FILE, Key, SERVICE, Shape};
 use agent_daemon::missing_leader::FoundServers;
 use clap::Command;
@@ -33,6 +36,8 @@ pub struct FailedRequest {
     pub status: u16,
     /// The answer, or the reason why there is none.
     pub text: String,
+    /// What the text means.
+    pub kind: ErrorKind,
 }
 
 /// Returns the candidate that `word` was probably meant to be.
@@ -74,7 +79,7 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
         if let Some(hint) = unknown_keys(text) {
             return Some(hint);
         }
-        if spec.path == "agent" && text.ends_with("data_dir cannot be empty") {
+        if spec.path == "agent" && ErrorKind::of(text) == ErrorKind::NoDataDir {
             let command = context.product.command();
             return Some(format!(
                 "name a folder for the agent's data with -data-dir=DIR, or start `{command} agent -dev` to try things \
@@ -84,45 +89,45 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
     }
     let failed = context.terminal.failed.lock().ok()?.take()?;
     let command = context.product.command();
-    match failed.status {
-        0 if failed.text.contains("connection refused") || failed.text.contains("no such file or directory") => {
+    match failed.kind {
+        ErrorKind::NotListening if failed.status == 0 => {
             Some(format!(
                 "is an agent running there? `{command} agent -dev` starts one to try things. -http-addr or \
                  CONSUL_HTTP_ADDR names the address of another one"
             ))
         }
-        403 if failed.text.contains("ACL not found") => {
+        ErrorKind::UnknownToken => {
             let mut hint = "the cluster does not know this token: see -token and CONSUL_HTTP_TOKEN".to_owned();
             if context.product == Product::Lictor {
                 hint += &format!(". A new cluster knows its tokens after `{command} acl enable`");
             }
             Some(hint)
         }
-        403 if failed.text.contains("reset index: ") => Some(
+        ErrorKind::Bootstrapped => Some(
             "the first token exists already. If nobody has it any more, write the number of the reset index to the file \
              acl-bootstrap-reset in the leader's data directory, and repeat this command"
                 .to_owned(),
         ),
-        403 if failed.text.contains("Permission denied") => {
-            let said = failed.text.split_once("Missing ").map(|(_, right)| right.trim().to_owned());
+        ErrorKind::Denied => {
+            let said = error_kind::missing_right(&failed.text).map(str::to_owned);
             let right = said.or_else(|| missing_right(&failed.method, &failed.path))?;
             let token = if failed.remote.token.is_some() { "the token lacks" } else { "this needs a token with" };
             Some(format!("{token} the right {right}: see -token and CONSUL_HTTP_TOKEN"))
         }
-        401 if failed.text.contains("ACL support disabled") && context.product == Product::Lictor => {
+        ErrorKind::AclsOff if context.product == Product::Lictor => {
             Some(format!("the cluster does not check tokens yet: `{command} acl enable` turns that on, step by step"))
         }
-        500 if failed.text.contains("Connect must be enabled") => {
+        ErrorKind::MeshOff => {
             Some(format!(
                 "the service mesh is off: set `connect {{ enabled = true }}` on all servers, and restart them. \
                  If they have it, `{command} status` names the setting that turns it off"
             ))
         }
-        500 if failed.text.contains("duplicate intention found") => {
+        ErrorKind::DuplicateIntention => {
             Some("-replace overwrites it. Write the names as they stand there".to_owned())
         }
-        500 if failed.text.contains("No cluster leader") => Some(missing_leader(&failed.remote)),
-        500 if failed.text.contains("No known Consul servers") => {
+        ErrorKind::NoLeader => Some(missing_leader(&failed.remote)),
+        ErrorKind::NoServers => {
             Some("this client agent has found no server: check its retry_join, and port 8301 of the servers".to_owned())
         }
         _ => None,
@@ -202,7 +207,7 @@ fn found_servers(members: &[Member]) -> Option<FoundServers> {
 
 /// Returns the names that unknown configuration keys in an error were probably meant to be.
 fn unknown_keys(text: &str) -> Option<String> {
-    let paths = text.split("invalid config key ").skip(1).filter_map(|rest| rest.split_whitespace().next());
+    let paths = error_kind::invalid_keys(text);
     if let Some(key) = paths.clone().find(|path| SERVICE.iter().any(|key| key.name == *path)) {
         return Some(format!("{key} belongs to a service. Write it as in {EXAMPLE}"));
     }

@@ -3,6 +3,7 @@
 use std::{hash::Hash, net::IpAddr, sync::Arc, time::Duration};
 
 use agent_base::{
+    error_kind::ErrorKind,
     go_duration, log_seldom,
     metrics::{
         Count,
@@ -140,11 +141,9 @@ impl Source for RpcSource {
     }
 }
 
-/// Whether the error means "no such name". The text is searched, because every server that forwards the call puts a
-/// prefix before it (rpc.md §5).
+/// Whether the error means "no such name".
 fn is_unknown(error: &RpcError) -> bool {
-    let RpcError::Endpoint(text) = error else { return false };
-    ["Query not found", "No path to datacenter"].iter().any(|known| text.contains(known))
+    matches!(error.kind(), ErrorKind::UnknownQuery | ErrorKind::NoDatacenter)
 }
 
 impl RpcSource {

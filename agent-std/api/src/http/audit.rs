@@ -35,7 +35,7 @@ pub(super) async fn record(api: &Api, endpoint: Endpoint, ask: &ApiRequest, resp
     if is_refused {
         // If the answer itself says which right is missing, use its text.
         let said = std::str::from_utf8(response.body()).unwrap_or_default();
-        let said = said.split_once("Missing ").map(|(_, missing)| missing.to_owned());
+        let said = agent_base::error_kind::missing_right(said).map(str::to_owned);
         let missing = said.or_else(|| v1::missing(endpoint, ask, &api.settings.node_name)).unwrap_or_default();
         entry += &format!(" missing={missing:?}");
     }

@@ -19,7 +19,7 @@ pub const OTHERS: &str = "…";
 /// # Errors
 /// Go's error text if the body is not JSON.
 pub fn value(bytes: &[u8]) -> Result<Value, HttpError> {
-    first_value(bytes).map_err(|why| HttpError::bad(format!("Request decode failed: {why}")))
+    first_value(bytes).map_err(failed)
 }
 
 /// Like [`value`], but the error is only Go's text.
@@ -58,14 +58,26 @@ pub fn is_null(bytes: &[u8], name: &str) -> bool {
 /// # Errors
 /// Go's error texts, with status 400.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8], known: &Value, strict: bool) -> Result<T, HttpError> {
-    let failed = |why: String| HttpError::bad(format!("Request decode failed: {why}"));
-    let mut value = value(bytes)?;
+    decode_bare(bytes, known, strict).map_err(failed)
+}
+
+/// Returns the usual error for a body that cannot be decoded.
+pub fn failed(why: String) -> HttpError {
+    HttpError::bad(format!("Request decode failed: {why}"))
+}
+
+/// Like [`decode`], for the endpoints whose error begins with other words.
+///
+/// # Errors
+/// Only Go's text.
+pub fn decode_bare<T: DeserializeOwned>(bytes: &[u8], known: &Value, strict: bool) -> Result<T, String> {
+    let mut value = first_value(bytes)?;
     // Go accepts null for an object, and leaves all its fields at zero.
     if value.is_null() && known.is_object() {
         value = Value::Object(Map::new());
     }
-    respell(&mut value, known, strict).map_err(|name| failed(format!("json: unknown field {name:?}")))?;
-    serde_json::from_value(value).map_err(|error| failed(error.to_string()))
+    respell(&mut value, known, strict).map_err(|name| format!("json: unknown field {name:?}"))?;
+    serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
 /// Corrects the spelling of names and removes nulls, which mean "not given" in Go. The error is an unknown name.

@@ -17,8 +17,9 @@ use std::{
 };
 
 use agent_base::{
+    error_kind::ErrorKind,
     log_seldom,
-    model::{CaRootsReply, CertificateRequest, DcRequest, GoTime, IssuedCertificate, QueryOptions, RATE_LIMITED},
+    model::{CaRootsReply, CertificateRequest, DcRequest, GoTime, IssuedCertificate, QueryOptions},
     spiffe::SpiffeId,
 };
 use agent_rpc::RpcError;
@@ -261,7 +262,7 @@ async fn sign(api: &Api, wanted: &Wanted, roots: CaRootsReply) -> Result<Leaf, R
     let began = Instant::now();
     let issued: IssuedCertificate = loop {
         match api.rpc.call("ConnectCA.Sign", &request).await {
-            Err(RpcError::Endpoint(text)) if text.contains(RATE_LIMITED) && began.elapsed() < RATE_PATIENCE => {
+            Err(error) if error.kind() == ErrorKind::SigningLimited && began.elapsed() < RATE_PATIENCE => {
                 sleep(CLOCK_INTERVAL.mul_f64(rand::random_range(0.1..1.0))).await;
             }
             answer => break answer?,

@@ -2,11 +2,10 @@
 
 use std::{fmt, net::IpAddr, ops::Deref, sync::Arc, time::Duration};
 
-use agent_base::{logging::Audit, metrics::Time, url};
+use agent_base::{error_kind::ErrorKind, logging::Audit, metrics::Time, url};
 use agent_config::{AclDefault, Settings, secret::Secret};
 use agent_rpc::{
     RpcError,
-    acl::NOT_FOUND,
     authorizer::{AllowAll, Authorizer, Resolver},
 };
 use hyper::Method;
@@ -177,7 +176,7 @@ impl Api {
             return accessor;
         }
         match resolver.resolve(&ask.token).await {
-            Err(error) if error.to_string() == NOT_FOUND => "unknown token".to_owned(),
+            Err(error) if error.kind() == ErrorKind::UnknownToken => "unknown token".to_owned(),
             _ => "unidentified token".to_owned(),
         }
     }

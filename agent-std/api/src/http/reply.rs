@@ -3,7 +3,7 @@
 
 use std::io;
 
-use agent_base::model::QueryMeta;
+use agent_base::{error_kind::ErrorKind, model::QueryMeta};
 use agent_rpc::RpcError;
 use bytes::Bytes;
 use memchr::{memchr, memchr3};
@@ -117,12 +117,14 @@ pub struct HttpError {
     pub text: String,
     /// Whether the error is sent with index headers. They have default values.
     pub indexed: bool,
+    /// The kind of the error of a call to the servers. [`ErrorKind::Other`] if this agent itself refuses the request.
+    pub kind: ErrorKind,
 }
 
 impl HttpError {
     /// An error with any status.
     pub fn new(status: u16, text: impl Into<String>) -> Self {
-        HttpError { status, text: text.into(), indexed: false }
+        HttpError { status, text: text.into(), indexed: false, kind: ErrorKind::Other }
     }
 
     /// An error with status 400.
@@ -140,19 +142,22 @@ impl From<HttpError> for Reply {
 
 impl From<RpcError> for HttpError {
     fn from(error: RpcError) -> Self {
-        let text = error.to_string();
-        let status = match () {
-            () if text.contains("Permission denied") || text.contains("ACL not found") => 403,
-            () if text.contains("rate limit exceeded") || text.contains("RPC rate limit") => 429,
-            () => 500,
+        let kind = error.kind();
+        let status = match kind {
+            ErrorKind::UnknownToken | ErrorKind::Denied => 403,
+            ErrorKind::RateLimited | ErrorKind::ServerBusy => 429,
+            _ => 500,
         };
-        HttpError::new(status, text)
+        HttpError { kind, ..HttpError::new(status, error.to_string()) }
     }
 }
 
 impl From<LocalError> for HttpError {
     fn from(error: LocalError) -> Self {
-        HttpError::new(500, error.to_string())
+        match error {
+            LocalError::Call(error) => error.into(),
+            LocalError::Unknown(text) | LocalError::Failed(text) => HttpError::new(500, text),
+        }
     }
 }
 

@@ -89,6 +89,11 @@ impl IntentionVerdict {
     /// How the reason begins if an intention has decided, and not a default.
     pub const MATCHED: &str = "Matched intention: ";
 
+    /// Whether an intention has decided, and not a default. False if the reason is empty.
+    pub fn is_by_intention(&self) -> bool {
+        self.reason.starts_with(Self::MATCHED)
+    }
+
     /// Returns what applies without an intention. `setting` is `default_intention_policy`, and `acls` is the default
     /// policy of ACLs, if they are on. Both are true if they allow.
     pub fn by_default(setting: Option<bool>, acls: Option<bool>) -> Self {

@@ -59,6 +59,29 @@ pub struct RawCheck {
     output_max_size: Option<i64>,
 }
 
+/// What is wrong with the definition of a check. The texts are Consul's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CheckError {
+    /// It has no name.
+    #[error("Missing check name")]
+    NoName,
+    /// Its first status is none of the three.
+    #[error("Status for checks must 'passing', 'warning', 'critical'")]
+    Status,
+    /// A duration cannot be read. The text begins with the name of its field.
+    #[error("{0}")]
+    Duration(String),
+    /// Its fields do not fit together.
+    #[error("Invalid check: {0}")]
+    Invalid(&'static str),
+}
+
+impl From<CheckError> for String {
+    fn from(error: CheckError) -> Self {
+        error.to_string()
+    }
+}
+
 impl RawCheck {
     /// Whether the definition is empty. Consul ignores an empty check in the definition of a service.
     pub fn is_empty(&self) -> bool {
@@ -104,27 +127,27 @@ impl RawCheck {
     ///
     /// # Errors
     /// Consul's text for the first problem.
-    pub fn resolve(self, default_id: Option<&str>, default_name: Option<&str>) -> Result<Check, String> {
+    pub fn resolve(self, default_id: Option<&str>, default_name: Option<&str>) -> Result<Check, CheckError> {
         let text = |value: Option<String>| value.unwrap_or_default();
         let name = text(self.name);
         let name = if name.is_empty() { default_name.unwrap_or_default().to_owned() } else { name };
         if name.is_empty() {
-            return Err("Missing check name".to_owned());
+            return Err(CheckError::NoName);
         }
         let status = match self.status.as_deref() {
             None | Some("" | "critical") => Health::Critical,
             Some("warning") => Health::Warning,
             Some("passing") => Health::Passing,
-            Some(_) => return Err("Status for checks must 'passing', 'warning', 'critical'".to_owned()),
+            Some(_) => return Err(CheckError::Status),
         };
         if self.tcp_use_tls.unwrap_or(false) {
-            return Err("Invalid check: tcp_use_tls is not implemented yet by lictor: leave it out".to_owned());
+            return Err(CheckError::Invalid("tcp_use_tls is not implemented yet by lictor: leave it out"));
         }
-        let interval = self.interval.resolve("interval")?;
-        let timeout = self.timeout.resolve("timeout")?;
+        let interval = self.interval.resolve("interval").map_err(CheckError::Duration)?;
+        let timeout = self.timeout.resolve("timeout").map_err(CheckError::Duration)?;
         // Some clients write a small number and mean seconds, but it is read as nanoseconds. The core counts in
         // microseconds, and would refuse a TTL below one.
-        let ttl = match self.ttl.resolve("ttl")? {
+        let ttl = match self.ttl.resolve("ttl").map_err(CheckError::Duration)? {
             Duration::ZERO => Duration::ZERO,
             ttl => ttl.max(Duration::from_micros(1)),
         };
@@ -147,16 +170,16 @@ impl RawCheck {
         let runs = [&http, &tcp, &grpc].iter().any(|target| !target.is_empty()) || newer.is_some() || !args.is_empty();
         // As in Consul, an interval and all other fields of checks that run have no effect on an alias check.
         if is_alias && (runs || !ttl.is_zero()) {
-            return Err("Invalid check: an alias check has nothing to run: leave ttl and targets out".to_owned());
+            return Err(CheckError::Invalid("an alias check has nothing to run: leave ttl and targets out"));
         }
         if runs && interval.is_zero() {
-            return Err("Invalid check: Interval must be > 0 for Script, HTTP, or TCP checks".to_owned());
+            return Err(CheckError::Invalid("Interval must be > 0 for Script, HTTP, or TCP checks"));
         }
         if (runs || !interval.is_zero()) && !ttl.is_zero() {
-            return Err("Invalid check: Interval and TTL cannot both be specified".to_owned());
+            return Err(CheckError::Invalid("Interval and TTL cannot both be specified"));
         }
         if !runs && !is_alias && ttl.is_zero() {
-            return Err("Invalid check: TTL must be > 0 for TTL checks".to_owned());
+            return Err(CheckError::Invalid("TTL must be > 0 for TTL checks"));
         }
         let interval = interval.max(MIN_INTERVAL);
         let or = |timeout: Duration, default: Duration| if timeout.is_zero() { default } else { timeout };
@@ -213,7 +236,7 @@ impl RawCheck {
         };
         let output_max_size = match self.output_max_size.unwrap_or(0) {
             0 => OUTPUT_MAX_SIZE,
-            size => usize::try_from(size).map_err(|_| "Invalid check: MaxOutputSize must be positive".to_owned())?,
+            size => usize::try_from(size).map_err(|_| CheckError::Invalid("MaxOutputSize must be positive"))?,
         };
         let service_id = text(self.service_id);
         let mut check = Check {
@@ -227,7 +250,8 @@ impl RawCheck {
             kind,
             deregister_critical_after: self
                 .deregister_critical_service_after
-                .resolve("deregister_critical_service_after")?,
+                .resolve("deregister_critical_service_after")
+                .map_err(CheckError::Duration)?,
             success_before_passing: count(self.success_before_passing),
             failures_before_critical: count(self.failures_before_critical),
             output_max_size,

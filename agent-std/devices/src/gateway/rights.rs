@@ -6,8 +6,6 @@ use std::time::Duration;
 use super::{Gateway, READ_PAUSE};
 use crate::device::Gateways;
 
-/// The servers say this of a token that they do not know.
-pub(crate) const NO_TOKEN: &str = "ACL not found";
 /// A gateway that sees nothing for this long has lost its rights. After its start, it is not in the catalog yet.
 const BLIND_TIME: Duration = Duration::from_secs(10);
 

@@ -3,9 +3,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use agent_base::model::{
-    ByteString, DirEntriesReply, DirEntry, KeyRequest, KvsRequest, Nanos, QueryOptions, SERF_HEALTH, Session,
-    SessionRequest, SessionSpecificRequest, SessionsReply,
+use agent_base::{
+    error_kind::ErrorKind,
+    model::{
+        ByteString, DirEntriesReply, DirEntry, KeyRequest, KvsRequest, Nanos, QueryOptions, SERF_HEALTH, Session,
+        SessionRequest, SessionSpecificRequest, SessionsReply,
+    },
 };
 use agent_rpc::RpcError;
 use tokio::time::{Instant, sleep};
@@ -37,7 +40,7 @@ impl<'a> Lock<'a> {
             match try_to_acquire(cluster, node, &key, &mut index).await {
                 Ok(Some(session)) => return Lock { cluster, key, session },
                 Ok(None) => {}
-                Err(RpcError::Endpoint(why)) if why.contains("Permission denied") && !is_explained => {
+                Err(why) if why.kind() == ErrorKind::Denied && !is_explained => {
                     log::error!("{key} cannot be locked: {why}. `lictor device policy -gateway` shows the rights");
                     is_explained = true;
                 }

@@ -13,7 +13,9 @@ use std::{
 };
 
 use agent_base::{
-    BoxFuture, log_seldom,
+    BoxFuture,
+    error_kind::ErrorKind,
+    log_seldom,
     model::{
         AclBatchRequest, AclLink, AclPolicyBatchReply, AclRole, AclRolesReply, AclToken, AclTokenReadRequest,
         AclTokenReply, GoTime, QueryOptions,
@@ -35,8 +37,6 @@ use crate::{
 
 /// The secret that stands for requests without a token.
 const ANONYMOUS: &str = "anonymous";
-/// Error of servers that have no ACLs.
-const OFF: &str = "ACL support disabled";
 /// Time until servers without ACLs are asked again, as Consul's `acl_disabled_ttl`.
 const OFF_TTL: Duration = Duration::from_secs(120);
 /// Maximum number of tokens in the cache.
@@ -305,12 +305,12 @@ impl TokenCache {
         match found.await {
             // The servers have answered, so the down policy does not apply. It could allow what the invalid ACL policy
             // denies.
-            Err(RpcError::Endpoint(text)) if text.starts_with("ACL policy ") => {
-                log::warn!("a token has no rights on this agent: {text}");
+            Err(error) if error.kind() == ErrorKind::InvalidPolicy => {
+                log::warn!("a token has no rights on this agent: {error}");
                 Ok((self.nothing_but(AclDefault::Deny), ttl))
             }
-            Err(RpcError::Endpoint(text)) if text.contains(NOT_FOUND) => Ok((TokenRights::Nothing, ttl)),
-            Err(RpcError::Endpoint(text)) if text.contains(OFF) => {
+            Err(error) if error.kind() == ErrorKind::UnknownToken => Ok((TokenRights::Nothing, ttl)),
+            Err(error) if error.kind() == ErrorKind::AclsOff => {
                 Ok((TokenRights::May(Arc::new(AllowAll), String::new(), None), OFF_TTL))
             }
             other => other,

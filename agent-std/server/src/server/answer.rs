@@ -8,7 +8,9 @@ use std::{
 };
 
 use agent_base::{
-    BoxFuture, log_seldom,
+    BoxFuture,
+    error_kind::ErrorKind,
+    log_seldom,
     metrics::Time,
     model::{QueryOptions, ServerHealthReply},
     msgpack::{self, Boundary},
@@ -16,7 +18,7 @@ use agent_base::{
 };
 use agent_rpc::{
     Reply, RpcError,
-    acl::{NOT_FOUND, has_ended},
+    acl::has_ended,
     args::Args,
     authorizer::Authorizer,
     client::{HOLD_TIMEOUT, MAX_RETRY_PAUSE},
@@ -61,10 +63,8 @@ impl Shared {
                 self.config.acls.as_ref().is_some_and(|acls| !acls.is_primary())
                     && state.acl().token(token).is_none_or(|known| !has_ended(known.expiration_time))
             };
-            match &error {
-                RpcError::Endpoint(text) if text == NOT_FOUND && may_be_elsewhere() => {
-                    CallError::UnknownToken(token.into())
-                }
+            match error.kind() {
+                ErrorKind::UnknownToken if may_be_elsewhere() => CallError::UnknownToken(token.into()),
                 _ => error.into(),
             }
         })

@@ -7,12 +7,12 @@
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use agent_base::{
+    error_kind::ErrorKind,
     metrics::Level,
     model::{CheckServiceNodesReply, Nanos, QueryOptions, ServiceRequest},
 };
 use agent_rpc::{
     RpcError,
-    acl::NOT_FOUND,
     args::Args,
     authorizer::{AllowAll, Authorizer},
 };
@@ -268,7 +268,7 @@ impl There<'_> {
 fn refusal(error: &RpcError) -> Status {
     let reason = error.to_string();
     let code = match error {
-        RpcError::Endpoint(_) if reason.contains(NOT_FOUND) => Code::PermissionDenied,
+        _ if error.kind() == ErrorKind::UnknownToken => Code::PermissionDenied,
         RpcError::Endpoint(_) if !error.is_no_leader() => Code::InvalidArgument,
         _ => Code::Unavailable,
     };

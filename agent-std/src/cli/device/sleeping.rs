@@ -1,6 +1,9 @@
 //! Reads and changes the records and nodes of devices that sleep, for `device add` and `device remove`.
 
-use agent_base::model::{DirEntry, NodeServices};
+use agent_base::{
+    error_kind::ErrorKind,
+    model::{DirEntry, NodeServices},
+};
 use agent_devices::{DEVICE, KEYS, Record, is_name};
 use clap::ArgMatches;
 use serde_json::Value;
@@ -75,9 +78,16 @@ pub fn change(
         let operations = change(Known { record: record.transpose()?, node })?;
         match client.put("/v1/txn", &[], operations.to_string()) {
             Ok(_) => return Ok(()),
-            Err(ClientError::Status { status: 409, body }) if body.contains("stale") => last = body,
+            Err(ClientError::Status { status: 409, body }) if is_stale(&body) => last = body,
             Err(error) => return Err(format!("Error changing device {name}: {error}")),
         }
     }
     Err(format!("Error changing device {name}: somebody else changes it at the same time: {last}"))
+}
+
+/// Whether a transaction has failed because somebody else has changed the same key or node. `body` is its answer.
+fn is_stale(body: &str) -> bool {
+    let answer: Value = serde_json::from_str(body).unwrap_or_default();
+    let mut errors = answer["Errors"].as_array().into_iter().flatten().filter_map(|error| error["What"].as_str());
+    errors.any(|what| ErrorKind::of(what) == ErrorKind::StaleIndex)
 }

@@ -6,11 +6,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{
-    log_seldom,
-    model::{QueryMeta, TOO_MANY_INTENTIONS},
-    msgpack,
-};
+use agent_base::{error_kind::ErrorKind, log_seldom, model::QueryMeta, msgpack};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::watch,
@@ -184,6 +180,5 @@ impl Updater {
 /// Whether the servers have decided that there is nothing to show: the token does not exist or may not read this, the
 /// prepared query was deleted, or the answer is too large. An older answer must not stand in for that.
 pub(super) fn is_final(error: &RpcError) -> bool {
-    let is_refusal = |text: &str| ["Query not found", TOO_MANY_INTENTIONS].iter().any(|known| text.contains(known));
-    error.is_denied() || matches!(error, RpcError::Endpoint(text) if is_refusal(text))
+    error.is_denied() || matches!(error.kind(), ErrorKind::UnknownQuery | ErrorKind::TooManyIntentions)
 }

@@ -34,11 +34,7 @@ pub(super) async fn fire(api: &Api, ask: &ApiRequest) -> Result {
             return Err(HttpError::new(500, format!("Invalid {kind} filter: error parsing regexp: {why}")));
         }
     }
-    let fired = api.local.fire(event.clone(), api.datacenter(ask), ask.token.clone()).await;
-    fired.map_err(|error| {
-        let text = error.to_string();
-        HttpError::new(if text.contains("Permission denied") { 403 } else { 500 }, text)
-    })?;
+    api.local.fire(event.clone(), api.datacenter(ask), ask.token.clone()).await?;
     Ok(Reply::json(&event))
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use agent_base::{
+    error_kind::ErrorKind,
     model::{
         DcRequest, INTENTION_NOT_FOUND, Intention, IntentionCheck, IntentionMatch, IntentionMatchesReply,
         IntentionName, IntentionQuery, IntentionRequest, IntentionVerdict, IntentionsReply, QueryOptions, SOURCE_TYPE,
@@ -11,7 +12,6 @@ use agent_base::{
     spiffe::{NAMESPACE, SpiffeId, Subject},
 };
 use agent_config::AclDefault;
-use agent_rpc::acl::NOT_FOUND;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -55,15 +55,15 @@ pub(super) async fn by_id(api: &Api, ask: &ApiRequest) -> Result {
             let args = |options| IntentionQuery { options, ..query.clone() };
             let mut read = api.read::<_, IntentionsReply>(ask, "Intention.Get", args).await;
             // Consul looks for the intention before it looks at the token.
-            if read.as_ref().is_err_and(|error| error.text.ends_with(NOT_FOUND))
+            if read.as_ref().is_err_and(|error| error.kind == ErrorKind::UnknownToken)
                 && let Err(error) = api.rpc.call::<_, IntentionsReply>("Intention.Get", &query).await
-                && error.to_string().ends_with(INTENTION_NOT_FOUND)
+                && error.kind() == ErrorKind::UnknownIntention
             {
                 read = Err(error.into());
             }
-            let reply = read.map_err(|error| match &error.text {
-                text if text.ends_with(INTENTION_NOT_FOUND) => not_found(),
-                text if text.contains("UUID") => bad_request(error),
+            let reply = read.map_err(|error| match error.kind {
+                ErrorKind::UnknownIntention => not_found(),
+                ErrorKind::InvalidUuid => bad_request(error),
                 _ => error,
             })?;
             Ok(Reply::read(reply.intentions.iter().flatten().next().ok_or_else(not_found)?, &reply.meta))
@@ -112,7 +112,7 @@ pub(super) async fn exact(api: &Api, ask: &ApiRequest) -> Result {
             };
             match write(known).await {
                 // Somebody else has created it meanwhile.
-                Err(error) if error.text.contains("duplicate intention") => write(find().await?.0).await?,
+                Err(error) if error.kind == ErrorKind::DuplicateIntention => write(find().await?.0).await?,
                 written => written?,
             };
         }
@@ -209,7 +209,7 @@ pub(super) async fn check(api: &Api, ask: &ApiRequest) -> Result {
     let (datacenter, options) = (api.datacenter(ask), options_at_once(api, ask)?);
     let query = IntentionQuery { datacenter, check: Some(check), options, ..IntentionQuery::default() };
     let verdict: IntentionVerdict = api.rpc.call("Intention.Check", &query).await?;
-    let is_default = !verdict.reason.is_empty() && !verdict.reason.starts_with(IntentionVerdict::MATCHED);
+    let is_default = !verdict.reason.is_empty() && !verdict.is_by_intention();
     let verdict = if is_default { by_default(api, Some(verdict)) } else { verdict };
     let reason = if ask.params.has("explain") { verdict.reason } else { String::new() };
     Ok(Reply::json(&IntentionVerdict { reason, ..verdict }))

@@ -11,6 +11,7 @@ mod summary;
 use std::collections::HashMap;
 
 use agent_base::{
+    error_kind::ErrorKind,
     listed::CheckView,
     model::{
         CheckServiceNode, CheckServiceNodesReply, CheckTransition, DcRequest, ListingReply, ListingRequest,
@@ -18,10 +19,7 @@ use agent_base::{
         TransitionsReply, TransitionsRequest,
     },
 };
-use agent_rpc::{
-    RpcError,
-    listing::{CHANGES, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ROWS, Since},
-};
+use agent_listing::{CHANGES, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ROWS, Since};
 use serde::{Deserialize, Serialize};
 
 use super::{Api, ApiRequest, HttpError, Reply, Result, catalog::about, named};
@@ -68,7 +66,7 @@ where
     let options = options(api, ask)?;
     let is_strict = !options.allow_stale && !options.require_consistent;
     match reply {
-        Err(error) if is_strict && error.text.contains("No cluster leader") => {
+        Err(error) if is_strict && error.kind == ErrorKind::NoLeader => {
             let options = QueryOptions { allow_stale: true, ..options };
             let read = api.read_with(options, method, args).await;
             read.map_err(|error| HttpError { indexed: true, ..error.into() })
@@ -157,7 +155,7 @@ pub(super) async fn transitions(api: &Api, ask: &ApiRequest) -> Result {
         ..TransitionsRequest::default()
     };
     let read = api.read(ask, "Internal.CheckTransitions", |options| TransitionsRequest { options, ..request.clone() });
-    let reply: TransitionsReply = read.await.map_err(|error| match is_unknown(&error.text) {
+    let reply: TransitionsReply = read.await.map_err(|error| match error.kind == ErrorKind::UnknownMethod {
         true => HttpError::new(501, "The servers of this datacenter keep no history of checks"),
         false => error,
     })?;
@@ -245,7 +243,7 @@ async fn made(
         return Ok(None);
     }
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
-        Err(error) if is_unknown(&error.text) => Ok(None),
+        Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
         reply => reply.map(Some),
     }
 }
@@ -303,14 +301,9 @@ async fn remembered(
         TransitionsRequest { datacenter: api.datacenter(ask), options: options_at_once(api, ask)?, ..request };
     match api.rpc.call::<_, TransitionsReply>("Internal.CheckTransitions", &request).await {
         Ok(reply) => Ok(Some(reply.transitions.unwrap_or_default())),
-        Err(RpcError::Endpoint(text)) if is_unknown(&text) => Ok(None),
+        Err(error) if error.kind() == ErrorKind::UnknownMethod => Ok(None),
         Err(error) => Err(error.into()),
     }
-}
-
-/// Whether a server said that it does not have the method.
-fn is_unknown(text: &str) -> bool {
-    text.contains("can't find method")
 }
 
 /// Returns a number from the query string, or `default` if it is not given.

@@ -117,10 +117,8 @@ pub(super) async fn autopilot_configuration(api: &Api, ask: &ApiRequest) -> Resu
         "ServerStabilizationTime": 0, "RedundancyZoneTag": 0, "DisableUpgradeMigration": 0, "UpgradeVersionTag": 0,
         "CreateIndex": 0, "ModifyIndex": 0,
     });
-    let wanted: Wanted = body::decode(&ask.body, &known, true).map_err(|error| {
-        let why = error.text.strip_prefix("Request decode failed: ").unwrap_or(&error.text);
-        HttpError::bad(format!("Bad request: Error parsing autopilot config: {why}"))
-    })?;
+    let wanted: Wanted = body::decode_bare(&ask.body, &known, true)
+        .map_err(|why| HttpError::bad(format!("Bad request: Error parsing autopilot config: {why}")))?;
     let cas = ask.params.first("cas");
     let modify_index = match cas {
         "" => 0,

@@ -1,6 +1,7 @@
 //! `/v1/query` (http.md §9): prepared queries.
 
 use agent_base::{
+    error_kind::ErrorKind,
     model::{
         CheckServiceNode, DcRequest, PreparedQuery, QueriesReply, QueryDns, QueryExecuteReply, QueryExecuteRequest,
         QueryExplainReply, QueryMeta, QueryOptions, QueryRequest, QuerySource, QuerySpecificRequest,
@@ -44,7 +45,7 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
             let reply: QueriesReply = api
                 .read(ask, "PreparedQuery.Get", |options| QuerySpecificRequest { options, ..request.clone() })
                 .await
-                .map_err(|error| missing(error, "Query not found"))?;
+                .map_err(missing)?;
             Ok(shown(ask, &reply.queries.unwrap_or_default(), &reply.meta))
         }
         "PUT" => {
@@ -58,9 +59,9 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
     }
 }
 
-/// Sets the status to 404 if the query does not exist. Servers that forwarded the error may have added a prefix.
-fn missing(error: HttpError, text: &str) -> HttpError {
-    if error.text.contains(text) { HttpError::new(404, error.text) } else { error }
+/// Sets the status to 404 if the query does not exist.
+fn missing(error: HttpError) -> HttpError {
+    if error.kind == ErrorKind::UnknownQuery { HttpError::new(404, error.text) } else { error }
 }
 
 fn known() -> Value {
@@ -149,7 +150,7 @@ async fn execute(api: &Api, ask: &ApiRequest, query: &str) -> Result {
             .map(|reply| (reply, None))
             .map_err(Into::into),
     };
-    let (mut reply, from): (QueryExecuteReply, _) = read.map_err(|error| missing(error, "Query not found"))?;
+    let (mut reply, from): (QueryExecuteReply, _) = read.map_err(missing)?;
     let nodes = reply.nodes.get_or_insert_default();
     for instance in nodes.iter_mut() {
         instance.service.for_json();
@@ -170,7 +171,7 @@ async fn explain(api: &Api, ask: &ApiRequest, query: &str) -> Result {
     let request = execution(api, ask, query)?;
     let reply: std::result::Result<QueryExplainReply, _> =
         api.read_with(request.options.clone(), "PreparedQuery.Explain", with(&request)).await;
-    let mut reply = reply.map_err(|error| missing(error.into(), "Query not found"))?;
+    let mut reply = reply.map_err(|error| missing(error.into()))?;
     let meta = std::mem::take(&mut reply.meta);
     reply.meta = meta_of(ask, &meta);
     Ok(shown(ask, &reply, &meta))

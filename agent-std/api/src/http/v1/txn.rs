@@ -85,10 +85,8 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
         let why = format!("json: cannot unmarshal {shape} into Go value of type api.TxnOps");
         return Err(HttpError::bad(format!("Failed to parse body: {why}")));
     }
-    let ops: Vec<Op> = body::decode(&ask.body, &KNOWN, false).map_err(|error| {
-        let why = error.text.strip_prefix("Request decode failed: ").unwrap_or(&error.text);
-        HttpError::bad(format!("Failed to parse body: {why}"))
-    })?;
+    let ops: Vec<Op> = body::decode_bare(&ask.body, &KNOWN, false)
+        .map_err(|why| HttpError::bad(format!("Failed to parse body: {why}")))?;
     if ops.len() > MAX_OPS {
         let text = format!("Transaction contains too many operations ({} > {MAX_OPS})", ops.len());
         return Err(HttpError::new(413, text));

@@ -6,7 +6,7 @@ use super::*;
 use crate::definition::RawCheck;
 
 fn resolve(text: &str) -> Result<Check, String> {
-    serde_json::from_str::<RawCheck>(text).unwrap().resolve(None, None)
+    serde_json::from_str::<RawCheck>(text).unwrap().resolve(None, None).map_err(String::from)
 }
 
 #[test]

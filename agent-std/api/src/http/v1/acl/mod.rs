@@ -9,7 +9,9 @@ mod role;
 mod token;
 
 use agent_base::{
-    BoxFuture, go_duration,
+    BoxFuture,
+    error_kind::ErrorKind,
+    go_duration,
     model::{
         AclAuthMethodReply, AclAuthMethodsReply, AclAuthorizeRequest, AclBindingRuleReply, AclBindingRulesReply,
         AclDeleteRequest, AclPoliciesReply, AclPolicyReply, AclQuestion, AclReplicationStatus, AclRoleReply,
@@ -146,10 +148,8 @@ async fn delete(
 async fn bootstrap(api: &Api) -> Result {
     let request = DcRequest { datacenter: api.settings.datacenter.clone(), ..DcRequest::default() };
     let made = api.rpc.call::<_, AclToken>("ACL.BootstrapTokens", &request).await;
-    let token = made.map_err(|error| match error.to_string() {
-        why if why.contains("ACL bootstrap no longer allowed") => {
-            HttpError::new(403, format!("Permission denied: {why}"))
-        }
+    let token = made.map_err(|error| match error.kind() {
+        ErrorKind::Bootstrapped => HttpError::new(403, format!("Permission denied: {error}")),
         _ => error.into(),
     })?;
     let mut shown = serde_json::to_value(token::shown(token.clone())).unwrap_or_default();

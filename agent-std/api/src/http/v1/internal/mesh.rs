@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use agent_base::model::{CaRootsReply, DcRequest, DiscoveryChainReply, GoTime, QueryOptions};
+use agent_base::{
+    error_kind::ErrorKind,
+    model::{CaRootsReply, DcRequest, DiscoveryChainReply, GoTime, QueryOptions},
+};
 use agent_rpc::RpcError;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -40,7 +43,7 @@ async fn known(api: &Api, datacenter: String) -> Option<Mesh> {
         api.rpc.call::<_, CaRootsReply>("ConnectCA.Roots", &request),
         api.rpc.call::<_, DiscoveryChainReply>("DiscoveryChain.Get", &request),
     );
-    let is_off = |error: &RpcError| error.to_string().contains("Connect must be enabled");
+    let is_off = |error: &RpcError| error.kind() == ErrorKind::MeshOff;
     if roots.as_ref().is_err_and(is_off) || chain.as_ref().is_err_and(is_off) {
         return Some(Mesh { enabled: Some(false), root_ends: None });
     }
