@@ -191,10 +191,12 @@ fn refutes(trio: &Trio) -> Result<()> {
 }
 
 /// Without its cable, the board is `failed` and loses its address. With the cable, it gets an address again and refutes
-/// its own death.
+/// its own death. It has given up the others meanwhile, but none of them fails because of that.
 fn loses_its_link(trio: &Trio) -> Result<()> {
+    let seen = trio.board.lines();
     trio.board.set_link(false);
     trio.is(Status::Failed)?;
+    trio.board.wait_for_new(seen, " failed", SETTLE_TIMEOUT);
     trio.board.set_link(true);
     trio.is(Status::Alive)?;
     trio.check_is("serfHealth", "passing")
@@ -259,7 +261,12 @@ fn other_chip(model: &'static Model) -> Result<()> {
         refutes(&trio)?
     }
     trio.board.note_stack()?;
-    leaves_on_the_button(&trio)
+    leaves_on_the_button(&trio)?;
+    for (agent, other) in [(&trio.server, &trio.client), (&trio.client, &trio.server)] {
+        let failure = format!("EventMemberFailed: {} ", other.name);
+        wait::check(!agent.log().contains(&failure), || format!("{} logged {failure}", agent.name))?;
+    }
+    Ok(())
 }
 
 #[test]

@@ -227,8 +227,15 @@ impl Pool<'_> {
             let (end, incarnation) = (slot.suspicion.deadline(&self.config.timing, slot.changed), slot.incarnation);
             if end <= now {
                 let mut name = [0; MAX_NAME];
-                let node = copy_name(self.members.name(id), &mut name);
-                self.on_dead(now, &Claim { node, incarnation, from: self.config.name });
+                let is_deaf = self.periodic.heard <= slot.changed;
+                let claim =
+                    Claim { node: copy_name(self.members.name(id), &mut name), incarnation, from: self.config.name };
+                self.on_dead(now, &claim);
+                if is_deaf {
+                    // Nobody at all has been heard, so our own link is probably down. When it returns, others would
+                    // believe a verdict at once. A suspicion replaces it in the queue: the member can refute that.
+                    self.broadcast(Queue::Member, id, &|w| claim.emit(w, SUSPECT));
+                }
                 continue;
             }
             let mut next = slot.suspicion.next(end, step);

@@ -107,6 +107,8 @@ impl Pool<'_> {
         if silence >= self.config.timing.probe_interval.max(SHORTEST_OUTAGE) + self.config.timing.probe_timeout {
             let soon = now + self.rng.up_to(self.push_pull_interval() / 16);
             self.periodic.push_pull = self.periodic.push_pull.min(soon);
+            // No suspect could answer meanwhile, so each gets its whole time again.
+            self.delay_suspicions(now, silence);
         }
     }
 

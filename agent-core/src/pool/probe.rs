@@ -259,13 +259,18 @@ impl Pool<'_> {
         warn!("timers came {} ms late: this process stood still, or its host is overloaded", late.as_millis());
         self.awareness.change(1);
         self.delay_probe(late);
+        self.delay_suspicions(now, late);
+        self.periodic.suspicion += late;
+    }
+
+    /// Lets all suspicions begin `by` later, but not after `now`.
+    pub(super) fn delay_suspicions(&mut self, now: Instant, by: Duration) {
         for at in 1..self.members.high() {
             let slot = self.members.get_mut(MemberId(at));
             if slot.state == State::Suspect {
-                slot.changed += late;
+                slot.changed = now.min(slot.changed + by);
             }
         }
-        self.periodic.suspicion += late;
     }
 
     /// Ends the current round if its target is the member in the slot `id`, which is being removed.

@@ -41,6 +41,36 @@ fn a_suspended_agent_accuses_nobody_and_worsens_its_health_score() {
     assert!(world.all_see(6, MemberStatus::Alive));
 }
 
+/// The lengths include outages that end just before a suspicion does.
+#[test]
+fn a_member_without_a_link_makes_nobody_fail_when_it_returns() {
+    for tenths in (40..200).step_by(3).chain([600, 3000]) {
+        let mut world = joined(3, |_, _| {});
+        world.run(Duration::from_secs(5));
+        world.log.clear();
+        world.up[0] = false;
+        for _ in 0..tenths {
+            world.run(Duration::from_millis(100));
+            // Its timers go on, but nothing that it sends arrives.
+            let (cut, now) = (&mut world.pools[0], world.now);
+            cut.handle_timeout(now);
+            loop {
+                match cut.poll_output(&mut [0; MAX_DATAGRAM]) {
+                    Output::Connect { id, .. } => drop(cut.handle_stream(now, id, StreamInput::Failed)),
+                    Output::Wait { .. } => break,
+                    _ => {}
+                }
+            }
+        }
+        world.up[0] = true;
+        world.run(Duration::from_secs(90));
+        let is_wrong =
+            |(at, what): &&(usize, String)| *at != 0 && what.starts_with("Failed") && !what.contains("node-0");
+        assert_eq!(world.log.iter().find(is_wrong), None, "after {tenths} tenths of a second");
+        assert!(world.all_see(3, MemberStatus::Alive), "after {tenths} tenths of a second");
+    }
+}
+
 #[test]
 fn a_lost_ping_is_repeated_and_full_relays_send_a_nack_at_once() {
     let mut world = joined(2, |_, _| {});
