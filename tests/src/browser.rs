@@ -311,7 +311,7 @@ impl Browser {
     /// As [`Browser::tell`], and when npm cannot get axe-core.
     pub fn accessibility_problems(&self) -> Result<Vec<String>> {
         let Some(axe) = axe()? else {
-            println!("axe-core did not run: npm, which downloads it, is not installed");
+            crate::skip::step("axe-core: npm, which downloads it, is not installed");
             return Ok(Vec::new());
         };
         self.run(&axe)?;

@@ -34,6 +34,7 @@
 //! secure_cluster  a cluster of `cluster create` and `acl enable`, and its boards
 //! serf          real Serf agents
 //! sim           clusters of the core in virtual time
+//! skip          tests and steps that cannot run on this machine
 //! subject       finds our own program, and says which agent a scenario tests
 //! wait          waits for a condition, with a time limit
 //! xtask         runs tasks of `cargo xtask` that build something
@@ -41,7 +42,7 @@
 //!
 //! Agents run on 127.0.0.0/8, except on the machines of `hosts`. Every agent of a cluster has its own address, and all
 //! agents use the same ports. If a test needs a real peer, it installs the peer or fails. Only clients of the HTTP API
-//! may be missing, if their package registry cannot be reached. The test then says so.
+//! may be missing, if their package registry cannot be reached. The test is then listed as skipped.
 
 pub mod answers;
 pub mod bench;
@@ -78,6 +79,7 @@ pub mod scenario;
 pub mod secure_cluster;
 pub mod serf;
 pub mod sim;
+pub mod skip;
 pub mod subject;
 pub mod wait;
 pub mod xtask;

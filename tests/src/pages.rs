@@ -211,7 +211,7 @@ impl Part {
             }
             take(&mut machines, &text, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
             if let Step::Skips(why) = step {
-                println!("{place}: `{}` did not run: {why}", text.lines().next().unwrap_or_default());
+                crate::skip::step(&format!("{place}: `{}`: {why}", text.lines().next().unwrap_or_default()));
             }
         }
         match items.next() {

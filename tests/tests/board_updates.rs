@@ -200,15 +200,12 @@ fn address(server: &Agent) -> String {
     format!("{}:", server.network.address(server.host))
 }
 
-/// Runs a test, if the emulator is installed. Only one runs at a time, because each emulated board can use a whole processor.
+/// Runs a test. Only one runs at a time, because each emulated board can use a whole processor.
 fn run(test: fn() -> Result<()>) {
     static TURN: Mutex<()> = Mutex::new(());
-    if pico::is_there().unwrap() {
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        test().unwrap();
-    } else {
-        println!("The boards did not run: npm, which downloads their emulator, is not installed.");
-    }
+    pico::install().unwrap();
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    test().unwrap();
 }
 
 #[test]

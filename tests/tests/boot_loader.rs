@@ -23,9 +23,6 @@ fn survives() -> Result<()> {
 
 #[test]
 fn a_good_release_runs_after_every_power_cut() {
-    if pico::is_there().unwrap() {
-        survives().unwrap();
-    } else {
-        println!("The boot loader did not run: npm, which downloads its emulator, is not installed.");
-    }
+    pico::install().unwrap();
+    survives().unwrap();
 }

@@ -54,7 +54,7 @@ fn run(mut script: Command) -> Result<()> {
 
 #[test]
 fn py_consul_works_as_documented() {
-    let Some(library) = clients::get("py-consul").unwrap() else { return };
+    let library = clients::get("py-consul").unwrap();
     let mut python = Command::new("python3");
     python.args(["-c", include_str!("../clients/py_consul.py")]).env("PYTHONPATH", library);
     run(python).unwrap();
@@ -62,7 +62,7 @@ fn py_consul_works_as_documented() {
 
 #[test]
 fn npm_consul_works_as_documented() {
-    let Some(folder) = clients::get("consul").unwrap() else { return };
+    let folder = clients::get("consul").unwrap();
     let mut node = Command::new("node");
     // Without a file for the script, node searches for libraries in the working directory.
     node.args(["--input-type=module", "--eval", include_str!("../clients/consul.mjs")]).current_dir(folder);
@@ -72,9 +72,7 @@ fn npm_consul_works_as_documented() {
 /// Its own tests need members, groups, elections and locks, in a few dozen combinations.
 #[test]
 fn tooz_passes_its_own_tests() {
-    let (Some(tooz), Some(library)) = (clients::get("tooz").unwrap(), clients::get("py-consul").unwrap()) else {
-        return;
-    };
+    let (tooz, library) = (clients::get("tooz").unwrap(), clients::get("py-consul").unwrap());
     let mut python = Command::new("python3");
     python.args(["-m", "unittest", "tooz.tests.test_coordination"]).env("PYTHONPATH", search_path(&[tooz, library]));
     run(python).unwrap();
@@ -82,9 +80,7 @@ fn tooz_passes_its_own_tests() {
 
 #[test]
 fn ansible_describes_services_keys_and_rights() {
-    let (Some(ansible), Some(library)) = (clients::get("ansible").unwrap(), clients::get("py-consul").unwrap()) else {
-        return;
-    };
+    let (ansible, library) = (clients::get("ansible").unwrap(), clients::get("py-consul").unwrap());
     let mut playbook = Command::new("python3");
     playbook.args(["-m", "ansible", "playbook", "--connection=local", "-e", "ansible_python_interpreter=python3"]);
     playbook.arg(root().join("tests/clients/ansible.yml")).env("ANSIBLE_COLLECTIONS_PATH", &ansible);
@@ -99,7 +95,7 @@ fn search_path(folders: &[PathBuf]) -> std::ffi::OsString {
 /// Traefik routes requests by the tags of healthy services, and by keys. Here all of them go to the agent itself.
 #[test]
 fn traefik_follows_services_and_keys() {
-    let Some(programs) = clients::get("traefik").unwrap() else { return };
+    let programs = clients::get("traefik").unwrap();
     let (agent, folder) = (server().unwrap(), tempfile::tempdir().unwrap());
     let (api, network) = (agent.http.address(), Network::free(1).unwrap());
     let address = SocketAddr::new(network.address(1), network.ports.http);
@@ -203,7 +199,7 @@ fn scrapes(prometheus: &Client, ids: &[&str]) -> Result<Vec<Value>> {
 /// All services of this cluster have the address of the agent's own metrics, so that every target answers.
 #[test]
 fn prometheus_scrapes_what_the_catalog_lists() {
-    let Some(programs) = clients::get("prometheus").unwrap() else { return };
+    let programs = clients::get("prometheus").unwrap();
     let agent = server().unwrap();
     let (api, network) = (agent.http.address(), Network::free(1).unwrap());
     let register = |id: &str, tags: &[&str]| {

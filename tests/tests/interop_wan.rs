@@ -1,7 +1,6 @@
 //! Two datacenters are in one federation. With real servers on both sides, this tests the scenario itself.
 
 use agent_tests::{
-    repetitions,
     scenario::federation::{federates, gives_up},
     subject::Program::{Consul, Lictor},
 };
@@ -21,13 +20,12 @@ fn a_real_server_joins_ours() {
     federates((Lictor, 1), (Consul, 1)).unwrap();
 }
 
-/// Repeats everything with three servers on both sides. This takes long, so it only runs with `LICTOR_LONG`.
+/// Repeats everything with three servers on both sides.
 #[test]
+#[ignore = "only with --long"]
 fn larger_datacenters() {
-    for _ in 0..repetitions(0, 1) {
-        federates((Lictor, 3), (Consul, 3)).unwrap();
-        federates((Lictor, 3), (Lictor, 3)).unwrap();
-    }
+    federates((Lictor, 3), (Consul, 3)).unwrap();
+    federates((Lictor, 3), (Lictor, 3)).unwrap();
 }
 
 #[test]

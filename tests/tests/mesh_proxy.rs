@@ -402,7 +402,7 @@ fn a_root_outlives_a_wrong_clock() {
 /// Behind Consul's proxy this fails, because that promises HTTP/2 for every service.
 #[test]
 fn traefik_reaches_a_service_with_http_1() {
-    let Some(programs) = clients::get("traefik").unwrap() else { return };
+    let programs = clients::get("traefik").unwrap();
     let ([agent], folder) = (cluster([Lictor], &[], &json!({}), Own::default), tempfile::tempdir().unwrap());
     let api = agent.http.address();
     let rule = "traefik.http.routers.leader.rule=Path(`/v1/status/leader`)";

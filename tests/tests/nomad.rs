@@ -193,7 +193,7 @@ fn start(programs: &Path, own: &Path) -> Result<(Agent, Nomad)> {
 
 #[test]
 fn a_native_task_gets_its_own_certificate_and_no_other() {
-    let Some(folder) = clients::get("nomad").unwrap() else { return };
+    let folder = clients::get("nomad").unwrap();
     let own = tempfile::tempdir().unwrap();
     let (agent, nomad) = start(&folder, own.path()).unwrap();
     nomad.start_native_job("bank", "shop").unwrap();
@@ -214,7 +214,7 @@ fn a_native_task_gets_its_own_certificate_and_no_other() {
 
 #[test]
 fn jobs_get_their_tokens_by_workload_identity() {
-    let Some(folder) = clients::get("nomad").unwrap() else { return };
+    let folder = clients::get("nomad").unwrap();
     let own = tempfile::tempdir().unwrap();
     let (agent, nomad) = start(&folder, own.path()).unwrap();
     let read = |path: &str| agent.http.get(&format!("{path}?token={ROOT}"));

@@ -43,14 +43,10 @@ const SERVICE: &str = "thermo.service.consul";
 /// Only one test runs at a time, because each emulated board can use a whole processor.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// Waits until no other test uses an emulator. If the emulator is not installed, prints that the test did not run and
-/// returns `None`.
-fn emulator() -> Option<MutexGuard<'static, ()>> {
-    let is_there = pico::is_there().unwrap();
-    if !is_there {
-        println!("The W5500-EVB-Pico did not run: npm, which downloads its emulator, is not installed.");
-    }
-    is_there.then(|| TURN.lock().unwrap_or_else(PoisonError::into_inner))
+/// Waits until no other test uses the emulator.
+fn emulator() -> MutexGuard<'static, ()> {
+    pico::install().unwrap();
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A real server, and the network of the boards.
@@ -157,9 +153,8 @@ fn are_members() -> Result<()> {
 
 #[test]
 fn boards_are_members_of_an_encrypted_cluster() {
-    if let Some(_turn) = emulator() {
-        are_members().unwrap();
-    }
+    let _turn = emulator();
+    are_members().unwrap();
 }
 
 /// A blank board refuses damaged settings, and accepts valid ones from `lictor device provision`. They survive a power
@@ -210,9 +205,8 @@ fn is_given_settings() -> Result<()> {
 
 #[test]
 fn a_blank_board_is_given_settings_by_its_port() {
-    if let Some(_turn) = emulator() {
-        is_given_settings().unwrap();
-    }
+    let _turn = emulator();
+    is_given_settings().unwrap();
 }
 
 /// The cluster gets another gossip key while the board runs, and the board restarts after that.
@@ -236,9 +230,8 @@ fn follows_new_keys() -> Result<()> {
 
 #[test]
 fn a_board_knows_new_gossip_keys_after_a_restart() {
-    if let Some(_turn) = emulator() {
-        follows_new_keys().unwrap();
-    }
+    let _turn = emulator();
+    follows_new_keys().unwrap();
 }
 
 /// A release in the key-value store, as `lictor device sign` has made it.
@@ -348,9 +341,8 @@ fn is_updated() -> Result<()> {
 
 #[test]
 fn a_board_keeps_a_release_if_the_cluster_confirms_it() {
-    if let Some(_turn) = emulator() {
-        is_updated().unwrap();
-    }
+    let _turn = emulator();
+    is_updated().unwrap();
 }
 
 /// The Ethernet chip loses its registers, and its link stays.
@@ -369,9 +361,8 @@ fn recovers() -> Result<()> {
 
 #[test]
 fn a_network_chip_that_hangs_starts_again() {
-    if let Some(_turn) = emulator() {
-        recovers().unwrap();
-    }
+    let _turn = emulator();
+    recovers().unwrap();
 }
 
 /// The driver must not leave frames in the Ethernet chip. Each of them would delay all later ones, until the chip is
@@ -379,7 +370,7 @@ fn a_network_chip_that_hangs_starts_again() {
 #[test]
 fn the_last_of_many_frames_is_answered_as_fast_as_the_first() {
     const COUNT: u32 = 36_000;
-    let Some(_turn) = emulator() else { return };
+    let _turn = emulator();
     let network = provision::Network::Static { address: [10, 0, 0, 1], prefix: 8, gateway: None, dns: None };
     let settings = Settings { node_name: "north", network, ..Settings::default() };
     let times: Vec<Duration> = pico::answer_times(&settings, COUNT).unwrap().into_iter().flatten().collect();

@@ -123,7 +123,7 @@ fn health(node: &Node) -> Result<Vec<(String, bool)>> {
 
 #[test]
 fn nodes_find_each_other_in_the_catalog() {
-    let Some(programs) = clients::get("rabbitmq").unwrap() else { return };
+    let programs = clients::get("rabbitmq").unwrap();
     let switch = Switch::new().unwrap();
     // They start at the same time. A lock in Consul lets one of them create the cluster.
     let mut nodes: Vec<Node> = (1..=2).map(|number| Node::start(&switch, number, &programs).unwrap()).collect();

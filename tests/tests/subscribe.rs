@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
 fn subscriptions_agree_with_reads() {
-    let Some(library) = clients::get("grpcio").unwrap() else { return };
+    let library = clients::get("grpcio").unwrap();
     let settings = json!({ "acl": { "enabled": true, "default_policy": "allow" } });
     let start = |settings| {
         let mut agent = Agent::start(Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), settings).unwrap();

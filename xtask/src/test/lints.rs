@@ -6,6 +6,8 @@ use std::{process::Command, thread};
 use super::{
     areas::Area,
     build::{FEATURES, WORKSPACE},
+    semver,
+    skipped::{self, if_long},
     systems,
 };
 use crate::{
@@ -34,7 +36,11 @@ pub fn run(areas: &[Area], long: bool, free: impl FnOnce()) -> Result<()> {
     let mut ends = Vec::new();
     thread::scope(|scope| {
         // Firmware is built in folders of its own, so this step only has to wait for other builds of firmware.
-        let boards = areas.contains(&Area::Lints).then(|| scope.spawn(firmware::check_untested));
+        let boards = areas.contains(&Area::Lints).then(|| {
+            // Each family of chips has hundreds of crates of its own.
+            let all = if_long(long, "the check of the firmware for STM32, ESP32 and W5500, and of the examples");
+            scope.spawn(move || firmware::check_untested(all))
+        });
         free();
         run_on_host(areas, long, &mut ends);
         let boards =
@@ -56,14 +62,22 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(["--", "-D", "warnings"])));
         let log = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
         ends.push(quietly("lints of the reader of boards' logs", &mut cargo(&log)));
-        ends.push(quietly("docs", all(&["doc", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings")));
-        // Only these two crates have examples. The others would have to be built just to find that out.
-        let examples =
-            ["test", "--doc", "--quiet", "--locked", "--package", "agent-core", "--package", "agent-embedded"];
-        ends.push(quietly("examples in the docs", cargo(&examples).args(FEATURES)));
-        if long {
-            // This compiles every dependency for two more systems.
+        // Only these two crates are for users, and have examples. The others would have to be built just to find that out.
+        let libraries =
+            ["--locked", "--package", "agent-core", "--package", "agent-embedded", FEATURES[0], FEATURES[1]];
+        let mut docs = cargo(&["doc", "--no-deps"]);
+        match if_long(long, "the docs of the program's own crates") {
+            true => docs.args(WORKSPACE).args(FEATURES),
+            false => docs.args(libraries),
+        };
+        ends.push(quietly("docs", docs.env("RUSTDOCFLAGS", "-D warnings")));
+        ends.push(quietly("examples in the docs", cargo(&["test", "--doc", "--quiet"]).args(libraries)));
+        // This compiles every dependency for two more systems.
+        if if_long(long, "the program for macOS and Windows") {
             ends.push(systems::check());
+        }
+        if if_long(long, "cargo-semver-checks") {
+            ends.push(semver::check());
         }
         ends.push(licences());
         ends.push(types());
@@ -74,27 +88,32 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
             ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
         let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
         ends.push(quietly("tests of the core as small boards have it", cargo(&small).args(parts)));
-        ends.push(features(long));
-        if long {
+        ends.push(features(if_long(long, "each feature of the core alone")));
+        if if_long(long, "the core without alloc on bare targets") {
             ends.push(no_alloc());
         }
     }
 }
 
-fn quietly(title: &str, command: &mut Command) -> Result<()> {
+pub(super) fn quietly(title: &str, command: &mut Command) -> Result<()> {
     step_quietly(title, &mut with_priority(19, command))
+}
+
+/// Installs `cargo-{tool}`, unless cargo has that command.
+pub(super) fn install(tool: &str) -> Result<()> {
+    if shell::output(&mut cargo(&[tool, "--version"])).is_some() {
+        return Ok(());
+    }
+    // These tools only read a few files, so an optimised build takes longer than it ever saves. By default, cargo
+    // installs from a temporary target folder. Ours keeps the partial build if this step is interrupted.
+    let mut install = cargo(&["install", "--locked", "--debug", &format!("cargo-{tool}")]);
+    install.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_TARGET_DIR", shell::root().join("target/tools"));
+    quietly(&format!("cargo-{tool}, once"), &mut install)
 }
 
 /// Checks licences and sources of all dependencies, also those of the boards, against deny.toml.
 fn licences() -> Result<()> {
-    let version = || shell::output(&mut cargo(&["deny", "--version"]));
-    if version().is_none() {
-        // cargo-deny only reads a few files, so an optimised build takes longer than it ever saves. By default, cargo
-        // installs from a temporary target folder. Ours keeps the partial build if this step is interrupted.
-        let mut install = cargo(&["install", "--locked", "--debug", "cargo-deny"]);
-        install.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_TARGET_DIR", shell::root().join("target/tools"));
-        quietly("cargo-deny, once", &mut install)?;
-    }
+    install("deny")?;
     let check = ["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"];
     quietly("licences", &mut cargo(&check))?;
     for (board, manifest) in firmware::manifests() {
@@ -109,7 +128,7 @@ fn licences() -> Result<()> {
 /// Checks the types in the comments of the web UI's scripts, if npm is installed, which downloads the type checker.
 fn types() -> Result<()> {
     if shell::find("npm").is_none() {
-        eprintln!("The types of the web UI were not checked: there is no npm.");
+        skipped::impossible("the types of the web UI: npm is not installed".to_owned());
         return Ok(());
     }
     let folder = shell::root().join("target/npm");

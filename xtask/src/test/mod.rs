@@ -12,6 +12,8 @@ mod areas;
 mod build;
 mod lints;
 mod programs;
+mod semver;
+mod skipped;
 mod systems;
 
 use std::{path::PathBuf, process::Command, sync::mpsc, thread};
@@ -54,6 +56,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let areas = if whole { Area::ALL.to_vec() } else { areas };
     let ended = run_areas(&areas, whole, long);
     shell::print_times();
+    skipped::print();
     programs::print_counts();
     ended
 }
@@ -118,13 +121,14 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
         ends.push(lints.join().unwrap_or_else(|_| Err("the lints have panicked".into())));
     });
     ends.push(programs::run_alone(&programs, &setting));
-    if long && has(Area::Servers) {
+    if has(Area::Servers) && skipped::if_long(long, "10,000 simulated groups of servers") {
         // The unit tests have already simulated servers for some seconds. This many seeds need an optimised build.
         ends.push(sim::servers(1, LONG_SEEDS));
     }
     if has(Area::Boards) {
         // This comes after the tests, which have measured the stack.
-        ends.push(if long { firmware::measure_with_each_feature(false) } else { firmware::measure_tested() });
+        let each = skipped::if_long(long, "all firmware, and its size with each feature");
+        ends.push(if each { firmware::measure_with_each_feature(false) } else { firmware::measure_tested() });
         ends.push(programs::print_figures(&shell::root().join("target/figures")));
     }
     let problems: Vec<String> = ends.into_iter().filter_map(|end| Some(end.err()?.to_string())).collect();

@@ -15,6 +15,7 @@ use super::{
     Setting,
     areas::{PROGRAMS, Program},
     build::Built,
+    skipped,
 };
 use crate::{
     firmware,
@@ -32,8 +33,8 @@ const LONGEST_LONG: Duration = Duration::from_secs(2 * 60 * 60);
 /// The time limit is this many times as long for programs that only get the processor time that others leave
 /// ([`Program::is_patient`]). On a slow machine, that is little until the others have ended.
 const PATIENCE: u32 = 3;
-/// A test prints this text if this machine cannot download the client that the test needs.
-const NOT_RUN: &str = " did not run: ";
+/// The exit code of Rust's test runner if a test has failed.
+const TESTS_FAILED: i32 = 101;
 /// Seconds that a program with one crate's own tests is assumed to take.
 const UNIT_TESTS: u32 = 60;
 
@@ -55,6 +56,11 @@ impl<'a> Queue<'a> {
     }
 }
 
+/// Whether this run includes a program. If not, it is listed as skipped.
+fn is_included(program: &Program, setting: &Setting) -> bool {
+    !program.long || skipped::if_long(setting.long, &format!("tests: {}", program.name))
+}
+
 fn known(built: &Built) -> Option<&'static Program> {
     PROGRAMS.iter().find(|program| built.across && program.name == built.target)
 }
@@ -70,7 +76,7 @@ pub fn run_side_by_side<'programs>(
     build_agent: impl FnOnce() -> Result<()>,
     firmware: Option<Background>,
 ) -> Result<()> {
-    let wanted = |built: &&Built| known(built).is_none_or(|program| !program.alone && (setting.long || !program.long));
+    let wanted = |built: &&Built| known(built).is_none_or(|program| !program.alone && is_included(program, setting));
     let of_boards = |built: &&Built| known(built).is_some_and(|program| program.area == super::Area::Boards);
     let (boards, others): (Vec<&Built>, Vec<&Built>) = programs.iter().filter(wanted).partition(of_boards);
     let (across, single): (Vec<&Built>, Vec<&Built>) = others.into_iter().partition(|built| built.starts_programs());
@@ -121,7 +127,7 @@ pub fn run_side_by_side<'programs>(
 /// # Errors
 /// As [`run_side_by_side`].
 pub fn run_alone(programs: &[Built], setting: &Setting) -> Result<()> {
-    let wanted = |program: &Program| program.alone && (setting.long || !program.long);
+    let wanted = |program: &Program| program.alone && is_included(program, setting);
     let alone = programs.iter().filter(|built| known(built).is_some_and(wanted));
     ended(Mutex::new(alone.filter_map(|built| Some(run(built, setting).err()?.to_string())).collect()))
 }
@@ -142,8 +148,13 @@ fn run(built: &Built, setting: &Setting) -> Result<()> {
     command.current_dir(&built.folder).env("CARGO_MANIFEST_DIR", &built.folder);
     command.env("LICTOR_PEERS", &setting.peers).env(firmware::BUILT, &setting.xtask);
     command.env("LICTOR_PROGRAMS", shell::root().join("target/debug"));
+    let notes = path.with_extension("skipped");
+    let _ = fs::remove_file(&notes);
+    command.env("LICTOR_SKIPPED", &notes);
+    // The ignored tests of a long program are parts of its other tests. All others are long ones.
+    let has_parts = known(built).is_some_and(|program| program.long);
     if setting.long {
-        command.env("LICTOR_LONG", "1");
+        command.env("LICTOR_LONG", "1").args((!has_parts).then_some("--include-ignored"));
     } else {
         // Property tests try the same inputs in every quick run, so that a failure has to do with the change under
         // test.
@@ -161,13 +172,18 @@ fn run(built: &Built, setting: &Setting) -> Result<()> {
     let status = wait(child, limit);
     shell::took(&format!("tests: {title}"), start.elapsed());
     let text = String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned();
-    let (passed, failed) = count(&text);
+    let notes = fs::read_to_string(&notes).unwrap_or_default();
+    notes.lines().for_each(|note| skipped::impossible(format!("{title}, {note}")));
+    for name in ignored(&text).filter(|_| !has_parts) {
+        skipped::if_long(false, &format!("tests: {title}, {name}"));
+    }
+    let Results { passed, failed, skipped } = Results::of(&text, &notes);
     lock(&COUNTS).insert(title.clone(), (passed, failed));
     let seconds = start.elapsed().as_secs();
     match status {
-        Ok(status) if status.success() => {
-            eprintln!("==> {title}: {passed} tests passed in {seconds} s");
-            text.lines().filter(|line| line.contains(NOT_RUN)).for_each(|line| eprintln!("    {line}"));
+        Ok(status) if status.success() || (status.code() == Some(TESTS_FAILED) && failed == 0 && skipped > 0) => {
+            let skipped = if skipped > 0 { format!(", {skipped} skipped") } else { String::new() };
+            eprintln!("==> {title}: {passed} tests passed in {seconds} s{skipped}");
             Ok(())
         }
         ended => {
@@ -193,6 +209,28 @@ fn wait(mut child: Child, limit: Duration) -> std::result::Result<ExitStatus, St
             Err(error) => return Err(error.to_string()),
         }
     }
+}
+
+/// The numbers of tests in one program.
+#[derive(Debug, PartialEq, Eq)]
+struct Results {
+    passed: u64,
+    failed: u64,
+    skipped: u64,
+}
+
+impl Results {
+    /// `notes` are those of `tests/src/skip.rs`. The runner counts each test that has skipped itself as failed.
+    fn of(output: &str, notes: &str) -> Self {
+        let (passed, failed) = count(output);
+        let skipped = notes.lines().filter(|note| note.starts_with("test ")).count() as u64;
+        Results { passed, failed: failed.saturating_sub(skipped), skipped }
+    }
+}
+
+/// The names of the tests that Rust's test runner has ignored, according to its output.
+fn ignored(output: &str) -> impl Iterator<Item = &str> {
+    output.lines().filter_map(|line| Some(line.strip_prefix("test ")?.split_once(" ... ignored")?.0))
 }
 
 /// How many tests passed and failed, according to the output of Rust's test runner.
@@ -238,6 +276,9 @@ mod tests {
         let text = "x\ntest result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.1s\n\
                     test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1s\n";
         assert_eq!(count(text), (15, 2));
+        let notes = "test a: npm is not installed\nstep b: axe-core\n";
+        assert_eq!(Results::of(text, notes), Results { passed: 15, failed: 1, skipped: 1 });
+        assert_eq!(ignored("test a ... ok\ntest b::c ... ignored, long\n").collect::<Vec<_>>(), ["b::c"]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::{
 const SYSTEMS: [(&str, &str); 2] = [("macOS", "aarch64-apple-darwin"), ("Windows", "x86_64-pc-windows-gnu")];
 
 /// Checks whether the program compiles without warnings. Systems for which this machine can get no standard library are
-/// only named.
+/// listed as skipped.
 ///
 /// # Errors
 /// When it does not compile, or has warnings.
@@ -19,7 +19,7 @@ pub fn check() -> Result<()> {
     let mut found = Vec::new();
     for (system, target) in SYSTEMS {
         if let Err(error) = add_target(target) {
-            eprintln!("The program was not checked for {system}: {error}");
+            super::skipped::impossible(format!("the program for {system}: {error}"));
             continue;
         }
         found.push(system);
