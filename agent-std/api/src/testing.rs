@@ -5,7 +5,10 @@
 use std::{
     collections::HashMap,
     net::SocketAddr,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use agent_base::{
@@ -81,6 +84,8 @@ pub struct Local {
     pub changes: Arc<watch::Sender<u64>>,
     /// Tokens with which services and checks were registered.
     pub secrets: Arc<Mutex<Vec<String>>>,
+    /// How often all services or all checks were copied.
+    pub listings: Arc<AtomicUsize>,
     own: Option<Arc<OwnTokens>>,
 }
 
@@ -122,28 +127,32 @@ impl LocalAgent for Local {
     }
 
     fn services(&self) -> BoxFuture<'_, Map<NodeService>> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
         Box::pin(async { self.services.lock().unwrap().clone() })
     }
 
     fn checks(&self) -> BoxFuture<'_, Map<HealthCheck>> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
         Box::pin(async { self.checks.lock().unwrap().clone() })
     }
 
     fn service(&self, id: String) -> BoxFuture<'_, Option<NodeService>> {
-        Box::pin(async move { self.services().await.remove(&id) })
+        Box::pin(async move { self.services.lock().unwrap().get(&id).cloned() })
     }
 
     fn instances(&self, name: String) -> BoxFuture<'_, Vec<NodeService>> {
-        Box::pin(async move { self.services().await.into_values().filter(|it| it.service == name).collect() })
+        Box::pin(async move {
+            self.services.lock().unwrap().clone().into_values().filter(|it| it.service == name).collect()
+        })
     }
 
     fn check(&self, id: String) -> BoxFuture<'_, Option<HealthCheck>> {
-        Box::pin(async move { self.checks().await.remove(&id) })
+        Box::pin(async move { self.checks.lock().unwrap().get(&id).cloned() })
     }
 
     fn checks_for(&self, id: String) -> BoxFuture<'_, Vec<HealthCheck>> {
         let counts = move |check: &HealthCheck| check.service_id.is_empty() || check.service_id == id;
-        Box::pin(async move { self.checks().await.into_values().filter(counts).collect() })
+        Box::pin(async move { self.checks.lock().unwrap().clone().into_values().filter(counts).collect() })
     }
 
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>> {

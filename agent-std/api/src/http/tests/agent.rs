@@ -25,6 +25,27 @@ use crate::{http::local::Question, testing::Bench};
 
 mod proxies;
 
+/// Otherwise each of them would take longer with every service of the agent.
+#[tokio::test]
+async fn requests_about_one_service_or_check_do_not_copy_the_others() {
+    let bench = Bench::start().await;
+    for (path, body) in [
+        ("service/register", json!({"Name": "web"})),
+        ("check/register", json!({"Name": "ttl", "ServiceID": "web", "TTL": "5s"})),
+        ("check/pass/ttl", json!({})),
+        ("service/maintenance/web?enable=true", json!({})),
+    ] {
+        assert_eq!(bench.put(&format!("/v1/agent/{path}"), &body).await.status, 200, "{path}");
+    }
+    for (path, status) in [("service/web", 200), ("health/service/id/web", 503), ("health/service/name/web", 503)] {
+        assert_eq!(bench.get(&format!("/v1/agent/{path}")).await.status, status, "{path}");
+    }
+    for path in ["check/deregister/ttl", "service/deregister/web"] {
+        assert_eq!(bench.put(&format!("/v1/agent/{path}"), &json!({})).await.status, 200, "{path}");
+    }
+    assert_eq!(bench.local.listings.load(Ordering::Relaxed), 0);
+}
+
 #[tokio::test]
 async fn services() {
     let bench = Bench::start().await;
