@@ -1,6 +1,11 @@
 //! gRPC checks. They call the standard health method of gRPC servers (`grpc.health.v1`).
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use agent_base::text::io_error_text;
 use agent_config::definition::CheckKind;
@@ -10,7 +15,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use hyper::{HeaderMap, Request, StatusCode, http::uri::Scheme};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, ReadBuf, join, split},
     net::TcpStream,
 };
 
@@ -95,8 +100,23 @@ impl Check {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let stream = tls.connect(host, stream).await?;
         // If the server needs a client certificate, it reports that only after the handshake.
-        let answer = talk(stream, Scheme::HTTPS, address, service).await;
-        answer.map_err(|error| tls.explain(&error).unwrap_or_else(|| error.to_string()))
+        let ((from, to), mut first) = (split(stream), None);
+        let answer = talk(join(KeepsError { from, first: &mut first }, to), Scheme::HTTPS, address, service).await;
+        answer
+            .map_err(|error| first.unwrap_or(error))
+            .map_err(|error| tls.explain(&error).unwrap_or_else(|| error.to_string()))
+    }
+}
+
+/// Keeps the first error of a read. h2 passes on only its text, and an error of TLS is explained by its type.
+struct KeepsError<'a, R> {
+    from: R,
+    first: &'a mut Option<io::Error>,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for KeepsError<'_, R> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.from).poll_read(cx, buf).map_err(|error| self.first.get_or_insert(error).kind().into())
     }
 }
 
@@ -112,7 +132,7 @@ async fn talk(
     let request = request.map_err(io::Error::other)?;
     let mut settings = h2::client::Builder::new();
     let (sender, connection) = settings.max_header_list_size(MAX_HEADERS).handshake(stream).await.map_err(broken)?;
-    let mut answer = std::pin::pin!(call(sender, request, service));
+    let mut answer = pin!(call(sender, request, service));
     tokio::select! {
         biased;
         answer = &mut answer => answer,
@@ -141,10 +161,9 @@ async fn call(sender: SendRequest<Bytes>, request: Request<()>, service: &str) -
     is_serving(&answer, trailers.as_ref().unwrap_or(&head.headers))
 }
 
-/// Keeps an error of the socket as it is, because that of TLS is explained later.
 fn broken(error: h2::Error) -> io::Error {
     match error.is_io() {
-        true => error.into_io().unwrap_or_else(|| io::ErrorKind::Other.into()),
+        true => io::Error::other(error),
         false if error.is_remote() => io::Error::other(format!("the server refuses the question: {error}")),
         false => io::Error::other(format!("the answer is not HTTP/2: {error}")),
     }
