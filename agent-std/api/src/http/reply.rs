@@ -263,7 +263,8 @@ mod tests {
         assert_eq!(status("rpc error making call: Permission denied"), 403);
         assert_eq!(status("ACL not found"), 403);
         assert_eq!(status("Must provide node"), 500);
-        assert_eq!(HttpError::from(RpcError::NoLeader), HttpError::new(500, "No cluster leader"));
+        assert_eq!(HttpError::from(RpcError::NoLeader).to_string(), "500 No cluster leader");
+        assert_eq!(HttpError::from(RpcError::Connect("Permission denied (os error 13)".into())).status, 500);
     }
 
     proptest! {
