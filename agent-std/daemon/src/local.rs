@@ -366,9 +366,11 @@ impl LocalAgent for Local {
                 );
             }
             self.tidy_only(touched, &mut persisted).await;
-            put?;
-            self.show_at_once(both().flat_map(|it| &it.checks).map(|check| check.id.clone()).collect()).await?;
-            persisted.put(entries).await
+            if put.is_ok() {
+                entries.into_iter().for_each(|entry| persisted.put(entry));
+                self.show_at_once(both().flat_map(|it| &it.checks).map(|check| check.id.clone()).collect()).await?;
+            }
+            put.and(commit(persisted).await)
         })
     }
 
@@ -380,7 +382,7 @@ impl LocalAgent for Local {
             touched.extend(persisted.take_back(|check| check.service_id == id).iter().map(Entry::key));
             self.remove_service(id).await?;
             self.tidy_only(touched, &mut persisted).await;
-            Ok(())
+            commit(persisted).await
         })
     }
 
@@ -389,7 +391,8 @@ impl LocalAgent for Local {
             let mut persisted = self.shared.persisted.lock().await;
             self.put_check(check.clone()).await?;
             self.show_at_once(vec![check.id.clone()]).await?;
-            persisted.put(vec![Entry::Check(check)]).await
+            persisted.put(Entry::Check(check));
+            commit(persisted).await
         })
     }
 
@@ -399,7 +402,7 @@ impl LocalAgent for Local {
             persisted.take_back(|check| check.id == id);
             self.remove_check(id.clone()).await?;
             self.tidy_only([(EntryKind::Check, id)].into(), &mut persisted).await;
-            Ok(())
+            commit(persisted).await
         })
     }
 
@@ -415,8 +418,9 @@ impl LocalAgent for Local {
                 // It was deregistered meanwhile, and nothing would remove the file.
                 return Ok(());
             }
+            persisted.put(Entry::Ttl(Report::new(id, health, output, ttl)));
             // The report is valid even if it could not be written to disk.
-            if let Err(error) = persisted.put(vec![Entry::Ttl(Report::new(id, health, output, ttl))]).await {
+            if let Err(error) = commit(persisted).await {
                 // While the disk is full, each report of each check fails.
                 log_seldom!(warn, "{error}");
             }
@@ -532,6 +536,13 @@ impl LocalAgent for Local {
     fn tokens(&self) -> Option<&OwnTokens> {
         Some(&self.own)
     }
+}
+
+/// Waits until the changes of registrations are on the disk, and lets other registrations go on meanwhile.
+async fn commit(mut persisted: tokio::sync::MutexGuard<'_, PersistedRegistrations>) -> Result<(), LocalError> {
+    let written = persisted.commit();
+    drop(persisted);
+    written.await
 }
 
 /// Returns the output of a check as Consul stores it, with at most `most` bytes of its text.

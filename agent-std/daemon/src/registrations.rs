@@ -74,7 +74,7 @@ impl Local {
         // As in Consul, definitions in the configuration take precedence.
         let mut defined = defined(config);
         defined.extend(sidecars::replaced(&entries, &defined));
-        persisted.retain(|key| !defined.contains(key)).await;
+        persisted.retain(|key| !defined.contains(key));
         entries.retain(|entry| persisted.has(&entry.key()));
         let (services, rest) = entries.into_iter().partition(|entry| matches!(entry, Entry::Service(_)));
         self.restore(services).await;

@@ -122,7 +122,7 @@ impl Local {
         known.retain(|key, _| live.has(key));
         self.add(config, &config.definitions, &mut known).await;
         let mut waiting = persisted.take_back(|_| true);
-        persisted.retain(|key| !known.contains_key(key)).await;
+        persisted.retain(|key| !known.contains_key(key));
         waiting.retain(|entry| persisted.has(&entry.key()));
         self.restore_checks(config, &mut persisted, waiting).await;
         self.tidy(&mut persisted).await;

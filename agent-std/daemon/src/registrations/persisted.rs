@@ -23,6 +23,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 mod format_1;
+mod writer;
+
+use writer::{Change, Writer};
 
 const FOLDER: &str = "registered";
 /// The first value in every file: the format of the rest. [`format_1`] reads the format before.
@@ -107,7 +110,9 @@ fn since_1970() -> Duration {
 #[derive(Debug)]
 pub(crate) struct PersistedRegistrations {
     /// `None` if nothing is written to disk. Then only `known` is updated.
-    folder: Option<PathBuf>,
+    writer: Option<Writer>,
+    /// The changes for the next [`PersistedRegistrations::commit`]. `None` removes a file.
+    staged: Vec<(Key, Option<Entry>)>,
     known: BTreeSet<Key>,
     /// Checks that have files, but are not registered, because the definition of their service is invalid.
     waiting: Vec<Entry>,
@@ -117,13 +122,21 @@ impl PersistedRegistrations {
     /// Creates the registrations of an agent with this configuration. With `-dev`, nothing is written to disk.
     pub fn new(config: &Settings) -> Self {
         let data_dir = config.data_dir.as_ref().filter(|_| !config.dev);
-        let folder = data_dir.map(|data_dir| data_dir.join(FOLDER));
-        PersistedRegistrations { folder, known: BTreeSet::new(), waiting: Vec::new() }
+        PersistedRegistrations::in_folder(data_dir.map(|data_dir| data_dir.join(FOLDER)))
+    }
+
+    fn in_folder(folder: Option<PathBuf>) -> Self {
+        PersistedRegistrations {
+            writer: folder.map(Writer::new),
+            staged: Vec::new(),
+            known: BTreeSet::new(),
+            waiting: Vec::new(),
+        }
     }
 
     /// Reads all files, services first. Invalid files are logged and left in place.
     pub fn load(&mut self) -> Vec<Entry> {
-        let Some(folder) = &self.folder else { return Vec::new() };
+        let Some(Writer { folder, .. }) = &self.writer else { return Vec::new() };
         let files = match fs::read_dir(folder) {
             Ok(files) => files,
             Err(error) => {
@@ -155,36 +168,60 @@ impl PersistedRegistrations {
         entries
     }
 
-    /// Writes entries in this order, and replaces earlier ones.
+    /// Adds or replaces an entry. The next [`PersistedRegistrations::commit`] writes its file.
+    pub fn put(&mut self, entry: Entry) {
+        let key = entry.key();
+        self.waiting.retain(|waiting| waiting.key() != key);
+        self.known.insert(key.clone());
+        self.staged.push((key, Some(entry)));
+    }
+
+    /// Removes an entry, unless it is set aside. The next [`PersistedRegistrations::commit`] removes its file.
+    pub fn remove(&mut self, key: Key) {
+        if self.known.remove(&key) {
+            self.staged.push((key, None));
+        }
+    }
+
+    /// Removes all entries for which `stays` returns false.
+    pub fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
+        self.staged.extend(self.known.extract_if(.., |key| !stays(key)).map(|key| (key, None)));
+    }
+
+    /// Begins to change the files. The result says when they are durable, and does not need the lock of `self`: slow
+    /// disks must not stop other registrations, or gossip.
     ///
     /// # Errors
-    /// An entry could not be written. The services or checks are registered, but a restart will not restore them as they
-    /// are now.
-    pub async fn put(&mut self, entries: Vec<Entry>) -> Result<(), LocalError> {
-        let keys: BTreeSet<Key> = entries.iter().map(Entry::key).collect();
-        self.waiting.retain(|waiting| !keys.contains(&waiting.key()));
-        // Some of the files may exist after an error, and must be removed with their service or check.
-        self.known.extend(keys);
-        let Some(folder) = self.folder.clone() else { return Ok(()) };
-        // Disks can be slow, and gossip must not wait for them.
-        let written = tokio::task::spawn_blocking(move || entries.iter().try_for_each(|entry| write(&folder, entry)));
-        written.await.unwrap_or_else(|error| Err(LocalError::Failed(error.to_string())))
-    }
-
-    /// Removes the files of all items for which `stays` returns false.
-    pub async fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
-        let gone = self.known.iter().filter(|key| !stays(key)).cloned().collect();
-        self.remove(gone).await;
-    }
-
-    /// Removes the files of those of `keys` that have one, unless they are set aside.
-    pub async fn remove(&mut self, mut keys: Vec<Key>) {
-        keys.retain(|key| self.known.remove(key));
-        let Some(folder) = self.folder.clone().filter(|_| !keys.is_empty()) else { return };
-        // Disks can be slow, and gossip must not wait for them.
-        let removed = tokio::task::spawn_blocking(move || remove(&folder, &keys)).await;
-        if let Err(error) = removed {
-            log::error!("removing the files of what was deregistered: {error}");
+    /// An entry could not be written. The service or check is registered, but a restart will not restore it as it is
+    /// now. A file that cannot be removed is only logged.
+    pub fn commit(&mut self) -> impl Future<Output = Result<(), LocalError>> + use<> {
+        let (mut changes, mut subjects) = (Vec::new(), Vec::new());
+        let staged = std::mem::take(&mut self.staged);
+        let request = self.writer.as_ref().filter(|_| !staged.is_empty()).map(|writer| {
+            for (key, entry) in staged {
+                let path = path(&writer.folder, &key);
+                let bytes =
+                    entry.map(|entry| serde_json::to_vec(&(FORMAT, entry)).expect("its maps have texts as keys"));
+                subjects.push((path.clone(), key.1, bytes.is_some()));
+                // Reports are repeated every few seconds, so a sync is not worth its cost.
+                changes.push(Change { path, bytes, is_durable: key.0 != EntryKind::Ttl });
+            }
+            writer.request(changes)
+        });
+        async move {
+            let Some(request) = request else { return Ok(()) };
+            let mut result = Ok(());
+            for (number, error) in request.await.map_err(|_| LocalError::Failed("the agent stops".to_owned()))? {
+                let (path, id, is_written) = &subjects[number];
+                let path = path.display();
+                if *is_written {
+                    let text = format!("{path}: {error}; {id:?} is registered, but only until the agent stops");
+                    result = result.and(Err(LocalError::Failed(text)));
+                } else {
+                    log::error!("{path}: {error}; remove it, or a restart brings {id:?} back");
+                }
+            }
+            result
         }
     }
 
@@ -224,51 +261,6 @@ pub fn with_reports(entries: Vec<Entry>, is_taken: impl Fn(&Entry) -> bool) -> (
     let ids: BTreeSet<String> = entries.iter().filter(|entry| is_taken(entry)).map(|entry| entry.key().1).collect();
     let belongs = |entry: &Entry| is_taken(entry) || matches!(entry, Entry::Ttl(_)) && ids.contains(&entry.key().1);
     entries.into_iter().partition(belongs)
-}
-
-/// Writes the file of an entry.
-fn write(folder: &Path, entry: &Entry) -> Result<(), LocalError> {
-    let key = entry.key();
-    let path = path(folder, &key);
-    let attempt = || {
-        let bytes = serde_json::to_vec(&(FORMAT, entry))?;
-        match entry {
-            // Reports are repeated every few seconds, so a sync is not worth its cost.
-            Entry::Ttl(_) => fs::write(&path, bytes),
-            Entry::Service(_) | Entry::Check(_) => whole_file::write(&path, &bytes),
-        }
-    };
-    let written = attempt().or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-            whole_file::sync_directory(folder.parent().unwrap_or(folder))?;
-            attempt()
-        }
-        _ => Err(error),
-    });
-    written.map_err(|error| {
-        let path = path.display();
-        LocalError::Failed(format!("{path}: {error}; {:?} is registered, but only until the agent stops", key.1))
-    })
-}
-
-/// Removes the files of `gone`.
-fn remove(folder: &Path, gone: &[Key]) {
-    for key in gone {
-        let path = path(folder, key);
-        if let Err(error) = fs::remove_file(&path)
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            log::error!("{}: {error}; remove it, or a restart brings {:?} back", path.display(), key.1);
-        }
-    }
-    // Reports are not worth the cost of a sync; see `put`.
-    if gone.iter().any(|(kind, _)| *kind != EntryKind::Ttl)
-        && let Err(error) = whole_file::sync_directory(folder)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        log::error!("{}: {error}; a power failure may bring back what was deregistered", folder.display());
-    }
 }
 
 fn path(folder: &Path, (kind, id): &Key) -> PathBuf {
@@ -330,7 +322,7 @@ mod tests {
     }
 
     fn at(folder: &Path) -> PersistedRegistrations {
-        PersistedRegistrations { folder: Some(folder.join(FOLDER)), known: BTreeSet::new(), waiting: Vec::new() }
+        PersistedRegistrations::in_folder(Some(folder.join(FOLDER)))
     }
 
     #[tokio::test]
@@ -348,8 +340,9 @@ mod tests {
             Entry::Ttl(Report::new("ttl".into(), Health::Warning, "hm".into(), Duration::from_secs(3600))),
         ];
         for entry in entries.iter().rev() {
-            persisted.put(vec![entry.clone()]).await.unwrap();
+            persisted.put(entry.clone());
         }
+        persisted.commit().await.unwrap();
         let names = || fs::read_dir(folder.path().join(FOLDER)).unwrap().map(|file| file.unwrap().path());
         assert_eq!(names().count(), 4, "no id leaves the folder");
         let mode = |path: PathBuf| fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -362,7 +355,8 @@ mod tests {
         fs::write(folder.path().join(FOLDER).join("ttl-x.json"), "").unwrap();
         let mut again = at(folder.path());
         assert_eq!(again.load(), entries);
-        again.retain(|(kind, _)| *kind == EntryKind::Ttl).await;
+        again.retain(|(kind, _)| *kind == EntryKind::Ttl);
+        again.commit().await.unwrap();
         assert_eq!(at(folder.path()).load(), entries[3..]);
         assert_eq!(names().count(), 3, "what was not understood is left to its owner");
     }
@@ -392,8 +386,7 @@ mod tests {
         );
         for format in 1..=FORMAT {
             let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/registered-{format}"));
-            let mut persisted =
-                PersistedRegistrations { folder: Some(folder), known: BTreeSet::new(), waiting: Vec::new() };
+            let mut persisted = PersistedRegistrations::in_folder(Some(folder));
             assert_eq!(persisted.load(), wanted, "format {format}");
         }
     }

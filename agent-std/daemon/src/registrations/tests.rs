@@ -392,8 +392,14 @@ async fn nothing_is_left_of_a_service_that_the_core_removes() {
     let web = json!({ "name": "web", "check": { "alias_service": "db" } });
     local.register_service(service(web), false).await.unwrap();
     assert_eq!(local.shared.keys.lock().unwrap().len(), 1);
-    // The core does the same when a service has been critical for too long.
-    local.command(|agent, now| agent.command(now, Command::Deregister { id: "web" }).is_ok()).await.unwrap();
+    // Only the core accepts less than a minute.
+    let add = |agent: &mut Agent<'_>, now| {
+        let second = agent_core::time::Duration::from_secs(1);
+        let ttl = agent_core::local::CheckDef::ttl("silent", second);
+        let def = agent_core::local::CheckDef { service_id: "web", deregister_critical_after: second, ..ttl };
+        agent.command(now, Command::RegisterCheck(&def)).map(drop)
+    };
+    local.command(add).await.unwrap().unwrap();
     let forgotten = async {
         while !local.shared.keys.lock().unwrap().is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;

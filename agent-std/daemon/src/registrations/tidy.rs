@@ -31,7 +31,7 @@ impl Local {
         self.command(move |agent, _| ids.iter().flat_map(|id| with_checks(agent.local(), id)).collect()).await
     }
 
-    /// Cleans up after those of `keys` that the core does not have.
+    /// Cleans up after those of `keys` that the core does not have. The caller commits `persisted`.
     pub(crate) async fn tidy_only(&self, keys: BTreeSet<Key>, persisted: &mut PersistedRegistrations) {
         clean(&self.handle, &self.scripts, &self.shared, keys, persisted).await;
     }
@@ -64,6 +64,9 @@ async fn clean_all(
     keys.extend(persisted.keys().cloned());
     clean(handle, scripts, shared, keys, persisted).await;
     shared.announce(ServiceChange::Any);
+    if let Err(error) = persisted.commit().await {
+        log::error!("{error}");
+    }
 }
 
 async fn clean(
@@ -84,7 +87,6 @@ async fn clean(
     });
     // An agent that has stopped has nothing to remove.
     let Ok(gone) = gone.await else { return };
-    let mut files = Vec::new();
     for (kind, id) in gone {
         match kind {
             EntryKind::Service => shared.announce(ServiceChange::One(id.clone())),
@@ -93,13 +95,12 @@ async fn clean(
                     scripts.remove(job);
                 }
                 shared.results.forget(&id);
-                files.push((EntryKind::Ttl, id.clone()));
+                persisted.remove((EntryKind::Ttl, id.clone()));
             }
             EntryKind::Ttl => {}
         }
-        files.push((kind, id));
+        persisted.remove((kind, id));
     }
-    persisted.remove(files).await;
 }
 
 /// Cleans up after the core, which removes services on its own when they have been critical for too long.

@@ -1,0 +1,156 @@
+//! Changes the files of registrations on another thread, in the order of the requests. Requests that arrive while the
+//! disk is busy share its next syncs (group commit).
+
+use std::{
+    collections::{HashMap, HashSet},
+    fs::{self, DirBuilder},
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use agent_base::{
+    os::DirBuilderExt as _,
+    whole_file::{self, Draft},
+};
+use tokio::sync::oneshot;
+
+/// Maximum number of drafts that are open at the same time.
+const DRAFTS: usize = 64;
+
+/// A change of one file.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub path: PathBuf,
+    /// The new content. `None` removes the file.
+    pub bytes: Option<Vec<u8>>,
+    /// Whether the change must survive a power failure.
+    pub is_durable: bool,
+}
+
+/// The changes that have failed: the number of each in its request, and the system's error.
+pub(super) type Failures = Vec<(usize, String)>;
+
+/// Writes to one folder.
+#[derive(Clone, Debug)]
+pub(super) struct Writer {
+    pub folder: PathBuf,
+    queue: Arc<Mutex<Queue>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    requests: Vec<(Vec<Change>, oneshot::Sender<Failures>)>,
+    /// Whether a thread works on the queue.
+    is_busy: bool,
+}
+
+impl Writer {
+    pub fn new(folder: PathBuf) -> Self {
+        Writer { folder, queue: Arc::default() }
+    }
+
+    /// Makes `changes` after all earlier ones, even if nobody waits for the result.
+    pub fn request(&self, changes: Vec<Change>) -> oneshot::Receiver<Failures> {
+        let (done, result) = oneshot::channel();
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.requests.push((changes, done));
+        if !std::mem::replace(&mut queue.is_busy, true) {
+            let writer = self.clone();
+            tokio::task::spawn_blocking(move || writer.work());
+        }
+        result
+    }
+
+    fn work(&self) {
+        loop {
+            let requests = {
+                let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+                queue.is_busy = !queue.requests.is_empty();
+                std::mem::take(&mut queue.requests)
+            };
+            if requests.is_empty() {
+                return;
+            }
+            // Only the last change of each file counts.
+            let mut seen = HashSet::new();
+            let all = requests.iter().flat_map(|(changes, _)| changes);
+            let mut last: Vec<&Change> = all.rev().filter(|change| seen.insert(&change.path)).collect();
+            last.reverse();
+            let errors = self.apply(&last);
+            for (changes, done) in requests {
+                let error = |(number, change): (usize, &Change)| Some((number, errors.get(&change.path)?.clone()));
+                let _ = done.send(changes.iter().enumerate().filter_map(error).collect());
+            }
+        }
+    }
+
+    /// Returns the errors by the paths of their files.
+    fn apply(&self, changes: &[&Change]) -> HashMap<PathBuf, String> {
+        let mut errors = HashMap::new();
+        for changes in changes.chunks(DRAFTS) {
+            let begun: Vec<_> = changes.iter().map(|change| self.begin(change)).collect();
+            for (change, begun) in changes.iter().zip(begun) {
+                if let Err(error) = begun.and_then(|draft| draft.map_or(Ok(()), Draft::replace)) {
+                    errors.insert(change.path.clone(), error.to_string());
+                }
+            }
+        }
+        let durable = || changes.iter().filter(|change| change.is_durable);
+        if durable().next().is_some()
+            && let Err(error) = whole_file::sync_directory(&self.folder).or_else(unless_missing)
+        {
+            for change in durable() {
+                errors.entry(change.path.clone()).or_insert_with(|| error.to_string());
+            }
+        }
+        errors
+    }
+
+    /// Makes a change, except for the syncs. Returns the draft of a file that must be durable.
+    fn begin(&self, Change { path, bytes, is_durable }: &Change) -> io::Result<Option<Draft>> {
+        let Some(bytes) = bytes else { return fs::remove_file(path).or_else(unless_missing).map(|()| None) };
+        let write =
+            || if *is_durable { Draft::write(path, bytes).map(Some) } else { fs::write(path, bytes).map(|()| None) };
+        write().or_else(|error| {
+            unless_missing(error)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+            whole_file::sync_directory(self.folder.parent().unwrap_or(Path::new("")))?;
+            write()
+        })
+    }
+}
+
+fn unless_missing(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn changes_keep_their_order_and_each_request_gets_its_own_errors() {
+        let top = tempfile::tempdir().unwrap();
+        let writer = Writer::new(top.path().join("new"));
+        let change = |name: &str, text: Option<String>| Change {
+            path: writer.folder.join(name),
+            bytes: text.map(String::into_bytes),
+            is_durable: true,
+        };
+        let mut results = Vec::new();
+        for round in 0..100 {
+            let text = || Some(round.to_string());
+            results.push(writer.request(vec![change("kept", text()), change("gone", text())]));
+            results.push(writer.request(vec![change("gone", None)]));
+        }
+        let failing =
+            writer.request(vec![change("fine", Some(String::new())), change("kept/below", Some(String::new()))]);
+        for result in results {
+            assert_eq!(result.await.unwrap(), []);
+        }
+        assert_eq!(failing.await.unwrap().iter().map(|failure| failure.0).collect::<Vec<_>>(), [1]);
+        assert_eq!(fs::read_to_string(writer.folder.join("kept")).unwrap(), "99");
+        assert_eq!(fs::read_dir(&writer.folder).unwrap().count(), 2, "only `kept` and `fine`");
+    }
+}
