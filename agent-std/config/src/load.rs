@@ -103,6 +103,7 @@ pub fn read_all(sources: &Sources) -> Result<Loaded, String> {
     };
     let mut merged = sources.flags.lists.clone();
     for path in &sources.paths {
+        warnings.extend(misplaced_config(path));
         for file in expand(path)? {
             let shown = file.display().to_string();
             let Some(format) = forced.or_else(|| Format::of(&file)) else {
@@ -123,6 +124,19 @@ pub fn read_all(sources: &Sources) -> Result<Loaded, String> {
         merge(&mut merged, read_one(&name, text.as_bytes(), Format::Hcl, &mut warnings)?);
     }
     Ok(Loaded { warnings, definitions, ..Loaded::from_json(merged)? })
+}
+
+/// Returns a warning if the folder of a machine was copied into the config directory `path`, instead of its content.
+/// The agent would then run without TLS and ACLs.
+fn misplaced_config(path: &Path) -> Option<String> {
+    const FILE: &str = "agent.hcl";
+    let mut below = fs::read_dir(path).ok()?.flatten().map(|entry| entry.path().join(FILE));
+    let found = below.find(|file| file.exists()).filter(|_| !path.join(FILE).exists())?;
+    Some(format!(
+        "{} is not read, because it is in a subdirectory: move the files there to {}",
+        found.display(),
+        path.display()
+    ))
 }
 
 /// Reads one source. Its invalid services and checks are left out.

@@ -281,3 +281,14 @@ proptest! {
         let _ = (parse(&text, Format::Json), parse(&text, Format::Hcl));
     }
 }
+
+#[test]
+fn a_machine_folder_inside_the_config_directory_is_named() {
+    let directory = Directory::new("misplaced", &[]);
+    let warnings = || read_all(&Sources { paths: vec![directory.0.clone()], ..Sources::default() }).unwrap().warnings;
+    fs::create_dir(directory.0.join("server-1")).unwrap();
+    fs::write(directory.0.join("server-1/agent.hcl"), "").unwrap();
+    assert!(warnings().concat().contains("agent.hcl is not read"));
+    fs::write(directory.0.join("agent.hcl"), "").unwrap();
+    assert!(warnings().is_empty());
+}
