@@ -59,7 +59,7 @@ use self::{
 pub use explain::explain;
 pub use incoming::IncomingTls;
 pub use incoming::{kind_of, part};
-pub use roots::{common_name, is_same_authority};
+pub use roots::{common_name, first_address, is_same_authority};
 use web::is_of_tls;
 pub use web::{WebOptions, WebTls, check_authorities};
 

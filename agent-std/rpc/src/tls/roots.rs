@@ -3,7 +3,7 @@
 //! webpki verifies usual certificates. It refuses an authority's own certificate in the role of a server or client, and
 //! what is not quite X.509 version 3. OpenSSL creates both by default, and Consul accepts them. So do we.
 
-use std::{cell::Cell, sync::Arc};
+use std::{cell::Cell, net::IpAddr, sync::Arc};
 
 use rustls::{
     CertificateError, DistinguishedName, Error, ExtendedKeyPurpose, OtherError, RootCertStore,
@@ -14,7 +14,11 @@ use rustls_pki_types::{
 };
 use sha2::{Digest as _, Sha256};
 use webpki::RawPublicKeyEntity;
-use x509_parser::{certificate::X509Certificate, extensions::ParsedExtension, prelude::FromDer as _};
+use x509_parser::{
+    certificate::X509Certificate,
+    extensions::{GeneralName, ParsedExtension},
+    prelude::FromDer as _,
+};
 
 /// Maximum number of signatures that are verified for one of the certificates that webpki refuses.
 const MAX_SIGNATURES: usize = 32;
@@ -296,6 +300,15 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let read = read(certificate)?;
     let name = read.subject().iter_common_name().next()?.as_str().ok()?;
     Some(name.to_owned())
+}
+
+/// Returns the first IP address for which a certificate is valid.
+pub fn first_address(certificate: &CertificateDer<'_>) -> Option<IpAddr> {
+    let read = read(certificate)?;
+    read.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| {
+        let GeneralName::IPAddress(bytes) = *name else { return None };
+        <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+    })
 }
 
 /// Whether everybody who trusts one of the two authorities also accepts what the other one has signed, as long as both

@@ -1,7 +1,10 @@
 //! `cluster create`: writes certificates, the gossip key, tokens and settings for each machine of a new cluster.
 
+#[cfg(test)]
+mod repeat_tests;
+
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::HashSet,
     fs, io,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -11,12 +14,14 @@ use clap::ArgMatches;
 
 use super::{
     certificates::{self, AUTHORITY},
-    folder::{self, Acls, CHANNEL_FILE, GATEWAY_FILE, Machine, Tokens},
+    folder::{self, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, Machine, Tokens},
+    shared::{self, Cluster},
+    update,
 };
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, none},
-    flags, keygen,
+    flags,
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -26,12 +31,18 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     about: "Writes a folder for each machine of a new cluster, with everything that its agent needs for TLS, encrypted gossip \
             and ACLs. Copy each folder to its machine and start the servers. Then {cmd} acl enable makes the tokens valid.\n\n\
             $ {cmd} cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3 -client=10.0.0.4\n\n\
-            To add machines later, repeat the command with more of them. Existing files stay as they are.\n\n\
+            To add, replace or remove machines, repeat the command on a running server, and list all machines that there are \
+            now. It takes the datacenter from the folder and the gossip key from the cluster. In existing files, it only updates \
+            bootstrap_expect, retry_join and encrypt.\n\n\
             Servers get the file boards.hcl, which turns the encrypted channel for boards on. In a running cluster, copy it \
             only after all servers are upgraded.",
     kind: CommandKind::Leaf {
         flags: |command| {
-            command.args([
+            flags::http(command).args([
+                flags::switch("bootstrap", {
+                    "The servers that are no longer listed are gone for good, or have never run: let the listed ones begin \
+                     the cluster."
+                }),
                 flags::list("client", "address", {
                     "A machine with a client: its address, or NAME=ADDRESS. May be given several times."
                 }),
@@ -62,21 +73,12 @@ const CHANNEL: &str = "# Boards call this server through an encrypted channel, w
 const GATEWAY: &str = "# Sleeping devices report to this agent, on UDP port 8304. With `mqtt`, it also adds the devices of a broker.\n\
                        lictor {\n  devices {\n    # mqtt = \"mqtts://USER:PASSWORD@broker.example\"\n  }\n}\n";
 
-/// What all machines have in common.
-struct Cluster<'a> {
-    datacenter: &'a str,
-    config_dir: &'a Path,
-    data_dir: &'a str,
-    gossip_key: String,
-    servers: Vec<IpAddr>,
-}
-
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
-    let given = |flag: &str, default| flags::value(matches, flag).filter(|text| !text.is_empty()).unwrap_or(default);
-    let folder = PathBuf::from(given("dir", folder::DEFAULT));
-    let known = folder::addresses(&folder)?;
-    let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &known)?;
+    let given = |flag: &str| flags::value(matches, flag).filter(|text| !text.is_empty());
+    let folder = PathBuf::from(given("dir").unwrap_or(folder::DEFAULT));
+    let configs = folder::configs(&folder)?;
+    let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &configs)?;
     let gateways = gateways(&flags::values(matches, "gateway"), &machines)?;
     if machines.iter().filter(|machine| machine.is_server).count() == 2 {
         context.complain(
@@ -84,13 +86,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
              three or five.",
         );
     }
-    let cluster = Cluster {
-        datacenter: given("datacenter", "dc1"),
-        config_dir: Path::new(given("config-dir", "/etc/lictor")),
-        data_dir: given("data-dir", "/var/lib/lictor"),
-        gossip_key: folder::secret(&folder.join("gossip-key"), keygen::key)?,
-        servers: machines.iter().filter(|machine| machine.is_server).map(|machine| machine.address).collect(),
-    };
+    let datacenter = shared::datacenter(given("datacenter"), &machines, &configs)?;
+    let (configs, elsewhere): (Vec<_>, Vec<_>) = configs.into_iter().partition(|config| config.is_in(&datacenter));
+    let cluster = Cluster::find(context, matches, &folder, datacenter, (&machines, &configs))?;
+    let updated = update_files(context, &folder, &cluster, &machines, &configs)?;
+    for config in elsewhere {
+        context.say(&format!("==> Skipped {}, which is in another datacenter", folder.join(config.name).display()));
+    }
     if !folder.join(AUTHORITY).exists() {
         certificates::authority(context, &folder)?;
         context.say(&format!("==> New cluster: {} has its own authority and gossip key", folder.display()));
@@ -106,13 +108,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if !exists {
             context.say(&format!("==> Saved {}, for {}", own.display(), machine.address));
         } else if added.is_empty() {
-            context.say(&format!("==> {} exists already, and stays as it is", own.display()));
+            if !updated.contains(&machine.name) {
+                context.say(&format!("==> {} exists already, and stays as it is", own.display()));
+            }
         } else {
             context.say(&format!("==> {} exists already, and gets {}", own.display(), added.join(" and ")));
             extended.push(machine.name.as_str());
             needs_upgrade |= added.contains(&CHANNEL_FILE);
         }
     }
+    explain_changes(context, &cluster, &updated);
     if needs_upgrade {
         context.say(&format!(
             "\nIf the cluster runs, upgrade all servers first: older versions do not start with {CHANNEL_FILE}."
@@ -133,8 +138,58 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Returns the machines that the flags describe. `known` has the names and addresses of those that have a folder.
-fn machines(servers: &[String], clients: &[String], known: &BTreeMap<String, IpAddr>) -> Result<Vec<Machine>, String> {
+/// Saves what the machines share, and updates their config files. Writes nothing if one of these cannot be updated.
+/// Returns the listed machines whose files have changed.
+fn update_files(
+    context: &mut Context<'_>,
+    folder: &Path,
+    cluster: &Cluster,
+    machines: &[Machine],
+    configs: &[Config],
+) -> Result<Vec<String>, String> {
+    let is_listed = |config: &Config| machines.iter().any(|machine| machine.name == config.name);
+    let updates = configs.iter().map(|config| update::of(config, is_listed(config), cluster));
+    let updates = updates.collect::<Result<Vec<_>, _>>()?;
+    cluster.save(folder)?;
+    let mut updated = Vec::new();
+    for (config, update) in configs.iter().zip(updates) {
+        if let Some(update) = update {
+            folder::write(&config.path, &update.text)?;
+            context.say(&format!("==> Updated {} in {}", update.settings.join(", "), config.path.display()));
+            updated.extend(is_listed(config).then(|| config.name.clone()));
+        }
+        if !is_listed(config) {
+            context.say(&format!(
+                "==> {} is not listed. To remove that machine, run `{} leave` there, and delete the folder",
+                folder.join(&config.name).display(),
+                context.product.command()
+            ));
+        }
+    }
+    Ok(updated)
+}
+
+/// Says what to do after the servers or the gossip key have changed.
+fn explain_changes(context: &mut Context<'_>, cluster: &Cluster, updated: &[String]) {
+    if !updated.is_empty() {
+        context.say(&format!(
+            "\nCopy the new agent.hcl to these machines, and restart them one at a time. With the old file, one that loses its \
+             data may not find the cluster, or begin a second one: {}",
+            updated.join(", ")
+        ));
+    }
+    if !cluster.rivals.is_empty() {
+        context.say(&format!(
+            "\nThe servers get bootstrap_expect = 0, so they only join the existing cluster, which may still run on {}. When \
+             those have left, repeat this command on a running server. If they are gone for good or have never run, repeat it \
+             with -bootstrap.",
+            shared::list(&cluster.rivals)
+        ));
+    }
+}
+
+/// Returns the machines that the flags describe. `known` are those that have a folder.
+fn machines(servers: &[String], clients: &[String], known: &[Config]) -> Result<Vec<Machine>, String> {
     if servers.is_empty() {
         return Err(
             "Name the servers with -server=ADDRESS, also when you add a client: clients find the cluster through \
@@ -151,18 +206,26 @@ fn machines(servers: &[String], clients: &[String], known: &BTreeMap<String, IpA
                 .parse()
                 .map_err(|_| format!("-{kind}={text}: {address:?} is no IP address. Write ADDRESS or NAME=ADDRESS"))?;
             // A machine keeps its name, also if others are gone. A new one gets a number that nobody has had.
-            let before = known.iter().find(|(_, known)| **known == address).map(|(name, _)| name);
-            let name = match name.or(before.map(String::as_str)) {
-                Some(name) => name.to_owned(),
+            let at_address = || known.iter().filter(|config| config.address == Some(address));
+            let before = at_address().find(|config| config.is_server() == is_server).or_else(|| at_address().next());
+            let named = |name: &str| known.iter().find(|config| config.name.eq_ignore_ascii_case(name));
+            let name = match name.or(before.map(|config| config.name.as_str())) {
+                Some(name) => named(name).map_or(name, |config| &config.name).to_owned(),
                 None => {
                     let mut free = numbers.by_ref().map(|number| format!("{kind}-{number}"));
-                    free.find(|name| !known.contains_key(name)).unwrap_or_default()
+                    free.find(|name| named(name).is_none()).unwrap_or_default()
                 }
             };
-            if let Some(other) = known.get(&name).filter(|other| **other != address) {
+            if let Some(other) = named(&name).and_then(|config| config.address).filter(|other| *other != address) {
                 return Err(format!(
                     "-{kind}={text}: {name} has the address {other}. Choose another name, or delete the folder of {name} \
                      if that machine is gone"
+                ));
+            }
+            if named(&name).is_some_and(|config| config.is_server() != is_server) {
+                return Err(format!(
+                    "-{kind}={text}: {name} is no {kind}. To make it one, delete its folder and repeat this command. Then \
+                     replace all its config files on the machine"
                 ));
             }
             // The name is also that of a folder, and part of a DNS name.
@@ -217,11 +280,11 @@ fn add_files(folder: &Path, machine: &str, is_gateway: bool) -> Result<Vec<&'sta
 }
 
 /// Writes the folder of a machine. Its settings come last, so that an interrupted command continues here.
-fn write(context: &mut Context<'_>, folder: &Path, machine: &Machine, cluster: &Cluster<'_>) -> Result<(), String> {
+fn write(context: &mut Context<'_>, folder: &Path, machine: &Machine, cluster: &Cluster) -> Result<(), String> {
     let own = folder.join(&machine.name);
     // A certificate without settings is left over from an interrupted command. Everything else in the folder belongs to
     // the user.
-    for file in certificates::files(machine, cluster.datacenter) {
+    for file in certificates::files(machine, &cluster.datacenter) {
         let left = own.join(file);
         match fs::remove_file(&left) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -233,17 +296,17 @@ fn write(context: &mut Context<'_>, folder: &Path, machine: &Machine, cluster: &
     folder::write_acls(folder, &machine.name, &Acls { denies: true, tokens: Some(Tokens::new()) })?;
     fs::copy(folder.join(AUTHORITY), own.join(AUTHORITY))
         .map_err(|error| format!("Error copying {AUTHORITY} to {}: {error}", own.display()))?;
-    certificates::create(context, machine, cluster.datacenter, &own)?;
+    certificates::create(context, machine, &cluster.datacenter, &own)?;
     folder::write(&own.join("agent.hcl"), &settings(machine, cluster))
 }
 
 /// Returns the text of the file `agent.hcl`.
-fn settings(machine: &Machine, cluster: &Cluster<'_>) -> String {
+fn settings(machine: &Machine, cluster: &Cluster) -> String {
     let Machine { name, address, is_server } = machine;
-    let Cluster { datacenter, config_dir, data_dir, gossip_key, servers } = cluster;
+    let Cluster { datacenter, config_dir, data_dir, gossip_key, bootstrap_expect, retry_join, .. } = cluster;
     let path = |file: &str| quoted(&config_dir.join(file).display().to_string());
     let [certificate, key] = certificates::files(machine, datacenter);
-    let join: Vec<String> = servers.iter().map(|server| quoted(&server.to_string())).collect();
+    let join: Vec<String> = retry_join.iter().map(|server| quoted(&server.to_string())).collect();
     let mut text = format!(
         "node_name  = {}\ndatacenter = {}\ndata_dir   = {}\nbind_addr  = {}\nretry_join = [{}]\n",
         quoted(name),
@@ -255,7 +318,7 @@ fn settings(machine: &Machine, cluster: &Cluster<'_>) -> String {
     text += "\n# The machines may start in any order. By default, one that comes before the servers waits for 30 s.\n\
              retry_interval = \"2s\"\n";
     if *is_server {
-        text += &format!("\nserver           = true\nbootstrap_expect = {}\nui               = true\n", servers.len());
+        text += &format!("\nserver           = true\nbootstrap_expect = {bootstrap_expect}\nui               = true\n");
     } else {
         text += "\n# The services here stay in the catalog while the agent restarts. `leave` removes them.\n\
                  leave_on_terminate = false\n";

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster/management-token          the token that may do everything
 //! cluster/gossip-key
+//! cluster/dc1-servers.txt           the servers that the cluster may have
 //! cluster/consul-agent-ca.pem       and its key
 //! cluster/server-1/agent.hcl        the settings of a machine, with its certificate beside it
 //! cluster/server-1/acl.hcl          its settings for ACLs, with its tokens
@@ -11,7 +12,6 @@
 //! ```
 
 use std::{
-    collections::BTreeMap,
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -22,6 +22,7 @@ use agent_base::{
     whole_file,
 };
 use agent_config::load::{self, Format};
+use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::Value;
 
 use crate::cli::input::credentials;
@@ -30,6 +31,8 @@ use crate::cli::input::credentials;
 pub(in crate::cli) const DEFAULT: &str = "cluster";
 /// The file with the token that may do everything.
 pub(in crate::cli) const MANAGEMENT: &str = "management-token";
+/// The file with the gossip key.
+pub(in crate::cli) const GOSSIP_KEY: &str = "gossip-key";
 
 /// The config file of a server that turns the encrypted channel for boards on.
 pub(in crate::cli) const CHANNEL_FILE: &str = "boards.hcl";
@@ -48,6 +51,65 @@ impl Machine {
     /// Returns the word for its agent in commands and in the names of files.
     pub(in crate::cli) fn kind(&self) -> &'static str {
         if self.is_server { "server" } else { "client" }
+    }
+}
+
+/// The `agent.hcl` of a machine.
+pub(in crate::cli) struct Config {
+    /// The name of the machine's folder.
+    pub name: String,
+    /// `bind_addr`. If the user has made that a template, it is the address in the machine's certificate.
+    pub address: Option<IpAddr>,
+    pub path: PathBuf,
+    pub text: String,
+    pub values: Value,
+}
+
+impl Config {
+    pub(in crate::cli) fn is_server(&self) -> bool {
+        self.values["server"] == true
+    }
+
+    pub(in crate::cli) fn datacenter(&self) -> Option<&str> {
+        self.values["datacenter"].as_str()
+    }
+
+    /// Whether the file names no other datacenter than this one.
+    pub(in crate::cli) fn is_in(&self, datacenter: &str) -> bool {
+        self.datacenter().is_none_or(|own| own.eq_ignore_ascii_case(datacenter))
+    }
+
+    pub(in crate::cli) fn bootstrap_expect(&self) -> Option<u64> {
+        self.values["bootstrap_expect"].as_u64()
+    }
+
+    pub(in crate::cli) fn retry_join(&self) -> Vec<String> {
+        let seeds = self.values["retry_join"].as_array().into_iter().flatten();
+        seeds.filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
+    /// Returns the machine and its datacenter, if it has a certificate.
+    pub(in crate::cli) fn certified(&self) -> Option<(Machine, String)> {
+        self.values["cert_file"].as_str()?;
+        let machine = Machine { name: self.name.clone(), address: self.address?, is_server: self.is_server() };
+        Some((machine, self.datacenter()?.to_owned()))
+    }
+
+    /// Reads the file of a machine, if it has one.
+    fn read(folder: &Path, name: &str) -> Result<Option<Config>, String> {
+        let path = folder.join(name).join("agent.hcl");
+        if !path.exists() {
+            return Ok(None);
+        }
+        let shown = path.display().to_string();
+        let text = credentials(&path, &shown)?;
+        let values = load::parse(text.as_bytes(), Format::Hcl).map_err(|why| format!("{shown}: {why}"))?;
+        let bound = values["bind_addr"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
+        let address = bound.filter(|address| !address.is_unspecified()).or_else(|| {
+            let file = path.with_file_name(Path::new(values["cert_file"].as_str()?).file_name()?);
+            agent_rpc::tls::first_address(&CertificateDer::from_pem_slice(&fs::read(file).ok()?).ok()?)
+        });
+        Ok(Some(Config { name: name.to_owned(), address, path, text, values }))
     }
 }
 
@@ -127,9 +189,12 @@ fn acl_file(folder: &Path, machine: &str) -> PathBuf {
 
 /// Returns the machines that have settings for ACLs in `folder`, in the order of their names.
 pub(in crate::cli) fn machines(folder: &Path) -> Vec<String> {
+    entries(folder).into_iter().filter(|name| acl_file(folder, name).exists()).collect()
+}
+
+fn entries(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(|name| acl_file(folder, name).exists()).collect();
+    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.sort();
     names
 }
@@ -155,18 +220,12 @@ pub(in crate::cli) fn has_own_setting(folder: &Path, machine: &str, key: &str) -
     Ok(!settings(folder, machine)?["lictor"][key].is_null())
 }
 
-/// Returns the addresses of the machines by their names.
+/// Returns the config files of all machines, in the order of their names.
 ///
 /// # Errors
 /// A file cannot be read. The text names it.
-pub(in crate::cli) fn addresses(folder: &Path) -> Result<BTreeMap<String, IpAddr>, String> {
-    let mut found = BTreeMap::new();
-    for name in machines(folder) {
-        if let Some(address) = settings(folder, &name)?["bind_addr"].as_str().and_then(|text| text.parse().ok()) {
-            found.insert(name, address);
-        }
-    }
-    Ok(found)
+pub(in crate::cli) fn configs(folder: &Path) -> Result<Vec<Config>, String> {
+    entries(folder).iter().filter_map(|name| Config::read(folder, name).transpose()).collect()
 }
 
 /// Returns the machines with an `agent.hcl` and a certificate, and the datacenter of each.
@@ -174,26 +233,12 @@ pub(in crate::cli) fn addresses(folder: &Path) -> Result<BTreeMap<String, IpAddr
 /// # Errors
 /// A file cannot be read. The text names it.
 pub(in crate::cli) fn certified(folder: &Path) -> Result<Vec<(Machine, String)>, String> {
-    let mut found = Vec::new();
-    for name in machines(folder) {
-        let settings = settings(folder, &name)?;
-        let address = settings["bind_addr"].as_str().and_then(|text| text.parse().ok());
-        let (Some(address), Some(datacenter)) = (address, settings["datacenter"].as_str()) else { continue };
-        if settings["cert_file"].is_string() {
-            found.push((Machine { name, address, is_server: settings["server"] == true }, datacenter.to_owned()));
-        }
-    }
-    Ok(found)
+    Ok(configs(folder)?.iter().filter_map(Config::certified).collect())
 }
 
 /// Returns the content of `agent.hcl`, or null if there is none.
 fn settings(folder: &Path, machine: &str) -> Result<Value, String> {
-    let path = folder.join(machine).join("agent.hcl");
-    if !path.exists() {
-        return Ok(Value::Null);
-    }
-    let name = path.display().to_string();
-    load::parse(credentials(&path, &name)?.as_bytes(), Format::Hcl).map_err(|why| format!("{name}: {why}"))
+    Ok(Config::read(folder, machine)?.map_or(Value::Null, |config| config.values))
 }
 
 /// Writes a file that only its owner may read, and creates its folder.

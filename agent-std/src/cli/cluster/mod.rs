@@ -3,7 +3,11 @@
 mod certificates;
 pub(super) mod create;
 pub(super) mod folder;
+mod history;
 pub(super) mod renew;
+mod running;
+mod shared;
+mod update;
 
 use super::{CommandKind, Spec, context::Context};
 

@@ -4,6 +4,7 @@
 //! not matter in which order the machines get theirs.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -60,6 +61,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     for (machine, datacenter) in &machines {
         renew(context, &folder, machine, datacenter, &authority)?;
         context.say(&format!("==> Renewed {}, for {}", folder.join(&machine.name).display(), machine.address));
+    }
+    let mut others = folder::machines(&folder);
+    others.extend(folder::configs(&folder)?.into_iter().map(|config| config.name));
+    others.retain(|name| machines.iter().all(|(machine, _)| machine.name != *name));
+    for name in others.into_iter().collect::<BTreeSet<_>>() {
+        context.complain(&format!(
+            "Warning: {} is skipped, because it has no agent.hcl with a datacenter, an address and a cert_file",
+            folder.join(name).display()
+        ));
     }
     context.say(&format!(
         "\nCopy the files *.pem of each folder to its machine, and reload the agent there, for example with `systemctl \
@@ -156,6 +166,21 @@ mod tests {
                 assert_eq!(check_new(&read(certificate, machine), &authority), Ok(()), "{machine}");
             }
         }
+    }
+
+    #[test]
+    fn no_machine_is_skipped_silently() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = format!("-dir={}", folder.path().display());
+        let run = |args: &[&str]| run_with(Product::Lictor, &[&["cluster"], args, &[&dir]].concat(), &[], "");
+        assert_eq!(run(&["create", "-server=10.0.0.1", "-client=10.0.0.2", "-client=10.0.0.3"]).code, 0);
+        for (name, old, new) in [("client-1", "10.0.0.2", "{{ GetPrivateIP }}"), ("client-2", "cert_file", "# ")] {
+            let path = folder.path().join(name).join("agent.hcl");
+            fs::write(&path, fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
+        }
+        let ran = run(&["renew"]);
+        assert!(ran.out.contains("client-1, for 10.0.0.2\n"), "{ran:?}");
+        assert!(ran.err.contains("client-2 is skipped"), "{ran:?}");
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! `device`: manages boards with our firmware, from writing their flash to listing them, and devices that sleep.
 
 pub(super) mod add;
-mod admin;
+pub(super) mod admin;
 pub(super) mod admit;
 mod ask;
 pub(super) mod board_acls;
-mod cluster_settings;
+pub(super) mod cluster_settings;
 pub(super) mod configure;
 pub(super) mod credentials;
 mod enrolment;

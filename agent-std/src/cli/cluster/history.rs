@@ -1,0 +1,102 @@
+//! The servers that a cluster has had, which decide whether its present servers may begin a cluster.
+//!
+//! With `bootstrap_expect`, servers without data begin a cluster as soon as all of them have met. A new cluster needs
+//! that, and so does a restore after all disks were lost. But if servers that are no longer listed could still hold the
+//! cluster, a second one would begin beside it. The listed servers then get `bootstrap_expect = 0`, and only join.
+//!
+//! The file `DATACENTER-servers.txt` has a line of addresses for each set of servers that the cluster may have now.
+
+use std::{
+    collections::BTreeSet,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use super::folder::{self, Config};
+use crate::cli::input::credentials;
+
+const HEAD: &str = "# The servers that this cluster may have. With them, `cluster create` prevents a second cluster.\n";
+
+/// Sets of servers, by their addresses.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct History(BTreeSet<BTreeSet<IpAddr>>);
+
+impl History {
+    /// Reads the file, and adds what the config files say: earlier releases did not write it.
+    ///
+    /// # Errors
+    /// The file cannot be read. The text names it.
+    pub fn read(folder: &Path, datacenter: &str, configs: &[Config]) -> Result<History, String> {
+        let (path, mut history) = (file(folder, datacenter), History::default());
+        if path.exists() {
+            let name = path.display().to_string();
+            history = History::parse(&credentials(&path, &name)?).map_err(|why| format!("{name}: {why}"))?;
+        }
+        let founders = || configs.iter().filter(|config| config.is_server() && config.bootstrap_expect() > Some(0));
+        history.add(founders().filter_map(|config| config.address));
+        for config in founders() {
+            let count = config.bootstrap_expect().and_then(|count| usize::try_from(count).ok()).unwrap_or_default();
+            history.add(config.retry_join().iter().filter_map(|seed| seed.parse().ok()).take(count));
+        }
+        Ok(history)
+    }
+
+    fn parse(text: &str) -> Result<History, String> {
+        let mut history = History::default();
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            let address = |word: &str| word.parse().map_err(|_| format!("{word:?} is no IP address"));
+            history.add(line.split_whitespace().map(address).collect::<Result<Vec<IpAddr>, _>>()?);
+        }
+        Ok(history)
+    }
+
+    /// Adds a set of servers.
+    pub fn add(&mut self, servers: impl IntoIterator<Item = IpAddr>) {
+        self.0.extend(Some(servers.into_iter().collect::<BTreeSet<_>>()).filter(|servers| !servers.is_empty()));
+    }
+
+    /// Returns all addresses.
+    pub fn addresses(&self) -> BTreeSet<IpAddr> {
+        self.0.iter().flatten().copied().collect()
+    }
+
+    /// Returns the servers that could hold the cluster without `listed`, because they are at least half of a set.
+    pub fn rivals(&self, listed: &[IpAddr]) -> BTreeSet<IpAddr> {
+        let mut rivals = BTreeSet::new();
+        for servers in &self.0 {
+            let others: Vec<IpAddr> = servers.iter().copied().filter(|server| !listed.contains(server)).collect();
+            if 2 * others.len() >= servers.len() {
+                rivals.extend(others);
+            }
+        }
+        rivals
+    }
+
+    /// Writes the file.
+    ///
+    /// # Errors
+    /// The text names the file.
+    pub fn write(&self, folder: &Path, datacenter: &str) -> Result<(), String> {
+        let line =
+            |servers: &BTreeSet<IpAddr>| servers.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ") + "\n";
+        folder::write(&file(folder, datacenter), &(HEAD.to_owned() + &self.0.iter().map(line).collect::<String>()))
+    }
+}
+
+fn file(folder: &Path, datacenter: &str) -> PathBuf {
+    folder.join(format!("{datacenter}-servers.txt"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_is_read() {
+        // Never change this text: users have such files.
+        let history = History::parse("# A comment.\n10.0.0.1\n10.0.0.1 10.0.0.2 fd00::3\n").unwrap();
+        let [first, second, third] = ["10.0.0.1", "10.0.0.2", "fd00::3"].map(|text| text.parse::<IpAddr>().unwrap());
+        assert_eq!(history, History([[first].into(), [first, second, third].into()].into()));
+        assert_eq!(History::parse("10.0.0"), Err("\"10.0.0\" is no IP address".to_owned()));
+    }
+}
