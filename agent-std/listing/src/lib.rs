@@ -6,6 +6,7 @@
 
 mod day;
 pub mod device;
+mod expected_servers;
 mod leader;
 mod map;
 mod overview;
@@ -16,6 +17,7 @@ mod search;
 
 pub use agent_base::listed::{CheckView, NodeView};
 pub use day::Day;
+pub use expected_servers::{ExpectedServers, ServerName};
 pub use leader::Leader;
 pub use overview::{CHANGES, Overview};
 pub use problems::{Problem, ProblemKind};

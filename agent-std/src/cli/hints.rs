@@ -100,6 +100,7 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
             let mut hint = "the cluster does not know this token: see -token and CONSUL_HTTP_TOKEN".to_owned();
             if context.product == Product::Lictor {
                 hint += &format!(". A new cluster knows its tokens after `{command} acl enable`");
+                hint += &format!(", and `{command} status` names the servers that it is waiting for");
             }
             Some(hint)
         }

@@ -1,8 +1,11 @@
 //! `status`: what the overview of the web UI shows, as text.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    path::Path,
+    time::{Duration, UNIX_EPOCH},
+};
 
-use agent_listing::{Leader, Overview, Problem, ProblemKind};
+use agent_listing::{ExpectedServers, Leader, Overview, Problem, ProblemKind};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,10 +13,12 @@ use serde_json::{Value, json};
 use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
+    cluster::folder,
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
     flags,
     members::{printable, trouble_lines},
+    missing_servers,
     table::{columns, row},
 };
 
@@ -29,6 +34,7 @@ pub(super) const SPEC: Spec = Spec {
 
 /// Longest cause in the table, in characters. `-format=json` has the whole output.
 const CAUSE: usize = 80;
+const NOT_BEGUN: &str = "There is no leader: the cluster has not begun, or has not added this server yet.";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -55,17 +61,33 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         error => format!("Error reading the status: {error}"),
     };
     let leader: Value = client.get("/v1/internal/ui/list/leader", &[]).map_err(failed)?;
+    let has_leader = leader["Leader"] == true;
+    let expected: Option<ExpectedServers> = client.get(missing_servers::PATH, &[]).ok();
+    let missing = expected.as_ref().and_then(|servers| missing_servers::describe(servers, Path::new(folder::DEFAULT)));
+    let missing = missing.map(|text| format!("\n\n{text}")).unwrap_or_default();
+    if !has_leader && expected.as_ref().is_some_and(|servers| !servers.has_begun) {
+        // There is no catalog to show, and no token is valid.
+        match flags::wants_json(matches)? {
+            true => flags::print_json(context, &json!({ "Leader": leader, "ExpectedServers": expected }))?,
+            false => context.say(&format!("{NOT_BEGUN}{missing}")),
+        }
+        return Err(Failure::Code(1));
+    }
+    let failed = |error| failed(error) + &missing;
     let servers: Value = client.get("/v1/internal/ui/list/servers", &[]).map_err(failed)?;
     // Without a leader, any server says what it knows.
     let overview: Value = client.get("/v1/internal/ui/overview", &[("stale", "")]).map_err(failed)?;
-    let has_leader = leader["Leader"] == true;
     context.say(&match flags::wants_json(matches)? {
         true => {
-            let all = json!({ "Leader": leader, "Servers": servers, "Overview": overview });
+            let all =
+                json!({ "Leader": leader, "Servers": servers, "Overview": overview, "ExpectedServers": expected });
             serde_json::to_string_pretty(&all).map_err(|error| error.to_string())?
         }
-        false => text(&read(&leader)?, &read::<Servers>(&servers)?.rows, &read(&overview)?),
+        false => text(&read(&leader)?, &read::<Servers>(&servers)?.rows, &read(&overview)?) + &missing,
     });
+    if let Some(warning) = expected.as_ref().and_then(missing_servers::bootstrap_warning) {
+        context.complain(&warning);
+    }
     warn_of_end(context, &client);
     if has_leader { Ok(()) } else { Err(Failure::Code(1)) }
 }

@@ -182,6 +182,12 @@ impl OwnTokens {
     }
 }
 
+/// Returns a SHA-256 digest in hex. With it, a command finds out whether an agent has a token without sending the secret.
+pub fn digest(secret: &str) -> String {
+    use sha2::{Digest as _, Sha256};
+    Sha256::digest(format!("lictor agent token {secret}")).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 fn first<'a>(own: &'a Secret, other: &'a Secret) -> &'a Secret {
     if own.is_empty() { other } else { own }
 }

@@ -1,6 +1,8 @@
 //! `/v1/internal/ui` (http.md §8) and `/v1/health/transitions`: the endpoints for the web UI. `nodes`, `node` and
 //! `services` are those of Consul. The [lists](agent_rpc::listing) are our own.
 
+mod agent_token;
+mod expected_servers;
 mod keys;
 mod mesh;
 mod node_list_cache;
@@ -164,6 +166,8 @@ pub(super) async fn transitions(api: &Api, ask: &ApiRequest) -> Result {
 
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     match ask.rest.as_str() {
+        "agent-token" => return Ok(agent_token::compare(api, ask)),
+        "expected-servers" => return expected_servers::list(api, ask).await,
         "keys" => return keys::keys(api, ask).await,
         "leader" => return servers::leader(api, ask).await,
         "mesh" => return mesh::state(api, ask).await,

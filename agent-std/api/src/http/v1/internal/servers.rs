@@ -136,6 +136,9 @@ pub(super) async fn members(api: &Api, ask: &ApiRequest) -> Vec<Member> {
 
 /// Returns the members that the user may see.
 async fn readable(api: &Api, ask: &ApiRequest, mut members: Vec<Member>) -> Vec<Member> {
+    if members.is_empty() {
+        return members;
+    }
     // Without a leader, it may be impossible to look up the token.
     let Ok(may) = api.authorizer(ask).await else { return Vec::new() };
     members.retain(|member| may.reads(Resource::Node(&member.name)));
