@@ -71,6 +71,9 @@ impl ApiParts<'_> {
             options = options.with_audit(audit);
         }
         let api = Api { options: Arc::new(options), ..api };
+        if gate.is_some() && config.acl.default_policy == agent_config::AclDefault::Allow {
+            tasks.spawn(watches::would_refuse::run(local.settings(), api.clone()));
+        }
         if config.lictor.proxies {
             tasks.spawn(proxy::in_agent::run(api.clone(), local.clone()));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use agent_base::BoxFuture;
 
-use super::RpcError;
+use super::{RpcError, acl::Question};
 
 /// The object that a call wants to access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Whether the token has this access to `resource`.
     fn allows(&self, access: Access, resource: Resource<'_>) -> bool;
 
-    /// Whether the default policy allows this access, because no rule is about it.
-    fn is_by_default(&self, _access: Access, _resource: Resource<'_>) -> bool {
+    /// Whether the token may do this only because the default policy is `allow`.
+    fn is_by_default(&self, _question: Question<'_>) -> bool {
         false
     }
 

@@ -92,7 +92,7 @@ pub fn acl_enable_names_the_calls() -> Result<()> {
     mesh::ask(&server, "PUT", "/v1/agent/service/register", "", &proxy)?;
     wait::until("the proxy", SETTLE_TIMEOUT, || server.shows_service(&server.name, "out"))?;
     let said = run(&server, folder.path(), "acl enable")?;
-    check(said.contains("So first give a token to each other program") && !said.contains("Nothing is"), || said)?;
+    check(said.contains("Step 2 of 3"), || said)?;
     let said = run(&server, folder.path(), "acl enable")?;
     let commands: Vec<&str> =
         said.lines().filter_map(|line| line.split_once("intention create ")).map(|it| it.1).collect();

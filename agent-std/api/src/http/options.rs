@@ -148,7 +148,7 @@ impl Api {
                     resolver.resolve(&ask.token).await?
                 };
                 match self.options.allows_by_default() {
-                    true => Arc::new(Noting { may, api: self.clone(), program: ask.program.clone() }),
+                    true => Arc::new(Noting::new(self, &ask.program, &ask.token, may)),
                     false => may,
                 }
             }

@@ -17,6 +17,7 @@ mod http_handler;
 pub mod plan;
 pub mod remote_exec;
 mod settings;
+pub(crate) mod would_refuse;
 
 use std::sync::Arc;
 

@@ -17,7 +17,7 @@ use agent_base::{
 use agent_config::AclDefault;
 
 use super::{
-    Question, Rules, Verdict,
+    Question, Rules, TRANSITION_POLICY, Verdict,
     folded::FoldedTable,
     identity,
     rules::RuleKind,
@@ -50,6 +50,8 @@ pub struct RuleAuthorizer {
     keyring: Option<PolicyVerdict>,
     operator: Option<PolicyVerdict>,
     may_all: bool,
+    /// The same token once the default policy is `deny`, if it has the [`TRANSITION_POLICY`].
+    after_transition: Option<Box<RuleAuthorizer>>,
 }
 
 /// A decision, and the reason for it.
@@ -90,7 +92,13 @@ impl RuleAuthorizer {
         };
         let services = parts.services.iter().filter(is_here).map(identity::service);
         let nodes = parts.nodes.iter().filter(|identity| identity.datacenter == datacenter).map(identity::node);
-        let policies: Vec<_> = parts.policies.iter().cloned().chain(services.chain(nodes).map(Arc::new)).collect();
+        let mut policies: Vec<_> = parts.policies.iter().cloned().chain(services.chain(nodes).map(Arc::new)).collect();
+        let is_transition = |rules: &Arc<Rules>| rules.name.as_deref() == Some(TRANSITION_POLICY);
+        if default == AclDefault::Deny {
+            policies.retain(|rules| !is_transition(rules));
+        }
+        let after_transition =
+            policies.iter().any(is_transition).then(|| Box::new(Self::new(parts, datacenter, AclDefault::Deny)));
 
         let tables = RuleKind::ALL.map(|kind| table(&policies, kind));
         let beats = |new: PolicyVerdict, known: PolicyVerdict| known.verdict.with(new.verdict) != known.verdict;
@@ -107,7 +115,17 @@ impl RuleAuthorizer {
         };
         let (acl, keyring, operator) =
             (single(|rules| rules.acl), single(|rules| rules.keyring), single(|rules| rules.operator));
-        let mut judge = RuleAuthorizer { default, policies, tables, folded, acl, keyring, operator, may_all: false };
+        let mut judge = RuleAuthorizer {
+            default,
+            policies,
+            tables,
+            folded,
+            acl,
+            keyring,
+            operator,
+            may_all: false,
+            after_transition,
+        };
         judge.may_all = [Question::Acl(Access::Write)]
             .into_iter()
             .chain([Resource::Keyring, Resource::Operator].map(|resource| Question::Touch(Access::Write, resource)))
@@ -271,8 +289,12 @@ impl Authorizer for RuleAuthorizer {
         self.decide(Question::Touch(access, resource)).0
     }
 
-    fn is_by_default(&self, access: Access, resource: Resource<'_>) -> bool {
-        matches!(self.decide(Question::Touch(access, resource)), (true, By::Default))
+    fn is_by_default(&self, question: Question<'_>) -> bool {
+        match (self.decide(question), &self.after_transition) {
+            ((true, By::Default), _) => true,
+            ((true, _), Some(after)) => !after.decide(question).0,
+            _ => false,
+        }
     }
 
     fn allows_all(&self) -> bool {

@@ -28,6 +28,11 @@ pub const NOT_FOUND: &str = "ACL not found";
 /// name of the agent's node follows, and a slash.
 pub const WOULD_REFUSE: &str = "lictor/would-refuse/";
 
+/// The name of the policy with which `lictor acl enable` keeps its rules from refusing anything too early. A rule that
+/// allows reading also forbids writing, whatever the default policy is. This policy allows these writes again. It
+/// stands for `acl.default_policy = "allow"`, so an agent that denies by default ignores it.
+pub const TRANSITION_POLICY: &str = "lictor-acl-enable";
+
 /// Whether a token with this expiration time has expired. As in Consul, Go's zero time means that it never expires.
 pub fn has_ended(at: Option<GoTime>) -> bool {
     at.is_some_and(|at| at != GoTime::default() && at <= GoTime::now())

@@ -52,6 +52,32 @@ impl<'a> Question<'a> {
         }
     }
 
+    /// Returns the fields `resource`, `access` and `segment`, which [`Question::parse`] reads.
+    pub fn fields(self) -> [&'a str; 3] {
+        let word = |access| if access == Access::Read { "read" } else { "write" };
+        let (access, resource) = match self {
+            Question::Touch(access, resource) => (access, resource),
+            Question::Acl(access) => (access, Resource::Everything),
+            Question::List(prefix) => (Access::Read, Resource::KeyPrefix(prefix)),
+            Question::Intention(access, service) => return ["intention", word(access), service],
+        };
+        let (kind, name) = match resource {
+            Resource::KeyPrefix(prefix) if access == Access::Read => return ["key", "list", prefix],
+            Resource::KeyPrefix(prefix) => return ["key", "write-prefix", prefix],
+            Resource::Key(name) => ("key", name),
+            Resource::Node(name) => ("node", name),
+            Resource::Service(name) => ("service", name),
+            Resource::Session(name) => ("session", name),
+            Resource::Event(name) => ("event", name),
+            Resource::Query(name) => ("query", name),
+            Resource::Agent(name) => ("agent", name),
+            Resource::Keyring => ("keyring", ""),
+            Resource::Operator => ("operator", ""),
+            Resource::Everything => ("acl", ""),
+        };
+        [kind, word(access), name]
+    }
+
     /// Returns whether `may` allows this.
     pub fn ask(self, may: &dyn Authorizer) -> bool {
         match self {

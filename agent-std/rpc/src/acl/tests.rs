@@ -393,5 +393,27 @@ fn no_spelling_of_a_name_gets_past_a_rule() {
     let judge = judge(&[r#"service "Web" {policy="deny"} service "Api" {policy="write"}"#], Allow);
     let decision = judge.explain(Question::Touch(Access::Write, Resource::Service("WEB")));
     assert_eq!(decision.rule, r#"service "Web" { policy = "deny" }"#);
-    assert!(judge.is_by_default(Access::Write, Resource::Service("Api")));
+    assert!(judge.is_by_default(Question::Touch(Access::Write, Resource::Service("Api"))));
+}
+
+#[test]
+fn the_transition_policy_stands_for_the_default_allow() {
+    let own = r#"service_prefix "" {policy="read"} service "web" {policy="write"}"#;
+    let transition = r#"service_prefix "" {policy="write" intentions="write"}"#;
+    let policies = [(own, "own"), (transition, TRANSITION_POLICY)];
+    let policies = policies.map(|(rules, name)| Arc::new(Rules::parse(rules, 0).unwrap().named(name)));
+    let parts = TokenRules { policies: policies.into(), ..<_>::default() };
+    let [before, after] = [Allow, Deny].map(|default| RuleAuthorizer::new(&parts, "dc1", default));
+    for (resource, access, name, stays) in [
+        ("service", "write", "web", true),
+        ("service", "read", "new", true),
+        ("service", "write", "new", false),
+        ("intention", "write", "new", false),
+        ("key", "read", "a", false),
+    ] {
+        let question = Question::parse(resource, access, name).unwrap();
+        assert!(question.ask(&before), "{question:?}");
+        assert_eq!(before.is_by_default(question), !stays, "{question:?}");
+        assert_eq!(question.ask(&after), stays, "{question:?}");
+    }
 }

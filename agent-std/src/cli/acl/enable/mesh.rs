@@ -22,12 +22,6 @@ pub(super) const KEYS: &str = "\
     agent gets their keys without a token. To prevent that, register each service with a token of its own, and remove it \
     from the policy programs-NODE. The same holds for the token of a gateway and the services of its devices.\n";
 
-/// Says who loses access in step 2.
-pub(super) const UNREGISTERED: &str = "\
-    From then on, an agent gives programs without a token only the certificates of the services and proxies that are \
-    registered there. So first give a token to each other program of the service mesh, such as `connect proxy -service \
-    NAME`: `acl token create -service-identity=NAME` makes one.\n";
-
 /// Whether the servers have the service mesh.
 pub(super) fn is_on(api: &Api) -> bool {
     api.read("/v1/connect/ca/configuration", &[]).is_ok()

@@ -5,10 +5,14 @@
 //! servers without ACLs ─1─▶ tokens are checked, everything is allowed ─2─▶ each agent has its tokens ─3─▶ deny by default
 //! ```
 //!
+//! Rules take effect at once, whatever the default policy is. So between steps 2 and 3, the tokens also have the
+//! [transition policy](agent_rpc::acl::TRANSITION_POLICY).
+//!
 //! The machines of `cluster create` have the settings of the last step from the start. They only need their tokens.
 
 mod boards;
 mod mesh;
+mod place;
 mod refusals;
 mod rights;
 
@@ -33,7 +37,7 @@ use crate::cli::{
         silently,
     },
     context::{Context, Outcome, none},
-    flags,
+    flags, missing_servers,
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -56,6 +60,8 @@ pub(crate) const SPEC: Spec = Spec {
 
 /// How long a new cluster may need for its first leader. It takes some seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time after which the user learns which servers a new cluster is waiting for.
+const QUIET_TIME: Duration = Duration::from_secs(3);
 /// How long a machine needs to join that was started before the servers. With the files of `cluster create`, it tries every
 /// two seconds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -113,23 +119,30 @@ struct Machine {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let folder = PathBuf::from(given(matches, "dir").unwrap_or(folder::DEFAULT));
-    let (_, members) = connect(context, matches, &folder)?;
+    let api = connect(context, matches, &folder)?;
+    wait_for_leader(context, &api, &folder)?;
+    let members = agents(&api, &folder)?;
+    place::check(&api, &folder, &members, has_own_token(context, matches))?;
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_server() && one.is_waiting()).collect();
     if !waiting.is_empty() {
-        return check_tokens(context, &folder, &members, &waiting);
+        return check_tokens(context, &api, &folder, &members, &waiting);
     }
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
-    let (api, mut members) = connect(context, matches, &folder)?;
+    let api = connect(context, matches, &folder)?;
+    let mut members = agents(&api, &folder)?;
     boards::leave_out(&api, &mut members)?;
     let machines = machines(&api, &folder, &members)?;
     let allows = allows_by_default(&api)?;
+    if allows {
+        place::remember(&api, &folder)?;
+    }
     let mut new = Vec::new();
     for machine in &machines {
         let known = folder::acls(&folder, &machine.name)?;
         let tokens = known.as_ref().and_then(|acls| acls.tokens.clone());
         let secrets = tokens.clone().unwrap_or_else(Tokens::new);
-        rights::give(&api, machine, &secrets, allows && machine.is_here)?;
+        rights::give(&api, machine, &secrets, allows)?;
         if folder::is_gateway(&folder, &machine.name) {
             rights::give_gateway(&api, &machine.name)?;
         }
@@ -142,13 +155,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
     if !new.is_empty() || !waiting.is_empty() {
-        return hand_out(context, &api, &new, &waiting);
+        return hand_out(context, &new, &waiting);
     }
     if allows { deny(context, &api, &folder, &members, &machines) } else { done(context, &api, &folder, &machines) }
 }
 
-/// Returns the API with the management token of the folder, and the agents that this token may see.
-fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result<(Api, Vec<Member>), String> {
+/// Returns the API with the management token of the folder.
+fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result<Api, String> {
     let file = folder.join(MANAGEMENT);
     let own = file.exists().then(|| folder::secret(&file, || Ok(String::new()))).transpose()?;
     let env = |name: &str| match (&own, name) {
@@ -156,7 +169,40 @@ fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result
         (Some(_), "CONSUL_HTTP_TOKEN_FILE") => None,
         _ => (context.env)(name),
     };
-    let api = silently(context, &env, |with_token| Api::connect(with_token, matches))?;
+    silently(context, &env, |with_token| Api::connect(with_token, matches))
+}
+
+/// Waits until the cluster has a leader, and meanwhile says which servers are missing.
+fn wait_for_leader(context: &mut Context<'_>, api: &Api, folder: &Path) -> Result<(), String> {
+    let (began, is_new, mut said) = (Instant::now(), !folder::machines(folder).is_empty(), None);
+    loop {
+        match patiently(is_new, || match api.read("/v1/status/leader", &[]) {
+            // A client has found no server yet.
+            Err(ClientError::Status { status: 500, .. }) => Ok(false),
+            leader => leader.map(|leader| leader != ""),
+        }) {
+            Ok(true) => return Ok(()),
+            Ok(false) => std::thread::sleep(RETRY_INTERVAL),
+            Err(error) => return Err(format!("Error retrieving members: {error}")),
+        }
+        if began.elapsed() < QUIET_TIME {
+            continue;
+        }
+        let servers = api.read(missing_servers::PATH, &[]).ok().and_then(|answer| serde_json::from_value(answer).ok());
+        let missing = servers.and_then(|servers| missing_servers::describe(&servers, folder));
+        if began.elapsed() >= START_TIMEOUT {
+            let why = missing.unwrap_or_else(|| "The logs of the servers say why".to_owned());
+            return Err(format!("The cluster has no leader, so nothing was changed. {why}"));
+        }
+        if let Some(text) = missing.filter(|text| said.as_ref() != Some(text)) {
+            context.complain(&format!("Waiting for a leader. {text}"));
+            said = Some(text);
+        }
+    }
+}
+
+/// Returns the agents that the token may see.
+fn agents(api: &Api, folder: &Path) -> Result<Vec<Member>, String> {
     let is_new = !folder::machines(folder).is_empty();
     let members = match patiently(is_new, || api.list("/v1/agent/members", &[])) {
         // The tokens of a new cluster are not valid yet, so nobody may see its members.
@@ -164,7 +210,7 @@ fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result
         members => members.map_err(|error| format!("Error retrieving members: {error}"))?,
     };
     let members = members.into_iter().filter_map(|member| serde_json::from_value(member).ok());
-    Ok((api, members.filter(Member::is_agent).collect()))
+    Ok(members.filter(Member::is_agent).collect())
 }
 
 /// Repeats a request while a new cluster has no leader, and while its agent is starting.
@@ -183,15 +229,29 @@ fn patiently<T>(is_new: bool, mut ask: impl FnMut() -> Result<T, ClientError>) -
 }
 
 /// Step 1: the servers check tokens, and allow everything.
-fn check_tokens(context: &mut Context<'_>, folder: &Path, members: &[Member], waiting: &[&Member]) -> Outcome {
-    context.say("Step 1 of 3: the servers begin to check tokens. Nothing is refused.\n");
+fn check_tokens(
+    context: &mut Context<'_>,
+    api: &Api,
+    folder: &Path,
+    members: &[Member],
+    waiting: &[&Member],
+) -> Outcome {
+    context.say(
+        "Step 1 of 3: the servers begin to check tokens. Nothing is refused, except what ACLs never allow: requests with an \
+         unknown token, and snapshots without a management token. Step 2 saves one.\n",
+    );
+    let known = folder::machines(folder);
     for server in members.iter().filter(|one| one.is_server()) {
         if folder::acls(folder, &server.name)?.is_none() {
             let path = folder::write_acls(folder, &server.name, &Acls { denies: false, tokens: None })?;
             saved(context, &path);
         }
     }
+    place::remember(api, folder)?;
     copy_and(context, "restart these servers one after the other", waiting.iter().map(|one| one.name.as_str()));
+    if waiting.iter().any(|server| known.contains(&server.name)) {
+        overridden(context, "enabled = false");
+    }
     again(context);
     Ok(())
 }
@@ -199,11 +259,13 @@ fn check_tokens(context: &mut Context<'_>, folder: &Path, members: &[Member], wa
 /// Makes sure that the folder has a management token, unless the user gives one.
 fn manage(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Result<(), String> {
     let file = folder.join(MANAGEMENT);
-    let has_own = ["token", "token-file"].iter().any(|flag| given(matches, flag).is_some())
-        || ["CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"].iter().any(|name| context.env(name).is_some());
-    if file.exists() || has_own {
+    if file.exists() || has_own_token(context, matches) {
         return Ok(());
     }
+    // There is only one bootstrap, so its token must not be lost in a folder that cannot be written.
+    let trial = file.with_extension("trial");
+    folder::write(&trial, "")?;
+    let _ = std::fs::remove_file(trial);
     let api = Api::connect(context, matches)?;
     let token = patiently(true, || api.put("/v1/acl/bootstrap", &json!({}))).map_err(|error| match error {
         ClientError::Status { status: 403, .. } => {
@@ -217,6 +279,11 @@ fn manage(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Res
     folder::secret(&file, || Ok(text(&token, "SecretID").to_owned()))?;
     saved(context, &file);
     Ok(())
+}
+
+fn has_own_token(context: &Context<'_>, matches: &ArgMatches) -> bool {
+    ["token", "token-file"].iter().any(|flag| given(matches, flag).is_some())
+        || ["CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"].iter().any(|name| context.env(name).is_some())
 }
 
 /// Returns all machines: the members, the agents that only the catalog still knows because they are off, and those in the
@@ -267,9 +334,8 @@ fn allows_by_default(api: &Api) -> Result<bool, String> {
 }
 
 /// Step 2: each agent gets its tokens.
-fn hand_out(context: &mut Context<'_>, api: &Api, new: &[&Machine], waiting: &[&Member]) -> Outcome {
-    let refused = if mesh::is_on(api) { mesh::UNREGISTERED } else { "Nothing is refused.\n" };
-    context.say(&format!("Step 2 of 3: each agent gets its own tokens. {refused}"));
+fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member]) -> Outcome {
+    context.say("Step 2 of 3: each agent gets its own tokens. Nothing is refused.\n");
     let (servers, clients): (Vec<&Machine>, Vec<&Machine>) = new.iter().copied().partition(|machine| machine.is_server);
     if !servers.is_empty() {
         let command = format!("run `{} reload` on these servers", context.product.command());
@@ -282,6 +348,9 @@ fn hand_out(context: &mut Context<'_>, api: &Api, new: &[&Machine], waiting: &[&
     if !names.is_empty() {
         copy_and(context, "restart these clients", names.into_iter());
     }
+    if new.is_empty() {
+        overridden(context, "enabled = false");
+    }
     context.say(
         "\nThen give each program that uses keys, sessions or events a token of its own. Until you continue, the agents \
          list the programs that still need one.",
@@ -293,16 +362,24 @@ fn hand_out(context: &mut Context<'_>, api: &Api, new: &[&Machine], waiting: &[&
 /// Step 3: what no rule allows is refused.
 fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member], machines: &[Machine]) -> Outcome {
     context.say("Step 3 of 3: what no rule allows is refused.\n");
-    context.say(&refusals::list(api)?);
+    context.say(&refusals::list(api, members, machines)?);
+    if let Some(boards) = boards::refusals(api)? {
+        context.say(&boards);
+    }
+    if let Some(gateways) = rights::gateway_refusals(api, folder)? {
+        context.say(&gateways);
+    }
     if mesh::is_on(api) {
         context.say(&mesh::refusals(api, machines, context.product.command())?);
         context.say(mesh::KEYS);
     }
+    let mut is_repeated = true;
     for name in folder::machines(folder) {
         if let Some(acls) = folder::acls(folder, &name)?
             && !acls.denies
         {
             saved(context, &folder::write_acls(folder, &name, &Acls { denies: true, ..acls })?);
+            is_repeated = false;
         }
     }
     let leader = api.read("/v1/status/leader", &[]).map_err(|error| format!("Error asking for the leader: {error}"))?;
@@ -311,11 +388,15 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member],
     // Servers first, and the leader as the last of them, so that there is only one election.
     order.sort_by_key(|one| (!one.is_server(), one.addr == leader.trim_matches(['[', ']']), one.name.clone()));
     copy_and(context, "restart these agents one after the other", order.iter().map(|one| one.name.as_str()));
+    if is_repeated {
+        overridden(context, "default_policy = \"allow\"");
+    }
     again(context);
     Ok(())
 }
 
 fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine]) -> Outcome {
+    rights::end_transition(api)?;
     refusals::forget(api)?;
     let missing = missing(api, machines);
     let (management, command) = (folder.join(MANAGEMENT), context.product.command());
@@ -365,6 +446,14 @@ fn copy_and<'a>(context: &mut Context<'_>, action: &str, names: impl Iterator<It
     let names = names.collect::<Vec<_>>().join(", ");
     context
         .say(&format!("\nCopy the acl.hcl of each machine to its folder with settings, and {action}:\n\n    {names}"));
+}
+
+/// Explains why a step may have had no effect.
+fn overridden(context: &mut Context<'_>, setting: &str) {
+    context.say(&format!(
+        "\nIf you have done that already, another config file there has `acl {{ {setting} }}`. Files are read in the order of \
+         their names, and the last one wins: remove the setting from it."
+    ));
 }
 
 fn again(context: &mut Context<'_>) {

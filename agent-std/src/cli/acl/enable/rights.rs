@@ -1,10 +1,11 @@
 //! The policies and tokens of the agents. Each agent has its own, so that a stolen token gives access to one machine
 //! only.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use agent_base::name_case::fold;
 use agent_devices::{DEVICE, KEYS, LOCKS, MQTT, SERVICE as GATEWAY, UDP};
+use agent_rpc::acl::TRANSITION_POLICY;
 use serde_json::{Value, json};
 
 use super::{Machine, refusals};
@@ -15,16 +16,21 @@ use crate::cli::{
         show::text,
     },
     client::ClientError,
-    cluster::folder::Tokens,
+    cluster::folder::{self, Tokens},
+    members::printable,
 };
 
-/// Creates the policies and tokens of a machine where they are missing. If `keeps`, programs without a token may still
-/// update the services and checks that they have registered there.
-pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, keeps: bool) -> Result<(), String> {
+/// Creates the policies and tokens of a machine where they are missing. If the cluster still `allows` by default, they
+/// refuse nothing until it does not, and programs without a token keep the services and checks that they have
+/// registered there.
+pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, allows: bool) -> Result<(), String> {
     let name = &machine.name;
     let mut programs = vec![rule("node_prefix", "", "read"), rule("service_prefix", "", "read")];
-    if keeps {
-        programs.extend(registered(api, name)?);
+    let (services, has_node_checks) = if allows && machine.is_here { registered(api, name)? } else { <_>::default() };
+    programs.extend(services.iter().flat_map(|service| writes(service)).collect::<BTreeSet<_>>());
+    programs.extend(has_node_checks.then(|| rule("node", name, "write")));
+    if allows {
+        put_policy(api, TRANSITION_POLICY, "Keeps `acl enable` from refusing before step 3", transition(&services))?;
     }
     let mut agent = vec![
         rule("node", name, "write"),
@@ -46,12 +52,23 @@ pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, keeps: bool) 
     ] {
         let policy = format!("{kind}-{}", policy_name(name));
         put_policy(api, &policy, &format!("{name}: {what}"), rules)?;
+        let transition = json!({ "Name": TRANSITION_POLICY });
         match api.token_of(secret) {
-            Ok(_) => {}
+            Ok(mut token) => {
+                // An earlier release has made the token, or the cluster has gone back to allowing by default.
+                let mut policies = token["Policies"].as_array().cloned().unwrap_or_default();
+                if allows && policies.iter().all(|policy| text(policy, "Name") != TRANSITION_POLICY) {
+                    policies.push(transition);
+                    token["Policies"] = policies.into();
+                    api.put(&TOKEN.path(text(&token, "AccessorID")), &token)
+                        .map_err(|error| format!("Failed to update a token of {name}: {error}"))?;
+                }
+            }
             Err(ClientError::Status { status: 403, .. }) => {
-                let token = json!({
-                    "SecretID": secret, "Description": format!("{name}: {what}"), "Policies": [{ "Name": policy }],
-                });
+                let policies: Vec<Value> =
+                    [json!({ "Name": policy })].into_iter().chain(allows.then_some(transition)).collect();
+                let token =
+                    json!({ "SecretID": secret, "Description": format!("{name}: {what}"), "Policies": policies });
                 api.put(TOKEN.one, &token).map_err(|error| format!("Failed to create a token for {name}: {error}"))?;
             }
             Err(error) => return Err(format!("Error reading a token of {name}: {error}")),
@@ -60,10 +77,55 @@ pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, keeps: bool) 
     Ok(())
 }
 
+/// Deletes the [`TRANSITION_POLICY`]. Consul's agents and older ones apply it even if they deny by default.
+pub(super) fn end_transition(api: &Api) -> Result<(), String> {
+    let failed = |error: ClientError| format!("Failed to delete the policy {TRANSITION_POLICY}: {error}");
+    match policy_path(api, TRANSITION_POLICY).map_err(failed)? {
+        Some(path) => api.delete(&path).map_err(failed),
+        None => Ok(()),
+    }
+}
+
+/// Returns the rules for programs without a token on a machine. They are empty if it has no such policy.
+pub(super) fn rules_of_programs(api: &Api, node: &str) -> Result<String, String> {
+    let name = format!("programs-{}", policy_name(node));
+    let failed = |error: ClientError| format!("Error reading the policy {name}: {error}");
+    let Some(path) = policy_path(api, &name).map_err(failed)? else { return Ok(String::new()) };
+    Ok(text(&api.read(&path, &[]).map_err(failed)?, "Rules").to_owned())
+}
+
+/// Returns the rules that allow what the rules for reading would forbid. A rule for a service also makes its intentions
+/// read-only, so each of the `services` needs one here.
+fn transition(services: &BTreeSet<String>) -> Vec<String> {
+    let all = |kind: &str, name: &str| {
+        format!("{kind} {} {{ policy = \"write\", intentions = \"write\" }}", Value::from(name))
+    };
+    let names: BTreeSet<String> = services.iter().flat_map(|name| [name.clone(), fold(name).to_string()]).collect();
+    let mut rules = vec![rule("node_prefix", "", "write"), all("service_prefix", "")];
+    rules.extend(names.iter().map(|name| all("service", name)));
+    rules
+}
+
 /// Lets the agent of a machine be a gateway for all devices, whose names and services are not known yet.
 pub(super) fn give_gateway(api: &Api, name: &str) -> Result<(), String> {
     let rules = [gateway(api, name)?, vec![rule("service_prefix", "", "write")]].concat();
     put_policy(api, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
+}
+
+/// Names the gateways that only get the rights for the services that their devices have now.
+pub(super) fn gateway_refusals(api: &Api, folder: &Path) -> Result<Option<String>, String> {
+    let gateways = api
+        .list(&path("/v1/catalog/service", GATEWAY), &[])
+        .map_err(|error| format!("Error reading the gateways: {error}"))?;
+    let names: Vec<&str> =
+        gateways.iter().map(|gateway| text(gateway, "Node")).filter(|name| !folder::is_gateway(folder, name)).collect();
+    Ok((!names.is_empty()).then(|| {
+        format!(
+            "These gateways will be refused a service that none of their devices has now. Add each new one to the policy \
+             agent-NODE: {}\n",
+            printable(&names.join(", "))
+        )
+    }))
 }
 
 /// Returns the rules for the devices of a gateway. They are those of `device policy -gateway` without a prefix.
@@ -89,8 +151,8 @@ fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
     Ok(rules)
 }
 
-/// Returns the rules that a machine's programs need for what is registered there.
-fn registered(api: &Api, name: &str) -> Result<BTreeSet<String>, String> {
+/// Returns the services that a machine's programs must be able to write, and whether they have checks of the node.
+fn registered(api: &Api, name: &str) -> Result<(BTreeSet<String>, bool), String> {
     let checks = api
         .list(&path("/v1/health/node", name), &[])
         .map_err(|error| format!("Error reading the checks of {name}: {error}"))?;
@@ -101,23 +163,26 @@ fn registered(api: &Api, name: &str) -> Result<BTreeSet<String>, String> {
     // A proxy also needs the certificate of its destination, which may be registered elsewhere, or not at all.
     let names =
         services.flat_map(|(_, service)| [text(service, "Service"), text(&service["Proxy"], "DestinationServiceName")]);
-    let mut rules: BTreeSet<String> = names.filter(|name| !["", "consul"].contains(name)).flat_map(writes).collect();
+    let names = names.filter(|name| !["", "consul"].contains(name)).map(str::to_owned).collect();
     // The agent itself writes the check `serfHealth`.
-    if checks.iter().any(|check| text(check, "ServiceID").is_empty() && text(check, "CheckID") != "serfHealth") {
-        rules.insert(rule("node", name, "write"));
-    }
-    Ok(rules)
+    Ok((
+        names,
+        checks.iter().any(|check| text(check, "ServiceID").is_empty() && text(check, "CheckID") != "serfHealth"),
+    ))
+}
+
+fn policy_path(api: &Api, name: &str) -> Result<Option<String>, ClientError> {
+    let all = api.list(POLICY.all, &[])?;
+    Ok(all.iter().find(|one| text(one, "Name") == name).map(|known| POLICY.path(text(known, "ID"))))
 }
 
 /// Creates a policy, or adds the rules that it lacks. Rules are never removed: a service may just be restarting.
 fn put_policy(api: &Api, name: &str, description: &str, rules: Vec<String>) -> Result<(), String> {
     let failed = |error: ClientError| format!("Failed to write the policy {name}: {error}");
-    let all = api.list(POLICY.all, &[]).map_err(failed)?;
-    let Some(known) = all.iter().find(|one| text(one, "Name") == name) else {
+    let Some(path) = policy_path(api, name).map_err(failed)? else {
         let policy = json!({ "Name": name, "Description": description, "Rules": rules.join("\n") });
         return api.put(POLICY.one, &policy).map(drop).map_err(failed);
     };
-    let path = POLICY.path(text(known, "ID"));
     let mut policy: Value = api.read(&path, &[]).map_err(failed)?;
     let Some(more) = merged(text(&policy, "Rules"), rules) else { return Ok(()) };
     policy["Rules"] = more.into();
