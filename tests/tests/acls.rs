@@ -1,7 +1,7 @@
 //! Tests ACLs in clusters of complete agents.
 
 use agent_tests::{
-    scenario::{acls, logins, lost_rights, mesh_answers, provisioning, rights},
+    scenario::{acls, logins, lost_rights, mesh_answers, provisioning, rights, setup_commands},
     subject::Program,
 };
 
@@ -28,6 +28,16 @@ fn tokens_of_consul_may_do_what_the_table_says() {
 #[test]
 fn acls_know_machines_that_are_off_and_gateways() {
     acls::know_all_machines().unwrap();
+}
+
+#[test]
+fn acl_enable_refuses_only_what_it_has_listed() {
+    setup_commands::acls_refuse_only_what_was_listed().unwrap();
+}
+
+#[test]
+fn a_secure_cluster_grows_and_begins_no_second_one() {
+    setup_commands::a_secure_cluster_grows().unwrap();
 }
 
 #[test]

@@ -27,6 +27,7 @@ pub mod rejoin;
 pub mod rights;
 pub mod rpc;
 pub mod servers;
+pub mod setup_commands;
 pub mod sidecars;
 pub mod snapshot;
 pub mod tls;
