@@ -75,6 +75,8 @@ pub const PROGRAMS: &[Program] = &[
     // It lets one thing after the other fail for ten minutes.
     Program { name: "sleeping_faults", area: Peers, seconds: 700, alone: false, long: true },
     program("sleeping_mqtt", Peers, 40),
+    // It runs a cluster for 30 minutes.
+    Program { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     program("subscribe", Servers, 20),
     program("mdns", Peers, 20),
     program("mesh_proxy", Peers, 20),
