@@ -21,6 +21,9 @@ settings! {
         /// More names by which browsers may reach the agent, such as that of a proxy, if it
         /// [serves the web UI only to its own machine](ui.md#who-may-do-what).
         http_hosts: Vec<String> => reload;
+        /// Makes a server keep [dead boards](../boards/README.md#dead-boards) in the catalog, as critical, until they are
+        /// removed. Set it on all servers.
+        keep_dead_boards: bool;
         /// The [gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members with another label, or
         /// without one, are ignored.
         label: String;

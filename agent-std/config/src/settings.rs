@@ -204,6 +204,9 @@ impl Settings {
         let is_primary = primary_datacenter.eq_ignore_ascii_case(&keys.datacenter);
         let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings);
         let board_channel = validate::board_channel(&keys, server, &acl, is_primary, &mut warnings);
+        if keys.lictor.keep_dead_boards && !server {
+            warnings.push("lictor.keep_dead_boards has no effect: only servers keep the catalog".to_owned());
+        }
         let web = web::resolve(&keys, dev, &mut found, &mut warnings)?;
         let tagged_addresses = node::addresses(&keys, advertised, &mut found)?;
         let allowed_members = node::allowed(&keys)?;

@@ -6,9 +6,9 @@
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{SERF_HEALTH, WARNING},
+    model::{Map, SERF_HEALTH, WARNING},
 };
-use agent_embedded::core::agent::SyncProblem;
+use agent_embedded::{core::agent::SyncProblem, report::BOARD};
 
 /// The gossip tag in which a member says why it cannot register.
 pub const TAG: &str = SyncProblem::TAG;
@@ -27,6 +27,13 @@ const MAX_VALUE: usize = 32;
 /// Whether a member with this tag `build` is a board. Agents of Consul and Lictor add their revision after a colon.
 pub fn is_firmware(build: Option<&str>) -> bool {
     build == Some("1.8.7")
+}
+
+/// Whether a node with this metadata is a board. The agent of a machine may have the key [`BOARD`], too, but it always has
+/// `consul-network-segment`.
+pub fn is_board(meta: Option<&Map<String>>) -> bool {
+    let has = |key: &str| meta.is_some_and(|meta| meta.contains_key(key));
+    (has(BOARD) || has(UNREGISTERED)) && !has("consul-network-segment")
 }
 
 /// Explains the value of a member's [`TAG`]: one sentence with the reason, then what to do. `None`: there is no problem.

@@ -5,6 +5,7 @@
 pub mod acl;
 pub mod authority;
 pub(crate) mod autopilot;
+mod dead_boards;
 mod denied;
 mod flap;
 mod names;
@@ -63,6 +64,8 @@ const COORDINATES_PER_COMMAND: usize = 128;
 const COMMANDS_PER_BATCH: usize = 5;
 /// The output of the check of a member that is alive.
 const ALIVE: &str = "Agent alive and reachable";
+/// The output of the check of a member that has failed.
+const UNREACHABLE: &str = "Agent not live or unreachable";
 /// ID and name of the service that every server has.
 const CONSUL: &str = "consul";
 
@@ -144,7 +147,7 @@ pub async fn run(
                 leader.reconcile_all().await
             }
             Some(MemberNews::Changed(member)) => leader.reconcile(&member).await,
-            Some(MemberNews::Reaped(member)) => leader.remove(&member, "reaped").await,
+            Some(MemberNews::Reaped(member)) => leader.reaped(&member).await,
             Some(MemberNews::Lagged) | None => Ok(()),
         };
         if result.is_err() {
@@ -163,6 +166,10 @@ pub async fn run(
             health_at = now + HEALTH_INTERVAL;
             leader.look_after_servers().await;
             leader.reconcile_unregistered().await;
+            // Later, the full passes do this. After an error, the next call tries again.
+            if !leader.is_settled() {
+                let _ = leader.mark_dead_boards(&(leader.members)()).await;
+            }
         }
         // If a session begins after this, we notice it at the next health check, long before the session expires.
         let ends = leader.server.sessions().next().map(|at| at.max(now + RETRY_INTERVAL));
@@ -282,11 +289,12 @@ impl Leader {
         if is_cut_off && self.began.elapsed() >= RECONCILE_INTERVAL {
             log::warn!(target: LOG, "gossip has found no other server: nodes that it does not know stay for now");
         }
+        self.mark_dead_boards(&members).await?;
         if !self.is_settled() {
             return Ok(());
         }
         for name in forgotten(&self.server.store().state(), &members) {
-            if name != self.own_name {
+            if name != self.own_name && !self.keeps(&name) {
                 self.forget(&name, "reaped").await?;
             }
         }
@@ -426,7 +434,7 @@ impl Leader {
             id: entry.node.id.clone(),
             node: member.name.clone(),
             address: member.address.ip().to_string(),
-            check: Some(serf_health(&member.name, CRITICAL, "Agent not live or unreachable")),
+            check: Some(serf_health(&member.name, CRITICAL, UNREACHABLE)),
             skip_node_update: true,
             ..RegisterRequest::default()
         })

@@ -81,6 +81,8 @@ pub struct ServerConfig {
     pub query_times: (Duration, Duration),
     /// The minimum TTL of a session.
     pub session_ttl_min: Duration,
+    /// Whether boards that gossip has forgotten stay in the catalog: `lictor.keep_dead_boards`.
+    pub keep_dead_boards: bool,
     /// The tokens, if ACLs are on. [`ServerConfig::tokens`] must be the same ones.
     pub acls: Option<Arc<ServerTokens>>,
     /// The TLS settings, if this server signs agents' certificates (`auto_encrypt.allow_tls`).

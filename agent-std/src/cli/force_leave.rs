@@ -15,7 +15,7 @@ pub(super) const SPEC: Spec = Spec {
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
     about: "Makes a failed member count as left, so that nobody tries to reach it again. A member that still lives will \
-            come back by itself.",
+            come back by itself. A dead board is also removed from the catalog.",
     kind: CommandKind::Leaf {
         flags: |command| flags::http(command).arg(flags::switch("prune", "Also erase it from the list of members.")),
         run,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent_base::{product, url};
+use agent_base::product;
 use agent_config::{log_level, secret::Secret};
 use agent_rpc::acl::own_tokens::Purpose;
 use serde::Deserialize;
@@ -88,13 +88,6 @@ pub(super) async fn join(api: &Api, ask: &ApiRequest) -> Result {
 
 pub(super) async fn leave(api: &Api) -> Result {
     api.local.leave().await?;
-    Ok(Reply::empty())
-}
-
-pub(super) async fn force_leave(api: &Api, ask: &ApiRequest) -> Result {
-    // Clients may have encoded the name twice. A name never contains a percent sign, so it can be decoded again.
-    let node = url::unescape(&ask.rest, false).unwrap_or_else(|_| ask.rest.clone());
-    api.local.force_leave(node, ask.params.has("prune")).await?;
     Ok(Reply::empty())
 }
 

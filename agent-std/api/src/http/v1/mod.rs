@@ -9,6 +9,7 @@ mod connect;
 mod coordinate;
 mod debug_config;
 mod event;
+mod force_leave;
 mod gossip_query;
 mod health;
 mod host;
@@ -80,7 +81,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentConnectAuthorize => Box::pin(intentions::authorize(api, ask)),
         Endpoint::AgentConnectLeaf => Box::pin(connect::leaf(api, ask)),
         Endpoint::AgentConnectRoots => Box::pin(connect::cached_roots(api, ask)),
-        Endpoint::AgentForceLeave => Box::pin(agent::force_leave(api, ask)),
+        Endpoint::AgentForceLeave => Box::pin(force_leave::call(api, ask)),
         Endpoint::AgentHealthId => Box::pin(services::health_by_id(api, ask)),
         Endpoint::AgentHealthName => Box::pin(services::health_by_name(api, ask)),
         Endpoint::AgentHost => Box::pin(host::get(api, ask)),

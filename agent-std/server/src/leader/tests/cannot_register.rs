@@ -3,7 +3,7 @@
 use super::*;
 use crate::leader::unregistered::{GRACE_PERIOD, is_marked};
 
-fn board(name: &str, tag: Option<&str>) -> MemberInfo {
+pub(super) fn board(name: &str, tag: Option<&str>) -> MemberInfo {
     let mut board = member(name, "node", MemberStatus::Alive);
     board.tags.retain(|(key, _)| key != "build");
     board.tags.push(("build".to_owned(), "1.8.7".to_owned()));
@@ -12,7 +12,7 @@ fn board(name: &str, tag: Option<&str>) -> MemberInfo {
 }
 
 /// Starts a leader whose pool has `members` and itself.
-fn lead(
+pub(super) fn lead(
     server: &Server,
     members: &Arc<Mutex<Vec<MemberInfo>>>,
 ) -> (tokio::task::JoinHandle<()>, mpsc::Sender<MemberNews>) {
@@ -23,7 +23,7 @@ fn lead(
 }
 
 /// Status and output of a node's `serfHealth`. Both are empty if there is none.
-fn health(server: &Server, node: &str) -> (String, String) {
+pub(super) fn health(server: &Server, node: &str) -> (String, String) {
     let state = server.store().state();
     let check = state.node(node).and_then(|entry| entry.checks.get(SERF_HEALTH));
     check.map(|check| (check.status().to_owned(), check.output().to_owned())).unwrap_or_default()
@@ -33,7 +33,7 @@ fn marked(server: &Server, node: &str) -> bool {
     server.store().state().node(node).is_some_and(is_marked)
 }
 
-async fn register(server: &Server, node: &str, request: RegisterRequest) {
+pub(super) async fn register(server: &Server, node: &str, request: RegisterRequest) {
     let request = RegisterRequest { node: node.into(), address: "10.0.0.1".into(), ..request };
     server.propose(Command::Register(Box::new(request))).await.unwrap();
 }

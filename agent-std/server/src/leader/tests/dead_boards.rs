@@ -1,0 +1,75 @@
+//! What the leader does with boards that gossip has forgotten.
+
+use tokio::time::sleep;
+
+use super::{
+    cannot_register::{board, health, lead, register},
+    *,
+};
+use crate::leader::dead_boards::REJOIN_TIME;
+
+fn server(keep_dead_boards: bool) -> (Server, impl Fn() -> u64) {
+    let (server, consensus) = fake_consensus::server();
+    let config = ServerConfig { keep_dead_boards, ..fake_consensus::beside(&server, Arc::new(AllowAll)) };
+    (Server::new(config), move || consensus.index.load(Ordering::Relaxed))
+}
+
+/// Registers a node that was alive, as in an archive or before a restart.
+async fn was_alive(server: &Server, node: &str, meta: &[&str]) {
+    let node_meta = Some(meta.iter().map(|key| ((*key).to_owned(), "x".to_owned())).collect());
+    let check = Some(serf_health(node, PASSING, ALIVE));
+    register(server, node, RegisterRequest { node_meta, check, ..RegisterRequest::default() }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_board_that_is_off_during_a_restart_is_critical_until_it_returns() {
+    let (server, index) = server(true);
+    was_alive(&server, "off", &["board"]).await;
+    was_alive(&server, "mute", &[registration::UNREGISTERED]).await;
+    was_alive(&server, "slow", &["board"]).await;
+    was_alive(&server, "machine", &["board", "consul-network-segment"]).await;
+    let statuses = || ["off", "mute", "slow", "machine"].map(|node| health(&server, node).0);
+    let members = Arc::default();
+    let (task, tell) = lead(&server, &members);
+
+    sleep(REJOIN_TIME / 2).await;
+    members.lock().unwrap().push(board("slow", None));
+    sleep(REJOIN_TIME / 2 + HEALTH_INTERVAL).await;
+    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, PASSING]);
+    assert!(!server.store().state().node("slow").unwrap().has_changed());
+
+    sleep(2 * RECONCILE_INTERVAL).await;
+    let rest = index();
+    sleep(5 * RECONCILE_INTERVAL).await;
+    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, ""]);
+    assert_eq!(index(), rest);
+
+    members.lock().unwrap().push(board("off", None));
+    tell.send(MemberNews::Changed(board("off", None))).await.unwrap();
+    until(|| health(&server, "off").0 == PASSING).await;
+
+    // A restore brings back a board that has died since.
+    was_alive(&server, "restored", &["board"]).await;
+    until(|| health(&server, "restored").0 == CRITICAL).await;
+    task.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reaped_board_only_stays_if_it_has_failed_and_the_setting_is_on() {
+    for (keeps, status, wanted) in
+        [(true, MemberStatus::Failed, CRITICAL), (true, MemberStatus::Left, ""), (false, MemberStatus::Failed, "")]
+    {
+        let (server, _) = server(keeps);
+        was_alive(&server, "b1", &["board"]).await;
+        let members = Arc::new(Mutex::new(vec![board("b1", None)]));
+        let (task, tell) = lead(&server, &members);
+        sleep(HEALTH_INTERVAL).await;
+        members.lock().unwrap().clear();
+        tell.send(MemberNews::Reaped(MemberInfo { status, ..board("b1", None) })).await.unwrap();
+        for pause in [HEALTH_INTERVAL, 3 * RECONCILE_INTERVAL] {
+            sleep(pause).await;
+            assert_eq!(health(&server, "b1").0, wanted, "{keeps} {status:?}");
+        }
+        task.abort();
+    }
+}
