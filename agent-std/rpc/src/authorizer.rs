@@ -30,7 +30,9 @@ pub enum Resource<'a> {
     Operator,
     /// An agent, by its node's name.
     Agent(&'a str),
-    /// Everything, including secrets. Snapshots need this.
+    /// An archive of the whole state. To save one is a read, and to restore one is a write.
+    Snapshot,
+    /// Everything, including secrets.
     Everything,
 }
 

@@ -276,7 +276,7 @@ impl Authorizer for May {
             | Resource::Agent(name)
             | Resource::Event(name)
             | Resource::Query(name) => name,
-            Resource::Keyring | Resource::Operator | Resource::Everything => "",
+            Resource::Keyring | Resource::Operator | Resource::Snapshot | Resource::Everything => "",
         };
         self.0 && name.starts_with("mine")
     }

@@ -121,7 +121,8 @@ impl Server {
         archive: &Bytes,
     ) -> Result<(QueryMeta, Bytes), Unanswered> {
         let may = self.shared.authorizer(&request.token)?;
-        may.require(Access::Write, Resource::Everything).map_err(CallError::from)?;
+        let access = if request.op == SnapshotRequest::SAVE { Access::Read } else { Access::Write };
+        may.require(access, Resource::Snapshot).map_err(CallError::from)?;
         let _turn = self.shared.snapshots.workers.acquire().await;
         match request.op {
             SnapshotRequest::SAVE => self.save(request.allow_stale).await,

@@ -150,6 +150,7 @@ fn missing_right(method: &Method, path: &str) -> Option<String> {
         ("kv", _) => on("key", path.trim_start_matches("/v1/kv/")),
         ("acl", _) => format!("acl:{access}"),
         // An archive contains the secrets of all tokens.
+        ("snapshot", _) if access == "read" => "acl:write or snapshot:read".to_owned(),
         ("snapshot", _) => "acl:write".to_owned(),
         ("operator", "keyring") => format!("keyring:{access}"),
         ("operator", _) | ("agent", "force-leave") => format!("operator:{access}"),

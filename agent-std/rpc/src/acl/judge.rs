@@ -49,6 +49,7 @@ pub struct RuleAuthorizer {
     acl: Option<PolicyVerdict>,
     keyring: Option<PolicyVerdict>,
     operator: Option<PolicyVerdict>,
+    snapshot: Option<PolicyVerdict>,
     may_all: bool,
     /// The same token once the default policy is `deny`, if it has the [`TRANSITION_POLICY`].
     after_transition: Option<Box<RuleAuthorizer>>,
@@ -78,7 +79,7 @@ struct PolicyVerdict {
 enum By<'a> {
     /// There was no rule, so the default policy has decided.
     Default,
-    /// The rule for `acl`, `keyring` or `operator`.
+    /// The rule for `acl`, `keyring`, `operator` or `snapshot`.
     Single(&'static str, PolicyVerdict),
     /// A rule for names.
     Named(RuleKind, Found<'a, PolicyVerdict>),
@@ -115,6 +116,7 @@ impl RuleAuthorizer {
         };
         let (acl, keyring, operator) =
             (single(|rules| rules.acl), single(|rules| rules.keyring), single(|rules| rules.operator));
+        let snapshot = single(|rules| rules.snapshot);
         let mut judge = RuleAuthorizer {
             default,
             policies,
@@ -123,6 +125,7 @@ impl RuleAuthorizer {
             acl,
             keyring,
             operator,
+            snapshot,
             may_all: false,
             after_transition,
         };
@@ -203,6 +206,11 @@ impl RuleAuthorizer {
             Resource::Agent(name) => self.named(RuleKind::Agent, name, needed),
             Resource::Keyring => self.single("keyring", self.keyring, needed),
             Resource::Operator => self.single("operator", self.operator, needed),
+            Resource::Snapshot if access == Access::Read && self.snapshot.is_some() => {
+                self.single("snapshot", self.snapshot, needed)
+            }
+            // An archive contains the secrets of all tokens.
+            Resource::Snapshot => self.decide(Question::Acl(Access::Write)),
             // The default policy never gives access to tokens and other secrets.
             Resource::Everything if self.acl.is_none() => (false, By::Default),
             Resource::Everything => self.single("acl", self.acl, needed),

@@ -44,6 +44,7 @@ impl<'a> Question<'a> {
             "query" => Question::Touch(how, Resource::Query(segment)),
             "service" => Question::Touch(how, Resource::Service(segment)),
             "session" => Question::Touch(how, Resource::Session(segment)),
+            "snapshot" => Question::Touch(how, Resource::Snapshot),
             _ => return Err(RulesError(format!("Invalid ACL resource requested: {resource:?}"))),
         };
         match is_write {
@@ -73,6 +74,7 @@ impl<'a> Question<'a> {
             Resource::Agent(name) => ("agent", name),
             Resource::Keyring => ("keyring", ""),
             Resource::Operator => ("operator", ""),
+            Resource::Snapshot => ("snapshot", ""),
             Resource::Everything => ("acl", ""),
         };
         [kind, word(access), name]

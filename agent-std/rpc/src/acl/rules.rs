@@ -77,6 +77,8 @@ pub struct Rules {
     pub keyring: Option<Verdict>,
     /// `operator`
     pub operator: Option<Verdict>,
+    /// `snapshot`, which only Lictor has. It can only be `read`.
+    pub snapshot: Option<Verdict>,
     /// `agent`, `agent_prefix`
     pub agent: Rule,
     /// `event`, `event_prefix`
@@ -207,6 +209,13 @@ impl Rules {
                 "acl" if !is_old => &mut rules.acl,
                 "keyring" => &mut rules.keyring,
                 "operator" => &mut rules.operator,
+                "snapshot" if !is_old && value.as_str().and_then(Verdict::parse) == Some(Verdict::Read) => {
+                    &mut rules.snapshot
+                }
+                "snapshot" if !is_old && !is_stored => {
+                    let text = "Invalid snapshot policy: write snapshot = \"read\". A restore needs acl = \"write\"";
+                    return Err(RulesError(text.to_owned()));
+                }
                 _ => {
                     rules.add(&word, value, reading)?;
                     continue;

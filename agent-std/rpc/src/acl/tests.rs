@@ -133,6 +133,20 @@ fn rules_mean_what_they_mean_to_consul() {
 }
 
 #[test]
+fn the_rule_snapshot_only_allows_to_save() {
+    let questions = ["snapshot read", "snapshot write", "acl read", "operator read", "key read x"];
+    let answers = |policy, default| questions.map(|question| ask(&judge(&[policy], default), question));
+    assert_eq!(answers(r#"snapshot = "read""#, Deny), [true, false, false, false, false]);
+    assert_eq!(answers(r#"acl = "write""#, Deny), [true, true, true, false, false]);
+    assert_eq!(answers(r#"acl = "read""#, Allow), [false, false, true, true, true]);
+    for text in [r#"snapshot = "write""#, r#"snapshot = "deny""#, r#"snapshot "x" { policy = "read" }"#] {
+        assert!(Rules::parse(text, 0).is_err(), "{text}");
+        // Earlier releases have ignored these in a restored archive.
+        assert_eq!(Rules::parse_stored(text, 0), Ok(Rules::default()));
+    }
+}
+
+#[test]
 fn identities_have_their_rules() {
     let service = |name: &str, datacenters: Option<&str>| AclServiceIdentity {
         service_name: name.into(),

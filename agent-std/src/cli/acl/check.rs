@@ -15,8 +15,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Says what a token may do, and which rule decided",
     usage: "[options] RESOURCE ACCESS [NAME]",
     about: "Asks whether a token may do something: your own one (-token), or another one (-id). RESOURCE is acl, agent, event, \
-            intention, key, keyring, node, operator, query, service or session; ACCESS is read or write, for keys also list and \
-            write-prefix. The exit code is 2 when it may not.\n\n$ {cmd} acl check -id 4be56c77 key write app/config",
+            intention, key, keyring, node, operator, query, service, session or snapshot; ACCESS is read or write, for keys also \
+            list and write-prefix. The exit code is 2 when it may not.\n\n$ {cmd} acl check -id 4be56c77 key write app/config",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([

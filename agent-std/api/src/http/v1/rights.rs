@@ -62,7 +62,7 @@ pub(in crate::http) fn needed<'a>(
         Endpoint::AgentConnectLeaf => (Access::Write, Resource::Service(&ask.rest)),
         Endpoint::SessionCreate => (Access::Write, Resource::Session(node)),
         Endpoint::EventFire => (Access::Write, Resource::Event(&ask.rest)),
-        Endpoint::Snapshot => (Access::Write, Resource::Everything),
+        Endpoint::Snapshot => (access, Resource::Snapshot),
         _ if endpoint.is_acl() => (access, Resource::Everything),
         _ => command(endpoint, node)?,
     })
@@ -107,7 +107,8 @@ pub(in crate::http) fn spelled(access: Access, resource: Resource<'_>) -> String
         Resource::Agent(name) => ("agent", name),
         Resource::Keyring => ("keyring", ""),
         Resource::Operator => ("operator", ""),
-        Resource::Everything => ("acl", ""),
+        Resource::Snapshot if access == Access::Read => return "acl:write or snapshot:read".to_owned(),
+        Resource::Snapshot | Resource::Everything => ("acl", ""),
     };
     let folded = agent_base::name_case::fold(name);
     if access == Access::Write && matches!(resource, Resource::Service(_)) && folded != name {
