@@ -74,6 +74,7 @@ fn pack(arguments: &[&str]) -> Result<PathBuf> {
 
 const OURS: &str = "etc/lictor/agent.hcl";
 const OUR_DATA: &str = "var/lib/lictor/node-id";
+const BACKUP: &str = "var/lib/lictor-backup/lictor-000001-20261226T120000Z.snap";
 const CONSULS: &str = "etc/consul.d/own.hcl";
 const CONSULS_DATA: &str = "var/lib/consul/node-id";
 const ALL: &[&str] = &[OURS, OUR_DATA, CONSULS, CONSULS_DATA];
@@ -98,7 +99,8 @@ fn the_package_replaces_consul_and_each_leaves_the_others_files() {
     assert!(system.has(&["usr/bin/consul"]).is_empty());
     assert!(system.run("lictor version").unwrap().starts_with("Lictor v"));
     assert!(system.run("id lictor").unwrap().contains("(consul)"), "it may read Consul's settings");
-    system.run("systemctl enable lictor").unwrap();
+    system.run("systemctl enable lictor lictor-backup.timer").unwrap();
+    system.write(BACKUP).unwrap();
     system.write(OURS).unwrap();
     system.write(OUR_DATA).unwrap();
 
@@ -111,6 +113,7 @@ fn the_package_replaces_consul_and_each_leaves_the_others_files() {
     system.run("apt-get purge -y lictor").unwrap();
     assert_eq!(system.has(ALL), [CONSULS, CONSULS_DATA]);
     assert!(!is_enabled());
+    assert_eq!(system.has(&[BACKUP]), [BACKUP]);
 
     system.install(&package).unwrap();
     system.write(OURS).unwrap();

@@ -57,6 +57,100 @@ const SECURE: Part = Part {
     ],
 };
 
+/// Runs `lictor-backup.service` with its environment and its command line.
+const BACKUP_UNIT: &str = concat!(
+    "unit=",
+    env!("CARGO_MANIFEST_DIR"),
+    r#"/../packaging/lictor-backup.service; unset CONSUL_HTTP_TOKEN_FILE; set -ae
+    mkdir -p "/var/lib/$(sed -n 's/^StateDirectory=//p' $unit)"
+    eval "$(sed -n 's/^Environment=//p' $unit)"
+    . "$(sed -n 's/^EnvironmentFile=-//p' $unit)"
+    eval "$(sed -n 's|^ExecStart=/usr/bin/||p' $unit)""#
+);
+
+/// From the timer to a restored cluster. The client keeps running, and `safe` has the copies.
+const BACKUPS: Part = Part {
+    page: "docs/backups.md",
+    heading: "",
+    machines: &["server-1", "server-2", "server-3", "client-1", "safe"],
+    steps: &[
+        (
+            "",
+            Instead(
+                ONE,
+                "set -e; lictor cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3 -client=10.0.0.4
+                 for n in 1 2 3; do
+                   echo 'connect { enabled = true }' > cluster/server-$n/mesh.hcl
+                   scp -r cluster/server-$n/. root@10.0.0.$n:/etc/lictor
+                 done
+                 scp -r cluster/client-1/. root@10.0.0.4:/etc/lictor",
+            ),
+        ),
+        ("", StartsInstead(SERVERS, "lictor agent -config-dir=/etc/lictor")),
+        ("", StartsInstead(CLIENT, "env lictor agent -config-dir=/etc/lictor")),
+        ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+        ("export", Runs(ONE)),
+        ("", Instead(ONE, "lictor kv put app/port 80")),
+        ("", ShowsInstead("server-1", "curl -s 127.0.0.1:8500/v1/connect/ca/roots | tee cluster/roots", "BEGIN")),
+        // A board that dies after the backup.
+        (
+            "",
+            Instead(
+                ONE,
+                r#"curl --fail -X PUT -H "X-Consul-Token: $(cat cluster/management-token)" 127.0.0.1:8500/v1/catalog/register \
+                   -d '{"Node": "oven", "Address": "10.0.0.9", "NodeMeta": {"board": "pico-w"},
+                        "Check": {"CheckID": "serfHealth", "Name": "Serf Health Status", "Status": "passing"}}'"#,
+            ),
+        ),
+        ("lictor acl policy create", Runs(ONE)),
+        ("install", Runs(ONE)),
+        ("lictor acl token create", Runs(ONE)),
+        ("systemctl start", Skips(SYSTEMD)),
+        ("", Instead(ONE, BACKUP_UNIT)),
+        ("systemctl enable", Skips(SYSTEMD)),
+        ("", Instead(ONE, "lictor kv put app/port 81 && echo KEEP=2 >> /etc/default/lictor-backup")),
+        ("", Instead(&["server-1", "server-1"], BACKUP_UNIT)),
+        ("", Instead(ONE, "test $(ls /var/lib/lictor-backup | wc -l) = 2")),
+        // The token may do nothing else.
+        (
+            "",
+            Instead(
+                ONE,
+                "set -e; . /etc/default/lictor-backup; token=-token=$CONSUL_HTTP_TOKEN
+                 lictor snapshot restore $token /var/lib/lictor-backup/lictor-000003-* 2>&1 | grep 403
+                 lictor acl token list $token 2>&1 | grep 403
+                 lictor kv put $token app/port 0 2>&1 | grep 403",
+            ),
+        ),
+        ("scp -r /var/lib/lictor-backup", Runs(ONE)),
+        ("scp -r cluster", Runs(ONE)),
+        // After the backup, the client gets a service. Then all servers lose everything.
+        ("", Instead(ONE, "mkdir token && cp cluster/management-token token && scp -r token root@10.0.0.4:/work")),
+        ("", Instead(CLIENT, "lictor services register -token-file=token/management-token -name=web -port=80")),
+        ("", Stops("lictor agent")),
+        ("", Instead(SERVERS, "rm -rf /etc/lictor /etc/default/lictor-backup /var/lib/lictor* /opt/work/*")),
+        ("", Instead(&["safe"], "scp -r /opt/srv/. root@10.0.0.1:/work")),
+        ("for n in 1 2 3; do scp", Runs(ONE)),
+        ("systemctl enable", Skips(SYSTEMD)),
+        ("", StartsInstead(SERVERS, "lictor agent -config-dir=/etc/lictor")),
+        ("curl", Shows("server-1", ":8300")),
+        ("lictor acl bootstrap", Runs(ONE)),
+        ("lictor snapshot restore", Runs(ONE)),
+        ("rm", Runs(ONE)),
+        ("export", Runs(ONE)),
+        ("lictor acl enable", Runs(ONE)),
+        ("lictor status", Shows("server-1", "oven")),
+        ("", ShowsInstead("server-1", "lictor device list", "missing")),
+        ("", ShowsInstead("server-1", "lictor kv get app/port", "81")),
+        ("", Instead(ONE, "curl -s 127.0.0.1:8500/v1/connect/ca/roots | grep -F $(cut -d'\"' -f4 cluster/roots)")),
+        ("", ShowsInstead("server-1", "lictor members | grep client-1", "alive")),
+        ("", ShowsInstead("server-1", FOUND, "10.0.0.4")),
+        ("", ShowsInstead("client-1", "lictor kv get -token-file=token/management-token app/port", "81")),
+        ("", Instead(ONE, "lictor force-leave oven")),
+        ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
+    ],
+};
+
 const PARTS: &[Part] = &[
     SECURE,
     Part {
@@ -124,6 +218,7 @@ const PARTS: &[Part] = &[
         ],
     },
     FIRST_SERVICE,
+    BACKUPS,
     Part {
         page: "docs/macos-and-windows.md",
         heading: "",

@@ -196,17 +196,20 @@ fn systemd_can_open_the_ports() {
 #[test]
 fn the_units_are_valid_and_safe() {
     let folder = tempfile::tempdir().unwrap();
-    let units = ["lictor.service", "lictor-dns.socket", "lictor-http.socket"].map(|name| {
-        let text = fs::read_to_string(packaged(name)).unwrap();
-        // systemd looks whether the program exists.
-        fs::write(folder.path().join(name), text.replace("/usr/bin/lictor", "/bin/true")).unwrap();
-        folder.path().join(name)
-    });
+    let units =
+        ["lictor.service", "lictor-backup.service", "lictor-backup.timer", "lictor-dns.socket", "lictor-http.socket"]
+            .map(|name| {
+                let text = fs::read_to_string(packaged(name)).unwrap();
+                // systemd looks whether the program exists.
+                fs::write(folder.path().join(name), text.replace("/usr/bin/lictor", "/bin/true")).unwrap();
+                folder.path().join(name)
+            });
     let said = succeeds(Command::new("systemd-analyze").args(["verify", "--man=no"]).args(&units)).unwrap();
     // It also names problems of this machine's own units.
     let ours: Vec<&str> = said.lines().filter(|line| line.contains("lictor")).collect();
     assert!(ours.is_empty(), "{ours:?}");
     rating(&units[0]).unwrap();
+    rating(&units[1]).unwrap();
 }
 
 fn rating(unit: &Path) -> Result<String> {

@@ -41,7 +41,13 @@ impl Common {
         write(&licences, &licences::texts(PROCESSORS[0].target)?)?;
         gzip(&licences)?;
         let units = root().join("packaging");
-        for name in ["lictor.service", "lictor-dns.socket", "lictor-http.socket"] {
+        for name in [
+            "lictor.service",
+            "lictor-dns.socket",
+            "lictor-http.socket",
+            "lictor-backup.service",
+            "lictor-backup.timer",
+        ] {
             copy(&units.join(name), &files.join(UNITS))?;
         }
         Ok(Common(files))
