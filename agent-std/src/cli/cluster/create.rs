@@ -68,7 +68,8 @@ pub(in crate::cli) const SPEC: Spec = Spec {
 
 /// The content of [`CHANNEL_FILE`].
 const CHANNEL: &str = "# Boards call this server through an encrypted channel, whose key is their ACL token.\n\
-                       lictor {\n  board_channel = true\n}\n";
+                       lictor {\n  board_channel = true\n\n  \
+                       # A dead board stays in the catalog until it is removed.\n  keep_dead_boards = true\n}\n";
 /// The content of [`GATEWAY_FILE`].
 const GATEWAY: &str = "# Sleeping devices report to this agent, on UDP port 8304. With `mqtt`, it also adds the devices of a broker.\n\
                        lictor {\n  devices {\n    # mqtt = \"mqtts://USER:PASSWORD@broker.example\"\n  }\n}\n";
