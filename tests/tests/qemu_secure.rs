@@ -12,7 +12,7 @@ use agent_tests::{
     http::{list, text},
     qemu::{self, Board, LM3S6965EVB, MODELS, Model},
     secure_cluster::SecureCluster,
-    wait,
+    wait, watch_time,
 };
 use serde_json::json;
 
@@ -193,4 +193,39 @@ fn reconnect(count: u8) -> Result<()> {
 #[test]
 fn boards_reconnect_together_after_all_servers_have_restarted() {
     reconnect(if std::env::var_os("LICTOR_LONG").is_some() { 24 } else { 2 }).unwrap();
+}
+
+fn keeps_dead_boards() -> Result<()> {
+    let mut site = Site::new(SecureCluster::start(1)?)?;
+    let names = ["live", "oven", "fridge"];
+    let start = |(number, name)| site.cluster.start_board(&LM3S6965EVB, name, number);
+    let mut boards = (2..).zip(names).map(start).collect::<Result<Vec<_>>>()?;
+    names.iter().try_for_each(|name| site.shows_check(name, "passing"))?;
+
+    site.cluster.servers[0].stop()?;
+    boards.truncate(1);
+    site.cluster.servers[0].start()?;
+    site.cluster.ready()?;
+    let statuses = || -> Result<String> {
+        let listed: serde_json::Value =
+            serde_json::from_str(&site.cluster.manage(&["device", "list", "-format=json"])?)?;
+        Ok(list(&listed).iter().map(|board| format!("{}={} ", text(board, "Node"), text(board, "Status"))).collect())
+    };
+    let shows = |wanted: &str| statuses().and_then(|found| wait::check(found == wanted, || found));
+    let dead = "fridge=missing live=passing oven=missing ";
+    wait::until("the dead boards", SETTLE_TIMEOUT, || shows(dead))?;
+    // Other nodes that gossip does not know are removed a minute after the start.
+    wait::holds("the dead boards", watch_time(Duration::ZERO, Duration::from_secs(130)), || shows(dead))?;
+    let changes = site.cluster.get("/v1/health/transitions?check=serfHealth")?;
+    let has_failed = |change: &serde_json::Value| change["Node"] == "live" && change["To"] == "critical";
+    wait::check(!list(&changes).iter().any(has_failed), || changes.to_string())?;
+
+    site.cluster.manage(&["force-leave", "oven"])?;
+    site.cluster.run(&["device", "remove", "-cluster=cluster", "fridge"])?;
+    shows("live=passing ")
+}
+
+#[test]
+fn boards_that_are_off_during_a_restart_are_missing_until_they_are_removed() {
+    keeps_dead_boards().unwrap();
 }
