@@ -116,6 +116,8 @@ impl Store {
             self.base = (first.index, first.term);
             self.entries.pop_front();
         }
+        // Otherwise the ring would go on through all of its unused capacity, and touch ever more memory.
+        self.entries.shrink_to_fit();
     }
 
     pub(super) fn newest_snapshot(&self) -> Option<&Meta> {
