@@ -72,6 +72,8 @@ struct StoredRights {
     /// restore. Changes of tokens are detected with [`Remembered::seen`].
     made_of: [u64; 3],
     tokens: HashMap<String, Remembered>,
+    /// Deleted tokens are removed when there are this many entries, so that logins do not fill the cache.
+    sweep_at: usize,
     /// Parsed rules by the ID of their policy.
     rules: HashMap<String, Arc<Rules>>,
 }
@@ -232,6 +234,10 @@ impl ServerTokens {
             *known = StoredRights { made_of, ..StoredRights::default() };
         }
         let may = self.judge(&self.compose(state.acl(), token, &mut known.rules)?);
+        if known.tokens.len() >= known.sweep_at {
+            known.tokens.retain(|secret, _| state.acl().token(secret).is_some());
+            known.sweep_at = 2 * known.tokens.len() + 1;
+        }
         if known.tokens.len() >= REMEMBERED {
             known.tokens.clear();
         }
