@@ -1,14 +1,20 @@
 //! Replaces a leader whose process has ended, without waiting for an election timeout.
 //!
-//! When a process ends, its connections close, and its port refuses new ones. The transport reports this again and again
-//! while it lasts. It proves nothing: a firewall can do the same. So each server waits until the leader can no longer
-//! rely on it for a lease. If the leader still lives, the worst that can happen is an election that nobody needed.
+//! When a process ends, its connections close, and its port refuses new ones. The transport reports this. It proves
+//! nothing: a firewall can do the same. So each server waits until the leader can no longer rely on it for a lease. If
+//! the leader still lives, the worst that can happen is an election that nobody needed.
+//!
+//! A supervisor may restart the process before that time is over, so a report counts until the leader is heard again.
+//! Behind a proxy, the port never refuses a connection. So a former leader also says after its start that it does not lead.
 
 use std::time::Duration;
 
-use raft::INVALID_ID;
+use raft::{
+    INVALID_ID, StateRole,
+    eraftpb::{Message, MessageType},
+};
 
-use super::{Node, StateMachine};
+use super::{Node, Outbox, StateMachine};
 use crate::raft::{config::LEASE, servers::Suffrage};
 
 /// How long a server must not have heard from the leader before it votes for another one. A quarter of the lease is
@@ -17,44 +23,99 @@ const SILENCE: Duration = LEASE.saturating_add(LEASE.checked_div(4).unwrap());
 /// Time between the elections of two servers, so that they do not split the votes. An election takes two round trips and
 /// two writes to a disk.
 const STAGGER: Duration = Duration::from_millis(100);
+/// How long a report counts. The vote of the restarted server may be needed, and it gives none for up to 2 s.
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
-/// A leader that this server has given up.
+/// A leader whose process seems to have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndedLeader {
     id: u64,
     term: u64,
-    /// When this server stands for election, in the driver's time.
-    stands_at: Duration,
+    /// It has said itself that it does not lead. Its messages that arrive later are from before that.
+    has_restarted: bool,
+    /// When this server stands for election, in the driver's time. `None` until it has given the leader up.
+    stands_at: Option<Duration>,
+    /// From then on, only the election timeout applies.
+    until: Duration,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Notes that the process of another server seems to have ended. Must be called again while that lasts.
+    /// Notes that the process of another server seems to have ended.
     pub(in crate::raft) fn on_ended(&mut self, server: u64) {
-        let raft = &self.raw.raft;
-        if self.is_leader() || !raft.promotable() {
-            return;
+        self.note_end(server, false);
+    }
+
+    /// Returns when [`Node::process`] must be called at the latest, apart from ticks.
+    pub(in crate::raft) fn deadline(&self) -> Option<Duration> {
+        Some(self.ended_leader?.stands_at.unwrap_or(self.last_contact.unwrap_or_default() + SILENCE))
+    }
+
+    /// Notes that a server has ended if it is the leader.
+    pub(super) fn note_end(&mut self, id: u64, has_restarted: bool) {
+        let (term, until) = (self.raw.raft.term, self.now + REPORT_LIFETIME);
+        match &mut self.ended_leader {
+            Some(ended) if (ended.id, ended.term) == (id, term) => {
+                ended.has_restarted |= has_restarted;
+                ended.until = until;
+            }
+            _ if self.raw.raft.leader_id == id => {
+                self.ended_leader = Some(EndedLeader { id, term, has_restarted, stands_at: None, until });
+            }
+            _ => {}
         }
-        let heard = self.last_contact.unwrap_or_default();
-        if raft.leader_id == server && self.now >= heard + SILENCE {
-            let voters = self.servers.iter().filter(|one| one.suffrage == Suffrage::Voter && one.raft_id() != server);
+    }
+
+    /// Notes a message of the leader, which may rely on this server for a lease again.
+    pub(super) fn note_leader(&mut self) {
+        self.last_contact = Some(self.now);
+        let ended = self.ended_leader.filter(|ended| ended.has_restarted);
+        self.ended_leader = ended.map(|ended| EndedLeader { stands_at: None, ..ended });
+    }
+
+    /// Gives up a leader that has ended, and stands for election, each when its time has come.
+    pub(super) fn replace_ended_leader(&mut self) {
+        let (raft, now) = (&self.raw.raft, self.now);
+        // As soon as this server votes, its term grows.
+        let is_over = |ended: &mut EndedLeader| {
+            ended.term != raft.term || ![ended.id, INVALID_ID].contains(&raft.leader_id) || now >= ended.until
+        };
+        self.ended_leader.take_if(|ended| !raft.promotable() || is_over(ended));
+        let is_due = self.deadline().is_some_and(|due| now >= due);
+        let Some(ended) = self.ended_leader.as_mut().filter(|_| is_due) else { return };
+        if ended.stands_at.is_none() {
+            let voters = self.servers.iter().filter(|one| one.suffrage == Suffrage::Voter && one.raft_id() != ended.id);
             let rank = voters.take_while(|one| one.raft_id() != self.id).count();
-            let stands_at = self.now + STAGGER * rank as u32;
-            self.ended_leader = Some(EndedLeader { id: server, term: raft.term, stands_at });
+            ended.stands_at = Some(now + STAGGER * rank as u32);
             // From now on, this server votes for others.
             self.raw.raft.leader_id = INVALID_ID;
             log::info!("raft: the leader's process has ended, and another server can be elected");
         }
-        // As soon as this server votes, its term grows.
-        let known = (server, self.raw.raft.term, INVALID_ID);
-        if let Some(ended) = &mut self.ended_leader
-            && (ended.id, ended.term, self.raw.raft.leader_id) == known
-            && self.now >= ended.stands_at
-        {
+        if ended.stands_at.is_some_and(|at| now >= at) {
             // If messages are lost, it stands again when all others have had their turn.
-            ended.stands_at = self.now + STAGGER * self.servers.voters() as u32;
+            ended.stands_at = Some(now + STAGGER * self.servers.voters() as u32);
             // The library refuses this only while a change of the servers is not carried out yet.
             let _ = self.raw.campaign();
         }
-        self.draw(false);
+    }
+
+    /// After a start, tells the other voters that this server does not lead, if it may have led its last term.
+    ///
+    /// The message is an answer to a heartbeat, which no leader sends in its own term. Earlier versions ignore it. The
+    /// term has had a leader, because an entry is from it. So it ends no lease on a server whose term is lower.
+    pub(super) fn announce_restart(&mut self, out: &mut Outbox) {
+        if std::mem::replace(&mut self.has_announced_restart, true) {
+            return;
+        }
+        let raft = &self.raw.raft;
+        if raft.state != StateRole::Follower || raft.vote != self.id || raft.raft_log.last_term() != raft.term {
+            return;
+        }
+        let voters = self.servers.iter().filter(|server| server.suffrage == Suffrage::Voter);
+        let messages = voters.map(|server| {
+            let mut message = Message { from: self.id, to: server.raft_id(), term: raft.term, ..Message::default() };
+            message.set_msg_type(MessageType::MsgHeartbeatResponse);
+            message
+        });
+        self.send(messages.collect(), out);
     }
 }

@@ -49,13 +49,16 @@ impl<S: StateMachine> Node<S> {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
         );
         let sender = message.from;
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.term == self.raw.raft.term {
+            self.note_end(sender, true);
+        }
         // The library refuses answers from servers that it does not know. This is not worth a log line.
         let _ = self.raw.step(message);
         if let Some(heard) = self.heard.get_mut(&sender) {
             *heard = self.now;
         }
         if from_leader && self.raw.raft.leader_id == sender {
-            self.last_contact = Some(self.now);
+            self.note_leader();
         }
         self.draw(false);
     }

@@ -253,6 +253,7 @@ pub(super) struct Node<S> {
     handover_term: u64,
     handovers: Vec<Reply<()>>,
     ended_leader: Option<ended::EndedLeader>,
+    has_announced_restart: bool,
     has_lost_entries: bool,
     /// Term and index up to which this server once had entries, before it lost them.
     lost: (u64, u64),

@@ -85,6 +85,7 @@ impl<S: StateMachine> Node<S> {
             handover_term: 0,
             handovers: Vec::new(),
             ended_leader: None,
+            has_announced_restart: false,
             has_lost_entries: false,
             lost: (0, 0),
             last_contact: None,

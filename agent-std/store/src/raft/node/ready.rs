@@ -31,6 +31,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// The disk has failed, or an entry cannot be applied. The server must stop.
     pub(in crate::raft) fn process(&mut self, out: &mut Outbox) -> Result<(), StorageError> {
+        self.replace_ended_leader();
         loop {
             self.draw(false);
             self.settle_leadership();
@@ -70,6 +71,7 @@ impl<S: StateMachine> Node<S> {
             // answered this server within the last election timeout.
             self.last_contact = Some(self.now.saturating_sub(self.config.election_timeout()));
         }
+        self.announce_restart(out);
         self.answer_reads(out);
         self.begin_snapshot(out);
         Ok(())
@@ -106,7 +108,7 @@ impl<S: StateMachine> Node<S> {
         self.log.compact(cut)
     }
 
-    fn send(&self, messages: Vec<Message>, out: &mut Outbox) {
+    pub(super) fn send(&self, messages: Vec<Message>, out: &mut Outbox) {
         out.messages.extend(messages.into_iter().filter(|message| message.to != self.id));
     }
 

@@ -57,7 +57,7 @@ impl World {
 
     pub(super) fn trouble(&mut self) {
         let number = self.random.below(self.hosts.len() as u64) as usize;
-        let kind = self.random.below(19);
+        let kind = self.random.below(20);
         self.trace.add(&[self.now, number as u64, kind]);
         match kind {
             0 => self.loss = self.random.below(30),
@@ -95,6 +95,14 @@ impl World {
                 let number = self.leader().unwrap_or(number);
                 self.hosts[number].refuses_until = self.now + 1 + self.random.below(LONG_PAUSE);
             }
+            // A supervisor restarts a killed server at once. Most often it is the leader.
+            18 => {
+                let number = self.leader().unwrap_or(number);
+                if self.hosts[number].node.is_some() {
+                    let pause = self.random.below(200);
+                    self.restart(number, pause);
+                }
+            }
             _ => {
                 self.repair_servers();
                 for number in 0..self.hosts.len() {
@@ -104,6 +112,13 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Kills a server, and starts it again after `pause` milliseconds.
+    pub(super) fn restart(&mut self, number: usize, pause: u64) {
+        self.stop(number, false);
+        self.run(pause);
+        self.start(number);
     }
 
     fn fail_disk(&mut self, number: usize) {

@@ -199,13 +199,13 @@ fn a_disconnected_leader_knows_how_stale_its_state_is() {
     assert!(status.last_contact.is_some_and(|heard| heard <= cut), "{:?}, cut off at {cut:?}", status.last_contact);
 }
 
-/// Kills the leader, and returns the milliseconds from its last message until another one is elected.
-fn without_leader(seed: u64) -> u64 {
+/// Ends the leader with `kill`, and returns the milliseconds from its last message until another one is elected.
+fn without_leader(seed: u64, kill: impl Fn(&mut World, usize)) -> u64 {
     let mut world = World::new(seed, 3);
     world.bootstrap();
     world.run(7000);
     let leader = world.leader().expect("elected by now");
-    world.stop(leader, false);
+    kill(&mut world, leader);
     let mut heard = Duration::ZERO;
     while world.leader().is_none() {
         // Some of its messages arrive more than a second later.
@@ -217,10 +217,34 @@ fn without_leader(seed: u64) -> u64 {
 
 #[test]
 fn a_leader_that_was_killed_is_replaced_when_its_lease_is_over() {
-    let mut times: Vec<u64> = (1..=40).map(without_leader).collect();
+    let mut times: Vec<u64> = (1..=40).map(|seed| without_leader(seed, |world, at| world.stop(at, false))).collect();
     times.sort_unstable();
     // An election timeout takes at least a second. The votes are sometimes late, too.
     assert!(times[20] < 800 && times[32] < 1000, "{times:?}");
+}
+
+/// Without a pause, no server sees the closed port, as behind a proxy.
+#[test]
+fn a_leader_that_was_restarted_at_once_is_replaced_as_soon() {
+    for pause in [0, 100] {
+        let time = |seed| without_leader(seed, |world, leader| world.restart(leader, pause));
+        let mut times: Vec<u64> = (1..=20).map(time).collect();
+        times.sort_unstable();
+        assert!(times[10] < 800, "after {pause} ms: {times:?}");
+    }
+}
+
+#[test]
+fn a_port_that_was_closed_for_a_moment_causes_no_election() {
+    let mut world = World::new(1, 3);
+    world.bootstrap();
+    world.run(7000);
+    let leader = world.leader().expect("elected by now");
+    let term = world.node(leader).status().term;
+    world.hosts[leader].refuses_until = world.now + 200;
+    world.run(5000);
+    assert_eq!(world.leader(), Some(leader));
+    assert_eq!(world.node(leader).status().term, term);
 }
 
 /// An operator changes `raft_multiplier` on one server after the other. Until all have the same value, some servers

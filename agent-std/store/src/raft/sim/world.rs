@@ -418,6 +418,10 @@ impl World {
                 self.node(number).tick();
                 self.process(number);
             }
+            let now = Duration::from_millis(self.now);
+            if self.answers(number) && self.node(number).deadline().is_some_and(|due| due <= now) {
+                self.process(number);
+            }
         }
         self.flying.sort_by_key(|flying| (flying.at, flying.order));
         let due = self.flying.iter().take_while(|flying| flying.at <= self.now).count();
