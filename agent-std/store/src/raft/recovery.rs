@@ -116,7 +116,7 @@ impl<S: StateMachine> Survivor<S> {
         }
         let unknown = |what: &str| StorageError::Entry { index: entry.index, what: what.to_owned() };
         let (time, body) = codec::parse_body(bytes).map_err(|error| unknown(error.0))?;
-        self.unix_millis = self.unix_millis.max(time);
+        self.unix_millis = time;
         match body {
             Body::Command(command) => {
                 let answer = self.machine.apply(entry.index, self.unix_millis, &command);

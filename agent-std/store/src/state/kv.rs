@@ -196,7 +196,7 @@ impl Change {
 
     /// Records that a key, or all keys with a prefix, were deleted.
     fn bury(&mut self, key: &str) {
-        if self.unix_millis.saturating_sub(self.state.indexes.swept_millis) >= SWEEP_MILLIS {
+        if self.unix_millis.abs_diff(self.state.indexes.swept_millis) >= SWEEP_MILLIS {
             self.sweep();
         }
         let tombstone = Tombstone { index: self.index, unix_millis: self.unix_millis };
@@ -204,11 +204,15 @@ impl Change {
     }
 
     /// Removes expired tombstones. The time comes from the log entry, so that every server removes the same ones.
+    /// Those from the future show that a clock was wrong. They go too, which only makes some blocking reads return early.
     fn sweep(&mut self) {
-        let old = self.unix_millis.saturating_sub(TOMBSTONE_MILLIS);
+        let now = self.unix_millis;
         let State { tombstones, indexes, .. } = &mut self.state;
-        let forget: Vec<_> =
-            tombstones.iter().filter(|(_, t)| t.unix_millis < old).map(|(key, _)| key.clone()).collect();
+        let forget: Vec<_> = tombstones
+            .iter()
+            .filter(|(_, t)| t.unix_millis.abs_diff(now) > TOMBSTONE_MILLIS)
+            .map(|(key, _)| key.clone())
+            .collect();
         for tombstone in forget.iter().filter_map(|key| tombstones.remove(key)) {
             indexes.forgotten = indexes.forgotten.max(tombstone.index);
         }

@@ -267,6 +267,22 @@ fn tombstones_expire_and_indexes_never_decrease() {
     assert_eq!(bench.store.state().tombstones.len(), 1);
 }
 
+#[test]
+fn tombstones_expire_after_a_clock_that_was_ahead() {
+    const YEAR: u64 = 365 * 86_400_000;
+    let (store, mut index) = (Store::default(), 0);
+    for (key, time) in [("wrong", 2 * YEAR), ("old", YEAR), ("new", YEAR + 3_600_000)] {
+        for op in ["set", "delete"] {
+            index += 1;
+            let request = KvsRequest { op: op.into(), dir_ent: entry(key, "v"), ..<_>::default() };
+            store.apply(index, time, &Command::Kvs(request).encode().unwrap());
+        }
+    }
+    let state = store.state();
+    assert_eq!(["wrong", "old", "new"].map(|key| state.tombstones.contains_key(key)), [false, false, true]);
+    assert!(state.kv_tree("old").0 >= 4, "the index of a deletion never decreases");
+}
+
 trait MapTree {
     fn map_tree(self) -> (u64, Vec<String>);
 }

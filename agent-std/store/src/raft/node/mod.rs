@@ -38,8 +38,8 @@ use super::{
 /// The state that raft replicates.
 pub trait StateMachine: Send + 'static {
     /// Carries out the command of entry `index`. The result may depend only on the arguments and the state, because it
-    /// must be the same on all servers. `unix_millis` is the leader's clock at the time of the proposal, and never goes
-    /// back. Returns the answer for the proposer.
+    /// must be the same on all servers. `unix_millis` is the leader's clock at the time of the proposal. It goes
+    /// back if that clock does. Returns the answer for the proposer.
     ///
     /// # Errors
     /// Only a later version of this program knows the command. The server stops, because its state would differ from
@@ -231,11 +231,8 @@ pub(super) struct Node<S> {
     servers: Servers,
     configuration_index: u64,
     applied: (u64, u64),
-    /// The latest time in the entries that were applied, in Unix milliseconds.
+    /// The time of the last entry that was applied, in Unix milliseconds.
     applied_millis: u64,
-    /// When this server applied the entry with that time, in the driver's time. If there was none since the start, this
-    /// is the time of the start.
-    applied_at: Option<Duration>,
     now: Duration,
     /// On a leader: when each other server was last heard, by its raft ID.
     heard: BTreeMap<u64, Duration>,
@@ -315,7 +312,6 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn set_time(&mut self, now: Duration, unix_millis: u64) {
         self.now = now;
         self.unix_millis = unix_millis;
-        self.applied_at.get_or_insert(now);
     }
 
     /// Handles a tick. The driver does not make up for ticks that it missed during a stall.

@@ -71,7 +71,6 @@ impl<S: StateMachine> Node<S> {
             configuration_index: applied.0,
             applied,
             applied_millis,
-            applied_at: None,
             now: Duration::ZERO,
             unix_millis: 0,
             ticks: 0,

@@ -144,7 +144,7 @@ impl<S: StateMachine> Node<S> {
         self.servers = meta.servers();
         self.configuration_index = index;
         self.applied = (index, meta.term);
-        (self.applied_millis, self.applied_at) = (meta.unix_millis, Some(self.now));
+        self.applied_millis = meta.unix_millis;
         self.older_snapshot = index;
         self.snapshots.prune()?;
         log::info!("restored the snapshot of index {index} from the leader");
@@ -181,9 +181,7 @@ impl<S: StateMachine> Node<S> {
         }
         let unknown = |what: &str| StorageError::Entry { index: entry.index, what: what.to_owned() };
         let (time, body) = codec::parse_body(bytes).map_err(|error| unknown(error.0))?;
-        if time > self.applied_millis {
-            (self.applied_millis, self.applied_at) = (time, Some(self.now));
-        }
+        self.applied_millis = time;
         match body {
             Body::Command(command) if !change => {
                 let answer = self.machine.apply(entry.index, self.applied_millis, &command);

@@ -25,7 +25,7 @@ const CAUGHT_UP_ENTRIES: u64 = 64;
 impl<S: StateMachine> Node<S> {
     /// Proposes commands that have arrived together. They go to each other server in one message, and not in one each.
     pub(in crate::raft) fn propose_all(&mut self, commands: impl IntoIterator<Item = (Vec<u8>, Reply<CommandAnswer>)>) {
-        let (limit, time) = (self.config.max_command_octets, self.proposal_time());
+        let (limit, time) = (self.config.max_command_octets, self.unix_millis);
         let (mut entries, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (command, reply) in commands {
             if command.len() > limit {
@@ -243,7 +243,7 @@ impl<S: StateMachine> Node<S> {
         let mut entry = Entry::default();
         // The type tells the library whether empty data ends a joint configuration.
         entry.set_entry_type(if settles { EntryType::EntryConfChangeV2 } else { EntryType::EntryConfChange });
-        entry.context = codec::emit_change(self.proposal_time(), &change).into();
+        entry.context = codec::emit_change(self.unix_millis, &change).into();
         self.propose_entries(vec![entry], vec![answer]);
     }
 
@@ -272,31 +272,12 @@ impl<S: StateMachine> Node<S> {
             }
         }
     }
-
-    fn proposal_time(&self) -> u64 {
-        // This time must never go back. But if the clock of an earlier leader was years ahead, it must not stand still
-        // for years either. So it runs at half speed until the correct time has caught up.
-        let since = self.applied_at.map_or(0, |at| self.now.saturating_sub(at).as_millis() as u64);
-        self.unix_millis.max(self.applied_millis + since / 2)
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::raft::sim;
-
-    #[test]
-    fn the_clock_of_the_log_runs_slower_while_it_is_ahead() {
-        const YEAR: u64 = 365 * 86_400_000;
-        let mut node = sim::leader_within_its_lease();
-        let (now, right) = (node.now, node.unix_millis);
-        (node.applied_millis, node.applied_at) = (right + YEAR, Some(now));
-        node.set_time(now + Duration::from_secs(60), right + 60_000);
-        assert_eq!(node.proposal_time(), right + YEAR + 30_000);
-    }
 
     #[test]
     fn while_the_leadership_moves_callers_ask_the_next_leader() {

@@ -30,6 +30,11 @@ impl Reference {
         self.0.lock().expect("a run ends with the first panic")
     }
 
+    /// The time of the last command, in Unix milliseconds.
+    pub(super) fn last_time(&self) -> Option<u64> {
+        self.lock().last_key_value().map(|(_, applied)| applied.unix_millis)
+    }
+
     /// The state after the entry at `index`.
     pub(super) fn state(&self, index: u64) -> Arc<State> {
         let applied = self.lock();
@@ -64,9 +69,8 @@ impl StateMachine for Watched {
             assert_eq!(known.unix_millis, unix_millis, "entry {index} has another time here");
             assert_eq!(known.answer, answer, "entry {index} is answered otherwise here");
         } else {
-            if let Some((last, known)) = reference.last_key_value() {
+            if let Some((last, _)) = reference.last_key_value() {
                 assert!(*last < index, "entry {index} was none where {last} was carried out");
-                assert!(known.unix_millis <= unix_millis, "the time of entry {index} went back");
             }
             let state = self.state();
             reference.insert(index, Applied { unix_millis, command: command.to_vec(), answer: answer.clone(), state });

@@ -199,6 +199,20 @@ fn a_disconnected_leader_knows_how_stale_its_state_is() {
     assert!(status.last_contact.is_some_and(|heard| heard <= cut), "{:?}, cut off at {cut:?}", status.last_contact);
 }
 
+#[test]
+fn commands_have_the_right_time_when_the_clock_is_right_again() {
+    const YEAR: u64 = 365 * 86_400_000;
+    let mut world = World::new(5, 3);
+    world.bootstrap();
+    let mut time_with = |ahead| {
+        world.hosts.iter_mut().for_each(|host| host.ahead = ahead);
+        world.run(5000);
+        world.reference.last_time().expect("clients have written")
+    };
+    let (wrong, right) = (time_with(YEAR), time_with(0));
+    assert!(right + YEAR < wrong + 10_000, "{right} after {wrong}");
+}
+
 /// Ends the leader with `kill`, and returns the milliseconds from its last message until another one is elected.
 fn without_leader(seed: u64, kill: impl Fn(&mut World, usize)) -> u64 {
     let mut world = World::new(seed, 3);
