@@ -159,7 +159,7 @@ impl Server {
         };
         let reply = QueryMeta {
             index,
-            last_contact: view.last_contact(),
+            last_contact: view.last_contact(self.consensus().heartbeat(), <_>::default()),
             known_leader: view.leader.is_some() || view.is_leader,
             consistency_level: String::new(),
         };

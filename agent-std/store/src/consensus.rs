@@ -42,8 +42,15 @@ pub struct ConsensusView {
 
 impl ConsensusView {
     /// How stale this server's state may be. The maximum if the server has never had contact with a leader.
-    pub fn last_contact(&self) -> Nanos {
-        self.last_contact.map_or(Nanos(i64::MAX), Nanos::from)
+    ///
+    /// As in Consul, it is zero on a leader whose followers answer each `heartbeat`. But between two of them, a successor
+    /// is possible. So a read with a `max_stale` that is too short for this gets the exact value. Zero means no limit.
+    pub fn last_contact(&self, heartbeat: Duration, max_stale: Nanos) -> Nanos {
+        let harmless = if max_stale > Nanos(0) { heartbeat.min(max_stale.duration()) } else { heartbeat };
+        match self.last_contact {
+            Some(age) if self.is_leader && age <= harmless => Nanos(0),
+            age => age.map_or(Nanos(i64::MAX), Nanos::from),
+        }
     }
 
     /// Returns the term, whether this server is the leader, and the leader's address.
@@ -176,5 +183,25 @@ impl Consensus for Raft {
 
     fn accept_secured(&self, stream: Box<dyn Stream>, peer: SocketAddr) {
         Raft::accept(self, stream, peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_shows_its_age_if_answers_are_overdue_or_a_read_allows_less() {
+        let millis = Duration::from_millis;
+        for (is_leader, age, max_stale, shown) in [
+            (true, 400, 0, 0),
+            (true, 400, 5000, 0),
+            (true, 400, 100, 400),
+            (true, 1100, 0, 1100),
+            (false, 400, 0, 400),
+        ] {
+            let view = ConsensusView { is_leader, last_contact: Some(millis(age)), ..ConsensusView::default() };
+            assert_eq!(view.last_contact(millis(1000), millis(max_stale).into()), millis(shown).into());
+        }
     }
 }

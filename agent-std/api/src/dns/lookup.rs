@@ -301,7 +301,8 @@ impl RpcSource {
     ) -> Result<R, RpcError> {
         let LookupOptions { allow_stale, max_stale, .. } = &self.options;
         let options = QueryOptions { token: self.token(), allow_stale: *allow_stale, ..QueryOptions::default() };
-        let reply: R = self.rpc.call(method, &request(options.clone())).await?;
+        let max_stale_duration = if *allow_stale { (*max_stale).into() } else { <_>::default() };
+        let reply: R = self.rpc.call(method, &request(QueryOptions { max_stale_duration, ..options.clone() })).await?;
         if !allow_stale || meta(&reply).last_contact.duration() <= *max_stale {
             return Ok(reply);
         }

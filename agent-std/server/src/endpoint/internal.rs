@@ -40,7 +40,7 @@ pub(super) async fn event_fire(call: Call<'_>) -> CallResult {
         call.require(&args.options.token, Access::Write, Resource::Event(&args.name))?;
         let payload = args.payload.as_ref().map_or(&[][..], |payload| &payload.0);
         (call.shared.config.fire_event)(&args.name, payload).await.map_err(CallError::refused)?;
-        Ok(Reply::new(EventFireReply { meta: QueryMeta { index: 0, ..call.meta(0) } }))
+        Ok(Reply::new(EventFireReply { meta: QueryMeta { index: 0, ..call.meta(0, &args.options) } }))
     };
     call.shared.answer(&args.datacenter, Freshness::Stale, call.method, call.args, local).await
 }

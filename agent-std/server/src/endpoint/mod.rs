@@ -248,17 +248,17 @@ impl<'a> Call<'a> {
             if let Some(filter) = filter {
                 result.keep(filter);
             }
-            *result.meta() = self.meta(index);
+            *result.meta() = self.meta(index, options);
             Ok(Reply::new(result))
         };
         self.shared.answer(args.datacenter(), freshness, self.method, self.args, local).await
     }
 
-    fn meta(&self, index: u64) -> QueryMeta {
+    fn meta(&self, index: u64, options: &QueryOptions) -> QueryMeta {
         let view = self.shared.view();
         QueryMeta {
             index,
-            last_contact: view.last_contact(),
+            last_contact: view.last_contact(self.shared.config.consensus.heartbeat(), options.max_stale_duration),
             known_leader: view.leader.is_some() || view.is_leader,
             consistency_level: String::new(),
         }

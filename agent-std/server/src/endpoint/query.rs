@@ -115,7 +115,7 @@ pub(super) async fn explain(call: Call<'_>) -> CallResult {
             return Err(CallError::refused(DENIED).into());
         }
         acl_filter::hide_token(may, &mut query);
-        Ok(Reply::new(QueryExplainReply { query, meta: call.meta(0) }))
+        Ok(Reply::new(QueryExplainReply { query, meta: call.meta(0, &args.options) }))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }
@@ -135,7 +135,8 @@ pub(super) async fn execute(call: Call<'_>) -> CallResult {
         call.shared.config.store.give_way(&[service_topic(&query.service.service)]).await;
         let may = &*call.shared.authorizer(token_of(&query, &args.options))?;
         let context = ReadContext { state: &state, shared: call.shared, may };
-        let mut found = found(&call, &context, &query, args.connect, args.limit, &near(&state, &query, args));
+        let mut found =
+            found(&call, &context, &query, args.connect, args.limit, &near(&state, &query, args), &args.options);
         if found.nodes.as_ref().is_none_or(|nodes| nodes.is_empty()) {
             fail_over(&call, &query, args, &mut found).await;
         }
@@ -208,7 +209,8 @@ pub(super) async fn execute_remote(call: Call<'_>) -> CallResult {
         call.shared.config.store.give_way(&[service_topic(&args.query.service.service)]).await;
         let may = &*call.shared.authorizer(token_of(&args.query, &args.options))?;
         let context = ReadContext { state: &state, shared: call.shared, may };
-        Ok(Reply::new(found(&call, &context, &args.query, args.connect, args.limit, &QuerySource::default())))
+        let near = QuerySource::default();
+        Ok(Reply::new(found(&call, &context, &args.query, args.connect, args.limit, &near, &args.options)))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }
@@ -222,6 +224,7 @@ fn found(
     connect: bool,
     limit: i64,
     near: &QuerySource,
+    options: &QueryOptions,
 ) -> QueryExecuteReply {
     let service = &query.service;
     // Without a name, `matching_instances` returns the instances of all services. A template can produce an empty name.
@@ -255,7 +258,7 @@ fn found(
         dns: query.dns.clone(),
         datacenter: call.shared.config.datacenter.clone(),
         failovers: 0,
-        meta: call.meta(0),
+        meta: call.meta(0, options),
     }
 }
 

@@ -139,7 +139,7 @@ pub(super) async fn renew(call: Call<'_>) -> CallResult {
         }
         Ok(Reply::new(SessionsReply {
             sessions: session.map(|session| vec![(**session).clone()]),
-            meta: call.meta(state.sessions_index().max(1)),
+            meta: call.meta(state.sessions_index().max(1), &args.options),
         }))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await

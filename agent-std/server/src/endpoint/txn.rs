@@ -66,7 +66,7 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
         };
         done.remove_unreadable(may);
         let TxnReply { results, errors } = done;
-        Ok(Reply::new(TxnReadReply { results, errors, meta: call.meta(0) }))
+        Ok(Reply::new(TxnReadReply { results, errors, meta: call.meta(0, &args.options) }))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }

@@ -131,7 +131,7 @@ pub(super) async fn get_policy(acls: AclCall<'_>) -> CallResult {
         let policy = Some(policy).filter(|_| etag != args.etag);
         let parent = if policy.is_some() { parent.to_owned() } else { String::new() };
         let ttl = acls.tokens.settings.token_ttl.into();
-        Ok(Reply::new(LegacyPolicyReply { etag, parent, policy, ttl, meta: call.meta(0) }))
+        Ok(Reply::new(LegacyPolicyReply { etag, parent, policy, ttl, meta: call.meta(0, &args.options) }))
     };
     call.shared.answer(&args.datacenter, Freshness::of(&args.options), call.method, call.args, local).await
 }

@@ -1,12 +1,12 @@
 //! How old the state of this server may be: the value of `X-Consul-LastContact`.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
-use super::{Raft, Role, Status};
+use super::{Raft, Status};
 
 impl Raft {
-    /// Time since the last message of the leader. `None` if there has not been any. It is zero on the leader, unless
-    /// its disk blocks it.
+    /// Time since the last message of the leader. `None` if there has not been any. On the leader, it is the time for
+    /// which it may have had a successor. That is less than a heartbeat while a majority answers.
     pub fn last_contact(&self) -> Option<Duration> {
         self.look(|_, last_contact| last_contact)
     }
@@ -16,13 +16,6 @@ impl Raft {
     pub fn look<T>(&self, at: impl FnOnce(&Status, Option<Duration>) -> T) -> T {
         let status = self.shared.status.borrow();
         let now = self.shared.clock.elapsed();
-        // A leader that is blocked by its disk may have a successor without knowing it.
-        let late = now.saturating_sub(Duration::from_micros(self.shared.lease.wake_micros.load(Ordering::Acquire)));
-        let since = |heard| match status.role {
-            Role::Leader if late < self.shared.config.election_timeout() => Duration::ZERO,
-            Role::Leader => late,
-            _ => now.saturating_sub(heard),
-        };
-        at(&status, status.last_contact.map(since))
+        at(&status, status.last_contact.map(|until| now.saturating_sub(until)))
     }
 }

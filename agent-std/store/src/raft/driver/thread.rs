@@ -116,8 +116,6 @@ impl<S: StateMachine> Thread<S> {
             let wake = last_tick + self.tick * (quiet + 1);
             let pause = wake.saturating_duration_since(Instant::now());
             let pause = self.node.deadline().map_or(pause, |due| pause.min(due.saturating_sub(self.clock.elapsed())));
-            let wake_micros = (self.clock.elapsed() + pause).as_micros() as u64;
-            self.publish.lease.wake_micros.store(wake_micros, Ordering::Release);
             match self.queue.recv_timeout(pause) {
                 Ok(request) => batch.push_back(request),
                 Err(RecvTimeoutError::Timeout) => {}

@@ -6,9 +6,11 @@
 //! simulation in `sim` drives it in the same way.
 //!
 //! `open` loads a node from its directory, `messages` checks what other servers send, `ended` replaces a leader that was
-//! killed, `requests` handles the requests of this server's callers, and `ready` is the loop that carries everything out.
+//! killed, `followers` keeps track of their answers, `requests` handles the requests of this server's callers, and `ready`
+//! is the loop that carries everything out.
 
 mod ended;
+mod followers;
 mod messages;
 mod open;
 mod ready;
@@ -164,8 +166,9 @@ pub struct Status {
     pub last_snapshot_index: u64,
     /// Term of the newest snapshot on disk.
     pub last_snapshot_term: u64,
-    /// When this server last heard from the leader, in the driver's time, or `None` if it never has. On the leader
-    /// itself, this is zero. On a former leader, it is the last time at which its own state was certainly the newest.
+    /// Until when this server's state was the newest, in the driver's time, or `None` if it has never had a leader. On a
+    /// follower, that is when it last heard from the leader. On a leader, it is a lease after a majority last answered,
+    /// which may be in the future.
     pub last_contact: Option<Duration>,
     /// Index of the entry that has created the current configuration.
     pub configuration_index: u64,
@@ -255,6 +258,10 @@ pub(super) struct Node<S> {
     /// Term and index up to which this server once had entries, before it lost them.
     lost: (u64, u64),
     last_contact: Option<Duration>,
+    /// On a leader: the last answer of each server, by its raft ID.
+    answers: BTreeMap<u64, followers::Answer>,
+    /// How old the state of the leader may have been when it was last heard. Zero while a majority answers it.
+    leader_age: Duration,
     /// The server has just started. If it is the only voter, it does not have to wait for an election timeout.
     fresh: bool,
     /// The server has just begun a cluster, which no other server can lead yet.
@@ -385,7 +392,7 @@ impl<S: StateMachine> Node<S> {
             applied_index: self.applied.0,
             last_snapshot_index: snapshot.map_or(0, |meta| meta.index),
             last_snapshot_term: snapshot.map_or(0, |meta| meta.term),
-            last_contact: if self.is_leader() { Some(Duration::ZERO) } else { self.last_contact },
+            last_contact: self.newest_until(),
             configuration_index: self.configuration_index,
         }
     }

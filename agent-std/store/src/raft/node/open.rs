@@ -88,6 +88,8 @@ impl<S: StateMachine> Node<S> {
             has_lost_entries: false,
             lost: (0, 0),
             last_contact: None,
+            answers: BTreeMap::new(),
+            leader_age: Duration::ZERO,
             fresh: true,
             begins: false,
             writing: false,

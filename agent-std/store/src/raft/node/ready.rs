@@ -31,6 +31,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// The disk has failed, or an entry cannot be applied. The server must stop.
     pub(in crate::raft) fn process(&mut self, out: &mut Outbox) -> Result<(), StorageError> {
+        self.note_majority();
         self.replace_ended_leader();
         loop {
             self.draw(false);
@@ -66,10 +67,9 @@ impl<S: StateMachine> Node<S> {
             self.apply(light.take_committed_entries(), out)?;
             self.raw.advance_apply_to(self.applied.0);
         }
-        if self.is_leader() {
-            // After the loss of the leadership, this value stays until another leader makes contact. A majority has
-            // answered this server within the last election timeout.
-            self.last_contact = Some(self.now.saturating_sub(self.config.election_timeout()));
+        // The only voter has elected itself in the loop.
+        if self.answers.is_empty() {
+            self.note_majority();
         }
         self.announce_restart(out);
         self.answer_reads(out);
@@ -109,7 +109,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     pub(super) fn send(&self, messages: Vec<Message>, out: &mut Outbox) {
-        out.messages.extend(messages.into_iter().filter(|message| message.to != self.id));
+        let to_others = messages.into_iter().filter(|message| message.to != self.id);
+        out.messages.extend(to_others.map(|message| self.annotate(message)));
     }
 
     fn persist(&mut self, entries: &[Entry], hard: Option<HardState>, must_sync: bool) -> Result<(), StorageError> {

@@ -34,8 +34,10 @@ use std::{
 use world::World;
 
 use super::{
+    config::LEASE,
     faulty_disk::Fault,
     node::{Node, Role, StateMachine},
+    servers::Servers,
 };
 
 /// Runs the simulation with this seed. The counters of the result show how much has happened.
@@ -185,18 +187,29 @@ fn an_idle_cluster_writes_nothing() {
     assert_eq!(look(&world), before);
 }
 
+/// The follower that is cut off with the leader still gets its heartbeats.
 #[test]
-fn a_disconnected_leader_knows_how_stale_its_state_is() {
-    let mut world = World::new(5, 3);
-    world.bootstrap();
-    world.run(5000);
+fn a_disconnected_leader_and_its_follower_know_how_stale_their_state_is() {
+    let mut world = World::new(5, 5);
+    let servers = Servers::new(world.hosts.iter().map(|host| host.server.clone()));
+    for host in 0..5 {
+        world.node(host).bootstrap(servers.clone()).expect("a healthy disk");
+    }
+    world.run(7000);
     let leader = world.leader().expect("elected by now");
-    world.group[leader] = 1;
+    let follower = (leader + 1) % 5;
+    (world.group[leader], world.group[follower]) = (1, 1);
     let cut = Duration::from_millis(world.now);
-    world.run(10_000);
-    let status = world.node(leader).status();
-    assert_ne!(status.role, Role::Leader);
-    assert!(status.last_contact.is_some_and(|heard| heard <= cut), "{:?}, cut off at {cut:?}", status.last_contact);
+    // Until a heartbeat is overdue, the leader tells its followers nothing, and its messages may be delayed.
+    let unnoticed = Duration::from_millis(300);
+    for _ in 0..500 {
+        world.run(10);
+        let newest = world.node(leader).status().last_contact.expect("it has led");
+        assert!(newest <= cut + LEASE, "{newest:?}, cut off at {cut:?}");
+    }
+    assert_ne!(world.node(leader).status().role, Role::Leader);
+    let newest = world.node(follower).status().last_contact.expect("it has followed");
+    assert!(newest <= cut + LEASE + unnoticed, "{newest:?}, cut off at {cut:?}");
 }
 
 #[test]
