@@ -1,9 +1,9 @@
 //! Keeps the server running while its disk is full. Only writes stop.
 //!
-//! A leader with a full disk refuses new commands before they reach the log. If there are other voters, it first tries
-//! to hand the leadership over to one of them. Some data must be written anyway, such as entries from another leader.
-//! These writes wait until the disk has room again. A failed sync is different: the content of the disk is unknown
-//! after it, so the server stops.
+//! A leader refuses new commands before they reach the log if its own disk is full, or if the servers with room are no
+//! majority. If the others are one, it hands the leadership over to one of them. Some data must be written anyway, such as
+//! votes, and entries from another leader. These writes use the `reserve`, and then wait until the disk has room again. A
+//! failed sync is different: the content of the disk is unknown after it, so the server stops.
 
 use std::{
     io::{self, ErrorKind},
@@ -14,17 +14,22 @@ use std::{
 use super::{
     disk::{Disk, StorageError},
     node::ProposeError,
+    reserve::{self, RESERVE_BYTES},
 };
 
 /// Minimum free space in bytes. A leader with less refuses new commands.
 const LEAST: u64 = 1 << 20;
-/// Minimum time between two attempts to hand over the leadership. The disks of the other servers may be full, too.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum time between two attempts to hand over the leadership. Servers of earlier versions do not say that their disks
+/// are full.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(15);
 /// If no other server leads this long after an attempt, the attempt has failed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error for a refused command.
 pub(super) const FULL: &str = "the disk of this server's data_dir is full: nothing is written until it has room again";
+/// The same if the disks of other servers are the reason.
+pub(super) const OTHERS_FULL: &str =
+    "the disk of data_dir is full on too many servers: nothing is written until a majority has room again";
 
 /// Calls `write`, and repeats that as long as the disk is full. Each attempt overwrites what a failed one has left
 /// behind. This is safe because no data counts as written before the next sync.
@@ -37,6 +42,9 @@ pub(super) fn wait_for_room<T>(
     loop {
         match write() {
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                if reserve::release(disk) {
+                    continue;
+                }
                 if !std::mem::replace(&mut waits, true) {
                     log::error!("raft storage: cannot {}: {error}. Make room on the disk of data_dir", what());
                 }
@@ -55,39 +63,27 @@ pub(super) fn wait_for_room<T>(
     }
 }
 
-/// What a leader does with a new command.
-pub(super) enum Decision {
-    Accept,
-    Refuse {
-        /// Whether it hands the leadership over to a server whose disk has room.
-        hands_over: bool,
-        why: ProposeError,
-    },
-}
-
 /// Decides whether the disk has room for new commands.
 pub(super) struct Room {
     disk: Arc<dyn Disk>,
     /// The answer for the current batch of requests. `None` if no request has needed it yet.
     is_left: Option<bool>,
     was_left: bool,
+    /// Whether the reserve has been filled since the start, and since the disk was last full.
+    has_reserve: bool,
     handed_over: Option<Instant>,
 }
 
 impl Room {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Room { disk, is_left: None, was_left: true, handed_over: None }
+        Room { disk, is_left: None, was_left: true, has_reserve: false, handed_over: None }
     }
 
-    /// Decides what a leader does with a new command.
-    pub(super) fn on_command(&mut self, has_other_voters: bool) -> Decision {
-        if self.is_left() {
-            return Decision::Accept;
-        }
-        let hands_over = has_other_voters && self.hand_over();
-        let is_soon_led = has_other_voters && self.is_handing_over();
-        let why = if is_soon_led { ProposeError::NoLeader } else { ProposeError::Refused(FULL) };
-        Decision::Refuse { hands_over, why }
+    /// Returns the error for a command that a leader refuses because its own disk is full.
+    pub(super) fn refusal(&self) -> ProposeError {
+        // If another server may soon take over, the caller should look for it.
+        let is_soon_led = self.handed_over.is_some_and(|begun| begun.elapsed() < HANDOVER_TIMEOUT);
+        if is_soon_led { ProposeError::NoLeader } else { ProposeError::Refused(FULL) }
     }
 
     /// Begins a new batch of requests, for which the free space is looked up again.
@@ -101,7 +97,16 @@ impl Room {
             return known;
         }
         // If the free space is unknown, accept the command. A write to a full disk waits anyway.
-        let is_left = self.disk.room().map_or(true, |bytes| bytes >= LEAST);
+        let bytes = self.disk.room().unwrap_or(u64::MAX);
+        let is_left = bytes >= LEAST;
+        self.has_reserve &= is_left;
+        // The reserve must not make the disk full, and a disk without a limit needs none.
+        if !self.has_reserve && (2 * LEAST + RESERVE_BYTES..u64::MAX).contains(&bytes) {
+            self.has_reserve = true;
+            if let Err(error) = reserve::fill(&*self.disk) {
+                log::warn!("raft storage: cannot reserve disk space for elections: {error}");
+            }
+        }
         if std::mem::replace(&mut self.was_left, is_left) != is_left {
             match is_left {
                 true => log::info!("raft storage: the disk has room again"),
@@ -119,10 +124,5 @@ impl Room {
             self.handed_over = Some(Instant::now());
         }
         due
-    }
-
-    /// Whether another server may soon take over the leadership.
-    pub(super) fn is_handing_over(&self) -> bool {
-        self.handed_over.is_some_and(|begun| begun.elapsed() < HANDOVER_TIMEOUT)
     }
 }

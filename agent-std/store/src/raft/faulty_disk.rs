@@ -333,6 +333,10 @@ impl DiskFile for MemoryFile {
 
     fn truncate(&mut self, len: u64) -> io::Result<()> {
         let mut inner = self.inner()?;
+        let freed = (inner.files[self.file].bytes.len() as u64).saturating_sub(len);
+        if let Some(Fault::Full(room)) = &mut inner.fault {
+            *room += freed;
+        }
         let content = &mut inner.files[self.file];
         content.bytes.truncate(len as usize);
         content.durable.truncate(len as usize);

@@ -44,6 +44,7 @@ mod node;
 mod owner;
 pub mod peers;
 mod recovery;
+mod reserve;
 mod servers;
 mod snapshot;
 mod store;

@@ -22,9 +22,9 @@ use tokio::{
 use super::{Clock, Leadership, Request, SharedLease};
 use crate::raft::{
     disk::StorageError,
-    disk_full::{Decision, Room},
+    disk_full::{OTHERS_FULL, Room},
     log_lines,
-    node::{CommandAnswer, Done, Node, Outbox, Reply, Role, StateMachine, Status},
+    node::{CommandAnswer, Done, Node, Outbox, ProposeError, Reply, Role, StateMachine, Status},
     servers::Servers,
     transport::Transport,
 };
@@ -109,6 +109,7 @@ impl<S: StateMachine> Thread<S> {
     pub(super) fn run(&mut self, requests: &mpsc::Sender<Request>) -> Result<(), StorageError> {
         let mut last_tick = Instant::now();
         let mut batch = VecDeque::new();
+        self.node.set_room(self.room.is_left());
         loop {
             self.dispatch(requests);
             // Sleep through ticks at which the node has nothing to do.
@@ -174,7 +175,13 @@ impl<S: StateMachine> Thread<S> {
                 self.node.bootstrap(Servers::new(servers))?;
                 let _ = reply.send(Ok(()));
             }
-            Request::Message(message, _room) => self.node.step(message),
+            Request::Message(message, _room) => {
+                // The answer tells the leader whether this disk is full.
+                if !self.node.is_leader() {
+                    self.node.set_room(self.room.is_left());
+                }
+                self.node.step(message);
+            }
             Request::Snapshot(message, received) => self.node.step_snapshot(message, received),
             Request::SnapshotSent(to, stored) => self.node.on_snapshot_sent(to, stored),
             Request::Unreachable(to) => self.node.on_unreachable(to),
@@ -185,19 +192,32 @@ impl<S: StateMachine> Thread<S> {
         Ok(())
     }
 
-    /// Takes a command, if the disk has room for it.
+    /// Takes a command, if the disks have room for it.
     fn propose(&mut self, command: Vec<u8>, reply: Reply<CommandAnswer>) {
-        let has_others = self.node.servers().voters() > 1;
-        let decision = if self.node.is_leader() { self.room.on_command(has_others) } else { Decision::Accept };
-        let Decision::Refuse { hands_over, why } = decision else { return self.commands.push((command, reply)) };
-        if hands_over {
-            log::warn!("raft: leadership is handed to a server whose disk has room");
+        match self.lack_of_room() {
+            Some(why) => drop(reply.send(Err(why))),
+            None => self.commands.push((command, reply)),
+        }
+    }
+
+    /// Returns why a leader cannot store a command. If only others can, it hands its leadership over.
+    fn lack_of_room(&mut self) -> Option<ProposeError> {
+        if !self.node.is_leader() {
+            return None;
+        }
+        if self.room.is_left() {
+            return self.node.are_followers_full().then_some(ProposeError::Refused(OTHERS_FULL));
+        }
+        if let Some(successor) = self.node.successor_with_room().cloned()
+            && self.room.hand_over()
+        {
+            log::warn!("raft: leadership is handed to {}, whose disk has room", successor.name);
             let (done, _) = oneshot::channel();
-            self.node.transfer(None, done);
+            self.node.transfer(Some(&successor.id), done);
             // End the lease before the other server can lead, as in `handle`.
             self.publish.publish(&self.node);
         }
-        let _ = reply.send(Err(why));
+        Some(self.room.refusal())
     }
 
     fn dispatch(&mut self, requests: &mpsc::Sender<Request>) {

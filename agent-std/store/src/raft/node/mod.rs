@@ -262,6 +262,8 @@ pub(super) struct Node<S> {
     answers: BTreeMap<u64, followers::Answer>,
     /// How old the state of the leader may have been when it was last heard. Zero while a majority answers it.
     leader_age: Duration,
+    /// Whether this server's disk has room for new commands.
+    has_room: bool,
     /// The server has just started. If it is the only voter, it does not have to wait for an election timeout.
     fresh: bool,
     /// The server has just begun a cluster, which no other server can lead yet.

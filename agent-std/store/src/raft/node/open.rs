@@ -90,6 +90,7 @@ impl<S: StateMachine> Node<S> {
             last_contact: None,
             answers: BTreeMap::new(),
             leader_age: Duration::ZERO,
+            has_room: true,
             fresh: true,
             begins: false,
             writing: false,

@@ -74,3 +74,74 @@ async fn a_leader_with_a_full_disk_hands_over() {
         running.stop().await;
     }
 }
+
+/// Starts three servers that have reserved disk space, and returns them with their disks.
+async fn with_limited_disks() -> (Vec<Running>, Vec<MemoryDisk>) {
+    let (mut servers, disks) = (Vec::new(), Vec::from([1, 2, 3].map(MemoryDisk::new)));
+    for (number, disk) in (1..).zip(&disks) {
+        disk.set_fault(Some(Fault::Full(ROOM)));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        servers.push(Running::start_with(number, Arc::new(disk.clone()), listener, |_| {}));
+    }
+    let members: Vec<Server> = servers.iter().map(|running| running.server.clone()).collect();
+    servers[0].raft.bootstrap(members).await.expect("bootstraps");
+    until(&servers, "a write", async |raft| raft.propose(b"a=1".to_vec()).await.is_ok()).await;
+    for running in &servers {
+        running.wait_for("has the write", |_| running.value("a").is_some()).await;
+    }
+    (servers, disks)
+}
+
+/// Free bytes on a disk that is not full.
+const ROOM: u64 = 64 << 20;
+
+/// Waits until `holds` is true for one of the servers.
+async fn until(servers: &[Running], what: &str, holds: impl AsyncFn(&Raft) -> bool) {
+    let found = async {
+        for running in servers.iter().cycle() {
+            if holds(&running.raft).await {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TIMEOUT, found).await.expect(what);
+}
+
+async fn says_full(raft: &Raft) -> bool {
+    raft.propose(b"b=1".to_vec()).await.is_err_and(|error| error.to_string().contains("data_dir is full"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_disks_on_all_servers_stop_neither_reads_nor_elections() {
+    let (mut servers, disks) = with_limited_disks().await;
+    disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
+    until(&servers, "a refusal", says_full).await;
+    until(&servers, "a read", async |raft| raft.read_barrier().await.is_ok()).await;
+    let first = leader(&servers).await;
+    servers.remove(first).stop().await;
+    until(&servers, "a read of the next leader", async |raft| raft.read_barrier().await.is_ok()).await;
+
+    disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(ROOM))));
+    until(&servers, "a write", async |raft| raft.propose(b"a=2".to_vec()).await.is_ok()).await;
+    for running in servers {
+        running.stop().await;
+    }
+    let refilled = disks.iter().filter(|disk| disk.size("reserve") == crate::raft::reserve::RESERVE_BYTES);
+    assert!(refilled.count() >= 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_refuses_writes_that_its_followers_have_no_room_for() {
+    let (servers, disks) = with_limited_disks().await;
+    let first = leader(&servers).await;
+    let followers = [1, 2].map(|next| &disks[(first + next) % 3]);
+    followers.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
+    until(&servers, "a refusal", says_full).await;
+    until(&servers, "a read", async |raft| raft.read_barrier().await.is_ok()).await;
+    followers[0].set_fault(None);
+    until(&servers, "a write", async |raft| raft.propose(b"a=2".to_vec()).await.is_ok()).await;
+    for running in servers {
+        running.stop().await;
+    }
+}
