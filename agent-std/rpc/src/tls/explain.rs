@@ -56,7 +56,12 @@ impl Words {
             AlertDescription::UnknownCA => {
                 format!("it does not trust the authority of our certificate: compare its ca_file with {own}")
             }
-            AlertDescription::CertificateExpired => format!("our certificate has expired: renew {own}"),
+            // This alert also stands for a certificate that has not begun.
+            AlertDescription::CertificateExpired => {
+                format!(
+                    "our certificate has expired or is not valid yet by its clock: compare the clocks, or renew {own}"
+                )
+            }
             AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
                 format!("it requires a client certificate, and none is set here: see {own}")
             }
