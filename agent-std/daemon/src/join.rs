@@ -77,12 +77,15 @@ pub async fn logged<K: MachineKind>(handle: &Handle<K>, pool: &str, seed: &str) 
     joined
 }
 
-/// Like [`once`], but with a timeout. Logs why a join has failed. `pool` is LAN or WAN.
+/// Like [`once`], but with a timeout.
+pub async fn within_timeout<K: MachineKind>(handle: &Handle<K>, seed: &str) -> Result<(), String> {
+    let joined = tokio::time::timeout(JOIN_TIMEOUT, once(handle, seed)).await;
+    joined.unwrap_or_else(|_| Err(format!("no answer in {JOIN_TIMEOUT:?}")))
+}
+
+/// Like [`within_timeout`], and logs why a join has failed. `pool` is LAN or WAN.
 pub async fn tried<K: MachineKind>(handle: &Handle<K>, pool: &str, seed: &str) -> Result<(), String> {
-    let joined = match tokio::time::timeout(JOIN_TIMEOUT, once(handle, seed)).await {
-        Ok(joined) => joined,
-        Err(_) => Err(format!("no answer in {JOIN_TIMEOUT:?}")),
-    };
+    let joined = within_timeout(handle, seed).await;
     joined.inspect_err(|why| log::warn!("({pool}) couldn't join: address={seed} error=\"{why}\""))
 }
 

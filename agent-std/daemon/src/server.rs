@@ -1,6 +1,7 @@
 //! The parts that only a server has: raft, the store, the RPC port, and the leader's work.
 
 mod bootstrap_expect;
+mod forgotten;
 mod former_node_id;
 mod raft_servers;
 
@@ -222,6 +223,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(super::missing_leader::log(config.clone(), raft.clone(), members.clone()));
     tasks.spawn(locate(config.clone(), raft.clone(), members.clone(), servers.clone()));
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
+    tasks.spawn(forgotten::join(config.clone(), raft.clone(), members.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));

@@ -4,7 +4,7 @@
 //! passed to the [`Router`], which finds the way for calls to other datacenters. Servers of one datacenter bring each
 //! other into this pool: each joins all others that it knows from the LAN pool.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use agent_base::member::MemberInfo;
 use agent_config::Settings;
@@ -272,13 +272,20 @@ async fn flood(wan: Wan, config: Arc<Settings>, lan: Members, mut servers: watch
     }
 }
 
-/// Joins the configured addresses until there is a server of another datacenter, and again when none is left. Names are
-/// looked up again each time.
+/// Joins the configured addresses until there is a server of another datacenter, and again when none is left or a
+/// datacenter has been forgotten. Names are looked up again each time.
 async fn retry(wan: Wan, config: Arc<Settings>, give_up: mpsc::Sender<&'static str>) {
-    let mut failed = 0;
+    let (mut failed, mut datacenters) = (0, BTreeSet::new());
     loop {
+        let has_forgotten = has_forgotten(&mut datacenters, &wan.members().await);
         match wan.knows_others().await {
-            Ok(true) => failed = 0,
+            Ok(true) => {
+                failed = 0;
+                for address in config.retry_join_wan.iter().filter(|_| has_forgotten) {
+                    // `tried` has logged the failure, and we try again later.
+                    let _ = join::tried(&wan.handle, "WAN", address).await;
+                }
+            }
             Ok(false) => {
                 log::info!("(WAN) joining: wan_addresses=[{}]", config.retry_join_wan.join(", "));
                 let mut joined = 0;
@@ -303,6 +310,17 @@ async fn retry(wan: Wan, config: Arc<Settings>, give_up: mpsc::Sender<&'static s
     }
 }
 
+/// Updates the datacenters that belong to the pool, and returns whether one of them has no member any more. That happens
+/// after a network partition that outlasts `reconnect_timeout_wan`. A datacenter whose servers have all left is removed.
+fn has_forgotten(datacenters: &mut BTreeSet<String>, members: &[MemberInfo]) -> bool {
+    let is_known = |datacenter: &String| members.iter().any(|member| member.tag("dc") == Some(datacenter));
+    datacenters.retain(|datacenter| !is_known(datacenter));
+    let has_forgotten = !datacenters.is_empty();
+    let staying = members.iter().filter(|member| member.status != MemberStatus::Left);
+    datacenters.extend(staying.filter_map(|member| Some(member.tag("dc")?.to_owned())));
+    has_forgotten
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -314,6 +332,18 @@ mod tests {
             tags: tags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             status,
             vsn: [1, 5, 2, 2, 5, 4],
+        }
+    }
+
+    #[test]
+    fn a_datacenter_is_missed_unless_it_has_left() {
+        for (last, is_missed) in [(MemberStatus::Failed, true), (MemberStatus::Left, false)] {
+            let mut datacenters = BTreeSet::new();
+            for status in [MemberStatus::Alive, last] {
+                assert!(!has_forgotten(&mut datacenters, &[member(status, &[("dc", "dc2")])]));
+            }
+            assert_eq!(has_forgotten(&mut datacenters, &[]), is_missed);
+            assert!(!has_forgotten(&mut datacenters, &[member(MemberStatus::Alive, &[("dc", "dc2")])]));
         }
     }
 
