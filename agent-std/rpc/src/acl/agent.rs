@@ -4,6 +4,8 @@
 //! Only an answer that the leader has confirmed replaces what the agent knows, because a server that lags would give a
 //! deleted token its rights back. Without a leader, any server may say what a token allows that the agent does not know
 //! yet. Otherwise, operators could not use their tokens to repair a cluster.
+//!
+//! That a token does not exist is not cached while the leader answers, because the token may be created at any moment.
 
 use std::{
     collections::HashMap,
@@ -25,7 +27,7 @@ use agent_config::{Acl, AclDefault, AclDown, Settings};
 use tokio::{
     sync::Mutex,
     task::JoinHandle,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{Rule, RuleAuthorizer, Rules, RulesError, TokenRules, Verdict};
@@ -51,6 +53,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_WAIT: Duration = Duration::from_secs(2);
 /// If the leader has not answered within this time, any server is asked. A cluster needs 7 s to say that it has none.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Only after this time does it count that a server other than the leader does not know a token. It may lag behind.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Knows what tokens allow, for a client agent.
 #[derive(Clone)]
@@ -107,6 +111,7 @@ impl CachedRights {
         // The servers were unreachable a moment ago, so do not wait for them again.
         let is_alone = self.is_alone && late < RETRY_INTERVAL;
         let is_async = settings.down_policy == AclDown::AsyncCache && late <= ttl(settings);
+        let is_async = is_async && !matches!(self.says, TokenRights::Nothing);
         self.is_told && (is_alone || is_async)
     }
 }
@@ -154,11 +159,12 @@ impl AgentTokens {
                 says
             }
             _ => {
+                let arrived = Instant::now();
                 let _turn = desk.turns[desk.hasher.hash_one(secret) as usize % TURNS].lock().await;
                 let known = desk.known.read().unwrap_or_else(PoisonError::into_inner).get(secret).cloned();
                 match known {
                     // Another request has looked up the token in the meantime.
-                    Some(known) if Instant::now() < known.until => known.says,
+                    Some(known) if Instant::now() < known.until || known.confirmed_at() > Some(arrived) => known.says,
                     Some(known) if known.is_alone || known.is_told && extends(&desk.settings) => {
                         match timeout(MAX_WAIT, self.learn_in_background(secret)).await {
                             Ok(Ok(says)) => says,
@@ -200,12 +206,17 @@ impl TokenCache {
         let of_any_server = async {
             sleep(LEADER_TIMEOUT).await;
             self.rpc.report_slow(asked);
-            self.ask(secret, true).await
+            let answer = self.ask(secret, true).await;
+            if matches!(answer, Ok((TokenRights::Nothing, _))) {
+                sleep_until(asked + REFUSAL_TIMEOUT).await;
+            }
+            answer
         };
         // This goes on if another server answers first, so that the answer of a slow leader counts, too.
         let (cache, own) = (self.clone(), secret.to_owned());
         let of_leader = tokio::spawn(async move {
             let (says, ttl) = cache.ask(&own, false).await?;
+            let ttl = if matches!(says, TokenRights::Nothing) { Duration::ZERO } else { ttl };
             let (confirmed, until) = (Some((says.clone(), asked)), Instant::now() + ttl);
             let rights = CachedRights { says, is_told: true, is_alone: false, confirmed, until };
             Ok::<_, RpcError>(cache.keep(&own, asked, |_| rights))

@@ -21,6 +21,8 @@ struct State {
     have_no_leader: bool,
     /// Whether the token has been deleted.
     is_deleted: bool,
+    /// If it is set, stale reads do not know the token yet, and the leader's answers take this long.
+    lag: Option<Duration>,
     /// How long each answer takes.
     delay: Duration,
     rules: &'static str,
@@ -34,6 +36,7 @@ impl Caller for Servers {
         let reply = match method {
             _ if state.are_gone => Err(RpcError::NoServers),
             _ if state.have_no_leader && args["AllowStale"] != true => Err(RpcError::NoLeader),
+            "ACL.TokenRead" if state.lag.is_some() && args["AllowStale"] == true => Ok(json!({"Token": null})),
             "ACL.TokenRead" if args["TokenID"] == "s" && !state.is_deleted => {
                 assert_eq!((&args["TokenIDType"], &args["Token"]), (&json!("secret"), &json!("s")));
                 Ok(json!({"Token": {"AccessorID": "a", "SecretID": "s", "Roles": [{"ID": "r"}]}}))
@@ -48,7 +51,7 @@ impl Caller for Servers {
             }
             other => panic!("{other}"),
         };
-        let delay = state.delay;
+        let delay = state.lag.filter(|_| args["AllowStale"] != true).unwrap_or(state.delay);
         Box::pin(async move {
             tokio::time::sleep(delay).await;
             reply.map(Reply::new)
@@ -87,8 +90,7 @@ async fn answers_of_servers_are_cached() {
     assert!(!tokens.resolve("s").await.unwrap().reads(Resource::Operator), "that policy is for another datacenter");
     assert_eq!(tokens.accessor("s").await.as_deref(), Some("a"));
     assert_eq!((reads(&tokens, "x").await, tokens.accessor("x").await), (Err(NOT_FOUND.to_owned()), None));
-    assert_eq!(reads(&tokens, "x").await, Err(NOT_FOUND.to_owned()));
-    assert_eq!(servers.asked(), 1, "strangers are remembered too");
+    assert_eq!(servers.asked(), 2, "that there is no such token is not cached");
 
     servers.0.lock().unwrap().rules = "";
     tokio::time::advance(Duration::from_secs(31)).await;
@@ -255,5 +257,28 @@ async fn a_server_that_lags_does_not_bring_a_deleted_token_back() {
             tokio::time::advance(Duration::from_secs(3600)).await;
             assert_eq!(reads(&tokens, "s").await, Err(NOT_FOUND.to_owned()), "{policy}");
         }
+    }
+}
+
+/// An operator may choose the secret, and give it to a program before the token exists.
+#[tokio::test(start_paused = true)]
+async fn a_token_works_as_soon_as_it_is_created() {
+    for policy in ["deny", "extend-cache", "async-cache"] {
+        let (tokens, servers) = start(policy);
+        servers.0.lock().unwrap().is_deleted = true;
+        assert_eq!(reads(&tokens, "s").await, Err(NOT_FOUND.to_owned()), "{policy}");
+        servers.0.lock().unwrap().is_deleted = false;
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert_eq!(reads(&tokens, "s").await, Ok(true), "{policy}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_lags_does_not_refuse_a_new_token() {
+    // The leader needs three calls for its answer.
+    for lag in [Duration::ZERO, LEADER_TIMEOUT / 2] {
+        let (tokens, servers) = start("extend-cache");
+        servers.0.lock().unwrap().lag = Some(lag);
+        assert_eq!(reads(&tokens, "s").await, Ok(true), "{lag:?}");
     }
 }
