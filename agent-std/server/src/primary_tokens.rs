@@ -25,6 +25,8 @@ use crate::{acl::tokens::ServerTokens, server::Server};
 
 /// How long a call waits for the primary datacenter before the down policy applies.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for the leader there after another server has not found a token. Then the token is refused.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of tokens that are renewed at the same time. One after the other would take too long if the primary
 /// datacenter hangs.
 const MAX_RENEWALS: usize = 64;
@@ -63,25 +65,32 @@ impl Shared {
     /// Like [`Shared::authorizer`], but fetches an unknown token first. This is for calls that do not go through
     /// [`Shared::answer`], which does the same.
     pub async fn resolve(&self, secret: &str) -> Result<Arc<dyn Authorizer>, CallError> {
-        match self.authorizer(secret) {
-            Err(CallError::UnknownToken(_)) => {
-                self.fetch_token(secret).await?;
-                self.authorizer(secret)
+        loop {
+            match self.authorizer(secret) {
+                // If the tables change in the meantime, the leader's answer is void, and it is asked again.
+                Err(CallError::UnknownToken(_)) => self.fetch_token(secret).await?,
+                answer => return answer,
             }
-            answer => answer,
         }
     }
 
     /// Fetches a token that is not in the store from the primary datacenter and caches it. If the primary datacenter
-    /// does not answer, the down policy decides what the token may do.
+    /// does not answer, the down policy decides what the token may do. In the primary datacenter, the leader is asked.
     pub async fn fetch_token(&self, secret: &str) -> Result<(), CallError> {
         let Some(acls) = &self.config.acls else { return Err(CallError::refused(NOT_FOUND)) };
         let secret = if secret.is_empty() { ANONYMOUS_SECRET } else { secret };
+        if acls.is_primary() {
+            return self.fetch_new_token(acls, secret).await;
+        }
         match timeout(PRIMARY_TIMEOUT, self.fetch(acls, secret)).await {
             Ok(Ok(true)) => return Ok(()),
             Ok(Ok(false)) => {
                 acls.forget(secret);
-                return Err(CallError::refused(NOT_FOUND));
+                // It may be a new token that is only valid in this datacenter.
+                return match acls.has_tokens() {
+                    true => self.fetch_new_token(acls, secret).await,
+                    false => Err(CallError::refused(NOT_FOUND)),
+                };
             }
             Ok(Err(error)) => {
                 log_seldom!(
@@ -106,20 +115,26 @@ impl Shared {
     async fn fetch(&self, acls: &ServerTokens, secret: &str) -> Result<bool, RpcError> {
         let options = QueryOptions { token: secret.into(), allow_stale: true, ..<_>::default() };
         let datacenter = acls.primary.clone();
-        let request = AclTokenReadRequest {
+        let mut request = AclTokenReadRequest {
             datacenter: datacenter.clone(),
             token_id: secret.into(),
             id_type: "secret".into(),
-            options: options.clone(),
+            options,
         };
-        let reply: AclTokenReply = self.ask(acls, "ACL.TokenRead", &request).await?;
+        let mut reply: AclTokenReply = self.ask(acls, "ACL.TokenRead", &request).await?;
+        if reply.token.is_none() {
+            // That server may lag behind its leader.
+            request.options.allow_stale = false;
+            let of_leader = timeout(LEADER_TIMEOUT, self.ask(acls, "ACL.TokenRead", &request)).await;
+            reply = of_leader.ok().and_then(Result::ok).unwrap_or(reply);
+        }
         // The clock of the primary datacenter may be slow, so check the expiration time here, too. As in Consul, its
         // local tokens are not valid in a datacenter that stores tokens itself.
         let is_unknown = |token: &AclToken| has_ended(token.expiration_time) || token.local && acls.has_tokens();
         let token = reply.token.filter(|token| !is_unknown(token));
         let Some(token) = token else { return Ok(false) };
         let ids = |links: &Option<Vec<AclLink>>| links.iter().flatten().map(|link| link.id.clone()).collect::<Vec<_>>();
-        let request = AclBatchRequest { datacenter, options, ..<_>::default() };
+        let request = AclBatchRequest { datacenter, options: request.options, ..<_>::default() };
         let mut roles = Vec::new();
         if token.roles.is_some() {
             let request = AclBatchRequest { role_ids: Some(ids(&token.roles)), ..request.clone() };

@@ -4,5 +4,6 @@ pub mod bind;
 pub mod jwt;
 pub mod legacy;
 pub mod names;
+mod new_tokens;
 pub mod published_keys;
 pub mod tokens;

@@ -27,7 +27,10 @@ use agent_store::{
 };
 use tokio::{sync::mpsc, time::Instant};
 
-use super::published_keys::{Fetch, PublishedKeys};
+use super::{
+    new_tokens::NewTokens,
+    published_keys::{Fetch, PublishedKeys},
+};
 use crate::channel::BoardKeys;
 
 /// Maximum number of tokens in the cache for the store, and in the cache for tokens of the primary datacenter. A full
@@ -58,6 +61,8 @@ pub struct ServerTokens {
     pub(crate) has_channel: bool,
     /// The tokens that are keys of that channel.
     pub(crate) board_keys: BoardKeys,
+    /// Tokens that only the leader has stored so far.
+    pub(super) new_tokens: NewTokens,
     store: Arc<Store>,
     known: RwLock<StoredRights>,
     cached_tokens: RwLock<HashMap<String, CachedToken>>,
@@ -125,6 +130,7 @@ impl ServerTokens {
             published_keys: PublishedKeys::new(fetch),
             has_channel: settings.board_channel,
             board_keys: BoardKeys::default(),
+            new_tokens: NewTokens::default(),
             store,
             known: RwLock::default(),
             cached_tokens: RwLock::default(),
@@ -405,6 +411,9 @@ impl Tokens for ServerTokens {
         if let Some(may) = self.look_up(&state, secret)? {
             return Ok(may);
         }
+        if let Some(token) = self.new_tokens.get(&state, secret) {
+            return Ok(token.may);
+        }
         if !self.is_primary() {
             return self.cached_rights(secret).ok_or_else(|| RpcError::endpoint(NOT_FOUND));
         }
@@ -415,7 +424,9 @@ impl Tokens for ServerTokens {
 
     fn accessor(&self, secret: &str) -> Option<String> {
         let secret = if secret.is_empty() { ANONYMOUS_SECRET } else { secret };
-        let own = self.store.state().acl().token(secret).map(|token| token.accessor_id.clone());
+        let state = self.store.state();
+        let own = state.acl().token(secret).map(|token| token.accessor_id.clone());
+        let own = own.or_else(|| Some(self.new_tokens.get(&state, secret)?.accessor));
         let cached_tokens = || {
             let cached_tokens = self.cached_tokens.read().unwrap_or_else(PoisonError::into_inner);
             cached_tokens.get(secret).map(|cached| cached.accessor.clone())

@@ -60,7 +60,7 @@ impl Shared {
                 // A token that has expired can still be in the store. Asking the primary datacenter would not help
                 // then. If it has not expired, it has only just been stored, and the next attempt finds it.
                 let state = self.config.store.state();
-                self.config.acls.as_ref().is_some_and(|acls| !acls.is_primary())
+                self.config.acls.as_ref().is_some_and(|acls| !acls.is_primary() || self.other_leader().is_some())
                     && state.acl().token(token).is_none_or(|known| !has_ended(known.expiration_time))
             };
             match error.kind() {

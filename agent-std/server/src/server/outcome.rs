@@ -11,8 +11,8 @@ pub enum CallError {
     Refused(RpcError),
     /// The method is unknown or its arguments are invalid. The connection is closed after the reply.
     Fatal(String),
-    /// The token with this secret is unknown here, but the primary datacenter may know it. Fetch it and repeat the
-    /// call.
+    /// The token with this secret is unknown here, but the leader or the primary datacenter may know it. Fetch it and
+    /// repeat the call.
     UnknownToken(String),
 }
 

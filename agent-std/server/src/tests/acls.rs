@@ -309,3 +309,40 @@ async fn a_reset_file_allows_another_bootstrap() {
     assert!(ask(&rpc, "ACL.BootstrapTokens", "", json!({})).await["SecretID"].is_string());
     assert!(!file.exists());
 }
+
+#[tokio::test]
+async fn a_follower_asks_the_leader_before_it_refuses_a_token() {
+    use agent_rpc::authorizer::{Resolver as _, Resource};
+    use agent_store::consensus::ConsensusView;
+
+    let (rpc, leader) = closed().await;
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap();
+    let serving = tokio::spawn(listener::serve(port, leader, RpcLimits::default(), <_>::default()));
+    // It has the first tokens, and receives nothing after them.
+    let (lagging_rpc, lagging) = closed().await;
+    let (_, consensus) = fake_consensus::server();
+    consensus.view.send_replace(ConsensusView { leader: Some(address), ..<_>::default() });
+    let config = fake_consensus::beside(&lagging, lagging.shared.config.tokens.clone());
+    let follower = Server::new(ServerConfig { consensus, acls: lagging.shared.config.acls.clone(), ..config });
+    let node = json!({"Node": "n1", "Address": "10.0.0.1"});
+    ask(&lagging_rpc, "Catalog.Register", MASTER, node).await;
+
+    let rules = r#"node_prefix "" { policy = "read" }"#;
+    let nodes = async |secret: &str| {
+        ask(&Rpc::new(follower.clone()), "Catalog.ListNodes", secret, json!({"AllowStale": true})).await
+    };
+    let first = token(&rpc, "first", rules).await;
+    assert_eq!(nodes(&first).await["Nodes"][0]["Node"], "n1");
+    assert_eq!(nodes(NOBODY).await, "ACL not found");
+    let second = token(&rpc, "second", rules).await;
+    let may = crate::primary_tokens::FetchingResolver(follower.clone()).resolve(&second).await.unwrap();
+    assert_eq!([Resource::Node("n1"), Resource::Operator].map(|resource| may.reads(resource)), [true, false]);
+
+    // The follower may have seen the deletion too when its tables change.
+    let accessor = agent_rpc::authorizer::Tokens::accessor(&follower, &first).unwrap();
+    ask(&rpc, "ACL.TokenDelete", MASTER, json!({"TokenID": accessor})).await;
+    token(&lagging_rpc, "other", "").await;
+    assert_eq!(nodes(&first).await, "ACL not found");
+    serving.abort();
+}
