@@ -7,6 +7,7 @@ pub mod clones;
 pub mod commands;
 pub mod federation;
 pub mod fleet;
+pub mod healing;
 pub mod join;
 pub mod keys;
 pub mod kill;
