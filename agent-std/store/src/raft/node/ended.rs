@@ -23,6 +23,8 @@ const SILENCE: Duration = LEASE.saturating_add(LEASE.checked_div(4).unwrap());
 /// Time between the elections of two servers, so that they do not split the votes. An election takes two round trips and
 /// two writes to a disk.
 const STAGGER: Duration = Duration::from_millis(100);
+/// How long a server waits for the result of an election before it stands again. The votes may have been split.
+const ELECTION_TIME: Duration = Duration::from_millis(400);
 /// How long a report counts. The vote of the restarted server may be needed, and it gives none for up to 2 s.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
@@ -30,6 +32,7 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndedLeader {
     id: u64,
+    /// The last term in which this server has waited for its successor.
     term: u64,
     /// It has said itself that it does not lead. Its messages that arrive later are from before that.
     has_restarted: bool,
@@ -68,24 +71,44 @@ impl<S: StateMachine> Node<S> {
     /// Notes a message of the leader, which may rely on this server for a lease again.
     pub(super) fn note_leader(&mut self) {
         self.last_contact = Some(self.now);
-        let ended = self.ended_leader.filter(|ended| ended.has_restarted);
+        let leader = (self.raw.raft.leader_id, self.raw.raft.term);
+        let ended = self.ended_leader.filter(|ended| ended.has_restarted && (ended.id, ended.term) == leader);
         self.ended_leader = ended.map(|ended| EndedLeader { stands_at: None, ..ended });
+    }
+
+    /// Lets another server that stands for election go first, so that the two do not split the votes. That is likely if
+    /// they have to connect to each other first.
+    pub(super) fn give_way(&mut self, request: &Message) {
+        let Some(EndedLeader { id, stands_at: Some(stands_at), .. }) = self.ended_leader else { return };
+        let raft = &self.raw.raft;
+        if request.term <= raft.term
+            || !raft.raft_log.is_up_to_date(request.index, request.log_term)
+            || self.turn(request.from, id) > self.turn(self.id, id)
+        {
+            return;
+        }
+        let stands_at = Some(stands_at.max(self.now + STAGGER + self.turn(self.id, id)));
+        self.ended_leader = self.ended_leader.map(|ended| EndedLeader { stands_at, ..ended });
+        if raft.state == StateRole::PreCandidate {
+            self.raw.raft.become_follower(self.raw.raft.term, INVALID_ID);
+        }
     }
 
     /// Gives up a leader that has ended, and stands for election, each when its time has come.
     pub(super) fn replace_ended_leader(&mut self) {
+        let Some(mut ended) = self.ended_leader.take() else { return };
         let (raft, now) = (&self.raw.raft, self.now);
-        // As soon as this server votes, its term grows.
-        let is_over = |ended: &mut EndedLeader| {
-            ended.term != raft.term || ![ended.id, INVALID_ID].contains(&raft.leader_id) || now >= ended.until
-        };
-        self.ended_leader.take_if(|ended| !raft.promotable() || is_over(ended));
-        let is_due = self.deadline().is_some_and(|due| now >= due);
-        let Some(ended) = self.ended_leader.as_mut().filter(|_| is_due) else { return };
-        if ended.stands_at.is_none() {
-            let voters = self.servers.iter().filter(|one| one.suffrage == Suffrage::Voter && one.raft_id() != ended.id);
-            let rank = voters.take_while(|one| one.raft_id() != self.id).count();
-            ended.stands_at = Some(now + STAGGER * rank as u32);
+        let is_replaced = raft.leader_id != INVALID_ID && (raft.leader_id, raft.term) != (ended.id, ended.term);
+        if is_replaced || now >= ended.until || !raft.promotable() {
+            return;
+        }
+        if ended.term != raft.term {
+            // An election has begun.
+            (ended.term, ended.has_restarted) = (raft.term, false);
+            ended.stands_at = ended.stands_at.map(|_| now + ELECTION_TIME + self.turn(self.id, ended.id));
+        }
+        if ended.stands_at.is_none() && now >= self.last_contact.unwrap_or_default() + SILENCE {
+            ended.stands_at = Some(now + self.turn(self.id, ended.id));
             // From now on, this server votes for others.
             self.raw.raft.leader_id = INVALID_ID;
             log::info!("raft: the leader's process has ended, and another server can be elected");
@@ -96,6 +119,13 @@ impl<S: StateMachine> Node<S> {
             // The library refuses this only while a change of the servers is not carried out yet.
             let _ = self.raw.campaign();
         }
+        self.ended_leader = Some(ended);
+    }
+
+    /// Returns how long after the first voter a server stands for election as the successor of `leader`.
+    fn turn(&self, server: u64, leader: u64) -> Duration {
+        let voters = self.servers.iter().filter(|one| one.suffrage == Suffrage::Voter && one.raft_id() != leader);
+        STAGGER * voters.take_while(|one| one.raft_id() != server).count() as u32
     }
 
     /// After a start, tells the other voters that this server does not lead, if it may have led its last term.

@@ -52,6 +52,9 @@ impl<S: StateMachine> Node<S> {
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.term == self.raw.raft.term {
             self.note_end(sender, true);
         }
+        if message.get_msg_type() == MessageType::MsgRequestPreVote {
+            self.give_way(&message);
+        }
         self.note_message(&message);
         // The library refuses answers from servers that it does not know. This is not worth a log line.
         let _ = self.raw.step(message);

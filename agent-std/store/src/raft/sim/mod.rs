@@ -261,6 +261,21 @@ fn a_leader_that_was_restarted_at_once_is_replaced_as_soon() {
     }
 }
 
+/// Both followers stand for election before a message of the other arrives.
+#[test]
+fn followers_that_connect_slowly_do_not_wait_for_an_election_timeout() {
+    let time = |seed| {
+        without_leader(seed, |world, leader| {
+            world.stop(leader, false);
+            world.held_until = world.now + 800;
+        })
+    };
+    let mut times: Vec<u64> = (1..=20).map(time).collect();
+    times.sort_unstable();
+    // After split votes, the election timeout would end at least a second later.
+    assert!(times[14] < 1500, "{times:?}");
+}
+
 #[test]
 fn a_port_that_was_closed_for_a_moment_causes_no_election() {
     let mut world = World::new(1, 3);

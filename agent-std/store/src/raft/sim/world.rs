@@ -102,6 +102,8 @@ pub(super) struct World {
     /// The group of each server. Only servers of the same group reach each other.
     pub(super) group: Vec<u64>,
     pub(super) loss: u64,
+    /// No message that is sent from now on arrives before this time, as while servers connect to each other.
+    pub(super) held_until: u64,
     pub(super) clients: Vec<Client>,
     /// Clients begin no new calls.
     pub(super) quiet: bool,
@@ -170,6 +172,7 @@ impl World {
             sent: 0,
             group: vec![0; count as usize],
             loss: 0,
+            held_until: 0,
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             quiet: false,
             numbers: 0,
@@ -324,7 +327,8 @@ impl World {
         for _ in 0..copies {
             let delay = if self.random.one_in(20) { self.random.below(1500) } else { 1 + self.random.below(20) };
             self.sent += 1;
-            self.flying.push(Flying { at: self.now + later + delay, order: self.sent, message: message.clone() });
+            let at = (self.now + later + delay).max(self.held_until);
+            self.flying.push(Flying { at, order: self.sent, message: message.clone() });
         }
     }
 
