@@ -129,6 +129,11 @@ impl Proxy {
         self.cut(apart);
     }
 
+    /// Like [`Proxy::part`], and cuts all gossip connections, so that members cannot probe the other part over TCP.
+    pub fn part_gossip_too(&self, side: &[u8]) {
+        self.cut(|from, to| from == 0 || side.contains(&from) != side.contains(&to));
+    }
+
     /// Cuts only one direction: `host` receives everything, but nothing that it sends arrives. Gossip connections that
     /// it opens are an exception, because the proxy cannot see who has opened them.
     pub fn mute(&self, host: u8) {

@@ -15,8 +15,8 @@ use crate::{
     wait::{self, check},
 };
 
-/// A server and a client are cut off for longer than `reconnect_timeout`, and the others remove the server from their
-/// raft configuration. Afterwards all are members again, and the catalog knows whether the client lives.
+/// A server and a client are cut off for longer than `reconnect_timeout`. Afterwards all are members again, and the
+/// catalog knows whether the client lives.
 ///
 /// # Errors
 ///
@@ -30,7 +30,7 @@ pub fn a_long_partition_ends() -> Result<()> {
     let (first, client) = (&agents[0], &agents[3]);
     let all_alive = || agents.iter().try_for_each(|agent| first.sees(&agent.name, Status::Alive));
     wait::until("all members", SETTLE_TIMEOUT, all_alive)?;
-    proxy.part(&[3, 4]);
+    proxy.part_gossip_too(&[3, 4]);
     wait::until("both parts to forget the other", SETTLE_TIMEOUT, || {
         agents.iter().try_for_each(|agent| {
             let members = agent.http.get("/v1/agent/members")?;
