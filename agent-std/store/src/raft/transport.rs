@@ -293,8 +293,8 @@ async fn write_messages(inner: Arc<Inner>, to: u64, address: SocketAddr, mut mes
         if let Err(error) = result.await {
             log::debug!("connection to {address} failed: {error}");
             let _ = inner.requests.send(Request::Unreachable(to));
-            if was_open {
-                report_end(&inner, to, address).await;
+            if was_open && report_end(&inner, to, address).await {
+                continue;
             }
             sleep(RETRY_INTERVAL).await;
             // The older messages are out of date by now.
@@ -303,22 +303,26 @@ async fn write_messages(inner: Arc<Inner>, to: u64, address: SocketAddr, mut mes
     }
 }
 
-/// Tells the node that a server's process has ended, as long as its port refuses connections.
-async fn report_end(inner: &Inner, to: u64, address: SocketAddr) {
-    let mut open_looks = 0;
+/// Tells the node that a server's process has ended, as long as its port refuses connections. Returns whether the port
+/// has opened again after that. The restarted server should then get its messages at once, to learn who leads.
+async fn report_end(inner: &Inner, to: u64, address: SocketAddr) -> bool {
+    let (mut open_looks, mut has_ended) = (0, false);
     for _ in 0..END_LOOKS {
         match timeout(REFUSAL_TIMEOUT, (inner.connector)(address)).await {
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                has_ended = true;
                 let _ = inner.requests.send(Request::Ended(to));
             }
+            Ok(Ok(_)) if has_ended => return true,
             // It runs, or the network is cut, which proves nothing.
             _ => open_looks += 1,
         }
         if open_looks == OPEN_LOOKS {
-            return;
+            break;
         }
         sleep(END_INTERVAL).await;
     }
+    false
 }
 
 async fn send_snapshot(
