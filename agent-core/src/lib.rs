@@ -109,6 +109,7 @@ pub mod net;
 pub mod pool;
 pub mod rand;
 pub mod rpc;
+mod rpc_error;
 pub mod serf;
 pub mod time;
 pub mod wire;

@@ -19,7 +19,8 @@ use crate::{
     dns::{self, Instance, Kind, Lookup, Outcome, Transport, serve_stale},
     memory::least,
     net::{NOWHERE, SocketAddr},
-    rpc::{ErrorKind, Task},
+    rpc::Task,
+    rpc_error::ErrorKind,
     time::{Duration, Instant},
     wire::rpc::{Instance as Record, Item, Method, mix_texts, request},
 };

@@ -27,7 +27,7 @@ mod lines {
     use crate::{
         health::Health,
         local::{CHECK, Check, CheckType, Key, Local, SPARE, id_key, slot::flag, sync::Call, text},
-        rpc::ErrorKind,
+        rpc_error::ErrorKind,
     };
 
     /// Longest cause in a log line, in bytes. The catalog has the whole output.

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     api::SyncProblem,
     rand::Rng,
-    rpc::ErrorKind,
+    rpc_error::ErrorKind,
     time::{Duration, Instant},
     wire::{
         msgpack::Writer,

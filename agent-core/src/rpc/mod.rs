@@ -7,7 +7,6 @@
 //! boards' channel. On all others, the driver writes the first byte and does TLS. [`crate::wire::rpc`] encodes the calls.
 
 mod calls;
-mod error_kind;
 mod servers;
 mod session;
 #[cfg_attr(not(feature = "channel"), path = "tunnel_disabled.rs")]
@@ -17,7 +16,6 @@ mod tunnel;
 pub(crate) mod fake;
 
 pub(crate) use calls::Task;
-pub(crate) use error_kind::ErrorKind;
 pub use servers::ChannelMode;
 pub(crate) use servers::{Candidate, Servers};
 pub(crate) use session::{ANSWER, Arrival, DIAL, Failure, Session};
