@@ -79,7 +79,14 @@ fn devices_stay_healthy_while_gateways_and_leaders_fail() {
         })
         .unwrap();
     };
-    let before = [written(&gateways[0]).unwrap(), written(&gateways[1]).unwrap()];
+    // The catalog can show a device before its gateway has counted the write.
+    let before = wait::until("the end of the first writes", SETTLE_TIMEOUT, || {
+        let counts = || -> Result<[Value; 2]> { Ok([written(&gateways[0])?, written(&gateways[1])?]) };
+        let first = counts()?;
+        wait::holds("the counts", Duration::from_secs(2), || wait::check(counts()? == first, || format!("{first:?}")))?;
+        Ok(first)
+    })
+    .unwrap();
     stay_healthy(&servers[0], "health while devices sleep");
     assert_eq!(
         [written(&gateways[0]).unwrap(), written(&gateways[1]).unwrap()],
