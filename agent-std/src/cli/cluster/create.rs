@@ -181,8 +181,8 @@ fn explain_changes(context: &mut Context<'_>, cluster: &Cluster, updated: &[Stri
     }
     if !cluster.rivals.is_empty() {
         context.say(&format!(
-            "\nThe servers get bootstrap_expect = 0, so they only join the existing cluster, which may still run on {}. When \
-             those have left, repeat this command on a running server. If they are gone for good or have never run, repeat it \
+            "\nThe servers get bootstrap_expect = 0, so they only join the existing cluster. Former servers may still run on \
+             {}. When those have left and the listed ones have joined, repeat this command on a running server. If they are gone for good or have never run, repeat it \
              with -bootstrap.",
             shared::list(&cluster.rivals)
         ));

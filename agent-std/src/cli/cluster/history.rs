@@ -60,13 +60,31 @@ impl History {
         self.0.iter().flatten().copied().collect()
     }
 
-    /// Returns the servers that could hold the cluster without `listed`, because they are at least half of a set.
+    /// Forgets what the present `voters` show to be over. A larger set may still be on its way: its new servers wait
+    /// with their `bootstrap_expect`.
+    pub fn settle(&mut self, voters: &[IpAddr], listed: &[IpAddr]) {
+        let is_reached = voters.len() == listed.len() && voters.iter().all(|voter| listed.contains(voter));
+        self.0.retain(|servers| !is_reached && servers.len() > voters.len());
+        self.add(voters.iter().copied());
+    }
+
+    /// Returns the servers because of which `listed` must not begin a cluster: those that could hold the cluster without
+    /// them, because they are at least half of a set, and those that could begin a second one together with them.
     pub fn rivals(&self, listed: &[IpAddr]) -> BTreeSet<IpAddr> {
+        // Any servers with the same `bootstrap_expect` begin a cluster together, even if they were never listed together.
+        let same_size = self.0.iter().filter(|servers| servers.len() == listed.len());
+        let founders: BTreeSet<IpAddr> = same_size.flatten().chain(listed).copied().collect();
+        let is_unlisted = |server: &&IpAddr| !listed.contains(server);
         let mut rivals = BTreeSet::new();
         for servers in &self.0 {
-            let others: Vec<IpAddr> = servers.iter().copied().filter(|server| !listed.contains(server)).collect();
+            let others: Vec<&IpAddr> = servers.iter().filter(is_unlisted).collect();
             if 2 * others.len() >= servers.len() {
                 rivals.extend(others);
+            }
+            // While a majority of this set holds the cluster, so many founders are part of it.
+            let bound = (servers.len() / 2 + 1).saturating_sub(servers.difference(&founders).count());
+            if founders.len() >= bound + listed.len() {
+                rivals.extend(founders.iter().filter(is_unlisted));
             }
         }
         rivals
@@ -90,6 +108,20 @@ fn file(folder: &Path, datacenter: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn servers_that_still_wait_to_join_are_not_forgotten() {
+        let hosts = |hosts: &[u8]| hosts.iter().map(|host| IpAddr::from([10, 0, 0, *host])).collect::<Vec<_>>();
+        let (mut history, listed) = (History::default(), hosts(&[1, 2, 4]));
+        history.add(hosts(&[1]));
+        history.add(hosts(&[1, 2, 3]));
+        for (voters, rivals) in [(&[1][..], &[3][..]), (&[1], &[3]), (&[1, 2], &[]), (&[1, 2, 4], &[])] {
+            history.settle(&hosts(voters), &listed);
+            history.add(listed.iter().copied());
+            assert_eq!(Vec::from_iter(history.rivals(&listed)), hosts(rivals), "{voters:?}");
+        }
+        assert_eq!(Vec::from_iter(history.addresses()), listed);
+    }
 
     #[test]
     fn the_first_format_is_read() {

@@ -71,10 +71,12 @@ impl Cluster {
         let mut server_addresses = history.addresses();
         server_addresses.extend(configs.iter().filter(|config| config.is_server()).filter_map(|config| config.address));
         let is_forced = flags::is_on(matches, "bootstrap");
-        if is_forced || voters.is_some() {
+        if is_forced {
             history = History::default();
         }
-        history.add(voters.into_iter().flatten());
+        if let Some(voters) = voters {
+            history.settle(&voters, &servers);
+        }
         history.add(servers.iter().copied());
         server_addresses.extend(history.addresses());
         let rivals = history.rivals(&servers);
