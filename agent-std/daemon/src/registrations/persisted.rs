@@ -30,6 +30,8 @@ use writer::{Change, Writer};
 const FOLDER: &str = "registered";
 /// The first value in every file: the format of the rest. [`format_1`] reads the format before.
 const FORMAT: u8 = 2;
+/// Maximum number of files that an error names.
+const NAMED_FAILURES: usize = 8;
 
 /// The kind of item in a file. Services are sorted before the checks that need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -192,8 +194,7 @@ impl PersistedRegistrations {
     /// disks must not stop other registrations, or gossip.
     ///
     /// # Errors
-    /// An entry could not be written. The service or check is registered, but a restart will not restore it as it is
-    /// now. A file that cannot be removed is only logged.
+    /// A file could not be written or removed. The change is in effect, but a restart will undo it.
     pub fn commit(&mut self) -> impl Future<Output = Result<(), LocalError>> + use<> {
         let (mut changes, mut subjects) = (Vec::new(), Vec::new());
         let staged = std::mem::take(&mut self.staged);
@@ -202,7 +203,7 @@ impl PersistedRegistrations {
                 let path = path(&writer.folder, &key);
                 let bytes =
                     entry.map(|entry| serde_json::to_vec(&(FORMAT, entry)).expect("its maps have texts as keys"));
-                subjects.push((path.clone(), key.1, bytes.is_some()));
+                subjects.push((path.clone(), key.clone(), bytes.is_some()));
                 // Reports are repeated every few seconds, so a sync is not worth its cost.
                 changes.push(Change { path, bytes, is_durable: key.0 != EntryKind::Ttl });
             }
@@ -210,18 +211,20 @@ impl PersistedRegistrations {
         });
         async move {
             let Some(request) = request else { return Ok(()) };
-            let mut result = Ok(());
-            for (number, error) in request.await.map_err(|_| LocalError::Failed("the agent stops".to_owned()))? {
-                let (path, id, is_written) = &subjects[number];
-                let path = path.display();
-                if *is_written {
-                    let text = format!("{path}: {error}; {id:?} is registered, but only until the agent stops");
-                    result = result.and(Err(LocalError::Failed(text)));
-                } else {
-                    log::error!("{path}: {error}; remove it, or a restart brings {id:?} back");
-                }
-            }
-            result
+            let failures = request.await.map_err(|_| LocalError::Failed("the agent stops".to_owned()))?;
+            let mut texts = failures.into_iter().map(|(number, error)| {
+                let (path, (kind, id), is_written) = &subjects[number];
+                let effect = match (is_written, kind) {
+                    (true, EntryKind::Ttl) => format!("the report for {id:?} is only valid until the agent stops"),
+                    (true, _) => format!("{id:?} is registered, but only until the agent stops"),
+                    (false, EntryKind::Ttl) => format!("remove the file, it has an old report for {id:?}"),
+                    (false, _) => format!("{id:?} is deregistered, but a restart brings it back: remove the file"),
+                };
+                format!("{}: {error}; {effect}", path.display())
+            });
+            let mut named: Vec<String> = texts.by_ref().take(NAMED_FAILURES).collect();
+            named.extend(Some(texts.count()).filter(|more| *more > 0).map(|more| format!("{more} more files")));
+            if named.is_empty() { Ok(()) } else { Err(LocalError::Failed(named.join(". "))) }
         }
     }
 

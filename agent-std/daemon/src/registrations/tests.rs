@@ -312,6 +312,27 @@ async fn checks_from_http_wait_while_the_definition_of_their_service_is_invalid(
 }
 
 #[tokio::test]
+async fn a_change_that_a_restart_would_undo_is_an_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let own = config(folder.path(), json!({}));
+    let local = start(&own, &own).await;
+    local.register_check(check(json!({ "name": "job", "ttl": "1h" }))).await.unwrap();
+    let report = |health| local.update_ttl("job".to_owned(), health, String::new());
+    report(Health::Passing).await.unwrap();
+    // Unlike missing rights, a folder in place of a file also stops root.
+    for file in std::fs::read_dir(folder.path().join("registered")).unwrap().collect::<Vec<_>>() {
+        let path = file.unwrap().path();
+        std::fs::remove_file(&path).unwrap();
+        std::fs::create_dir(&path).unwrap();
+    }
+    report(Health::Passing).await.unwrap();
+    let error = report(Health::Critical).await.unwrap_err().to_string();
+    assert!(error.contains("the report for \"job\" is only valid until the agent stops"), "{error}");
+    let error = local.deregister_check("job".to_owned()).await.unwrap_err().to_string();
+    assert!(error.contains("\"job\" is deregistered, but a restart brings it back"), "{error}");
+}
+
+#[tokio::test]
 async fn a_check_that_waits_for_its_service_can_be_deregistered() {
     let folder = tempfile::tempdir().unwrap();
     let good = written(folder.path(), json!([{ "name": "web", "port": 1 }]));
