@@ -94,7 +94,10 @@ impl Check {
         let stream =
             TcpStream::connect(address).await.map_err(|error| format!("dial tcp: {}", io_error_text(&error)))?;
         let Some(Tls { security, name, skip_verify }) = &self.tls else {
-            return talk(stream, Scheme::HTTP, address, service).await.map_err(|error| error.to_string());
+            return talk(stream, Scheme::HTTP, address, service).await.map_err(|error| match error.kind() {
+                io::ErrorKind::ConnectionAborted => format!("{error}. If the server uses TLS, set grpc_use_tls"),
+                _ => error.to_string(),
+            });
         };
         let tls = security.web(name.as_deref(), *skip_verify)?.speaking(b"h2");
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -153,7 +156,7 @@ async fn call(sender: SendRequest<Bytes>, request: Request<()>, service: &str) -
     while let Some(piece) = body.data().await {
         answer.extend_from_slice(&piece.map_err(broken)?);
         if answer.len() > MAX_ANSWER {
-            return Err(io::Error::other("the answer is no answer about health"));
+            return Err(io::Error::other("the answer is too long for a health check"));
         }
     }
     // An answer without a message has its status in the headers.
@@ -163,7 +166,7 @@ async fn call(sender: SendRequest<Bytes>, request: Request<()>, service: &str) -
 
 fn broken(error: h2::Error) -> io::Error {
     match error.is_io() {
-        true => io::Error::other(error),
+        true => io::Error::new(io::ErrorKind::ConnectionAborted, error),
         false if error.is_remote() => io::Error::other(format!("the server refuses the question: {error}")),
         false => io::Error::other(format!("the answer is not HTTP/2: {error}")),
     }
@@ -195,10 +198,10 @@ fn is_serving(answer: &[u8], trailers: &HeaderMap) -> io::Result<bool> {
     match (answer.get(5..), status) {
         (_, Some(code @ 1..)) => {
             let name = STATUSES.get(code).copied().unwrap_or("Unknown");
-            Err(io::Error::other(format!("the server answers with the error {name} instead of a health")))
+            Err(io::Error::other(format!("the server answers with the error {name}")))
         }
         (Some(message), _) => Ok(message == [0x08, 1]),
-        (None, _) => Err(io::Error::other("the server answers without a health")),
+        (None, _) => Err(io::Error::other("the server answers without a message")),
     }
 }
 
@@ -263,8 +266,8 @@ mod tests {
             (&[][..], "5", "the error NotFound"),
             (&[], "12", "the error Unimplemented"),
             (SERVING, "14", "the error Unavailable"),
-            (&[], "0", "without a health"),
-            (&[0; MAX_ANSWER + 1], "0", "no answer about health"),
+            (&[], "0", "without a message"),
+            (&[0; MAX_ANSWER + 1], "0", "too long"),
         ] {
             let why = asked(body, status).await.unwrap_err();
             assert!(why.contains(wanted), "{wanted}: {why}");
