@@ -109,6 +109,11 @@ pub async fn run(
         let event = tokio::select! {
             () = leader.server.consensus().leadership_change(&seen) => None,
             () = wake => None,
+            () = leader.server.shared.restored.notified() => {
+                // After an error, the regular passes do this.
+                let _ = leader.mark_absent_boards(&(leader.members)()).await;
+                None
+            }
             event = news.recv(), if news_is_open => { news_is_open = event.is_some(); event }
         };
         if let Some(MemberNews::Changed(member)) = &event

@@ -114,6 +114,8 @@ pub(super) struct Shared {
     pub requests: Arc<Semaphore>,
     /// Limits how many snapshots are saved or restored at the same time.
     pub snapshots: snapshot::SnapshotSlots,
+    /// Tells the leader's task that this server has restored an archive.
+    pub restored: tokio::sync::Notify,
     /// The services to which agents have subscribed.
     pub followed: FollowedServices,
     /// The certificates that this server has signed.
@@ -132,6 +134,7 @@ impl Server {
                 name_conflicts: Mutex::default(),
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
+                restored: tokio::sync::Notify::new(),
                 followed: FollowedServices::default(),
                 signing: Signing::default(),
             }),

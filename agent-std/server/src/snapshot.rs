@@ -226,6 +226,7 @@ impl Server {
         self.store().has_read(&id, count as u64).await;
         self.complete(piece((count, end), true)).await?;
         self.sessions().restart(&self.store().state());
+        self.shared.restored.notify_one();
         if self.acls().is_none() && self.store().state().acl().tokens().next().is_some() {
             log::warn!("restore: the archive has ACLs, but everybody may read and write while acl.enabled is not set");
         }

@@ -40,8 +40,12 @@ impl Leader {
     /// Marks the boards that gossip does not know as critical. Unlike a removal, that is undone as soon as one returns,
     /// so it does not wait until gossip has settled.
     pub(super) async fn mark_dead_boards(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
+        if self.began.elapsed() < REJOIN_TIME { Ok(()) } else { self.mark_absent_boards(members).await }
+    }
+
+    /// The same without the wait for [`REJOIN_TIME`]. After a restore, the catalog may be days old.
+    pub(super) async fn mark_absent_boards(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
         if !self.server.shared.config.keep_dead_boards
-            || self.began.elapsed() < REJOIN_TIME
             || is_cut_off(&self.server.consensus().configuration().0, members)
         {
             return Ok(());

@@ -55,6 +55,17 @@ async fn a_board_that_is_off_during_a_restart_is_critical_until_it_returns() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_on_new_servers_does_not_show_absent_boards_as_passing() {
+    let ((server, _), began) = (server(true), Instant::now());
+    let (task, _tell) = lead(&server, &Arc::default());
+    was_alive(&server, "off", &["board"]).await;
+    server.shared.restored.notify_one();
+    until(|| health(&server, "off").0 == CRITICAL).await;
+    assert!(began.elapsed() < HEALTH_INTERVAL);
+    task.abort();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reaped_board_only_stays_if_it_has_failed_and_the_setting_is_on() {
     for (keeps, status, wanted) in
         [(true, MemberStatus::Failed, CRITICAL), (true, MemberStatus::Left, ""), (false, MemberStatus::Failed, "")]
