@@ -284,6 +284,7 @@ impl LocalAgent for Local {
                 };
                 let end = info.tag(certificate_end::TAG).and_then(certificate_end::trouble);
                 let end = end.into_iter().chain(info.tag(crate::mesh_obstacle::TAG).map(crate::mesh_obstacle::trouble));
+                let end = end.chain(crate::server::trouble::of(&info));
                 let problem = registration::reported_problem(info.tag(registration::TAG));
                 let problem = problem.filter(|_| info.status == MemberStatus::Alive);
                 let all: Vec<String> =
@@ -419,12 +420,15 @@ impl LocalAgent for Local {
                 return Ok(());
             }
             persisted.put(Entry::Ttl(Report::new(id, health, output, ttl)));
-            // The report is valid even if it could not be written to disk.
-            if let Err(error) = commit(persisted).await {
-                // While the disk is full, each report of each check fails.
-                log_seldom!(warn, "{error}");
+            match commit(persisted).await {
+                // If this report is lost, a restart cannot make the check look better than it is.
+                Err(error) if health == Health::Passing => {
+                    // While the disk is full, each report of each check fails.
+                    log_seldom!(warn, "{error}");
+                    Ok(())
+                }
+                result => result,
             }
-            Ok(())
         })
     }
 

@@ -4,6 +4,7 @@ mod bootstrap_expect;
 mod forgotten;
 mod former_node_id;
 mod raft_servers;
+pub(crate) mod trouble;
 
 use std::{
     collections::BTreeMap,
@@ -224,6 +225,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(locate(config.clone(), raft.clone(), members.clone(), servers.clone()));
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), members.clone(), handle.clone()));
+    tasks.spawn(trouble::watch_disk(raft.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));

@@ -85,6 +85,11 @@ pub fn clusters_stay_apart(kind: Program) -> Result<()> {
             };
             wait::check(others.into_iter().all(line), || format!("{} has not named them", servers[own].name))
         })?;
+        wait::until("the split in `status`", START_TIMEOUT, || {
+            let members = servers[0].http.get("/v1/agent/members")?;
+            let is_told = |member: &Value| member["Name"] == servers[own].name && member["Tags"]["split"] == "1";
+            wait::check(list(&members).iter().any(is_told), || format!("the members are {members}"))
+        })?;
     }
     for (server, size) in servers.iter().zip([3, 3, 3, 1, 1]) {
         let peers = server.http.get("/v1/status/peers")?;

@@ -18,7 +18,7 @@ use super::{
 };
 
 /// Minimum free space in bytes. A leader with less refuses new commands.
-const LEAST: u64 = 1 << 20;
+pub(super) const LEAST: u64 = 1 << 20;
 /// Minimum time between two attempts to hand over the leadership. Servers of earlier versions do not say that their disks
 /// are full.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(15);
