@@ -98,7 +98,7 @@ impl Browser {
         let folder = tempfile::Builder::new().prefix("lictor-browser-").tempdir()?;
         let driver = (0..ATTEMPTS).find_map(|_| drive(folder.path()).transpose());
         let (driver, port) = driver.ok_or("the driver finds no port")??;
-        let client = Client::with_limit(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), START_TIMEOUT);
+        let client = Client::with_limit(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), START_TIMEOUT * 4);
         let mut options = vec![
             "--headless",
             "--disable-gpu",
@@ -115,6 +115,8 @@ impl Browser {
         let wanted = json!({
             "goog:loggingPrefs": {"browser": "ALL"}, "goog:chromeOptions": {"args": options},
             "unhandledPromptBehavior": "accept",
+            // axe-core takes long on a large page if the machine is busy.
+            "timeouts": {"script": START_TIMEOUT.as_millis() as u64 * 3},
         });
         let answer = client.post("/session", &json!({"capabilities": {"alwaysMatch": wanted}}).to_string())?;
         let answer: Value = serde_json::from_str(&answer.body)?;

@@ -181,7 +181,8 @@ const PARTS: &[Part] = &[
             ("", ShowsInstead("server-1", FOUND, "10.0.0.2")),
             ("", StartsInstead(ONE, LOOKS)),
             ("", Restarts(CLIENT)),
-            ("", ShowsInstead("server-1", "grep -c 10.0.0.2 looks", "200")),
+            ("", Instead(ONE, "touch restarted")),
+            ("", ShowsInstead("server-1", "sort -u looks | xargs", "10.0.0.2 over")),
         ],
     },
     Part {
@@ -522,9 +523,9 @@ const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
 const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
 const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
 
-/// Asks 200 times for the service.
-const LOOKS: &str =
-    "sh -c 'for n in $(seq 200); do dig +short @127.0.0.1 -p 8600 web.service.consul; sleep 0.02; done > looks'";
+/// Asks for the service until the file `restarted` exists, and then 50 times more.
+const LOOKS: &str = "sh -c 'n=0; while [ $n -lt 50 ]; do dig +short @127.0.0.1 -p 8600 web.service.consul | grep . || \
+                     echo missed; [ -e restarted ] && n=$((n + 1)); sleep 0.02; done > looks; echo over >> looks'";
 
 /// What the package does when it is installed.
 const INSTALL: &str =
