@@ -110,14 +110,16 @@ impl Store {
 
     /// Removes entries up to `index`, which must have been applied.
     pub(super) fn compact(&mut self, index: u64) {
+        let longest = self.entries.len();
         while let Some(first) = self.entries.front()
             && first.index <= index
         {
             self.base = (first.index, first.term);
             self.entries.pop_front();
         }
-        // Otherwise the ring would go on through all of its unused capacity, and touch ever more memory.
-        self.entries.shrink_to_fit();
+        // Otherwise the ring would go on through all of its unused capacity, and touch ever more memory. The
+        // next round needs about as much as this one. If it did not fit, the ring would be copied, and exist twice.
+        self.entries.shrink_to(longest + longest / 8);
     }
 
     pub(super) fn newest_snapshot(&self) -> Option<&Meta> {
