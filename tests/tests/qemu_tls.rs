@@ -250,9 +250,11 @@ fn copy<T>(from: &mut TcpStream, to: &mut TcpStream, saw: impl Fn() -> T) {
     while let Ok(len @ 1..) = from.read(&mut piece) {
         saw();
         if to.write_all(&piece[..len]).is_err() {
-            return;
+            break;
         }
     }
+    // OpenSSL serves one connection at a time, so it must learn that the board has given one up.
+    let _ = to.shutdown(std::net::Shutdown::Both);
 }
 
 /// Least number of questions that the board must answer while it checks the server's part of a handshake. It can
