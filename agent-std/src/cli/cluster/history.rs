@@ -70,10 +70,15 @@ impl History {
 
     /// Returns the servers because of which `listed` must not begin a cluster: those that could hold the cluster without
     /// them, because they are at least half of a set, and those that could begin a second one together with them.
-    pub fn rivals(&self, listed: &[IpAddr]) -> BTreeSet<IpAddr> {
+    /// `former` are all known addresses of servers, also those that only a folder still has.
+    pub fn rivals(&self, listed: &[IpAddr], former: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         // Any servers with the same `bootstrap_expect` begin a cluster together, even if they were never listed together.
         let same_size = self.0.iter().filter(|servers| servers.len() == listed.len());
-        let founders: BTreeSet<IpAddr> = same_size.flatten().chain(listed).copied().collect();
+        let mut founders: BTreeSet<IpAddr> = same_size.flatten().chain(listed).copied().collect();
+        // While the cluster grows, so may a server whose set is forgotten, with an old copy of its config file.
+        if self.0.iter().any(|servers| servers.len() < listed.len()) {
+            founders.extend(former);
+        }
         let is_unlisted = |server: &&IpAddr| !listed.contains(server);
         let mut rivals = BTreeSet::new();
         for servers in &self.0 {
@@ -118,9 +123,16 @@ mod tests {
         for (voters, rivals) in [(&[1][..], &[3][..]), (&[1], &[3]), (&[1, 2], &[]), (&[1, 2, 4], &[])] {
             history.settle(&hosts(voters), &listed);
             history.add(listed.iter().copied());
-            assert_eq!(Vec::from_iter(history.rivals(&listed)), hosts(rivals), "{voters:?}");
+            assert_eq!(Vec::from_iter(history.rivals(&listed, &BTreeSet::new())), hosts(rivals), "{voters:?}");
         }
         assert_eq!(Vec::from_iter(history.addresses()), listed);
+
+        // The third server was listed for a time, but only its folder is left of that.
+        let former = hosts(&[1, 2, 3]).into_iter().collect();
+        assert_eq!(history.rivals(&listed, &former), BTreeSet::new());
+        history.settle(&hosts(&[1]), &hosts(&[1]));
+        history.add(listed.iter().copied());
+        assert_eq!(Vec::from_iter(history.rivals(&listed, &former)), hosts(&[3]));
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Cluster {
         }
         history.add(servers.iter().copied());
         server_addresses.extend(history.addresses());
-        let rivals = history.rivals(&servers);
+        let rivals = history.rivals(&servers, &if is_forced { BTreeSet::new() } else { server_addresses.clone() });
         if is_forced && !rivals.is_empty() {
             return Err(format!(
                 "-bootstrap would begin a second cluster: this one is running, and has the servers {}. Leave the flag out",
