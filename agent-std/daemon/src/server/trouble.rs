@@ -33,9 +33,9 @@ impl Trouble {
 
     fn text(self) -> &'static str {
         match self {
-            Trouble::DiskFull => "the disk of its data_dir is full",
+            Trouble::DiskFull => "the disk of data_dir is full",
             Trouble::Split => {
-                "some servers of this datacenter are not in the cluster that it leads: its log names them"
+                "this datacenter has more than one cluster: the log of each leader names the other servers"
             }
         }
     }
