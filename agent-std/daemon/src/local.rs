@@ -402,6 +402,7 @@ impl LocalAgent for Local {
             let mut persisted = self.shared.persisted.lock().await;
             persisted.take_back(|check| check.id == id);
             self.remove_check(id.clone()).await?;
+            persisted.remove_again((EntryKind::Check, id.clone()));
             self.tidy_only([(EntryKind::Check, id)].into(), &mut persisted).await;
             commit(persisted).await
         })

@@ -185,6 +185,12 @@ impl PersistedRegistrations {
         }
     }
 
+    /// Removes the file of an entry even if the entry is unknown, because an earlier removal may have failed.
+    pub fn remove_again(&mut self, key: Key) {
+        self.known.remove(&key);
+        self.staged.push((key, None));
+    }
+
     /// Removes all entries for which `stays` returns false.
     pub fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
         self.staged.extend(self.known.extract_if(.., |key| !stays(key)).map(|key| (key, None)));

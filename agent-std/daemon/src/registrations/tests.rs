@@ -328,8 +328,10 @@ async fn a_change_that_a_restart_would_undo_is_an_error() {
     report(Health::Passing).await.unwrap();
     let error = report(Health::Critical).await.unwrap_err().to_string();
     assert!(error.contains("the report for \"job\" is only valid until the agent stops"), "{error}");
-    let error = local.deregister_check("job".to_owned()).await.unwrap_err().to_string();
-    assert!(error.contains("\"job\" is deregistered, but a restart brings it back"), "{error}");
+    for _repeated in [false, true] {
+        let error = local.deregister_check("job".to_owned()).await.unwrap_err().to_string();
+        assert!(error.contains("\"job\" is deregistered, but a restart brings it back"), "{error}");
+    }
 }
 
 #[tokio::test]

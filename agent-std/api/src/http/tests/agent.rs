@@ -170,13 +170,13 @@ async fn maintenance() {
         ("/v1/agent/service/maintenance/", 400, "Missing service ID"),
         ("/v1/agent/service/maintenance/zz?enable=true", 404, "No service registered with ID \"zz\""),
         ("/v1/agent/maintenance?enable=true&reason=because", 200, ""),
-        // Without a reason, the check stays as it is.
+        // Without a reason, the check keeps the one that it has.
         ("/v1/agent/maintenance?enable=true", 200, ""),
     ] {
         let answer = bench.put(target, "").await;
         assert_eq!((answer.status, answer.body.as_str()), (status, why));
     }
-    assert_eq!(bench.local.log(), ["check _node_maintenance false because"]);
+    assert_eq!(bench.local.log(), ["check _node_maintenance false because"; 2]);
     bench.put("/v1/agent/service/register", json!({"Name": "web"})).await;
     let answer = bench.get("/v1/agent/health/service/id/web?format=text").await;
     assert_eq!((answer.status, answer.body.as_str()), (503, "maintenance"));

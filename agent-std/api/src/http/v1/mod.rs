@@ -190,14 +190,15 @@ async fn begin_maintenance(
     service_id: &str,
     default: &str,
 ) -> std::result::Result<(), HttpError> {
-    let reason = ask.params.first("reason");
-    if reason.is_empty() && api.local.check(id.to_owned()).await.is_some() {
-        return Ok(());
-    }
+    // A repeated request keeps the reason. It registers the check again, because its file may not have been written.
+    let notes = match ask.params.first("reason") {
+        "" => api.local.check(id.to_owned()).await.map_or_else(|| default.to_owned(), |check| check.notes),
+        reason => reason.to_owned(),
+    };
     let mut check = agent_config::definition::Check {
         id: id.to_owned(),
         name: name.to_owned(),
-        notes: if reason.is_empty() { default.to_owned() } else { reason.to_owned() },
+        notes,
         service_id: service_id.to_owned(),
         is_separate: !service_id.is_empty(),
         token: Default::default(),

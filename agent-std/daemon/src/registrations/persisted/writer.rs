@@ -109,7 +109,13 @@ impl Writer {
 
     /// Makes a change, except for the syncs. Returns the draft of a file that must be durable.
     fn begin(&self, Change { path, bytes, is_durable }: &Change) -> io::Result<Option<Draft>> {
-        let Some(bytes) = bytes else { return fs::remove_file(path).or_else(unless_missing).map(|()| None) };
+        let Some(bytes) = bytes else {
+            // A read-only disk also refuses to remove a file that does not exist.
+            let is_missing = || fs::exists(path).is_ok_and(|exists| !exists);
+            return fs::remove_file(path)
+                .or_else(|error| if is_missing() { Ok(()) } else { Err(error) })
+                .map(|()| None);
+        };
         let write =
             || if *is_durable { Draft::write(path, bytes).map(Some) } else { fs::write(path, bytes).map(|()| None) };
         write().or_else(|error| {
