@@ -107,6 +107,7 @@ fn connect(context: &Context<'_>, matches: &ArgMatches) -> Result<Client, String
 }
 
 fn write(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::needs(matches, "modify-index", "cas")?;
     let [file] = &flags::values(matches, "args")[..] else {
         return Err("Must provide exactly one positional argument to specify the config entry to write".into());
     };
@@ -130,6 +131,7 @@ fn write(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let (kind, name) = (needed(matches, "kind")?, needed(matches, "name")?);
     // Print the agent's answer without decoding it, because a later version may have more fields.
     let shown = connect(context, matches)?
@@ -140,6 +142,7 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let kind = needed(matches, "kind")?;
     let entries: Vec<Value> = connect(context, matches)?
         .get(&format!("/v1/config/{}", url::escape_path(kind)), &[])
@@ -154,6 +157,7 @@ fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn delete(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let (kind, name) = (needed(matches, "kind")?, needed(matches, "name")?);
     connect(context, matches)?
         .delete(&path(kind, name), &[])

@@ -32,6 +32,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 fn run(_: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let paths: Vec<_> = ["config-file", "config-dir"]
         .into_iter()
         .flat_map(|name| flags::values(matches, name))

@@ -135,6 +135,66 @@ pub fn is_on(matches: &ArgMatches, name: &str) -> bool {
     matches.get_one::<bool>(name).copied().unwrap_or(false)
 }
 
+/// Whether the flag `name` is on, or has a value that is not empty. The command need not have this flag.
+pub fn is_given(matches: &ArgMatches, name: &str) -> bool {
+    match matches.try_get_many::<String>(name) {
+        Ok(Some(mut values)) => values.any(|value| !value.is_empty()),
+        _ => matches!(matches.try_get_one::<bool>(name), Ok(Some(true))),
+    }
+}
+
+/// Refuses the flags `names`. `why` continues a sentence that begins with the flag.
+///
+/// # Errors
+/// One of them is given.
+pub fn refuse(matches: &ArgMatches, names: &[&str], why: &str) -> Result<(), String> {
+    names.iter().find(|name| is_given(matches, name)).map_or(Ok(()), |name| Err(format!("-{name} {why}")))
+}
+
+/// Checks a flag that only has an effect together with `other`.
+///
+/// # Errors
+/// `name` is given, and `other` is not.
+pub fn needs(matches: &ArgMatches, name: &str, other: &str) -> Result<(), String> {
+    if is_given(matches, other) { Ok(()) } else { refuse(matches, &[name], &format!("needs -{other}")) }
+}
+
+/// Checks a flag with which `others` have no effect.
+///
+/// # Errors
+/// `name` and one of `others` are given.
+pub fn excludes(matches: &ArgMatches, name: &str, others: &[&str]) -> Result<(), String> {
+    if is_given(matches, name) { refuse(matches, others, &format!("cannot be used with -{name}")) } else { Ok(()) }
+}
+
+/// Warns of each of the flags `names` that is given. This is for harmless flags that Consul accepts.
+pub fn warn_of_unused(context: &mut Context<'_>, matches: &ArgMatches, names: &[&str], when: &str) {
+    for name in names.iter().filter(|name| is_given(matches, name)) {
+        context.complain(&format!("Warning: -{name} has no effect {when}"));
+    }
+}
+
+/// Refuses positional arguments, in a command that changes or checks something. Flags end at the first of them, so
+/// later flags would be lost. The message does not show the arguments, because they may be secrets.
+///
+/// # Errors
+/// There is an argument that is not empty.
+pub fn no_arguments(matches: &ArgMatches) -> Result<(), String> {
+    if is_given(matches, "args") {
+        return Err(
+            "This command takes no arguments, only flags. Write boolean flags as -flag or -flag=false".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// Warns of positional arguments, in a command that only reads and where Consul ignores them.
+pub fn warn_of_arguments(context: &mut Context<'_>, matches: &ArgMatches) {
+    if is_given(matches, "args") {
+        context.complain("Warning: this command takes no arguments. They have no effect, nor have flags after them");
+    }
+}
+
 /// Returns the value of the flag `name`, if it was given.
 pub fn value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
     matches.get_one::<String>(name).map(String::as_str)
@@ -160,4 +220,106 @@ pub fn pairs(matches: &ArgMatches, name: &str) -> Result<Vec<(String, String)>, 
 /// Returns the value of a numeric flag. `goflags` has already converted it to a decimal number.
 pub fn number(matches: &ArgMatches, name: &str) -> Option<u64> {
     value(matches, name).and_then(|digits| digits.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::product::Product;
+
+    use crate::cli::tests::{Ran, run_with};
+
+    /// Runs a command without an agent: nothing listens at port 1.
+    fn run(line: &str) -> Ran {
+        run_with(Product::Lictor, &line.split(' ').collect::<Vec<_>>(), &[("CONSUL_HTTP_ADDR", "127.0.0.1:1")], "")
+    }
+
+    #[test]
+    fn flags_that_would_be_lost_are_refused() {
+        for (line, why) in [
+            ("kv put -modify-index=3 k v", "-modify-index needs -cas"),
+            ("kv put -cas=false -modify-index=3 k v", "-modify-index needs -cas"),
+            ("kv put -cas -modify-index=3 -acquire -session=s k", "-acquire cannot be used with -cas"),
+            ("kv put -acquire -release -session=s k", "-release cannot be used with -acquire"),
+            ("kv put -session=s k", "-session needs -acquire or -release"),
+            ("kv delete -modify-index=3 k", "-modify-index needs -cas"),
+            ("config write -modify-index=0 -", "-modify-index needs -cas"),
+            ("acl policy create -name=a -token-secret", "-token-secret needs -from-token"),
+            ("acl policy delete -id=a -name=b", "-name cannot be used with -id"),
+            ("acl role delete -id=a -name=b", "-name cannot be used with -id"),
+            ("acl token read -self -id=a", "-id cannot be used with -self"),
+            ("acl translate-rules -token-accessor -token-secret a", "-token-secret cannot be used"),
+            ("acl auth-method create -name=a -type=jwt -kubernetes-host=b", "-kubernetes-host is only for"),
+            ("connect proxy -proxy-id=a -sidecar-for=b", "==> -sidecar-for cannot be used with -proxy-id"),
+            ("connect proxy -service=a -upstream=b:1 -service-addr=:2", "==> -service-addr needs -listen"),
+            ("connect proxy -service=a -upstream=b:1 -register-id=2", "==> -register-id needs -register"),
+            ("intention create -file", "-file needs at least one file"),
+            ("keyring -install=a -format=xml", "Unknown format: xml"),
+            ("query -format=xml a", "Unknown format: xml"),
+            ("device policy -gateway -updates=pico-w a", "-updates cannot be used with -gateway"),
+            ("device update -canary=0 -", "-canary must be at least 1"),
+            ("device update -most=0% -", "-most must be more than 0"),
+            ("device update -most=x -", "-most x: a number or per cent are needed"),
+            ("device update -canary=3 -most=2 -", "-canary=3 is more than -most=2"),
+        ] {
+            let ran = run(line);
+            assert!(ran.code == 1 && ran.err.starts_with(why), "{line}: {ran:?}");
+        }
+    }
+
+    #[test]
+    fn commands_that_change_or_check_something_refuse_arguments() {
+        let objects = ["auth-method", "binding-rule", "policy", "role", "token"];
+        let acl = objects.map(|object| ["create", "update", "delete"].map(|verb| format!("acl {object} {verb}")));
+        let others = [
+            "acl bootstrap",
+            "acl token clone",
+            "config delete",
+            "configtest",
+            "connect ca set-config",
+            "keyring -remove=a",
+            "login",
+            "logout",
+            "operator autopilot set-config",
+            "operator raft remove-peer",
+            "tls ca create -days=0",
+            "tls cert create",
+        ];
+        for command in acl.iter().flatten().map(String::as_str).chain(others) {
+            let ran = run(&format!("{command} surplus"));
+            assert!(ran.code == 1 && ran.err.starts_with("This command takes no arguments"), "{command}: {ran:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_harmless_causes_a_warning() {
+        for (line, warning) in [
+            ("version surplus", "this command takes no arguments"),
+            ("acl token list surplus", "this command takes no arguments"),
+            ("acl policy read -id=a -name=b", "-name has no effect with -id"),
+            ("catalog services -node=a -node-meta=b=c", "-node-meta has no effect with -node"),
+            ("keyring -use=a -format=json", "-format has no effect without -list"),
+            ("kv get -keys -detailed a", "-detailed has no effect with -keys"),
+            ("kv get -separator=: a", "-separator has no effect without -keys"),
+            ("lock -try=1s -timeout=2s a true", "-try has no effect with -timeout"),
+        ] {
+            let ran = run(line);
+            assert!(ran.err.starts_with(&format!("Warning: {warning}")), "{line}: {ran:?}");
+        }
+        assert_eq!(run("version surplus").code, 0);
+    }
+
+    #[test]
+    fn a_new_cluster_asks_no_agent() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = format!("-dir={}", folder.path().join("cluster").display());
+        let args = ["cluster", "create", "-server=127.0.0.1", "-http-addr=127.0.0.1:1", &dir];
+        let ran = run_with(Product::Lictor, &args, &[], "");
+        assert!(ran.code == 0 && ran.err.starts_with("Warning: -http-addr has no effect"), "{ran:?}");
+    }
+
+    #[test]
+    fn flags_that_are_off_or_empty_do_not_count() {
+        let ran = run("kv put -acquire=false -session= k v");
+        assert!(ran.err.starts_with("Error! Failed writing data"), "{ran:?}");
+    }
 }

@@ -33,6 +33,7 @@ struct Itself {
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let client = Client::connect(context, matches)?;
     let itself: Itself = client.get("/v1/agent/self", &[]).map_err(|error| format!("Error querying agent: {error}"))?;
     if flags::wants_json(matches)? {

@@ -6,6 +6,7 @@ use clap::ArgMatches;
 use super::{
     CommandKind, Spec,
     context::{Context, Outcome},
+    flags,
 };
 
 pub(super) const SPEC: Spec = Spec {
@@ -17,7 +18,8 @@ pub(super) const SPEC: Spec = Spec {
     ours: false,
 };
 
-fn run(context: &mut Context<'_>, _: &ArgMatches) -> Outcome {
+fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     context.say(&key()?);
     Ok(())
 }

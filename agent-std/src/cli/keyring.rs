@@ -70,6 +70,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if flags::is_on(matches, "local-only") && !changes.is_empty() {
         return Err("Error parsing local-only: -local-only is for lists".into());
     }
+    let is_json = flags::wants_json(matches)?;
+    if changes.is_empty() {
+        flags::warn_of_arguments(context, matches);
+    } else {
+        flags::no_arguments(matches)?;
+        flags::warn_of_unused(context, matches, &["format"], "without -list or -list-primary");
+    }
     let client = Client::connect(context, matches)?;
     let mut query = vec![("relay-factor", relay)];
     if flags::is_on(matches, "local-only") {
@@ -87,7 +94,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         client.ask(method, PATH, &query, body).map_err(failed)?;
         return Ok(());
     }
-    if flags::wants_json(matches)? {
+    if is_json {
         return flags::print_json(context, &client.get::<serde_json::Value>(PATH, &query).map_err(failed)?);
     }
     let says = if primary {

@@ -31,6 +31,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let client = Client::connect(context, matches)?;
     let mut query = vec![("loglevel", flags::value(matches, "log-level").unwrap_or("INFO"))];
     if flags::is_on(matches, "log-json") {

@@ -64,13 +64,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if flags::is_on(matches, "no-ack") {
         query.push(("ack", "false"));
     }
+    let is_json = flags::wants_json(matches)?;
     let client = Client::connect(context, matches)?;
     let path = format!("/v1/agent/query/{}", url::escape_path(name));
     let answer =
         client.put(&path, &query, payload.to_owned()).map_err(|error| format!("Error sending query: {error}"))?;
     let answers: Answers = serde_json::from_slice(&answer).map_err(|error| format!("Error sending query: {error}"))?;
     let said = |payload: &ByteString| String::from_utf8_lossy(&payload.0).into_owned();
-    if flags::wants_json(matches)? {
+    if is_json {
         let responses: BTreeMap<&String, String> =
             answers.responses.iter().map(|(from, payload)| (from, said(payload))).collect();
         let all = json!({ "Acks": answers.acks, "Responses": responses });

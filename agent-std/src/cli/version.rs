@@ -24,6 +24,7 @@ pub(super) const SPEC: Spec = Spec {
 const PROTOCOL: (u8, u8, u8) = (2, 2, 3);
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let (default, min, max) = PROTOCOL;
     match flags::value(matches, "format") {
         None | Some("pretty") => print(context),

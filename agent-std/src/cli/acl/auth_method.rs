@@ -128,7 +128,8 @@ fn apply(context: &mut Context<'_>, matches: &ArgMatches, method: &mut Value) ->
             .map_err(|error| format!("Error parsing JSON configuration file: {}", go_json::sentence(&text, &error)))?;
     }
     if method["Type"] != "kubernetes" {
-        return Ok(());
+        let names = ["kubernetes-host", "kubernetes-ca-cert", "kubernetes-service-account-jwt"];
+        return flags::refuse(matches, &names, "is only for auth methods of the type kubernetes");
     }
     for (flag, field) in [
         ("kubernetes-host", "Host"),
@@ -147,6 +148,7 @@ fn apply(context: &mut Context<'_>, matches: &ArgMatches, method: &mut Value) ->
 }
 
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let needed = |flag| given(matches, flag).ok_or_else(|| Failure::Usage(format!("Missing required '-{flag}' flag")));
     let mut method = json!({ "Type": needed("type")?, "Name": needed("name")? });
@@ -157,6 +159,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let name = given(matches, "name").ok_or("Must specify the -name parameter")?;
     let found = Api::connect(context, matches)?
         .find(&path(ONE, name))
@@ -166,6 +169,7 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or("Cannot update an auth method without specifying the -name parameter")?;
     let api = Api::connect(context, matches)?;
@@ -183,6 +187,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn delete(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let name = given(matches, "name").ok_or("Must specify the -name parameter")?;
     Api::connect(context, matches)?
         .delete(&path(ONE, name))
@@ -192,6 +197,7 @@ fn delete(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let all = Api::connect(context, matches)?
         .list("/v1/acl/auth-methods", &[])
         .map_err(|error| format!("Failed to retrieve the auth method list: {error}"))?;

@@ -114,6 +114,7 @@ fn needed<'a>(matches: &'a ArgMatches, flag: &str) -> Result<&'a str, Failure> {
 }
 
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let mut rule = json!({ "AuthMethod": needed(matches, "method")?, "BindType": "service" });
     needed(matches, "bind-name")?;
@@ -130,6 +131,7 @@ fn find(api: &Api, id: &str, doing: &str) -> Result<Value, String> {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let api = Api::connect(context, matches)?;
     let id = RULE.chosen(&api, matches, "Must specify the -id parameter.")?;
     let rule = find(&api, &id, &format!("Error reading binding rule {id:?}"))?;
@@ -137,6 +139,7 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let api = Api::connect(context, matches)?;
     let id = RULE.chosen(&api, matches, "Cannot update a binding rule without specifying the -id parameter")?;
@@ -152,6 +155,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let method = given(matches, "method").map(|method| ("authmethod", method));
     let all = Api::connect(context, matches)?
         .list(RULE.all, method.as_slice())

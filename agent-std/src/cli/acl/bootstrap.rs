@@ -35,6 +35,7 @@ pub(crate) const SET_AGENT_TOKEN: Spec = leaf(
 );
 
 fn bootstrap(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let token = Api::connect(context, matches)?
         .put("/v1/acl/bootstrap", &json!({}))

@@ -46,6 +46,7 @@ pub(crate) const LOGOUT: Spec = leaf(
 );
 
 fn login(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let needed = |flag| given(matches, flag).ok_or_else(|| format!("Missing required '-{flag}' flag"));
     let (method, sink, file) = (needed("method")?, needed("token-sink-file")?, needed("bearer-token-file")?);
     if given(matches, "type") == Some("oidc") {
@@ -83,6 +84,7 @@ fn write(sink: &Path, secret: &str) -> std::io::Result<()> {
 }
 
 fn logout(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let api = Api::connect(context, matches)?;
     api.post("/v1/acl/logout", &Value::Null).map_err(|error| format!("Error destroying token: {error}"))?;
     Ok(())

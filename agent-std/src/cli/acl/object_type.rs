@@ -7,7 +7,10 @@ use super::{
     given,
     show::text,
 };
-use crate::cli::context::{Context, Outcome};
+use crate::cli::{
+    context::{Context, Outcome},
+    flags,
+};
 
 /// A type of ACL object.
 pub(super) struct ObjectType {
@@ -89,6 +92,8 @@ impl ObjectType {
 
     /// Deletes the object that the flags select.
     pub(super) fn delete(&self, context: &mut Context<'_>, matches: &ArgMatches, missing: &str) -> Outcome {
+        flags::no_arguments(matches)?;
+        flags::excludes(matches, "id", &["name"])?;
         let api = Api::connect(context, matches)?;
         let id = self.chosen(&api, matches, missing)?;
         api.delete(&self.path(&id)).map_err(|error| format!("Error deleting {} {id:?}: {error}", self.word))?;

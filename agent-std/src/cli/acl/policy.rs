@@ -122,6 +122,8 @@ fn written(context: &mut Context<'_>, matches: &ArgMatches) -> Result<Map<String
 }
 
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
+    flags::needs(matches, "token-secret", "from-token")?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
     let api = Api::connect(context, matches)?;
@@ -145,12 +147,17 @@ fn fetch(api: &Api, id: &str) -> Result<Value, String> {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
+    if given(matches, "id").is_some() {
+        flags::warn_of_unused(context, matches, &["name"], "with -id");
+    }
     let api = Api::connect(context, matches)?;
     let policy = fetch(&api, &POLICY.chosen(&api, matches, MISSING)?)?;
     print(context, matches, &policy, |meta| show::policy(&policy, meta))
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let api = Api::connect(context, matches)?;
     let id = POLICY.chosen(&api, matches, MISSING)?;
@@ -171,6 +178,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let api = Api::connect(context, matches)?;
     let all = api.list(POLICY.all, &[]).map_err(|error| format!("Failed to retrieve the policy list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| all.iter().map(|one| show::policy_entry(one, meta)).collect())

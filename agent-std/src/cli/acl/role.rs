@@ -93,6 +93,7 @@ fn choice() -> [Arg; 3] {
 }
 
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
     let api = Api::connect(context, matches)?;
@@ -109,6 +110,10 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
+    if given(matches, "id").is_some() {
+        flags::warn_of_unused(context, matches, &["name"], "with -id");
+    }
     let api = Api::connect(context, matches)?;
     let (how, what, path) = match (given(matches, "id"), given(matches, "name")) {
         (Some(_), _) => {
@@ -124,6 +129,7 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let api = Api::connect(context, matches)?;
     let Some(begin) = given(matches, "id") else {
@@ -150,6 +156,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let api = Api::connect(context, matches)?;
     let all = api.list(ROLE.all, &[]).map_err(|error| format!("Failed to retrieve the role list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| all.iter().map(|one| show::role_entry(one, meta)).collect())

@@ -132,6 +132,7 @@ fn id() -> Arg {
 }
 
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let mut token = json!({
         "Description": flags::value(matches, "description").unwrap_or_default(),
@@ -158,6 +159,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn clone(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let api = Api::connect(context, matches)?;
     let id = TOKEN.chosen(&api, matches, "Cannot clone a token without specifying the -id parameter")?;
@@ -169,6 +171,8 @@ fn clone(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
+    flags::excludes(matches, "self", &["id"])?;
     let api = Api::connect(context, matches)?;
     let token: Value = if flags::is_on(matches, "self") {
         api.read("/v1/acl/token/self", &[]).map_err(|error| format!("Error reading token: {error}"))?
@@ -180,6 +184,7 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let api = Api::connect(context, matches)?;
     let id = TOKEN.chosen(&api, matches, "Cannot update a token without specifying the -id parameter")?;
@@ -201,6 +206,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let api = Api::connect(context, matches)?;
     let all = api.list(TOKEN.all, &[]).map_err(|error| format!("Failed to retrieve the token list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| {

@@ -28,6 +28,7 @@ pub(crate) const SPEC: Spec = leaf(
 );
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::excludes(matches, "token-accessor", &["token-secret"])?;
     let source = match &flags::values(matches, "args")[..] {
         [] => return Err("Error! Missing TRANSLATE argument".into()),
         [one] => one.clone(),

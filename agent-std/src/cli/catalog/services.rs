@@ -54,6 +54,9 @@ struct Instance {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
+    if flags::is_given(matches, "node") {
+        flags::warn_of_unused(context, matches, &["node-meta"], "with -node");
+    }
     let client = Client::connect(context, matches)?;
     let meta = super::node_meta(matches)?;
     let query: Vec<(&str, &str)> = meta.iter().map(|(name, value)| (*name, value.as_str())).collect();

@@ -33,6 +33,10 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
     let should_answer = folder.join(MANAGEMENT).exists() || ["http-addr", "token", "token-file"].iter().any(is_given);
     let variables = ["CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
     let mut running = Running::default();
+    if configs.is_empty() {
+        let when = "for a folder without machines: this creates a new cluster";
+        flags::warn_of_unused(context, matches, &["http-addr", "token", "token-file"], when);
+    }
     if configs.is_empty() || !should_answer && variables.iter().all(|name| context.env(name).is_none()) {
         return running;
     }

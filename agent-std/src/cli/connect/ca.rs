@@ -100,6 +100,7 @@ impl Roots {
 }
 
 fn get(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let configuration: Configuration = Client::connect(context, matches)?
         .get(PATH, &[])
         .map_err(|error| format!("Error querying CA configuration: {error}"))?;
@@ -112,6 +113,7 @@ fn get(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn set(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let client = Client::connect(context, matches)?;
     let file = flags::value(matches, "config-file").filter(|file| !file.is_empty());
     let file = file.ok_or("The -config-file flag is required")?;

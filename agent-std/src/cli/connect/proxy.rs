@@ -97,8 +97,9 @@ fn given<'a>(matches: &'a ArgMatches, flag: &str) -> Option<&'a str> {
     flags::value(matches, flag).filter(|value| !value.is_empty())
 }
 
-/// Returns where the settings come from. Flags take precedence over the environment. The errors are Consul's.
+/// Returns where the settings come from. Flags take precedence over the environment. Most errors are Consul's.
 fn source(context: &Context<'_>, matches: &ArgMatches) -> Result<Source, String> {
+    flags::excludes(matches, "proxy-id", &["sidecar-for"])?;
     let flag = |name| given(matches, name).map(str::to_owned);
     let registered =
         |id: Option<String>, service: Option<String>| id.map(Source::ProxyId).or(service.map(Source::SidecarFor));
@@ -130,6 +131,8 @@ fn source(context: &Context<'_>, matches: &ArgMatches) -> Result<Source, String>
         (None, _) if listeners.is_empty() => return Err("-service needs -upstream or -listen".to_owned()),
         (None, _) => {}
     }
+    flags::needs(matches, "service-addr", "listen")?;
+    flags::needs(matches, "register-id", "register")?;
     let suffix = flag("register-id").map(|suffix| format!("-{suffix}")).unwrap_or_default();
     let register = registers.then(|| format!("{service}-proxy{suffix}"));
     Ok(Source::Flags { service, listeners, register })

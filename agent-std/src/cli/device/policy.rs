@@ -88,6 +88,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if !keys.is_empty() {
             return Err(Failure::Usage("-key is for boards: leave it out with -gateway.".to_owned()));
         }
+        flags::excludes(matches, "gateway", &["updates"])?;
         gateway(context, &node, prefix.unwrap_or_default(), &with_lower_case(&services));
         return Ok(());
     }

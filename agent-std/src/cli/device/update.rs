@@ -118,7 +118,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(text) => text.parse().map_err(|_| format!("-{name} {text}: a number is needed")),
         None => Ok(default),
     };
-    let (canary, tolerate) = (count("canary", 1)?.max(1), count("tolerate", 0)?);
+    let (canary, tolerate) = (count("canary", 1)?, count("tolerate", 0)?);
     let watch = flags::value(matches, "watch").unwrap_or("60s");
     let watch =
         parse_duration(watch).map_err(|_| format!("-watch {watch}: a duration is needed, such as 60s"))?.duration();
@@ -126,6 +126,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err("-watch: a board waits for 10 minutes, so 8m is the most".into());
     }
     let most = flags::value(matches, "most").unwrap_or("10%");
+    check_groups(canary, most)?;
     let wanted: BTreeSet<String> = flags::values(matches, "node").into_iter().collect();
     let bytes = Files::new(context.input).up_to(&path, MOST)?;
     let release = Release::read(&bytes).map_err(|why| format!("Error in {path}: {why}"))?;
@@ -141,7 +142,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             cluster.lock().await?;
             cluster.store_pieces().await.map_err(failed)?;
             let (boards, others) = cluster.plan(&wanted).await.map_err(failed)?;
-            let most = most_at_once(most, boards.len())?.max(canary);
+            let most = most_at_once(most, boards.len())?;
+            if flags::is_given(matches, "most") && most < canary.min(boards.len()) {
+                context.complain(&format!(
+                    "Warning: -most allows only {most} at once, but -canary raises that to {canary}"
+                ));
+            }
+            let most = most.max(canary);
             let rollout = Rollout::new(release.ticket.release(), Limits { canary, most, watch, tolerate }, boards);
             let rollout = cluster.roll_out(context, rollout).await?;
             conclude(context, &cluster, &rollout, others).await
@@ -176,6 +183,16 @@ fn need(seen: &Seen, can_update: bool, release: u32, is_named: bool) -> Result<b
         }
         _ if seen.bad_checks.values().any(|state| *state > 1) => Err("it is not healthy now"),
         _ => Ok(true),
+    }
+}
+
+/// Checks `-canary` and `-most`, as far as that is possible without the number of boards.
+fn check_groups(canary: usize, most: &str) -> Result<(), String> {
+    match most_at_once(most, 100)? {
+        _ if canary == 0 => Err("-canary must be at least 1".to_owned()),
+        0 => Err("-most must be more than 0".to_owned()),
+        count if count < canary && !most.ends_with('%') => Err(format!("-canary={canary} is more than -most={most}")),
+        _ => Ok(()),
     }
 }
 

@@ -52,6 +52,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let args = flags::values(matches, "args");
     let intentions = if flags::is_on(matches, "file") {
+        if args.is_empty() {
+            return Err("-file needs at least one file as an argument".into());
+        }
         let flag = [("allow", allow), ("deny", deny)].into_iter().find_map(|(flag, is_on)| is_on.then_some(flag));
         let read = |file: &String| {
             let mut intention = from_file(context, file)?;

@@ -30,6 +30,7 @@ pub(crate) const SPEC: Spec = Spec {
 };
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::needs(matches, "modify-index", "cas")?;
     let (cas, recurse) = (flags::is_on(matches, "cas"), flags::is_on(matches, "recurse"));
     let key = single(&flags::values(matches, "args"), "Error! Missing KEY argument")?;
     let key = key.strip_prefix('/').unwrap_or(&key);

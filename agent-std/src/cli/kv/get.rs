@@ -51,6 +51,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         [_] => return Err("Error! Missing KEY argument".into()),
         more => return Err(too_many(1, more.len())),
     };
+    if keys {
+        flags::warn_of_unused(context, matches, &["base64", "detailed", "recurse"], "with -keys");
+    } else {
+        flags::warn_of_unused(context, matches, &["separator"], "without -keys");
+    }
     let client = Client::connect(context, matches)?;
     let failed = |error: ClientError| format!("Error querying Consul agent: {error}");
     if keys {

@@ -66,6 +66,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if (acquire || release) && session.is_empty() {
         return Err("Error! Missing -session (required with -acquire and -release)".into());
     }
+    flags::needs(matches, "modify-index", "cas")?;
+    flags::excludes(matches, "cas", &["acquire", "release"])?;
+    flags::excludes(matches, "acquire", &["release"])?;
+    if !acquire && !release {
+        flags::refuse(matches, &["session"], "needs -acquire or -release")?;
+    }
     let flag_number = flags::number(matches, "flags").unwrap_or(0).to_string();
     let index = modify_index.unwrap_or(0).to_string();
     let mut query: Vec<(&str, &str)> = Vec::new();

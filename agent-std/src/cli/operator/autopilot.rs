@@ -72,6 +72,7 @@ const SETTINGS: [(&str, &str); 8] = [
 const PATH: &str = "/v1/operator/autopilot/configuration";
 
 fn get(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let client = Client::new(context, matches).map_err(|error| format!("Error initializing client: {error}"))?;
     let config: Map<String, Value> =
         client.get(PATH, &[]).map_err(|error| format!("Error querying Autopilot configuration: {error}"))?;
@@ -94,6 +95,7 @@ fn line(name: &str, value: &Value) -> String {
 }
 
 fn set(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let client = Client::new(context, matches).map_err(|error| format!("Error initializing client: {error}"))?;
     let mut config: Map<String, Value> =
         client.get(PATH, &[]).map_err(|error| format!("Error querying Autopilot configuration: {error}"))?;

@@ -69,6 +69,7 @@ struct Server {
 const PATH: &str = "/v1/operator/raft/configuration";
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let client = Client::new(context, matches).map_err(|error| format!("Error initializing client: {error}"))?;
     let failed = |error| format!("Error getting peers: Failed to retrieve raft configuration: {error}");
     if flags::wants_json(matches)? {
@@ -91,6 +92,7 @@ fn table(servers: &[Server]) -> String {
 }
 
 fn remove(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
     let given = |name| flags::value(matches, name).filter(|value| !value.is_empty());
     let (name, value) = match (given("address"), given("id")) {
         (None, None) => {

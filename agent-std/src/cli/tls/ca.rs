@@ -53,6 +53,7 @@ pub(crate) const CREATE: Spec = Spec {
 
 /// Creates the authority's files in `folder`.
 pub(in crate::cli) fn create(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
+    flags::no_arguments(matches)?;
     let domain = flags::value(matches, "domain").unwrap_or("consul");
     let mut permitted = flags::values(matches, "additional-name-constraint");
     let is_constrained = flags::is_on(matches, "name-constraint");

@@ -76,6 +76,7 @@ struct Name {
 
 /// Reads the authority's files from `folder`, and writes the new files there.
 pub(in crate::cli) fn create(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Outcome {
+    flags::no_arguments(matches)?;
     let kinds = ["server", "client", "cli"];
     let mut chosen = kinds.into_iter().filter(|kind| flags::is_on(matches, kind));
     let (Some(kind), None) = (chosen.next(), chosen.next()) else {
