@@ -161,7 +161,8 @@ fn update_files(
         }
         if !is_listed(config) {
             context.say(&format!(
-                "==> {} is not listed. To remove that machine, run `{} leave` there, and delete the folder",
+                "==> {} is not listed. To remove that machine, run `{} leave` there if its agent has joined, stop the \
+                 agent for good, delete its config files and its data there, and then delete the folder",
                 folder.join(&config.name).display(),
                 context.product.command()
             ));
@@ -174,8 +175,8 @@ fn update_files(
 fn explain_changes(context: &mut Context<'_>, cluster: &Cluster, updated: &[String]) {
     if !updated.is_empty() {
         context.say(&format!(
-            "\nCopy the new agent.hcl to these machines, and restart them one at a time. With the old file, one that loses its \
-             data may not find the cluster, or begin a second one: {}",
+            "\nCopy the new agent.hcl to these machines, and restart them one at a time, before you start new machines. \
+             With the old file, one that loses its data may not find the cluster, or begin a second one: {}",
             updated.join(", ")
         ));
     }

@@ -4,7 +4,8 @@
 //! that, and so does a restore after all disks were lost. But if servers that are no longer listed could still hold the
 //! cluster, a second one would begin beside it. The listed servers then get `bootstrap_expect = 0`, and only join.
 //!
-//! The file `DATACENTER-servers.txt` has a line of addresses for each set of servers that the cluster may have now.
+//! The file `DATACENTER-servers.txt` has a line of addresses for each set of servers that the cluster may have now. Its
+//! line [`FORMER`] has the other servers that were ever listed, because their machines may still have config files.
 
 use std::{
     collections::BTreeSet,
@@ -17,9 +18,12 @@ use crate::cli::input::credentials;
 
 const HEAD: &str = "# The servers that this cluster may have. With them, `cluster create` prevents a second cluster.\n";
 
-/// Sets of servers, by their addresses.
+/// The beginning of a line that earlier releases take for a comment.
+const FORMER: &str = "# former:";
+
+/// Sets of servers by their addresses, and the servers of the sets that are over.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct History(BTreeSet<BTreeSet<IpAddr>>);
+pub(super) struct History(BTreeSet<BTreeSet<IpAddr>>, BTreeSet<IpAddr>);
 
 impl History {
     /// Reads the file, and adds what the config files say: earlier releases did not write it.
@@ -43,9 +47,14 @@ impl History {
 
     fn parse(text: &str) -> Result<History, String> {
         let mut history = History::default();
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let address = |word: &str| word.parse().map_err(|_| format!("{word:?} is no IP address"));
-            history.add(line.split_whitespace().map(address).collect::<Result<Vec<IpAddr>, _>>()?);
+        let address = |word: &str| word.parse().map_err(|_| format!("{word:?} is no IP address"));
+        let addresses = |line: &str| line.split_whitespace().map(address).collect::<Result<Vec<IpAddr>, _>>();
+        for line in text.lines() {
+            match line.strip_prefix(FORMER) {
+                Some(former) => history.1.extend(addresses(former)?),
+                None if line.starts_with('#') => {}
+                None => history.add(addresses(line)?),
+            }
         }
         Ok(history)
     }
@@ -55,16 +64,18 @@ impl History {
         self.0.extend(Some(servers.into_iter().collect::<BTreeSet<_>>()).filter(|servers| !servers.is_empty()));
     }
 
-    /// Returns all addresses.
+    /// Returns all addresses, also those of former servers.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
-        self.0.iter().flatten().copied().collect()
+        self.0.iter().flatten().chain(&self.1).copied().collect()
     }
 
     /// Forgets what the present `voters` show to be over. A larger set may still be on its way: its new servers wait
     /// with their `bootstrap_expect`.
     pub fn settle(&mut self, voters: &[IpAddr], listed: &[IpAddr]) {
         let is_reached = voters.len() == listed.len() && voters.iter().all(|voter| listed.contains(voter));
-        self.0.retain(|servers| !is_reached && servers.len() > voters.len());
+        let over = self.0.extract_if(.., |servers| is_reached || servers.len() <= voters.len());
+        self.1.extend(over.flatten());
+        self.1.retain(|server| !voters.contains(server));
         self.add(voters.iter().copied());
     }
 
@@ -102,7 +113,11 @@ impl History {
     pub fn write(&self, folder: &Path, datacenter: &str) -> Result<(), String> {
         let line =
             |servers: &BTreeSet<IpAddr>| servers.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ") + "\n";
-        folder::write(&file(folder, datacenter), &(HEAD.to_owned() + &self.0.iter().map(line).collect::<String>()))
+        let former = if self.1.is_empty() { String::new() } else { format!("{FORMER} {}", line(&self.1)) };
+        folder::write(
+            &file(folder, datacenter),
+            &format!("{HEAD}{}{former}", self.0.iter().map(line).collect::<String>()),
+        )
     }
 }
 
@@ -125,10 +140,12 @@ mod tests {
             history.add(listed.iter().copied());
             assert_eq!(Vec::from_iter(history.rivals(&listed, &BTreeSet::new())), hosts(rivals), "{voters:?}");
         }
-        assert_eq!(Vec::from_iter(history.addresses()), listed);
 
-        // The third server was listed for a time, but only its folder is left of that.
-        let former = hosts(&[1, 2, 3]).into_iter().collect();
+        // The third server was listed for a time, and the file remembers that.
+        let folder = tempfile::tempdir().unwrap();
+        history.write(folder.path(), "dc1").unwrap();
+        let former = History::read(folder.path(), "dc1", &[]).unwrap().addresses();
+        assert_eq!(Vec::from_iter(former.clone()), hosts(&[1, 2, 3, 4]));
         assert_eq!(history.rivals(&listed, &former), BTreeSet::new());
         history.settle(&hosts(&[1]), &hosts(&[1]));
         history.add(listed.iter().copied());
@@ -140,7 +157,11 @@ mod tests {
         // Never change this text: users have such files.
         let history = History::parse("# A comment.\n10.0.0.1\n10.0.0.1 10.0.0.2 fd00::3\n").unwrap();
         let [first, second, third] = ["10.0.0.1", "10.0.0.2", "fd00::3"].map(|text| text.parse::<IpAddr>().unwrap());
-        assert_eq!(history, History([[first].into(), [first, second, third].into()].into()));
+        assert_eq!(history, History([[first].into(), [first, second, third].into()].into(), BTreeSet::new()));
+        assert_eq!(
+            History::parse("10.0.0.1\n# former: 10.0.0.2\n"),
+            Ok(History([[first].into()].into(), [second].into()))
+        );
         assert_eq!(History::parse("10.0.0"), Err("\"10.0.0\" is no IP address".to_owned()));
     }
 }
