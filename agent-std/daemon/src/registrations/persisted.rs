@@ -223,8 +223,8 @@ impl PersistedRegistrations {
                 let effect = match (is_written, kind) {
                     (true, EntryKind::Ttl) => format!("the report for {id:?} is only valid until the agent stops"),
                     (true, _) => format!("{id:?} is registered, but only until the agent stops"),
-                    (false, EntryKind::Ttl) => format!("remove the file, it has an old report for {id:?}"),
-                    (false, _) => format!("{id:?} is deregistered, but a restart brings it back: remove the file"),
+                    (false, EntryKind::Ttl) => format!("the file still has an old report for {id:?}"),
+                    (false, _) => format!("{id:?} is deregistered, but a restart brings it back until the agent, which keeps trying, has removed the file"),
                 };
                 format!("{}: {error}; {effect}", path.display())
             });

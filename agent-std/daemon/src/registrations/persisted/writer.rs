@@ -7,6 +7,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use agent_base::{
@@ -17,6 +18,8 @@ use tokio::sync::oneshot;
 
 /// Maximum number of drafts that are open at the same time.
 const DRAFTS: usize = 64;
+/// Time until the removal of a file is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change of one file.
 #[derive(Debug)]
@@ -43,6 +46,10 @@ struct Queue {
     requests: Vec<(Vec<Change>, oneshot::Sender<Failures>)>,
     /// Whether a thread works on the queue.
     is_busy: bool,
+    /// Files that could not be removed. That is tried again until it works, or until they are written again.
+    leftovers: HashSet<PathBuf>,
+    /// Whether a task waits to do so.
+    is_retry_due: bool,
 }
 
 impl Writer {
@@ -74,14 +81,34 @@ impl Writer {
             }
             // Only the last change of each file counts.
             let mut seen = HashSet::new();
-            let all = requests.iter().flat_map(|(changes, _)| changes);
+            let leftovers = std::mem::take(&mut self.queue.lock().unwrap_or_else(PoisonError::into_inner).leftovers);
+            let again: Vec<Change> =
+                leftovers.into_iter().map(|path| Change { path, bytes: None, is_durable: true }).collect();
+            let all = again.iter().chain(requests.iter().flat_map(|(changes, _)| changes));
             let mut last: Vec<&Change> = all.rev().filter(|change| seen.insert(&change.path)).collect();
             last.reverse();
             let errors = self.apply(&last);
+            let left = last.iter().filter(|change| change.bytes.is_none() && errors.contains_key(&change.path));
+            self.retry(left.map(|change| change.path.clone()).collect());
             for (changes, done) in requests {
                 let error = |(number, change): (usize, &Change)| Some((number, errors.get(&change.path)?.clone()));
                 let _ = done.send(changes.iter().enumerate().filter_map(error).collect());
             }
+        }
+    }
+
+    /// Removes these files with the next request, or after [`RETRY_INTERVAL`]. Otherwise a restart would bring back what
+    /// was deregistered.
+    fn retry(&self, leftovers: HashSet<PathBuf>) {
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.leftovers = leftovers;
+        if !queue.leftovers.is_empty() && !std::mem::replace(&mut queue.is_retry_due, true) {
+            let writer = self.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                writer.queue.lock().unwrap_or_else(PoisonError::into_inner).is_retry_due = false;
+                writer.request(Vec::new());
+            });
         }
     }
 
@@ -158,5 +185,22 @@ mod tests {
         assert_eq!(failing.await.unwrap().iter().map(|failure| failure.0).collect::<Vec<_>>(), [1]);
         assert_eq!(fs::read_to_string(writer.folder.join("kept")).unwrap(), "99");
         assert_eq!(fs::read_dir(&writer.folder).unwrap().count(), 2, "only `kept` and `fine`");
+    }
+
+    #[tokio::test]
+    async fn a_removal_that_has_failed_is_tried_again() {
+        let top = tempfile::tempdir().unwrap();
+        let (writer, path) = (Writer::new(top.path().to_owned()), top.path().join("service"));
+        // Even root cannot remove a directory as a file.
+        fs::create_dir(&path).unwrap();
+        let removal = Change { path: path.clone(), bytes: None, is_durable: true };
+        assert_eq!(writer.request(vec![removal]).await.unwrap().len(), 1);
+        fs::remove_dir(&path).and_then(|()| fs::write(&path, "")).unwrap();
+        let removed = async {
+            while path.exists() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(30 * RETRY_INTERVAL, removed).await.unwrap();
     }
 }
