@@ -331,6 +331,16 @@ impl<'m> Agent<'m> {
         &self.pool
     }
 
+    /// See [`Pool::ping`].
+    pub fn ping(&mut self, name: &str) {
+        self.pool.ping(name);
+    }
+
+    /// See [`Pool::suspect`].
+    pub fn suspect(&mut self, now: Instant, name: &str) {
+        self.pool.suspect(now, name);
+    }
+
     /// See [`Pool::hold_keys`].
     pub fn hold_keys(&mut self) {
         self.pool.hold_keys();

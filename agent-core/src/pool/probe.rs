@@ -54,6 +54,29 @@ impl Probe {
 }
 
 impl Pool<'_> {
+    /// Sends one ping to a member, apart from the probes. Its ack causes no event: the caller can see that a datagram
+    /// arrives from the member's address. Does nothing if the member is unknown, is gone, or is this one.
+    pub fn ping(&mut self, name: &str) {
+        if let Some(member) = self.other_member(name) {
+            let seq = self.next_seq();
+            self.send(Packet::Ping { member, seq });
+        }
+    }
+
+    /// Suspects a member as if its probe had failed, and tells it so. It fails unless it refutes that in time. Does
+    /// nothing if the member is unknown, is gone, or is this one.
+    pub fn suspect(&mut self, now: Instant, name: &str) {
+        if let Some(member) = self.other_member(name) {
+            let (incarnation, from) = (self.members.get(member).incarnation, self.config.name);
+            self.on_suspect(now, &Claim { node: name, incarnation, from });
+            self.ping(name);
+        }
+    }
+
+    fn other_member(&self, name: &str) -> Option<MemberId> {
+        self.members.find(name).filter(|&id| id != MemberId::SELF && !self.members.get(id).state.is_gone())
+    }
+
     pub(super) fn probe_deadline(&self, next: &mut Next) {
         self.relays.iter().filter(|slot| slot.used).for_each(|slot| next.at(slot.deadline, Reason::Probe));
         if let Some(round) = &self.probe.round {

@@ -25,6 +25,21 @@ fn members_that_cannot_reach_each_other_stay_alive_through_others() {
 }
 
 #[test]
+fn a_member_that_the_caller_suspects_refutes_that_if_it_is_alive() {
+    let mut world = joined(5, |_, _| {});
+    world.log.clear();
+    world.up[2] = false;
+    for name in ["node-0", "node-1", "node-2", "nobody"] {
+        world.pools[0].suspect(world.now, name);
+        world.settle();
+    }
+    assert_eq!([0, 1].map(|at| world.pools[at].stats().refuted), [0, 1]);
+    world.run(Duration::from_secs(30));
+    let statuses = world.statuses(0);
+    assert_eq!([statuses["node-1"], statuses["node-2"]], [MemberStatus::Alive, MemberStatus::Failed]);
+}
+
+#[test]
 fn a_suspended_agent_accuses_nobody_and_worsens_its_health_score() {
     let mut world = joined(6, |_, _| {});
     world.run(Duration::from_secs(20));
