@@ -225,6 +225,11 @@ impl LocalAgent for Local {
         self.note("reload".into())
     }
 
+    fn test_alerts(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
+        let noted = self.note("test alerts".into());
+        Box::pin(async move { noted.await.map(|()| Vec::new()) })
+    }
+
     fn keyring(&self, request: KeyringRequest) -> BoxFuture<'_, KeyringResponse> {
         let noted = self.note(format!("{request:?}"));
         Box::pin(async move {

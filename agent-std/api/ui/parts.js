@@ -45,8 +45,11 @@ export function worst(checks, instance) {
   return STATUSES[4 - most];
 }
 
-/** How many instances of a service are healthy. @param {string} name its status @param {number} healthy @param {number} all */
-export const health = (name, healthy, all) => status(name, name === 'warning' && healthy === all ? say.warned(all) : say.healthy(healthy, all));
+/** How many instances of a service are healthy. @param {string} name its status @param {number} healthy @param {number} all @param {number} [unknown] */
+export const health = (name, healthy, all, unknown) => status(name, name === 'warning' && healthy === all ? say.warned(all) : say.healthy(healthy, all) + (unknown ? say.unknown(unknown) : ''));
+
+/** The row of a node or service in its list, which has its status. Null if it cannot be read. @param {import('./main.js').View} view @param {'nodes' | 'services'} kind @param {string} name */
+export const listed = (view, kind, name) => view.read(`internal/ui/list/${kind}`, { q: `"${name.split('"')[0].slice(0, NAME)}"`, limit: 5, stale: '1' }).then(({ Rows }) => Rows.find((/** @type {any} */ row) => row.Name === name), () => null);
 
 /** A status as colour, shape and word. @param {string} name @param {any} [text] replaces the word */
 export function status(name, text) {
@@ -54,11 +57,11 @@ export function status(name, text) {
   return h('span', { class: `status ${known}` }, h('span', { 'aria-hidden': 'true' }, SIGNS[known]), ' ', text || titles[name] || name);
 }
 
-/** What is wrong with members. Many can have the same problem, such as certificates that end soon. @param {any[]} members @param {import('./main.js').View} view */
-export function troubles(members, view) {
+/** What is wrong with nodes besides their checks. Many can have the same problem, such as certificates that end soon. @param {any[]} rows @param {import('./main.js').View} view */
+export function troubles(rows, view) {
   /** @type {Map<string, string[]>} */
   const all = new Map();
-  for (const { Name: name, Trouble: text } of members) if (text) all.set(text, [...(all.get(text) ?? []), name]);
+  for (const { Name: name, Findings: texts } of rows) for (const text of texts ?? []) all.set(text, [...(all.get(text) ?? []), name]);
   return [...all].map(([text, names]) => h('p', { class: 'notice', key: `trouble ${text}` }, names.slice(0, NAMES).map((name, at) => [at > 0 && ', ', h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name))]), names.length > NAMES && say.others(names.length - NAMES), ': ', text));
 }
 

@@ -62,6 +62,9 @@ export function tokenField(view) {
  */
 export const unseen = (view) => !view.refused && h('div', { class: 'notice', key: 'unseen' }, h('p', null, token.get() ? say.unseen : say.logIn), tokenField(view));
 
+/** Shown if the token may only read a part of the catalog. */
+export const partial = () => h('p', { class: 'notice', key: 'partial' }, say.partial);
+
 /**
  * What a page without content says. It may only be empty for those who have not logged in.
  * @param {import('./main.js').View} view @param {any} text @param {string} [command] creates something

@@ -150,6 +150,10 @@ export const say = {
   allProblems: 'Show all',
 
   // Checks, services and nodes.
+  partial: 'ACLs hide nodes or services from the token in use, and their problems, too.',
+  noneSeen: 'No problem is known among what can be seen.',
+  cluster: 'cluster',
+  unknown: (/** @type {number} */ count) => `, ${number(count)} unknown`,
   allPass: 'All checks pass.',
   latest: (/** @type {number} */ shown, /** @type {number} */ all) => `The latest ${number(shown)} of ${counted(all, 'problem')}.`,
   healthy: (/** @type {number} */ healthy, /** @type {number} */ all) => `${number(healthy)} of ${number(all)} healthy`,

@@ -16,6 +16,16 @@ pub fn decode_base64(text: impl AsRef<[u8]>) -> Result<Vec<u8>, base64::DecodeEr
     STANDARD.decode(text)
 }
 
+/// Whether a terminal would execute this character, or whether it ends a line or changes the direction of a text.
+pub fn is_unprintable(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Replaces each character that [`is_unprintable`] by a space.
+pub fn one_line(text: &str) -> String {
+    text.replace(is_unprintable, " ")
+}
+
 /// Whether `id` is a UUID.
 pub fn is_uuid(id: &str) -> bool {
     let is_dash = |at: usize| matches!(at, 8 | 13 | 18 | 23);

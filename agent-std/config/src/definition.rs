@@ -9,7 +9,7 @@ mod mesh;
 mod raw_check;
 mod service;
 mod sidecar;
-mod url;
+pub(crate) mod url;
 
 pub use check::{
     Check, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, SCRIPT_TIMEOUT, UnsupportedKind, remote_scripts_off,

@@ -1,6 +1,6 @@
 //! The block `lictor`: settings that Consul does not have. `docs/settings.md` is written from these declarations.
 
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, time::Duration};
 
 use super::secret::Secret;
 use crate::schema::settings;
@@ -27,6 +27,8 @@ settings! {
         /// The [gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members with another label, or
         /// without one, are ignored.
         label: String;
+        /// Makes a server send [alerts](alerts.md). Set it on all servers.
+        notify: Option<Notify> => reload;
         /// Makes the agent [the proxy of all its sidecars](mesh.md#the-agent-as-proxy), so that no process is needed for
         /// each.
         proxies: bool;
@@ -58,6 +60,22 @@ settings! {
     }
 }
 
+settings! {
+    /// `lictor { notify { … } }`
+    pub struct Notify {
+        /// How long a problem must last before it is reported, from `1s` to `24h`.
+        after: Duration = Duration::from_secs(30) => reload;
+        /// A program with its arguments that gets each message on its standard input, instead of `url`.
+        args: Vec<Secret> => reload;
+        /// `json`, `text`, `slack` or `alertmanager`. By default, it [follows the URL](alerts.md#receivers).
+        format: String => reload;
+        /// A URL that the leader calls [every minute](alerts.md#heartbeat). It is a secret.
+        heartbeat_url: Secret => reload;
+        /// The URL that gets each message by POST. It is a secret.
+        url: Secret => reload;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::{fmt::Write as _, fs, path::Path};
@@ -80,6 +98,9 @@ applies, with [these differences](consul-users.md#settings-without-effect).
     fn rows(page: &mut String, keys: &[Key], path: &str) {
         for key in keys {
             let default = key.default.trim_end_matches(".to_owned()");
+            let seconds =
+                default.strip_prefix("Duration::from_secs(").map(|rest| format!("\"{}\"", rest.replace(')', "s")));
+            let default = seconds.as_deref().unwrap_or(default);
             let (value, standard) = match key.shape {
                 Shape::Bool => ("`true` or `false`", "`false`"),
                 Shape::Int => ("number", "–"),

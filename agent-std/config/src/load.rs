@@ -89,6 +89,14 @@ impl Loaded {
 /// # Errors
 /// One message, which is Consul's if Consul has one.
 pub fn read_all(sources: &Sources) -> Result<Loaded, String> {
+    read_noting_file(sources, &mut None)
+}
+
+/// Like [`read_all`]. If the error is about one file, `failed` is that file afterwards.
+///
+/// # Errors
+/// See [`read_all`].
+pub fn read_noting_file(sources: &Sources, failed: &mut Option<String>) -> Result<Loaded, String> {
     let forced = match sources.format.as_deref() {
         None | Some("") => None,
         Some("json") => Some(Format::Json),
@@ -115,7 +123,8 @@ pub fn read_all(sources: &Sources) -> Result<Loaded, String> {
                 }
                 continue;
             };
-            merge(&mut merged, read_one(&shown, &read(&file)?, format, &mut warnings)?);
+            let one = read(&file).and_then(|text| read_one(&shown, &text, format, &mut warnings));
+            merge(&mut merged, one.inspect_err(|_| *failed = Some(shown.clone()))?);
         }
     }
     merge(&mut merged, sources.flags.scalars.clone());

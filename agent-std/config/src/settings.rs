@@ -11,7 +11,7 @@ use agent_base::{config_entry::ConfigEntry, logging, model::AutopilotConfig};
 use agent_core::config::Timing;
 
 use super::{
-    Acl, Broker, DeviceGateway, GivenSettings, Keys, Listen, Ports, Rate, Recursor, RpcLimits, acl,
+    Acl, Broker, DeviceGateway, GivenSettings, Keys, Listen, Notify, Ports, Rate, Recursor, RpcLimits, acl,
     addresses_and_ports,
     connect::{self, Mesh},
     definitions, devices, dns,
@@ -20,6 +20,7 @@ use super::{
     load::{Definitions, Loaded},
     logging::{self as log_settings, level},
     node::{self, AllowedMembers},
+    notify,
     problems::ErrorList,
     retry_join::{self, CloudJoins},
     tls::{self, Tls},
@@ -131,6 +132,8 @@ pub struct Settings {
     pub devices: Option<DeviceGateway>,
     /// The MQTT broker whose devices this agent adds to the catalog (`lictor.devices.mqtt`).
     pub mqtt: Option<Broker>,
+    /// Where this server sends alerts (`lictor.notify`).
+    pub notify: Option<Notify>,
     /// Warnings to show at start.
     pub warnings: Vec<String>,
     /// Which settings were given.
@@ -219,6 +222,7 @@ impl Settings {
             );
         }
         found.verdict()?;
+        let notify = notify::resolve(&keys.lictor, server, &mut warnings)?;
         for check in services.iter_mut().flat_map(|service| &mut service.checks).chain(&mut checks) {
             // A check without a limit of its own has the default here.
             let own = if check.output_max_size == OUTPUT_MAX_SIZE { max_size } else { check.output_max_size };
@@ -275,6 +279,7 @@ impl Settings {
             board_channel,
             devices,
             mqtt,
+            notify,
             warnings,
             given: GivenSettings::of(&all.0),
             keys,

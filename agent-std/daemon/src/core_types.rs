@@ -97,6 +97,7 @@ pub(super) fn member(info: MemberInfo) -> Member {
         delegate_max,
         delegate_cur,
         trouble: String::new(),
+        findings: Vec::new(),
     }
 }
 

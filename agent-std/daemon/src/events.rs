@@ -1,10 +1,6 @@
-//! Stores user events and problems with members, which the API shows.
+//! Stores user events, which the API shows.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-    time::{Duration, Instant},
-};
+use std::sync::{Arc, PoisonError};
 
 use agent_api::http::local::UserEvent;
 use agent_base::{model::ByteString, msgpack};
@@ -17,13 +13,6 @@ use crate::driver::{AgentKind, Handle, Notice};
 
 /// Number of events that `/v1/event/list` returns at most, as in Consul.
 const EVENTS: usize = 256;
-/// Maximum number of members whose problems are stored.
-const MAX_PROBLEMS: usize = 64;
-/// Time for which a problem is stored after its last report.
-const PROBLEM_TTL: Duration = Duration::from_secs(600);
-/// The same time for problems of this agent. They are reported every minute while they last, but nothing reports their
-/// end.
-const OWN_PROBLEM_TTL: Duration = Duration::from_secs(180);
 /// Prefix of the names of serf events that `event fire` sends.
 const EVENT_PREFIX: &str = "consul:event:";
 
@@ -62,33 +51,7 @@ impl EventMessage {
     }
 }
 
-/// Problems of members by the member's name, and until when they are shown.
-#[derive(Debug, Default)]
-pub(super) struct Troubles(BTreeMap<String, (Instant, String)>);
-
-impl Troubles {
-    /// Records a problem of a member, whether it is new or continues.
-    fn begin(&mut self, now: Instant, member: String, text: String, own: &str) {
-        self.0.retain(|_, (until, _)| *until > now);
-        if self.0.len() < MAX_PROBLEMS || self.0.contains_key(&member) {
-            let until = now + if member == own { OWN_PROBLEM_TTL } else { PROBLEM_TTL };
-            self.0.insert(member, (until, text));
-        }
-    }
-
-    /// Removes the problem of a member that has joined, changed or gone, because it may be out of date. A problem that
-    /// persists is reported again.
-    fn end(&mut self, member: &str) {
-        self.0.remove(member);
-    }
-
-    /// Returns the problem of the member, or an empty text if there is none.
-    pub fn of(&self, now: Instant, member: &str) -> String {
-        self.0.get(member).filter(|(until, _)| *until > now).map(|(_, text)| text.clone()).unwrap_or_default()
-    }
-}
-
-/// Stores the latest events and the problems of members. Wakes the requests that wait for a change.
+/// Stores the latest events. Wakes the requests that wait for a change.
 pub(super) async fn listen(handle: Handle<AgentKind>, shared: Arc<Shared>, config: Arc<Settings>) {
     let mut notices = handle.subscribe();
     loop {
@@ -123,17 +86,8 @@ pub(super) async fn listen(handle: Handle<AgentKind>, shared: Arc<Shared>, confi
                     ltime,
                 });
             }
-            Ok(Notice::Trouble { member, text }) => {
-                let mut troubles = shared.troubles.lock().unwrap_or_else(PoisonError::into_inner);
-                troubles.begin(Instant::now(), member, text, &config.node_name);
-                continue;
-            }
-            Ok(Notice::Member(_, member)) => {
-                shared.troubles.lock().unwrap_or_else(PoisonError::into_inner).end(&member.name);
-                continue;
-            }
             Ok(Notice::Local | Notice::Lagged) | Err(RecvError::Lagged(_)) => {}
-            Ok(Notice::Keys) => continue,
+            Ok(Notice::Keys | Notice::Trouble { .. } | Notice::Member(..)) => continue,
             Err(RecvError::Closed) => return,
         }
         shared.changes.send_modify(|change| *change += 1);
@@ -158,36 +112,4 @@ async fn concerns(event: &EventMessage, node: &str, handle: &Handle<AgentKind>) 
         })
     };
     any_service || handle.with(offers).await.unwrap_or(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn problems_are_shown_until_the_member_changes_or_they_expire() {
-        let (now, mut troubles) = (Instant::now(), Troubles::default());
-        for name in ["moved", "deaf", "own"] {
-            troubles.begin(now, name.into(), format!("{name} has trouble"), "own");
-        }
-        assert_eq!(troubles.of(now, "moved"), "moved has trouble");
-        troubles.end("moved");
-        let shown =
-            |after: u64| ["moved", "deaf", "own"].map(|name| troubles.of(now + Duration::from_secs(after), name));
-        assert_eq!(shown(120), ["", "deaf has trouble", "own has trouble"]);
-        assert_eq!(shown(200), ["", "deaf has trouble", ""]);
-        assert_eq!(shown(600), ["", "", ""]);
-    }
-
-    #[test]
-    fn a_problem_that_continues_stays_when_there_are_many() {
-        let (now, mut troubles) = (Instant::now(), Troubles::default());
-        for number in 0..=MAX_PROBLEMS {
-            troubles.begin(now, number.to_string(), "deaf".into(), "own");
-        }
-        let later = now + PROBLEM_TTL / 2;
-        troubles.begin(later, "0".into(), "still deaf".into(), "own");
-        assert_eq!(troubles.of(now + PROBLEM_TTL, "0"), "still deaf");
-        assert_eq!(troubles.of(now, &MAX_PROBLEMS.to_string()), "");
-    }
 }

@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use agent_api::{
@@ -33,21 +33,22 @@ use agent_core::{
     local as core_local,
     pool::{MemberStatus, Pool},
 };
-use agent_listing::registration;
+use agent_listing::tags;
 use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, tls::Security};
-use agent_server::leader::{DENIED_TAG, denied_text};
 use tokio::sync::{Notify, broadcast, watch};
 
 use super::{
-    SettingsReader, certificate_end,
+    SettingsReader,
     checks::last_results::LastResults,
     core_types::{self, checks, member, service},
-    events::{EventMessage, Troubles, listen},
+    events::{EventMessage, listen},
     join,
+    members::Members,
     registrations::{
         self, Configured,
         persisted::{Entry, EntryKind, PersistedRegistrations, Report},
     },
+    tags::Announcement,
     wan::Wan,
 };
 use crate::driver::{AgentKind, CommandFailed, Handle, Scripts};
@@ -85,6 +86,9 @@ pub struct Local {
     pub(super) own: Arc<OwnTokens>,
     /// TLS settings of HTTPS checks: the certificate to present, and the authorities to trust.
     pub(super) security: Security,
+    members: Members,
+    /// The tag that says that a config file cannot be used.
+    bad_config: tokio::sync::Mutex<Announcement>,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -94,7 +98,6 @@ pub(super) struct Shared {
     /// Which services were registered or deregistered. A receiver that lags must read all of them again.
     pub services: broadcast::Sender<ServiceChange>,
     pub events: Mutex<VecDeque<UserEvent>>,
-    pub troubles: Mutex<Troubles>,
     /// Key of the host's job for each check, by the check's ID.
     pub keys: Mutex<HashMap<String, u32>>,
     /// The persisted registrations from the HTTP API. All code that changes registrations must hold this lock.
@@ -140,7 +143,6 @@ impl Local {
             changes: watch::Sender::new(0),
             services: broadcast::Sender::new(SERVICE_CHANGES),
             events: Mutex::default(),
-            troubles: Mutex::default(),
             keys: Mutex::default(),
             persisted: tokio::sync::Mutex::new(PersistedRegistrations::new(&config)),
             wish: Notify::new(),
@@ -160,13 +162,36 @@ impl Local {
         let dns = watch::Sender::new(Arc::new(dns::Settings::new(&config, &config)));
         let current = watch::Sender::new(config.clone());
         let security = Security::default();
-        Local { handle, scripts, rpc, config, read, configured, dns, current, more, wan, own, security, shared }
+        let (members, bad_config) = (Members::default(), Announcement::new(tags::BAD_CONFIG, handle.clone()).into());
+        Local {
+            handle,
+            scripts,
+            rpc,
+            config,
+            read,
+            configured,
+            dns,
+            current,
+            more,
+            wan,
+            own,
+            security,
+            members,
+            bad_config,
+            shared,
+        }
     }
 
     /// Sets the TLS settings of HTTPS checks.
     #[must_use]
     pub fn secured(self, security: Security) -> Self {
         Local { security, ..self }
+    }
+
+    /// Sets the table that knows what this agent has seen of other members.
+    #[must_use]
+    pub(super) fn with_members(self, members: Members) -> Self {
+        Local { members, ..self }
     }
 
     /// Waits until a client asks this agent to leave (`/v1/agent/leave`).
@@ -274,22 +299,10 @@ impl LocalAgent for Local {
                 (true, Some(wan)) => wan.members().await,
                 (true, None) => Vec::new(),
             };
-            let troubles = self.shared.troubles.lock().unwrap_or_else(PoisonError::into_inner);
-            let now = Instant::now();
-            let trouble = |name: &str| if wan { String::new() } else { troubles.of(now, name) };
             let told = |info: MemberInfo| {
-                let first = match (trouble(&info.name), info.tag(DENIED_TAG)) {
-                    (text, Some(names)) if text.is_empty() => denied_text(names),
-                    (text, _) => text,
-                };
-                let end = info.tag(certificate_end::TAG).and_then(certificate_end::trouble);
-                let end = end.into_iter().chain(info.tag(crate::mesh_obstacle::TAG).map(crate::mesh_obstacle::trouble));
-                let end = end.chain(crate::server::trouble::of(&info));
-                let problem = registration::reported_problem(info.tag(registration::TAG));
-                let problem = problem.filter(|_| info.status == MemberStatus::Alive);
-                let all: Vec<String> =
-                    [first].into_iter().filter(|text| !text.is_empty()).chain(problem).chain(end).collect();
-                Member { trouble: all.join("; "), ..member(info) }
+                let findings = if wan { Vec::new() } else { self.members.findings_of(&info) };
+                let texts: Vec<&str> = findings.iter().map(|finding| finding.text.as_str()).collect();
+                Member { trouble: texts.join("; "), findings, ..member(info) }
             };
             all.into_iter().map(told).collect()
         })
@@ -381,7 +394,8 @@ impl LocalAgent for Local {
             let mut touched = self.family(&id).await?;
             // This also deletes the files of checks that wait for a valid definition of the service.
             touched.extend(persisted.take_back(|check| check.service_id == id).iter().map(Entry::key));
-            self.remove_service(id).await?;
+            self.remove_service(id.clone()).await?;
+            persisted.remove_again((EntryKind::Service, id));
             self.tidy_only(touched, &mut persisted).await;
             commit(persisted).await
         })
@@ -535,6 +549,18 @@ impl LocalAgent for Local {
             let fired: Result<agent_base::model::EventFireReply, _> =
                 self.rpc.call("Internal.EventFire", &request).await;
             Ok(fired.map(drop)?)
+        })
+    }
+
+    fn test_alerts(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
+        Box::pin(async move {
+            #[cfg(feature = "server")]
+            if self.config.server {
+                let settings = self.current.borrow().clone();
+                return crate::notify::test(&settings, &self.security).await.map_err(LocalError::Failed);
+            }
+            let node = &self.config.node_name;
+            Err(LocalError::Failed(format!("{node} is a client, and only servers send alerts: run this on a server")))
         })
     }
 

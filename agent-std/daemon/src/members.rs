@@ -4,23 +4,26 @@ use std::{
     collections::{BTreeMap, HashSet},
     net::SocketAddr,
     sync::{Arc, PoisonError, RwLock},
+    time::Instant,
 };
 
 use agent_base::member::MemberInfo;
 use agent_core::pool::{MemberChange, MemberStatus};
+use agent_listing::{Finding, ProblemKind, tags};
 use agent_rpc::ServerInfo;
-use agent_server::leader::{DENIED_TAG, MemberNews};
+use agent_server::leader::MemberNews;
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
 use crate::{
     driver::{AgentKind, Handle, Machine as _, MachineKind, Notice},
-    registrations::denied::has_gateway,
+    troubles::Troubles,
 };
 
 /// A copy of the member table. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Members {
     table: Arc<RwLock<BTreeMap<String, MemberInfo>>>,
+    troubles: Arc<RwLock<Troubles>>,
 }
 
 impl Members {
@@ -37,8 +40,27 @@ impl Members {
 
     /// Returns the members whose gateways for devices the servers refuse.
     pub fn powerless_gateways(&self) -> HashSet<String> {
-        let is_powerless = |member: &&MemberInfo| member.tag(DENIED_TAG).is_some_and(has_gateway);
+        let is_powerless = |member: &&MemberInfo| member.tag(tags::DENIED).is_some_and(tags::is_powerless);
         self.read().values().filter(is_powerless).map(|member| member.name.clone()).collect()
+    }
+
+    /// Returns the number of servers of `datacenter` with this status.
+    pub fn count_servers(&self, datacenter: &str, status: MemberStatus) -> usize {
+        self.read().values().filter(|member| member.status == status && is_server(member, datacenter)).count()
+    }
+
+    /// Returns the findings of all members.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.read().values().flat_map(|member| self.findings_of(member)).collect()
+    }
+
+    /// Returns what this agent has seen of a member, and what the member announces while it is alive.
+    pub fn findings_of(&self, member: &MemberInfo) -> Vec<Finding> {
+        let seen = self.troubles.read().unwrap_or_else(PoisonError::into_inner).of(Instant::now(), &member.name);
+        let seen = (!seen.is_empty()).then(|| Finding::new(ProblemKind::Gossip, &member.name, seen));
+        let announced = member.tags.iter().filter(|_| member.status == MemberStatus::Alive);
+        let announced = tags::findings(&member.name, announced.map(|(tag, value)| (tag.as_str(), value.as_str())));
+        seen.into_iter().chain(announced).collect()
     }
 
     /// Returns the number of live members.
@@ -73,6 +95,7 @@ impl Members {
     }
 
     fn change(&self, change: MemberChange, member: MemberInfo) {
+        self.troubles.write().unwrap_or_else(PoisonError::into_inner).end(&member.name);
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if change == MemberChange::Reaped {
             table.remove(&member.name);
@@ -125,7 +148,7 @@ impl Names {
 pub async fn follow(
     handle: Handle<AgentKind>,
     members: Members,
-    datacenter: String,
+    (own_name, datacenter): (String, String),
     servers: watch::Sender<Vec<ServerInfo>>,
     news: Option<mpsc::Sender<MemberNews>>,
 ) {
@@ -168,7 +191,11 @@ pub async fn follow(
                 let leader = String::from_utf8_lossy(&payload);
                 log::info!(target: names.agent, "New leader elected: payload={leader}");
             }
-            Ok(Notice::User { .. } | Notice::Local | Notice::Keys | Notice::Trouble { .. }) => {}
+            Ok(Notice::Trouble { member, text }) => {
+                let mut troubles = members.troubles.write().unwrap_or_else(PoisonError::into_inner);
+                troubles.begin(Instant::now(), member, text, &own_name);
+            }
+            Ok(Notice::User { .. } | Notice::Local | Notice::Keys) => {}
             Err(RecvError::Closed) => return,
         }
     }

@@ -58,7 +58,8 @@ pub(super) async fn log(config: Arc<Settings>, raft: Raft, members: Members) {
     }
 }
 
-fn found(config: &Settings, raft: &Raft, members: &Members) -> FoundServers {
+/// Returns the servers that this one sees.
+pub(super) fn found(config: &Settings, raft: &Raft, members: &Members) -> FoundServers {
     let alive: Vec<String> = members.servers(&config.datacenter).into_iter().map(|member| member.name).collect();
     let known = raft.servers();
     let voters: Vec<_> = known.iter().filter(|server| server.suffrage == Suffrage::Voter).collect();

@@ -44,6 +44,10 @@ impl Running {
         match *self {}
     }
 
+    pub async fn send_alerts(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>) {
+        match *self {}
+    }
+
     pub fn stats(&self, _: &Settings, _: &mut BTreeMap<String, BTreeMap<String, String>>) {
         match *self {}
     }

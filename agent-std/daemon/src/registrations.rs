@@ -37,7 +37,10 @@ use super::{
     core_types::{HostCheck, with_check, with_service},
     local::{Local, ServiceChange, refused},
 };
-use crate::driver::{HostJob, Script};
+use crate::{
+    InvalidConfig,
+    driver::{HostJob, Script},
+};
 
 pub(crate) mod denied;
 pub(crate) mod first_sync;
@@ -68,7 +71,7 @@ impl Local {
         let mut entries = persisted.load();
         sidecars::aim_checks(&mut entries, &self.config);
         let config = &*self.with_sidecars(&self.config, sidecar_ports::of_entries(&entries)).await;
-        log_invalid_definitions(&config.definitions, "it is left out");
+        let mut invalid = log_invalid_definitions(&config.definitions, "it is left out");
         let services = Settings { checks: Vec::new(), ..config.clone() };
         self.add(&services, &config.definitions, &mut known).await;
         // As in Consul, definitions in the configuration take precedence.
@@ -79,17 +82,26 @@ impl Local {
         let (services, rest) = entries.into_iter().partition(|entry| matches!(entry, Entry::Service(_)));
         self.restore(services).await;
         // The services of these checks may have been registered over HTTP.
-        self.add(config, &config.definitions, &mut known).await;
+        invalid.extend(self.add(config, &config.definitions, &mut known).await);
+        self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
     }
 
     /// Registers what `config` defines, except for items that are `known` with the same definition. If the core refuses
-    /// an item, the log names its file. Afterwards, `known` contains what the core has.
-    pub(super) async fn add(&self, config: &Settings, from: &Definitions, known: &mut Configured) {
-        let refused = |kind: &str, id: &str, file: Option<&str>, error: LocalError| {
-            let file = file.map(|file| format!("{file}: ")).unwrap_or_default();
-            log::error!("{file}{kind} {id:?} is not registered: {error}");
+    /// an item, the log and the result name its file. Afterwards, `known` contains what the core has.
+    pub(super) async fn add(
+        &self,
+        config: &Settings,
+        from: &Definitions,
+        known: &mut Configured,
+    ) -> Vec<InvalidConfig> {
+        let mut invalid = Vec::new();
+        let mut refused = |kind: &str, id: &str, file: Option<&str>, error: LocalError| {
+            let place = file.map(|file| format!("{file}: ")).unwrap_or_default();
+            let text = format!("{place}{kind} {id:?} is not registered: {error}");
+            log::error!("{text}");
+            invalid.push(InvalidConfig { text, file: file.map(str::to_owned) });
         };
         let mut services = config.services.iter().peekable();
         while let Some(service) = services.next() {
@@ -111,6 +123,7 @@ impl Local {
                 }
             }
         }
+        invalid
     }
 
     /// Returns a service from the settings with its token. What the agent has added itself is registered with its own token, like
@@ -389,9 +402,11 @@ fn begin_with(
     Ok(())
 }
 
-/// Logs the invalid definitions in files.
-pub(super) fn log_invalid_definitions(definitions: &Definitions, consequence: &str) {
+/// Logs the invalid definitions in files, and returns them.
+pub(super) fn log_invalid_definitions(definitions: &Definitions, consequence: &str) -> Vec<InvalidConfig> {
     definitions.refused.iter().for_each(|refused| log::error!("{refused}; {consequence}"));
+    let mut file = definitions.first_refused_file.clone();
+    definitions.refused.iter().map(|text| InvalidConfig { text: text.clone(), file: file.take() }).collect()
 }
 
 /// Returns an entry for the service without its checks, and one for each check.

@@ -4,7 +4,8 @@ mod bootstrap_expect;
 mod forgotten;
 mod former_node_id;
 mod raft_servers;
-pub(crate) mod trouble;
+mod roll_call;
+mod trouble;
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +54,7 @@ use super::{
 };
 use crate::{
     driver::{AgentKind, Handle},
-    provider_document,
+    notify, provider_document,
 };
 
 /// Consul's name for a server in the log.
@@ -77,6 +78,7 @@ pub struct Running {
     /// The ACL token for this server's calls to other servers.
     token: watch::Sender<Secret>,
     flaps: Arc<AtomicU32>,
+    alerts: notify::Parts,
     _tasks: JoinSet<()>,
 }
 
@@ -168,7 +170,9 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     };
     let list = members.clone();
     let all: leader::Members = Arc::new(move || list.records());
+    let findings = trouble::findings(config.clone(), raft.clone(), store.clone(), members.clone());
     let server = Server::new(ServerConfig {
+        findings: findings.clone(),
         datacenter: config.datacenter.clone(),
         store,
         consensus: Arc::new(raft.clone()),
@@ -210,6 +214,15 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         // its cluster before it answers the first request. Otherwise, the leader of another cluster could add it there.
         let _ = raft.bootstrap(vec![own.clone()]).await;
     }
+    let alerts = notify::Parts {
+        config: config.clone(),
+        server: server.clone(),
+        raft: raft.clone(),
+        members: members.clone(),
+        findings,
+        handle: handle.clone(),
+        security: security.clone(),
+    };
     let mut tasks = JoinSet::new();
     if server.acls().is_some() {
         tasks.spawn(leader::acl::run(server.clone()));
@@ -225,12 +238,13 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(locate(config.clone(), raft.clone(), members.clone(), servers.clone()));
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), members.clone(), handle.clone()));
-    tasks.spawn(trouble::watch_disk(raft.clone(), handle.clone()));
+    tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
+    tasks.spawn(trouble::announce(raft.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));
     tasks.spawn(announce_leader(raft.clone(), handle, server.clone()));
-    Ok(Running { server, raft, own_id: node_id.to_owned(), token, flaps, _tasks: tasks })
+    Ok(Running { server, raft, own_id: node_id.to_owned(), token, flaps, alerts, _tasks: tasks })
 }
 
 /// Returns the function that accesses the gossip keys of both pools.
@@ -293,6 +307,11 @@ impl Running {
     /// Sets the ACL token for this server's calls to other servers.
     pub(super) fn use_token(&self, token: Secret) {
         self.token.send_replace(token);
+    }
+
+    /// Sends alerts whenever `settings` ask for them. It never ends by itself.
+    pub async fn send_alerts(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>) {
+        notify::run(self.alerts.clone(), settings).await;
     }
 
     /// Leaves the cluster of servers. The server first gives up leadership, and is then removed from the configuration.

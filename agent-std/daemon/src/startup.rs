@@ -6,6 +6,7 @@ use agent_api::dns;
 use agent_base::{logging, product::Product};
 use agent_config::Settings;
 use agent_core::config::ConfigError;
+use agent_listing::tags;
 use agent_rpc::{Client, Pool, Router, Rpc, ServerInfo, tls::Security};
 use agent_server::leader::MemberNews;
 use tokio::{
@@ -25,6 +26,7 @@ use super::{
     server::Running,
     stats::more_stats,
     systemd,
+    tags::Announcement,
     wan::{self, Wan},
 };
 use crate::driver::{AgentKind, Handle, Host, Scripts, Sockets};
@@ -117,13 +119,20 @@ impl Startup {
         let (lan, lan_core) = lan::start(config, node_id, self.seed, lan, host, tasks).await?;
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
         if let Some(obstacle) = config.mesh.obstacle {
-            super::mesh_obstacle::announce(lan.clone(), obstacle).await;
+            // These settings only change with a restart.
+            Announcement::new(tags::MESH_OFF, lan.clone()).set(obstacle.key()).await;
         }
         let members = Members::default();
         let (servers_out, servers) = watch::channel(Vec::<ServerInfo>::new());
         let (news_out, news) = mpsc::channel(NEWS);
         let news_out = config.server.then_some(news_out);
-        tasks.spawn(members::follow(lan.clone(), members.clone(), config.datacenter.clone(), servers_out, news_out));
+        tasks.spawn(members::follow(
+            lan.clone(),
+            members.clone(),
+            (config.node_name.clone(), config.datacenter.clone()),
+            servers_out,
+            news_out,
+        ));
         let router = Router::new(&config.datacenter);
         if config.retry_max > 0 && !config.retry_join.is_empty() {
             tasks.spawn(join::watch_seeds(lan.clone(), config.retry_max, give_up.clone()));
@@ -199,7 +208,7 @@ impl Startup {
         let stats = more_stats(config, calls.running.clone(), gossip.servers.clone(), self.devices.clone());
         let (lan, wan) = (gossip.lan.clone(), gossip.wan.clone());
         let local = Local::new(lan, wan, scripts, calls.rpc.clone(), config.clone(), read, stats);
-        let local = Arc::new(local.secured(security.clone()));
+        let local = Arc::new(local.secured(security.clone()).with_members(gossip.members.clone()));
         local.keep_output(config).await.map_err(|error| StartError::Setting(error.to_string()))?;
         if calls.running.is_none() {
             let certificate = Certificate {
@@ -222,6 +231,7 @@ impl Startup {
         tasks.spawn(self.security.clone().follow(local.settings()));
         if let Some(running) = &calls.running {
             tasks.spawn(super::tokens::pass_to_server(local.own.clone(), running.clone()));
+            tasks.spawn(running.clone().send_alerts(local.settings()));
         }
         tasks.spawn(recursors::follow(local.clone()));
         if self.config.devices.is_some() {
@@ -252,7 +262,11 @@ impl Startup {
             is_powerless: local.shared.is_powerless.clone(),
         };
         match config.mqtt.clone() {
-            Some(broker) => tasks.spawn(agent_devices::read_broker(parts.clone(), broker, self.security.clone())),
+            Some(broker) => {
+                let (is_lost, changes) = watch::channel(false);
+                tasks.spawn(announce_broker(changes, gossip.lan.clone()));
+                tasks.spawn(agent_devices::read_broker(parts.clone(), broker, self.security.clone(), is_lost))
+            }
             None => tasks.spawn(agent_devices::watch_abandoned(parts.clone())),
         };
         let Some(socket) = socket else { return };
@@ -297,5 +311,14 @@ async fn rebalance(client: Arc<Client>) {
     loop {
         tokio::time::sleep(REBALANCE_INTERVAL).await;
         client.rebalance().await;
+    }
+}
+
+/// Tells the other members while the gateway cannot connect to its MQTT broker.
+async fn announce_broker(mut is_lost: watch::Receiver<bool>, handle: Handle<AgentKind>) {
+    let mut tag = Announcement::new(tags::NO_BROKER, handle);
+    while is_lost.changed().await.is_ok() {
+        let is_lost = *is_lost.borrow_and_update();
+        tag.set_if(is_lost).await;
     }
 }

@@ -15,7 +15,7 @@ fn config(settings: &Value) -> Settings {
 }
 
 async fn start(settings: &Value) -> Result<u8, StartError> {
-    serve(Arc::new(config(settings)), Arc::new(|| Err("not read".to_owned())), Product::Consul).await
+    serve(Arc::new(config(settings)), Arc::new(|| Err("not read".to_owned().into())), Product::Consul).await
 }
 
 #[tokio::test]
@@ -35,6 +35,6 @@ async fn settings_that_the_core_refuses_end_the_start() {
     let mut config = config(&json!({ "node_name": "n", "server": false, "ports": { "http": -1, "dns": -1 } }));
     // Other members cannot reach an agent at port 0.
     config.ports.serf_lan = Some(0);
-    let refused = serve(Arc::new(config), Arc::new(|| Err("not read".to_owned())), Product::Consul).await;
+    let refused = serve(Arc::new(config), Arc::new(|| Err("not read".to_owned().into())), Product::Consul).await;
     assert!(matches!(refused, Err(StartError::Core(ConfigError::Advertise))), "{refused:?}");
 }

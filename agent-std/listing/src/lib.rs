@@ -1,4 +1,10 @@
-//! Lists of nodes and services for the web UI and for `status`: searched, sorted, and one page at a time.
+//! The one model of health and problems. `status`, `services list`, `device list`, the web UI and alerts all use it.
+//!
+//! ```text
+//! nodes of the catalog ─┬─> Health ─┬─> items with their statuses ─> lists: searched, sorted, one page at a time
+//! gossip tags, raft ─> findings     └─> symptoms ─┬─> problems, by cause ─> overview
+//!                                                 └─> alerts
+//! ```
 //!
 //! Lictor's servers create a list from their store, and copy only the rows of one page. All checks of 10,000 nodes
 //! would take 11 MiB. Consul's servers cannot create such lists. In their clusters, the agent that serves the web UI
@@ -7,6 +13,7 @@
 mod day;
 pub mod device;
 mod expected_servers;
+mod findings;
 mod leader;
 mod map;
 mod overview;
@@ -14,15 +21,25 @@ mod problems;
 pub mod registration;
 mod rows;
 mod search;
+mod symptoms;
+pub mod tags;
+#[cfg(test)]
+mod tests;
 
 pub use agent_base::listed::{CheckView, NodeView};
 pub use day::Day;
 pub use expected_servers::{ExpectedServers, ServerName};
+pub use findings::{Finding, Health};
 pub use leader::Leader;
-pub use overview::{CHANGES, Overview};
-pub use problems::{Problem, ProblemKind};
-pub use rows::{Counts, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
+pub use overview::{CHANGES, Overview, add_findings};
+pub use problems::Problem;
+pub use rows::{Counts, Item, ListingKind, ListingQuery, MAINTENANCE, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
+pub use symptoms::{Absence, ProblemKind, Symptom};
+
+/// The version of the model in a server's pages. An agent creates pages itself if the server's version is lower, because
+/// such a page would hide problems.
+pub const MODEL: u64 = 1;
 
 /// The name by which a request for a list asks for the overview instead.
 pub const OVERVIEW: &str = "overview";

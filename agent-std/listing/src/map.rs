@@ -113,7 +113,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::{
-        super::rows::{ListingKind, items},
+        super::{Health, ListingKind},
         *,
     };
 
@@ -125,7 +125,7 @@ mod tests {
 
     fn map(nodes: &[NodeInfo], by: &str) -> Value {
         let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
-        serde_json::to_value(Map::new(&items(ListingKind::Nodes, &views), by)).unwrap()
+        serde_json::to_value(Map::new(&Health::new(&views, Vec::new(), false).items(ListingKind::Nodes), by)).unwrap()
     }
 
     #[test]

@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 
 use agent_base::{
-    listed::{CheckView, NodeView},
+    listed::CheckView,
     model::{CheckTransition, ListingRequest},
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Day, MOST_ROWS,
+    Day, Finding, Health, MOST_ROWS,
     map::Map,
     problems::{Problem, problems},
-    rows::{Counts, ListingKind, Since, count, items, severity},
+    rows::{Counts, ListingKind, Since, count, severity},
 };
 
 /// Number of problems in the overview, unless the request asks for more.
@@ -31,14 +31,17 @@ pub struct Overview<'a> {
     pub services: Counts,
     pub boards: Counts,
     #[serde(default)]
-    devices: Counts,
+    pub devices: Counts,
     #[serde(default)]
     checks: Counts,
-    /// The most severe problems come first, and among equal ones the latest.
+    /// The most severe problems come first, and among equal ones those that take a service down, and the latest.
     #[serde(borrow)]
     pub problems: Vec<Problem<'a>>,
     /// Number of all problems, also of those that are left out.
     pub problem_count: usize,
+    /// Whether ACLs have hidden nodes or services, which may have problems, too.
+    #[serde(default)]
+    pub hidden: bool,
     /// The newest change comes first. `None` if the servers keep no history.
     #[serde(skip_deserializing)]
     changes: Option<Vec<CheckTransition>>,
@@ -54,26 +57,27 @@ pub struct Overview<'a> {
 
 impl<'a> Overview<'a> {
     /// Creates the overview without dates. [`Overview::date`] adds them.
-    pub fn new(nodes: &'a [NodeView<'a>], asked: &ListingRequest) -> Self {
+    pub fn new(health: &'a Health<'a>, asked: &ListingRequest) -> Self {
         let most = if asked.limit == 0 { PROBLEMS } else { asked.limit.min(MOST_ROWS) } as usize;
-        let all = items(ListingKind::Nodes, nodes);
+        let all = health.items(ListingKind::Nodes);
         let mut checks = Counts::default();
         all.iter().for_each(|node| checks.join(node.counts));
-        let services = items(ListingKind::Services, nodes);
-        let mut problems = problems(nodes, &services);
+        let services = health.items(ListingKind::Services);
+        let mut problems = problems(health, &services);
         let problem_count = problems.len();
         // The index of a check also grows if only its output changes, so it does not show when the status changed. It
         // is only used to select the checks whose history is read.
-        problems.sort_by_key(|problem| Reverse((severity(problem.status), problem.newest)));
+        problems.sort_by_key(|problem| Reverse((severity(problem.status), problem.down > 0, problem.newest)));
         problems.truncate(DATED.max(most));
         Overview {
             nodes: count(&all),
             services: count(&services),
-            boards: count(&items(ListingKind::Boards, nodes)),
-            devices: count(&items(ListingKind::Devices, nodes)),
+            boards: count(&health.items(ListingKind::Boards)),
+            devices: count(&health.items(ListingKind::Devices)),
             checks,
             problems,
             problem_count,
+            hidden: health.is_partial,
             changes: None,
             map: asked.by.as_ref().map(|by| Map::new(&all, by)),
             day: None,
@@ -97,8 +101,27 @@ impl<'a> Overview<'a> {
             let first = dates.min().unwrap_or_default();
             (problem.since, problem.registered) = (first.unix_millis, first.registered);
         }
-        self.problems.sort_by_key(|problem| Reverse((severity(problem.status), problem.since)));
+        // Findings come first, because they often cause the failures of checks.
+        self.problems.sort_by_key(|it| Reverse((severity(it.status), it.dated.is_empty(), it.down > 0, it.since)));
         self.problems.truncate(self.most);
         self.changes = changes;
     }
+}
+
+/// Adds findings to an overview in JSON, unless it has a problem with the same text.
+///
+/// # Errors
+/// The text is no JSON.
+pub fn add_findings(overview: &str, mut findings: Vec<Finding>) -> serde_json::Result<String> {
+    let mut overview: serde_json::Value = serde_json::from_str(overview)?;
+    let Some(listed) = overview["Problems"].as_array_mut() else { return Ok(overview.to_string()) };
+    findings.retain(|finding| listed.iter().all(|problem| problem["Output"] != finding.text));
+    let health = Health::new(&[], findings, false);
+    let more = problems(&health, &[]);
+    for problem in &more {
+        listed.push(serde_json::to_value(problem)?);
+    }
+    listed.sort_by_key(|problem| Reverse(severity(problem["Status"].as_str().unwrap_or_default())));
+    overview["ProblemCount"] = (overview["ProblemCount"].as_u64().unwrap_or(0) + more.len() as u64).into();
+    Ok(overview.to_string())
 }

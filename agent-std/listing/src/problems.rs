@@ -1,21 +1,20 @@
-//! Problems: failing checks, grouped by their cause. A node that has failed is one problem, however many of its
-//! services that affects, and so is a check that fails for several instances of a service, or for several services with
-//! the same output.
+//! Problems: [symptoms](crate::Symptom) grouped by their cause. A node that has failed is one problem, however many of
+//! its services that affects. Checks are only joined if they have the same status and the same output.
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
 };
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{CRITICAL, NODE_MAINTENANCE, SERF_HEALTH, WARNING, is_maintenance, is_zero},
+    model::is_zero,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    registration::problem_check,
-    rows::{Item, MAINTENANCE, has_failed, is_maintained, severity},
+    Health, ProblemKind, Symptom,
+    rows::{Item, checks_of},
 };
 
 /// Maximum number of nodes, and of services, that a problem names.
@@ -25,19 +24,28 @@ const DATED: usize = 10;
 /// Longer outputs of checks are cut to this many bytes. The web UI shows even less.
 const OUTPUT: usize = 1024;
 
-/// What is wrong. The fields of a kind are equal for all checks of one problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause<'a> {
-    /// The other members do not reach this node.
-    Failed { node: &'a str },
-    /// Nodes cannot register, and this is the reason.
-    Registration { output: &'a str },
-    /// This node, or instances of this service, are in maintenance.
-    Maintenance { node: &'a str, service: &'a str },
-    /// A check has this status. `service` is empty for checks of nodes.
-    Check { service: &'a str, name: &'a str, status: &'a str },
-    /// Checks of several services have this status and this output.
-    Output { status: &'a str, output: &'a str },
+/// What all symptoms of one problem have in common. The other fields are empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Cause<'a> {
+    kind: ProblemKind,
+    status: &'a str,
+    output: &'a str,
+    node: &'a str,
+    service: &'a str,
+    name: &'a str,
+}
+
+impl<'a> Cause<'a> {
+    fn of(symptom: &Symptom<'a>) -> Self {
+        let Symptom { kind, status, node, service, name, output, .. } = *symptom;
+        let cause = Cause { kind, status, output, ..Cause::default() };
+        match kind {
+            ProblemKind::Failed | ProblemKind::Maintenance if service.is_empty() => Cause { node, ..cause },
+            // Checks of different services that say the same, such as `disk 91 % full`.
+            ProblemKind::Check if !service.is_empty() && !output.trim().is_empty() => cause,
+            _ => Cause { service, name, ..cause },
+        }
+    }
 }
 
 /// A service that a problem affects.
@@ -49,32 +57,16 @@ struct Affected<'a> {
     name: &'a str,
 }
 
-/// The kinds of causes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ProblemKind {
-    /// The other members do not reach a node.
-    Failed,
-    /// Nodes cannot register.
-    Registration,
-    /// A node or a service is in maintenance.
-    Maintenance,
-    /// A check fails. A kind that only later versions know is read as this one.
-    #[default]
-    #[serde(other)]
-    Check,
-}
-
-/// Failing checks with one cause.
+/// Symptoms with one cause.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Problem<'a> {
     pub kind: ProblemKind,
-    /// A check of a service is only `critical` if the service has no healthy instance.
+    /// The status of its checks or findings. A service with other healthy instances is only degraded by a critical one.
     pub status: &'a str,
-    /// Name of the check. Empty for other kinds.
+    /// Name of its checks, or the title of a finding. Empty if the names differ, and for failures and maintenance.
     pub name: &'a str,
-    /// Output of the check that has changed last, or the reason of a maintenance.
+    /// Output of its checks, the text of a finding, or the reason of a maintenance.
     pub output: &'a str,
     /// Type of the check, if it has no output: `ttl`, `http`, …
     #[serde(rename = "Type", skip_serializing_if = "str::is_empty")]
@@ -92,7 +84,7 @@ pub struct Problem<'a> {
     services: Vec<Affected<'a>>,
     pub service_count: usize,
     /// Number of affected services without any healthy instance.
-    down: usize,
+    pub(crate) down: usize,
     /// When it began in Unix milliseconds, or 0 if that is unknown.
     pub since: u64,
     /// Whether it exists since its check was registered.
@@ -105,143 +97,68 @@ pub struct Problem<'a> {
     pub dated: Vec<CheckView<'a>>,
 }
 
-/// The checks of one cause, while they are collected.
-#[derive(Default)]
-struct Group<'a> {
-    checks: Vec<CheckView<'a>>,
-    nodes: Vec<&'a str>,
-    services: BTreeSet<&'a str>,
+/// Returns all problems. `services` are all services, sorted by name.
+pub fn problems<'a>(health: &'a Health<'a>, services: &[Item<'a>]) -> Vec<Problem<'a>> {
+    let mut groups: BTreeMap<Cause<'a>, Vec<Symptom<'a>>> = BTreeMap::new();
+    for symptom in health.symptoms() {
+        groups.entry(Cause::of(&symptom)).or_default().push(symptom);
+    }
+    let nodes = health.nodes.iter().filter(|_| !groups.is_empty()).map(|node| (node.name, node)).collect();
+    groups.into_iter().map(|(cause, symptoms)| problem(cause, &symptoms, &nodes, services)).collect()
 }
 
-/// Returns all problems of these nodes. `services` are all services, sorted by name.
-pub fn problems<'a>(nodes: &'a [NodeView<'a>], services: &[Item<'a>]) -> Vec<Problem<'a>> {
-    let mut groups: BTreeMap<Cause<'a>, Group<'a>> = BTreeMap::new();
-    for node in nodes {
-        if node.checks.iter().all(|check| severity(check.status()) == 0) {
-            continue;
-        }
-        let mut add = |cause: Cause<'a>, check: CheckView<'a>| {
-            let group = groups.entry(cause).or_default();
-            group.checks.push(check);
-            if group.nodes.last() != Some(&node.name) {
-                group.nodes.push(node.name);
-            }
-            match check.service_name() {
-                "" => group.services.extend(node.services.iter().map(|service| service.name())),
-                service => drop(group.services.insert(service)),
-            }
-        };
-        let find =
-            |id: &str| node.checks.iter().copied().find(|check| check.id() == id && severity(check.status()) > 0);
-        // These causes explain all other failing checks of the node.
-        if let Some(check) = find(SERF_HEALTH).filter(|_| has_failed(node)) {
-            add(Cause::Failed { node: node.name }, check);
-            continue;
-        }
-        // A maintenance does not explain this, because the node could not even end it.
-        if let Some(check) = problem_check(node) {
-            add(Cause::Registration { output: check.output() }, check);
-        }
-        if let Some(check) = find(NODE_MAINTENANCE) {
-            add(Cause::Maintenance { node: node.name, service: "" }, check);
-            continue;
-        }
-        for check in
-            node.checks.iter().copied().filter(|check| severity(check.status()) > 0 && check.id() != SERF_HEALTH)
-        {
-            let service = check.service_name();
-            if is_maintenance(check.id()) {
-                add(Cause::Maintenance { node: "", service }, check);
-            } else if !is_maintained(node, check.service_id()) {
-                let name = if check.name().is_empty() { check.id() } else { check.name() };
-                add(Cause::Check { service, name, status: check.status() }, check);
-            }
-        }
+/// Returns the names of the services that a symptom affects.
+fn affected<'a>(symptom: &Symptom<'a>, nodes: &HashMap<&str, &'a NodeView<'a>>) -> Vec<&'a str> {
+    if !symptom.service.is_empty() {
+        return vec![symptom.service];
     }
-    join_equal_outputs(groups).into_iter().filter_map(|(cause, group)| problem(cause, group, services)).collect()
-}
-
-/// Joins the failing checks of different services that say the same, such as `disk 91 % full`.
-fn join_equal_outputs<'a>(groups: BTreeMap<Cause<'a>, Group<'a>>) -> Vec<(Cause<'a>, Group<'a>)> {
-    let mut joined: BTreeMap<(&str, &str), Vec<(Cause<'a>, Group<'a>)>> = BTreeMap::new();
-    let mut all = Vec::new();
-    for (cause, group) in groups {
-        let said = group.checks.iter().max_by_key(|check| check.modify_index()).map_or("", |check| check.output());
-        match cause {
-            Cause::Check { service, status, .. } if !service.is_empty() && !said.trim().is_empty() => {
-                joined.entry((status, said)).or_default().push((cause, group));
-            }
-            _ => all.push((cause, group)),
-        }
-    }
-    for ((status, output), mut groups) in joined {
-        if groups.len() == 1 {
-            all.append(&mut groups);
-            continue;
-        }
-        let mut whole = Group::default();
-        for (_, group) in groups {
-            whole.checks.extend(group.checks);
-            whole.nodes.extend(group.nodes);
-            whole.services.extend(group.services);
-        }
-        whole.nodes.sort_unstable();
-        whole.nodes.dedup();
-        all.push((Cause::Output { status, output }, whole));
-    }
-    all
-}
-
-fn problem<'a>(cause: Cause<'a>, group: Group<'a>, services: &[Item<'a>]) -> Option<Problem<'a>> {
-    let Group { mut checks, nodes, services: names } = group;
-    checks.sort_by_key(|check| Reverse(check.modify_index()));
-    let latest = *checks.first()?;
-    let affected = names.into_iter().filter_map(|name| {
-        let item = &services[services.binary_search_by_key(&name, |item| item.name).ok()?];
-        Some(Affected { healthy: item.healthy, instances: item.instances.len(), name })
+    let Some(node) = nodes.get(symptom.node) else { return Vec::new() };
+    let services = node.services.iter().filter(|service| {
+        symptom.finding.is_none_or(|finding| finding.outdates(**service, checks_of(node, **service)))
     });
-    let mut affected: Vec<Affected<'a>> = affected.collect();
+    services.map(|service| service.name()).collect()
+}
+
+fn problem<'a>(
+    cause: Cause<'a>,
+    symptoms: &[Symptom<'a>],
+    nodes: &HashMap<&str, &'a NodeView<'a>>,
+    services: &[Item<'a>],
+) -> Problem<'a> {
+    let Cause { kind, status, output, .. } = cause;
+    let mut checks: Vec<CheckView<'a>> = symptoms.iter().filter_map(|symptom| symptom.check).collect();
+    checks.sort_by_key(|check| Reverse(check.modify_index()));
+    let names: BTreeSet<&str> = symptoms.iter().flat_map(|symptom| affected(symptom, nodes)).collect();
+    let items = names.into_iter().filter_map(|name| services.binary_search_by_key(&name, |item| item.name).ok());
+    let items: Vec<&Item<'a>> = items.map(|at| &services[at]).collect();
+    let affected =
+        |item: &&Item<'a>| Affected { healthy: item.healthy, instances: item.instances.len(), name: item.name };
+    let mut affected: Vec<Affected<'a>> = items.iter().map(affected).collect();
     affected.sort_unstable();
-    let down = affected.iter().filter(|service| service.healthy == 0).count();
-    let (kind, name, service_name, status) = match cause {
-        Cause::Failed { .. } => (ProblemKind::Failed, "", "", CRITICAL),
-        Cause::Registration { .. } => (ProblemKind::Registration, "", "", WARNING),
-        Cause::Maintenance { service, .. } => (ProblemKind::Maintenance, "", service, MAINTENANCE),
-        Cause::Check { service, name, status } => {
-            let is_worst = severity(status) == severity(CRITICAL) && (down > 0 || service.is_empty());
-            (ProblemKind::Check, name, service, if is_worst { CRITICAL } else { WARNING })
-        }
-        Cause::Output { status, .. } => {
-            let is_worst = severity(status) == severity(CRITICAL) && down > 0;
-            // The checks of one service may have different names, and so may those of several services.
-            let name = latest.name();
-            let name = if checks.iter().all(|check| check.name() == name) { name } else { "" };
-            let service = if let [only] = affected[..] { only.name } else { "" };
-            (ProblemKind::Check, name, service, if is_worst { CRITICAL } else { WARNING })
-        }
+    let places: BTreeSet<&str> = symptoms.iter().map(|symptom| symptom.node).filter(|node| !node.is_empty()).collect();
+    let common = |field: fn(&Symptom<'a>) -> &'a str| {
+        let first = symptoms.first().map_or("", field);
+        if symptoms.iter().all(|symptom| field(symptom) == first) { first } else { "" }
     };
-    let output = match cause {
-        Cause::Failed { .. } => "",
-        Cause::Maintenance { .. } => latest.notes(),
-        Cause::Check { .. } => latest.output(),
-        Cause::Registration { output } | Cause::Output { output, .. } => output,
-    };
-    Some(Problem {
+    let has_name = !matches!(kind, ProblemKind::Failed | ProblemKind::Maintenance | ProblemKind::Registration);
+    let silent = checks.first().filter(|_| kind == ProblemKind::Check && output.is_empty());
+    Problem {
         kind,
         status,
-        name,
+        name: if has_name { common(|symptom| symptom.name) } else { "" },
         output: &output[..output.floor_char_boundary(OUTPUT)],
-        check_type: if kind == ProblemKind::Check && output.is_empty() { latest.kind() } else { "" },
-        service_name,
-        node_count: nodes.len(),
-        nodes: nodes.into_iter().take(NAMED).collect(),
+        check_type: silent.map_or("", |check| check.kind()),
+        service_name: common(|symptom| symptom.service),
+        node_count: places.len(),
+        nodes: places.into_iter().take(NAMED).collect(),
         checks: checks.len(),
         service_count: affected.len(),
         services: affected.into_iter().take(NAMED).collect(),
-        down,
+        down: items.iter().filter(|item| item.healthy + item.unknown == 0).count(),
         since: 0,
         registered: false,
-        newest: latest.modify_index(),
+        // Findings have no index, and are never left out for checks.
+        newest: checks.first().map_or(u64::MAX, |check| check.modify_index()),
         dated: checks.into_iter().take(DATED).collect(),
-    })
+    }
 }

@@ -98,7 +98,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{ListingQuery, Overview, Page};
+    use crate::{Health, ListingQuery, Overview, Page};
 
     #[test]
     fn each_reason_has_its_own_text() {
@@ -139,7 +139,8 @@ mod tests {
             node("old", "board", WARNING, "refused"),
         ];
         let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
-        let overview = serde_json::to_value(Overview::new(&views, &ListingRequest::default())).unwrap();
+        let health = Health::new(&views, Vec::new(), false);
+        let overview = serde_json::to_value(Overview::new(&health, &ListingRequest::default())).unwrap();
         assert_eq!(overview["Boards"], json!({"passing": 0, "warning": 3, "critical": 1}));
         let pick = |rows: &Value, keys: [&str; 3]| -> Value {
             rows.as_array().unwrap().iter().map(|row| json!(keys.map(|key| &row[key]))).collect()
@@ -153,7 +154,7 @@ mod tests {
             ])
         );
         let request = ListingRequest { list: "boards".into(), ..ListingRequest::default() };
-        let page = serde_json::to_value(Page::new(&views, &ListingQuery::new(&request).unwrap())).unwrap();
+        let page = serde_json::to_value(Page::new(&health, &ListingQuery::new(&request).unwrap())).unwrap();
         assert_eq!(
             pick(&page["Rows"], ["Name", "Status", "Problem"]),
             json!([

@@ -19,8 +19,8 @@ use agent_embedded::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    device,
-    registration::{UNREGISTERED, problem_check},
+    Finding, Health, ProblemKind, device,
+    registration::UNREGISTERED,
     search::{Field, Search, Searched},
 };
 use crate::reported;
@@ -188,9 +188,10 @@ fn status_of<'a>(node: &NodeView<'_>, check: CheckView<'a>) -> &'a str {
     }
 }
 
-/// Whether the instance `id` is in maintenance.
+/// Whether the instance `id` is in maintenance, or is the sidecar of one that is. Its alias check fails then.
 pub fn is_maintained(node: &NodeView<'_>, id: &str) -> bool {
-    !id.is_empty() && node.checks.iter().any(|check| check.id().strip_prefix(SERVICE_MAINTENANCE) == Some(id))
+    let is_it = |own: &str| own == id || id.strip_suffix("-sidecar-proxy") == Some(own);
+    !id.is_empty() && node.checks.iter().any(|check| check.id().strip_prefix(SERVICE_MAINTENANCE).is_some_and(is_it))
 }
 
 /// Whether the other members do not reach this node, so that its other checks only have their last status.
@@ -203,11 +204,15 @@ pub struct Item<'a> {
     pub name: &'a str,
     pub instances: Vec<(&'a NodeView<'a>, ServiceView<'a>)>,
     /// The node itself.
-    node: Option<&'a NodeView<'a>>,
+    pub node: Option<&'a NodeView<'a>>,
     /// Number of its checks by status.
     pub counts: Counts,
-    /// Number of instances without a critical check. It is only counted for services.
+    /// Number of instances that are known to have no critical check. It is only counted for services.
     pub healthy: usize,
+    /// Number of instances whose last known state is healthy, but cannot be updated.
+    pub unknown: usize,
+    /// The findings of a node.
+    findings: &'a [Finding],
     /// Number of instances in maintenance. For a node it is 1 if the node itself is.
     maintained: usize,
     /// Whether it is a node that the others do not reach.
@@ -217,23 +222,34 @@ pub struct Item<'a> {
 impl<'a> Item<'a> {
     fn new(name: &'a str, node: Option<&'a NodeView<'a>>) -> Self {
         let failed = node.is_some_and(has_failed);
-        Item { name, instances: Vec::new(), node, counts: Counts::default(), healthy: 0, maintained: 0, failed }
+        let (instances, counts) = (Vec::new(), Counts::default());
+        Item { name, instances, node, counts, healthy: 0, unknown: 0, findings: &[], maintained: 0, failed }
     }
 
     /// Returns the status as users see it. A service is only critical if none of its instances is healthy.
     pub fn status(&self) -> &'static str {
-        let worst = self.counts.worst();
+        let mut counts = self.counts;
+        // What one agent has seen in gossip is a problem, but other agents would not give the node the same status.
+        let shared = self.findings.iter().filter(|finding| finding.kind != ProblemKind::Gossip);
+        shared.for_each(|finding| counts.add(finding.status));
+        let worst = counts.worst();
         if self.node.is_some() {
             return if self.maintained > 0 && !self.failed { MAINTENANCE } else { worst };
         }
         if self.healthy == self.instances.len() {
             return worst;
         }
-        match self.healthy {
+        match self.healthy + self.unknown {
             0 if self.maintained == self.instances.len() => MAINTENANCE,
             0 => CRITICAL,
             _ => WARNING,
         }
+    }
+
+    /// Why the node cannot register. `None` if it can, or has failed.
+    pub fn registration_problem(&self) -> Option<&'a str> {
+        let found = self.findings.iter().find(|finding| finding.kind == ProblemKind::Registration && !self.failed);
+        found.map(|finding| finding.text.as_str())
     }
 
     /// The order of a list by status: the worst first, and among equal ones those with the fewest healthy instances.
@@ -275,7 +291,7 @@ impl<'a> Item<'a> {
 }
 
 /// Returns the checks that count for an instance: its own and those of its node.
-fn checks_of<'a>(node: &'a NodeView<'a>, service: ServiceView<'a>) -> impl Iterator<Item = CheckView<'a>> {
+pub fn checks_of<'a>(node: &'a NodeView<'a>, service: ServiceView<'a>) -> impl Iterator<Item = CheckView<'a>> {
     node.checks.iter().copied().filter(move |check| ["", service.id()].contains(&check.service_id()))
 }
 
@@ -314,20 +330,30 @@ impl Searched for Item<'_> {
     }
 }
 
-/// Returns all nodes or all services, sorted by name.
-pub fn items<'a>(kind: ListingKind, nodes: &'a [NodeView<'a>]) -> Vec<Item<'a>> {
+impl Health<'_> {
+    /// Returns the rows of a list, sorted by name.
+    pub fn items(&self, kind: ListingKind) -> Vec<Item<'_>> {
+        items(kind, self)
+    }
+}
+
+fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
+    let nodes = health.nodes;
     if kind != ListingKind::Services {
         let has = |node: &NodeView<'_>, key| node.meta.is_some_and(|meta| meta.contains_key(key));
         let is_listed = |node: &&NodeView<'_>| match kind {
-            // A board that has just joined is not listed yet, because it would count as healthy.
+            // A board that has just joined is not listed yet, because it would count as healthy. Consul's servers do
+            // not mark it.
             ListingKind::Boards => {
-                has(node, BOARD) || (has(node, UNREGISTERED) && (has_failed(node) || problem_check(node).is_some()))
+                let is_marked = has(node, UNREGISTERED);
+                let is_refused = |it: &Finding| it.kind == ProblemKind::Registration && (is_marked || it.is_board);
+                has(node, BOARD) || (is_marked && has_failed(node)) || health.of(node.name).iter().any(is_refused)
             }
             ListingKind::Devices => has(node, device::DEVICE),
             ListingKind::Nodes | ListingKind::Services => true,
         };
         let items = nodes.iter().filter(is_listed).map(|node| {
-            let mut item = Item::new(node.name, Some(node));
+            let mut item = Item { findings: health.of(node.name), ..Item::new(node.name, Some(node)) };
             node.checks.iter().for_each(|check| item.counts.add(status_of(node, *check)));
             item.maintained = node.checks.iter().any(|check| check.id() == NODE_MAINTENANCE).into();
             item.instances = node.services.iter().map(|service| (node, *service)).collect();
@@ -343,7 +369,11 @@ pub fn items<'a>(kind: ListingKind, nodes: &'a [NodeView<'a>]) -> Vec<Item<'a>> 
         item.instances.push((node, service));
         let mut counts = Counts::default();
         checks_of(node, service).for_each(|check| counts.add(status_of(node, check)));
-        item.healthy += usize::from(counts.is_healthy());
+        // The leader registers the service of a server, and needs no token for it.
+        let is_outdated = service.name() != "consul"
+            && health.of(node.name).iter().any(|finding| finding.outdates(service, checks_of(node, service)));
+        item.healthy += usize::from(counts.is_healthy() && !is_outdated);
+        item.unknown += usize::from(counts.is_healthy() && is_outdated);
         item.maintained += usize::from(counts.maintenance > 0);
         item.counts.join(counts);
     }
@@ -385,6 +415,9 @@ struct Row<'a> {
     /// Why the node cannot register, and what to do.
     #[serde(skip_serializing_if = "str::is_empty")]
     problem: &'a str,
+    /// What is wrong with a node besides its checks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<&'a str>,
     #[serde(flatten)]
     more: More<'a>,
     #[serde(skip)]
@@ -420,6 +453,8 @@ enum More<'a> {
     Service {
         instances: usize,
         healthy: usize,
+        #[serde(skip_serializing_if = "is_zero")]
+        unknown: usize,
         nodes: usize,
         tags: Vec<&'a str>,
         tag_count: usize,
@@ -438,6 +473,9 @@ pub struct Page<'a> {
     counts: Counts,
     /// Whether the servers keep a history, so that rows can have dates.
     history: bool,
+    /// Whether ACLs have hidden nodes or services.
+    #[serde(skip_serializing_if = "is_zero")]
+    hidden: bool,
     /// Number of boards by the values of the fields in `GROUPS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<[BTreeMap<String, usize>; 3]>,
@@ -446,9 +484,9 @@ pub struct Page<'a> {
 
 impl<'a> Page<'a> {
     /// Creates the page without dates. [`Page::date`] adds them.
-    pub fn new(nodes: &'a [NodeView<'a>], wish: &ListingQuery<'_>) -> Self {
+    pub fn new(health: &'a Health<'a>, wish: &ListingQuery<'_>) -> Self {
         let kind = wish.kind;
-        let mut items = items(kind, nodes);
+        let mut items = health.items(kind);
         let total = items.len();
         items.retain(|item| wish.search.matches(item));
         let counts = count(&items);
@@ -477,7 +515,7 @@ impl<'a> Page<'a> {
         let matched = items.len();
         let rows = items.into_iter().skip(wish.offset).take(wish.limit);
         let rows = rows.map(|item| item.into_row(kind, wish.leader)).collect();
-        Page { total, matched, counts, history: false, groups, rows }
+        Page { total, matched, counts, history: false, hidden: health.is_partial, groups, rows }
     }
 
     /// Returns the nodes whose history [`Page::date`] needs.
@@ -540,6 +578,7 @@ impl<'a> Item<'a> {
                 More::Service {
                     instances: self.instances.len(),
                     healthy: self.healthy,
+                    unknown: self.unknown,
                     nodes: self.instances.iter().map(|(node, _)| node.name).collect::<HashSet<_>>().len(),
                     tag_count: tags.len(),
                     tags: tags.into_iter().take(TAGS).collect(),
@@ -553,7 +592,8 @@ impl<'a> Item<'a> {
             registered: false,
             checks: self.counts,
             failed: self.failed,
-            problem: self.node.and_then(problem_check).map_or("", |check| check.output()),
+            problem: self.registration_problem().unwrap_or_default(),
+            findings: self.findings.iter().map(|finding| finding.text.as_str()).collect(),
             more,
             worst,
         }

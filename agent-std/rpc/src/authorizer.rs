@@ -7,6 +7,10 @@ use agent_base::BoxFuture;
 
 use super::{RpcError, acl::Question};
 
+/// The key in which the leader stores open alerts and undelivered messages. They have the names and outputs of all
+/// checks, so a token needs [`Authorizer::reads_catalog`] to read it, and `operator:write` to write it.
+pub const ALERTS_KEY: &str = "lictor/alerts";
+
 /// The object that a call wants to access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
@@ -97,6 +101,11 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Whether the token may do everything. If so, callers need not filter their results.
     fn allows_all(&self) -> bool {
         false
+    }
+
+    /// Whether the token may read all nodes and services, whatever their names are.
+    fn reads_catalog(&self) -> bool {
+        self.allows_all()
     }
 
     /// Whether the token may read or change tokens, policies and roles.

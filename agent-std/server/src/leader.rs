@@ -12,7 +12,6 @@ mod names;
 mod unregistered;
 
 pub use autopilot::{Stability, succession};
-pub use denied::{DENIED_TAG, denied_text};
 
 use std::{
     collections::HashSet,
@@ -32,7 +31,7 @@ use agent_base::{
     },
 };
 use agent_core::pool::MemberStatus;
-use agent_listing::registration;
+use agent_listing::{registration, tags};
 use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,
@@ -344,6 +343,7 @@ impl Leader {
             return Ok(());
         }
         self.rename(member).await?;
+        self.mark_denied_checks(member).await?;
         let state = self.server.store().state();
         let known = state.node(&member.name);
         let service = (member.tag("role") == Some(CONSUL)).then(|| consul_service(member));
@@ -357,8 +357,8 @@ impl Leader {
             self.server.propose(Command::Deregister(request)).await?;
         }
         let held = self.flaps().held(&member.name, Instant::now());
-        let denied = member.tag(DENIED_TAG).filter(|names| !names.is_empty());
-        let denied = denied.map(|names| format!("{ALIVE}, but {}", denied_text(names)));
+        let denied = member.tag(tags::DENIED).filter(|names| !names.is_empty());
+        let denied = denied.map(|names| format!("{ALIVE}, but {}", tags::denied_text(names)));
         let health = known.and_then(|entry| entry.checks.get(SERF_HEALTH));
         let is_unregistered = unregistered::is_unregistered(member, known);
         let is_mark_wrong = is_unregistered != known.is_some_and(unregistered::is_marked);

@@ -19,3 +19,5 @@ mod subscribe;
 mod tests;
 #[cfg(test)]
 mod tls_tests;
+
+pub use endpoint::check_since;

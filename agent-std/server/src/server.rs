@@ -53,6 +53,9 @@ pub type FireEvent = Arc<dyn Fn(&str, &[u8]) -> BoxFuture<'static, Result<(), St
 /// instead of the LAN pool. Errors are part of the response.
 pub type Keyring = Arc<dyn Fn(KeyringRequest, bool) -> BoxFuture<'static, KeyringResponse> + Send + Sync>;
 
+/// Returns the problems that this server knows of, and that are not in the catalog.
+pub type Findings = Arc<dyn Fn() -> Vec<agent_listing::Finding> + Send + Sync>;
+
 /// The parts and settings of a [`Server`].
 pub struct ServerConfig {
     /// Name of the server's own datacenter.
@@ -67,6 +70,8 @@ pub struct ServerConfig {
     pub tokens: Arc<dyn Tokens>,
     /// Lists the members of the LAN pool.
     pub members: Members,
+    /// Lists the problems that are not in the catalog.
+    pub findings: Findings,
     /// Sends user events.
     pub fire_event: FireEvent,
     /// Routes to other datacenters.

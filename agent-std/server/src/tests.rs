@@ -373,6 +373,7 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
             pool: Pool::default(),
             tokens: Arc::new(AllowAll),
             members: Arc::new(Vec::new),
+            findings: Arc::new(Vec::new),
             fire_event: Arc::new(|_, _| Box::pin(std::future::ready(Ok(())))),
             router: Router::new("dc1"),
             keyring: fake_consensus::keyring("dc1"),

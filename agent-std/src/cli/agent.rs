@@ -7,7 +7,7 @@ use agent_config::{
     Settings,
     load::{self, Sources},
 };
-use agent_daemon::{self, watches};
+use agent_daemon::{self, InvalidConfig, watches};
 use agent_rpc::tls;
 use clap::ArgMatches;
 
@@ -34,7 +34,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let complain = |why| format!("==> {why}");
     let read = reader(matches).map_err(complain)?;
-    let (config, mut warnings) = read().map_err(complain)?;
+    let (config, mut warnings) = read().map_err(|invalid| complain(invalid.text))?;
     if flags::value(matches, "dc").is_some() {
         warnings.push("flag -dc is an old name: use -datacenter".to_owned());
     }
@@ -59,7 +59,8 @@ fn reader(matches: &ArgMatches) -> Result<agent_daemon::SettingsReader, String> 
     };
     let dev = flags::is_on(matches, "dev");
     Ok(Arc::new(move || {
-        let mut written = load::read_all(&sources)?;
+        let mut file = None;
+        let mut written = load::read_noting_file(&sources, &mut file).map_err(|text| InvalidConfig { text, file })?;
         let warnings = std::mem::take(&mut written.warnings);
         let config = Settings::resolve(written, dev)?;
         // `validate` does not check the length of the key, but the start does (config.md §5).

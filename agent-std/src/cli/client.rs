@@ -1,7 +1,10 @@
 //! The HTTP client of the command line. It makes one connection for each request, and has the environment variables and
 //! error texts of Consul (cli.md §1).
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use agent_base::{error_kind::ErrorKind, text::io_error_text};
 use agent_daemon::{
@@ -22,6 +25,8 @@ pub struct Client {
     remote: Remote,
     runtime: tokio::runtime::Runtime,
     progress: ProgressBar,
+    /// The time limit of each request.
+    timeout: Option<Duration>,
     /// See [`Terminal::failed`](super::terminal::Terminal::failed).
     failed: Arc<Mutex<Option<FailedRequest>>>,
 }
@@ -47,6 +52,9 @@ pub enum ClientError {
         /// The system's reason.
         why: String,
     },
+    /// The agent has accepted the request, but has not answered in time.
+    #[error("timeout: the agent has not answered within {0:?}")]
+    Timeout(Duration),
     /// The status of the answer is not 200.
     #[error("Unexpected response code: {status} ({body})")]
     Status {
@@ -93,6 +101,16 @@ impl Client {
             Endpoint::Tcp(address) if secure => {
                 Endpoint::Tls(address, tls(&setting, says("CONSUL_HTTP_SSL_VERIFY", false))?)
             }
+            Endpoint::Tcp(address) => {
+                // The token would travel in plain text although the user expects TLS.
+                let tls = ["ca-file", "ca-path", "client-cert", "client-key", "tls-server-name"];
+                for flag in tls.into_iter().filter(|flag| flags::is_given(matches, flag)) {
+                    eprintln!(
+                        "Warning: -{flag} has no effect, because the agent's address does not begin with https://"
+                    );
+                }
+                Endpoint::Tcp(address)
+            }
             endpoint => endpoint,
         };
         let token = token(context, matches)?;
@@ -120,6 +138,7 @@ impl Client {
             remote: Remote { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common },
             runtime,
             progress: ProgressBar::hidden(),
+            timeout: None,
             failed: context.terminal.failed.clone(),
         })
     }
@@ -128,6 +147,12 @@ impl Client {
     #[must_use]
     pub fn with_progress(self, progress: ProgressBar) -> Self {
         Client { progress, ..self }
+    }
+
+    /// Limits the time of each request.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Client { timeout: Some(timeout), ..self }
     }
 
     /// Returns the same agent for a proxy, which keeps its connections open.
@@ -202,6 +227,10 @@ impl Client {
 
     fn send(&self, method: Method, path: &str, query: &[(&str, &str)], body: Bytes) -> Result<Response, ClientError> {
         let sent = self.remote.send(method.clone(), path, query, body, &self.progress);
+        let sent = async {
+            let Some(limit) = self.timeout else { return sent.await };
+            tokio::time::timeout(limit, sent).await.unwrap_or_else(|_| Err(ClientError::Timeout(limit)))
+        };
         let answer = self.runtime.block_on(sent).map(|response| {
             let status = response.status().as_u16();
             Response { status, body: response.into_body() }

@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 
-use agent_base::product::Product;
+use agent_base::{product::Product, text::is_unprintable};
 
 use super::terminal::Terminal;
 
@@ -24,15 +24,20 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Writes `line` and a line feed to standard output. It is not an error if the reader has closed the pipe, because
-    /// then it needs no more output.
+    /// Writes `line` and a line feed to standard output, with control characters [`escaped`].
     pub fn say(&mut self, line: &str) {
+        self.say_raw(&escaped(line));
+    }
+
+    /// Like [`Context::say`], for colours and for data that must stay as it is. It is not an error if the reader has
+    /// closed the pipe, because then it needs no more output.
+    pub fn say_raw(&mut self, line: &str) {
         let _ = writeln!(self.out, "{line}");
     }
 
-    /// Writes `line` and a line feed to standard error.
+    /// Writes `line` and a line feed to standard error, with control characters [`escaped`].
     pub fn complain(&mut self, line: &str) {
-        let _ = writeln!(self.err, "{line}");
+        let _ = writeln!(self.err, "{}", escaped(line));
     }
 
     /// Writes a hint to standard error if that is a terminal.
@@ -46,6 +51,18 @@ impl Context<'_> {
     pub fn env(&self, name: &str) -> Option<String> {
         (self.env)(name).filter(|value| !value.is_empty())
     }
+}
+
+/// Writes characters that a terminal would execute as `\u001b`, so that JSON keeps its meaning. Tabs and line ends stay.
+fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for (at, letter) in text.char_indices() {
+        match is_unprintable(letter) && !matches!(letter, '\n' | '\t') && !text[at..].starts_with("\r\n") {
+            true => shown += &format!("\\u{:04x}", u32::from(letter)),
+            false => shown.push(letter),
+        }
+    }
+    shown
 }
 
 /// Why a command has failed. The caller that has dispatched the command prints this.
@@ -149,6 +166,14 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn control_characters_are_escaped_and_json_keeps_its_meaning() {
+        assert_eq!(escaped("a\tä\r\n\u{1b}[2J\rb\u{202e}\n"), "a\tä\r\n\\u001b[2J\\u000db\\u202e\n");
+        let value = serde_json::json!({ "Output": "\u{1b}\u{7f}\u{9b}\u{2028}" });
+        let shown = escaped(&format!("{value:#}"));
+        assert!(shown.is_ascii() && serde_json::from_str::<serde_json::Value>(&shown).unwrap() == value, "{shown}");
     }
 
     #[test]

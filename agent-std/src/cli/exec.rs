@@ -256,7 +256,7 @@ async fn results(
                 }
             } else {
                 let lines: Vec<String> = text.split('\n').map(|line| format!("    {node}: {line}")).collect();
-                context.say(lines.join("\n").trim_end());
+                context.say_raw(lines.join("\n").trim_end());
             }
         }
     }

@@ -43,6 +43,9 @@ struct Check {
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    // `maint -enable web` would put the whole node into maintenance.
+    flags::no_arguments(matches).map_err(|why| format!("{why}. -service=ID selects a service"))?;
+    let wants_json = flags::wants_json(matches)?;
     let (enable, disable) = (flags::is_on(matches, "enable"), flags::is_on(matches, "disable"));
     let reason = flags::value(matches, "reason").unwrap_or_default();
     let service = flags::value(matches, "service").unwrap_or_default();
@@ -57,7 +60,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let client = Client::connect(context, matches)?;
     if !enable && !disable {
-        return list(context, &client, flags::wants_json(matches)?);
+        return list(context, &client, wants_json);
     }
     let (state, word) = if enable { ("true", "enabled") } else { ("false", "disabled") };
     let (path, done) = if service.is_empty() {

@@ -89,6 +89,11 @@ impl Member {
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
+    if flags::is_on(matches, "wan") {
+        flags::warn_of_unused(context, matches, &["segment"], "with -wan");
+    }
+    let wants_json = flags::wants_json(matches)?;
     let pattern = flags::value(matches, "status").unwrap_or(".*");
     let status = Regex::new(pattern)
         .map_err(|error| format!("Failed to compile status regexp: error parsing regexp: {}", first_words(&error)))?;
@@ -119,10 +124,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     }
     members.sort_by(|a, b| (a.tag("segment"), &a.name).cmp(&(b.tag("segment"), &b.name)));
-    match flags::wants_json(matches)? {
+    match wants_json {
         true => context.say(&serde_json::to_string_pretty(&members).map_err(|error| error.to_string())?),
         _ if flags::is_on(matches, "detailed") => context.say(&(detailed(&members) + &troubles(&members))),
-        _ => context.say(&(coloured(&context.terminal, &standard(&members)) + &troubles(&members))),
+        _ => context.say_raw(&(coloured(&context.terminal, &standard(&members)) + &troubles(&members))),
     }
     warn_of_end(context, &client);
     Ok(())
@@ -207,9 +212,10 @@ fn troubles(members: &[Member]) -> String {
 
 /// Returns a line for each problem, with the names of the members that have it.
 pub(super) fn trouble_lines<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-    let mut troubles: Vec<(&str, Vec<&str>)> = Vec::new();
+    let (mut troubles, mut places) = (Vec::<(&str, Vec<&str>)>::new(), BTreeMap::new());
     for (name, trouble) in members.filter(|(_, trouble)| !trouble.is_empty()) {
-        match troubles.iter_mut().find(|(known, _)| *known == trouble) {
+        let place = *places.entry(trouble).or_insert(troubles.len());
+        match troubles.get_mut(place) {
             Some((_, names)) => names.push(name),
             None => troubles.push((trouble, vec![name])),
         }
@@ -223,7 +229,7 @@ pub(super) fn trouble_lines<'a>(members: impl Iterator<Item = (&'a str, &'a str)
 
 /// Replaces control characters, which a terminal would execute.
 pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    agent_base::text::one_line(text)
 }
 
 /// Returns the last line of a regex error, which says what is wrong. The lines before it show the expression.

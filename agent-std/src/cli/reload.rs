@@ -18,12 +18,14 @@ pub(super) const SPEC: Spec = Spec {
     synopsis: "Triggers the agent to reload configuration files",
     usage: "",
     about: "Makes the agent read its configuration again, like the signal SIGHUP. Names the changed settings that only a \
-            restart applies.",
+            restart applies. The exit code is 1 if a file, or a service or check in it, cannot be used. `{cmd} status` shows that \
+            as a problem until a reload succeeds.",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: false,
 };
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::warn_of_arguments(context, matches);
     let client = Client::connect(context, matches)?;
     client.put("/v1/agent/reload", &[], "").map_err(|error| format!("Error reloading: {error}"))?;
     context.say("Configuration reload triggered");

@@ -1,5 +1,7 @@
 //! `services`: registers and deregisters services of the agent, from flags or from files, and lists those of the cluster.
 
+pub(super) mod list;
+
 use std::path::Path;
 
 use agent_base::url;
@@ -8,16 +10,15 @@ use agent_config::{
     schema::{self, Problems, Spelling},
 };
 use clap::ArgMatches;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{
     CommandKind, Spec,
     client::Client,
-    context::{Context, Outcome, none},
+    context::{Context, Outcome},
     flags, goflags,
     hints::EXAMPLE,
-    table::{columns, row},
 };
 
 pub(super) const GROUP: Spec = Spec {
@@ -59,26 +60,6 @@ pub(super) const REGISTER: Spec = Spec {
     ours: false,
 };
 
-pub(super) const LIST: Spec = Spec {
-    path: "services list",
-    synopsis: "Lists the services of a datacenter, and how many of their checks pass",
-    usage: "[options]",
-    about: "Lists all services that the token may see. The checks of a service include those of its nodes.\n\n$ {cmd} services list",
-    kind: CommandKind::Leaf { flags: |command| flags::http_and_server(command).arg(flags::format()), run: list },
-    ours: true,
-};
-
-/// The part of an entry in `/v1/internal/ui/services` that the table needs.
-#[derive(Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listed {
-    name: String,
-    instance_count: usize,
-    checks_passing: usize,
-    checks_warning: usize,
-    checks_critical: usize,
-}
-
 pub(super) const DEREGISTER: Spec = Spec {
     path: "services deregister",
     synopsis: "Deregister services with the local agent",
@@ -103,8 +84,18 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         (true, true) => return Err("Service registration requires at least one argument or flags.".into()),
         (false, false) => return Err("Service registration requires arguments or -id, not both.".into()),
         (true, false) => vec![from_flags(matches, name)?],
-        (false, true) => from_files(&files)?,
+        (false, true) => {
+            let own = ["address", "http", "id", "interval", "kind", "meta", "port", "tag", "tagged-address"];
+            flags::refuse(matches, &own, "cannot be used with a file: write it into the file, or use -name instead")?;
+            from_files(&files)?
+        }
     };
+    flags::warn_of_unused(
+        context,
+        matches,
+        &["datacenter"],
+        "here: the service is registered at the agent that is asked",
+    );
     if services.is_empty() {
         // As in Consul, this is no error: a script may pass a folder that is still empty.
         context.complain(&format!("There is no service in {}", files.join(", ")));
@@ -150,25 +141,6 @@ fn surprise(context: &Context<'_>, client: &Client, service: &Value) -> Vec<Stri
     found
 }
 
-fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    none(&flags::values(matches, "args"))?;
-    let services: Option<Vec<Listed>> = Client::connect(context, matches)?
-        .get("/v1/internal/ui/services", &[])
-        .map_err(|error| format!("Error listing services: {error}"))?;
-    let services = services.unwrap_or_default();
-    if flags::wants_json(matches)? {
-        context.say(&serde_json::to_string_pretty(&services).map_err(|error| error.to_string())?);
-        return Ok(());
-    }
-    let mut rows = vec![row(["Service", "Instances", "Passing", "Warning", "Critical"])];
-    for Listed { name, instance_count, checks_passing, checks_warning, checks_critical } in &services {
-        let counts = [instance_count, checks_passing, checks_warning, checks_critical].map(usize::to_string);
-        rows.push(row([name, &counts[0], &counts[1], &counts[2], &counts[3]]));
-    }
-    context.say(&columns(&rows));
-    Ok(())
-}
-
 fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let files = flags::values(matches, "args");
     let id = flags::value(matches, "id").unwrap_or_default();
@@ -185,6 +157,12 @@ fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             from_files(&files)?.iter().map(id).collect()
         }
     };
+    flags::warn_of_unused(
+        context,
+        matches,
+        &["datacenter"],
+        "here: the service is removed from the agent that is asked",
+    );
     let client = Client::connect(context, matches)?;
     for id in ids {
         client
@@ -196,6 +174,10 @@ fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
+    flags::needs(matches, "interval", "http")?;
+    if flags::value(matches, "http") == Some("") {
+        return Err("-http is empty, so the service would have no check: write -http=/".to_owned());
+    }
     let text = |flag: &str| flags::value(matches, flag).unwrap_or_default();
     let meta: Map<String, Value> =
         flags::pairs(matches, "meta")?.into_iter().map(|(key, value)| (key, value.into())).collect();
@@ -230,8 +212,14 @@ fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
 
 /// Returns the URL of a page, which may be given as a path only.
 fn page(given: &str, address: &str, port: &str) -> Result<String, String> {
-    if given.contains("://") {
+    // A path may have a URL in its query.
+    if given.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#'])) {
         return Ok(given.to_owned());
+    }
+    if given.split(['/', '?', '#']).next().is_some_and(|first| first.contains(':')) {
+        return Err(
+            "-http has a host, but no scheme: write http://HOST:PORT/PATH, or a path that begins with /".to_owned()
+        );
     }
     if port.is_empty() {
         return Err(format!("-http={given} needs -port, or a whole URL"));
@@ -303,6 +291,10 @@ mod tests {
                 &["services", "register", "-name=a", "x.json"],
                 "Service registration requires arguments or -id, not both.\n",
             ),
+            (&["services", "register", "-http=/", "web.json"], {
+                "-http cannot be used with a file: write it into the file, or use -name instead\n"
+            }),
+            (&["services", "register", "-name=a", "-interval=1s"], "-interval needs -http\n"),
             (&["services", "deregister"], "Service deregistration requires at least one argument or -id.\n"),
             (
                 &["services", "deregister", "-id=a", "x"],
@@ -320,6 +312,13 @@ mod tests {
         ] {
             assert_eq!((consul(args).code, consul(args).err.as_str()), (1, text));
         }
+    }
+
+    #[test]
+    fn a_page_is_a_url_or_a_path() {
+        assert_eq!(page("/?next=http://x", "", "80").unwrap(), "http://127.0.0.1:80/?next=http://x");
+        assert_eq!(page("https://h/a", "", "").unwrap(), "https://h/a");
+        assert!(page("localhost:8080/health", "", "80").unwrap_err().contains("no scheme"));
     }
 
     #[test]

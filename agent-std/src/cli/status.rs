@@ -1,42 +1,51 @@
-//! `status`: what the overview of the web UI shows, as text.
+//! `status`: what the overview of the web UI shows, as text or as the result of a Nagios plugin.
 
-use std::{
-    path::Path,
-    time::{Duration, UNIX_EPOCH},
-};
+mod check;
+mod text;
 
-use agent_listing::{ExpectedServers, Leader, Overview, Problem, ProblemKind};
+use std::{path::Path, time::Duration};
+
+use agent_listing::{ExpectedServers, Leader, Overview};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub(super) use self::check::UNKNOWN;
 use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
     cluster::folder,
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
-    flags,
-    members::{printable, trouble_lines},
-    missing_servers,
-    table::{columns, row},
+    flags, missing_servers,
 };
 
 pub(super) const SPEC: Spec = Spec {
     path: "status",
     synopsis: "Shows the state of the cluster, and its problems with their causes",
     usage: "[options]",
-    about: "Shows the servers, how many nodes, services and boards are healthy, and what is wrong. Checks that fail for the same \
-            reason are one problem. The exit code is 1 if the cluster has no leader.\n\n$ {cmd} status",
-    kind: CommandKind::Leaf { flags: |command| flags::http_and_server(command).arg(flags::format()), run },
+    about: "Shows the servers, how many nodes, services, boards and devices are healthy, and what is wrong. Checks that fail with \
+            the same output are one problem. The exit code is 1 if the cluster has no leader.\n\n$ {cmd} status\n\n\
+            For Nagios, Icinga or cron:\n\n$ {cmd} status -check",
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            flags::http_and_server(command).arg(flags::format()).arg(flags::switch("check", {
+                "Print a summary first, and exit like a Nagios plugin: 0 OK, 1 warning, 2 critical, 3 unknown. The result is \
+                 unknown if the agent does not answer, or if ACLs hide something. Maintenance is OK."
+            }))
+        },
+        run,
+    },
     ours: true,
 };
 
-/// Longest cause in the table, in characters. `-format=json` has the whole output.
-const CAUSE: usize = 80;
+/// Timeout of each request. An agent waits up to 7 s for a leader.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of problems to ask for. The table shows fewer.
+const MOST_PROBLEMS: &str = "500";
 const NOT_BEGUN: &str = "There is no leader: the cluster has not begun, or has not added this server yet.";
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Servers {
     rows: Vec<Member>,
@@ -51,9 +60,71 @@ struct Member {
     trouble: String,
 }
 
+/// The answers of the agent. They stay JSON, because `-format=json` prints them whole.
+struct Answers {
+    leader: Value,
+    expected: Option<ExpectedServers>,
+    /// The servers and the overview, or why they cannot be read. `None` if the cluster has not begun.
+    catalog: Option<Result<(Value, Value), String>>,
+    /// The leader's address and port, if there is one.
+    leader_address: String,
+}
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    let outcome = show(context, matches);
+    match outcome {
+        Err(Failure::Text(why) | Failure::Usage(why)) if flags::is_on(matches, "check") => {
+            let (code, line) = check::unknown(&why);
+            context.say(&line);
+            Err(Failure::Code(code))
+        }
+        outcome => outcome,
+    }
+}
+
+fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
-    let client = Client::connect(context, matches)?;
+    let (wants_json, is_check) = (flags::wants_json(matches)?, flags::is_on(matches, "check"));
+    let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
+    let Answers { leader: whole_leader, expected, catalog, leader_address } = ask(&client)?;
+    let leader: Leader = read(&whole_leader)?;
+    let missing = expected.as_ref().and_then(|servers| missing_servers::describe(servers, Path::new(folder::DEFAULT)));
+    let more = missing.as_ref().map(|text| format!("\n\n{text}")).unwrap_or_default();
+    let mut all = json!({ "Leader": whole_leader, "ExpectedServers": expected });
+    let (result, report) = match &catalog {
+        None => (check::no_leader(), NOT_BEGUN.to_owned()),
+        Some(Err(why)) if leader.leader || !is_check => return Err(format!("{why}{more}").into()),
+        Some(Err(why)) => (check::no_leader(), why.clone()),
+        Some(Ok((servers, whole_overview))) => {
+            (all["Servers"], all["Overview"]) = (servers.clone(), whole_overview.clone());
+            let (servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);
+            let shown = text::Shown {
+                leader: &leader,
+                leader_address: &leader_address,
+                expected: expected.as_ref(),
+                members: &servers.rows,
+                overview: &overview,
+                is_current: whole_overview.get("Hidden").is_some(),
+            };
+            (check::judge(&shown, missing.as_deref()), shown.text())
+        }
+    };
+    match (wants_json, is_check) {
+        (true, _) => flags::print_json(context, &all)?,
+        (false, true) => context.say(&format!("{}\n{}", result.1, check::plain(&(report + &more)))),
+        (false, false) => context.say(&(report + &more)),
+    }
+    if let Some(warning) = expected.as_ref().and_then(missing_servers::bootstrap_warning) {
+        context.complain(&warning);
+    }
+    warn_of_end(context, &client);
+    match if is_check { result.0 } else { u8::from(!leader.leader) } {
+        0 => Ok(()),
+        code => Err(Failure::Code(code)),
+    }
+}
+
+fn ask(client: &Client) -> Result<Answers, String> {
     let failed = |error: ClientError| match error {
         ClientError::Status { status: 404, .. } => {
             "The agent here is not Lictor's, and cannot answer this. See the commands members and catalog".to_owned()
@@ -63,189 +134,22 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let leader: Value = client.get("/v1/internal/ui/list/leader", &[]).map_err(failed)?;
     let has_leader = leader["Leader"] == true;
     let expected: Option<ExpectedServers> = client.get(missing_servers::PATH, &[]).ok();
-    let missing = expected.as_ref().and_then(|servers| missing_servers::describe(servers, Path::new(folder::DEFAULT)));
-    let missing = missing.map(|text| format!("\n\n{text}")).unwrap_or_default();
-    if !has_leader && expected.as_ref().is_some_and(|servers| !servers.has_begun) {
-        // There is no catalog to show, and no token is valid.
-        match flags::wants_json(matches)? {
-            true => flags::print_json(context, &json!({ "Leader": leader, "ExpectedServers": expected }))?,
-            false => context.say(&format!("{NOT_BEGUN}{missing}")),
-        }
-        return Err(Failure::Code(1));
-    }
-    let failed = |error| failed(error) + &missing;
-    let servers: Value = client.get("/v1/internal/ui/list/servers", &[]).map_err(failed)?;
-    // Without a leader, any server says what it knows.
-    let overview: Value = client.get("/v1/internal/ui/overview", &[("stale", "")]).map_err(failed)?;
-    context.say(&match flags::wants_json(matches)? {
-        true => {
-            let all =
-                json!({ "Leader": leader, "Servers": servers, "Overview": overview, "ExpectedServers": expected });
-            serde_json::to_string_pretty(&all).map_err(|error| error.to_string())?
-        }
-        false => text(&read(&leader)?, &read::<Servers>(&servers)?.rows, &read(&overview)?) + &missing,
+    // Before that, there is no catalog to show, and no token is valid.
+    let has_begun = has_leader || expected.as_ref().is_none_or(|servers| servers.has_begun);
+    let catalog = has_begun.then(|| {
+        let servers = client.get("/v1/internal/ui/list/servers", &[]).map_err(failed)?;
+        // Without a leader, any server says what it knows. With one, a server that is cut off must not answer.
+        let query = [("limit", MOST_PROBLEMS), ("stale", "")];
+        let overview = client.get("/v1/internal/ui/overview", &query[..if has_leader { 1 } else { 2 }]);
+        Ok((servers, overview.map_err(failed)?))
     });
-    if let Some(warning) = expected.as_ref().and_then(missing_servers::bootstrap_warning) {
-        context.complain(&warning);
-    }
-    warn_of_end(context, &client);
-    if has_leader { Ok(()) } else { Err(Failure::Code(1)) }
+    let leader_address = has_leader.then(|| client.get("/v1/status/leader", &[]).ok()).flatten().unwrap_or_default();
+    Ok(Answers { leader, expected, catalog, leader_address })
 }
 
 fn read<'a, T: Deserialize<'a>>(value: &'a Value) -> Result<T, String> {
     T::deserialize(value).map_err(|error| format!("Error reading the status: {error}"))
 }
 
-fn text(leader: &Leader, members: &[Member], overview: &Overview<'_>) -> String {
-    let mut lines = Vec::new();
-    if !leader.leader {
-        let since = time(leader.since).map_or_else(String::new, |time| format!(" since {time}"));
-        let failed =
-            if leader.failed.is_empty() { String::new() } else { format!(" Failed: {}.", list(&leader.failed)) };
-        lines.push(format!("The cluster has no leader{since}, so nothing can be written.{failed}\n"));
-    }
-    let servers: Vec<String> =
-        members.iter().filter(|one| one.server && one.alive).map(|one| one.name.clone()).collect();
-    let mut rows = vec![row(["Servers", &servers.len().to_string(), &list(&servers)])];
-    for (name, counts) in [("Nodes", &overview.nodes), ("Services", &overview.services), ("Boards", &overview.boards)] {
-        let all: usize = counts.each().iter().map(|(_, count)| count).sum();
-        if all > 0 || name != "Boards" {
-            let parts = counts
-                .each()
-                .into_iter()
-                .filter(|(_, count)| *count > 0)
-                .map(|(status, count)| format!("{count} {status}"));
-            rows.push(row([name, &all.to_string(), &parts.collect::<Vec<_>>().join(", ")]));
-        }
-    }
-    lines.push(columns(&rows));
-    // The table has no room for what to do about these problems. Gossip may report the same as the catalog.
-    let unregistered = || overview.problems.iter().filter(|problem| problem.kind == ProblemKind::Registration);
-    let mut troubles: Vec<String> =
-        unregistered().map(|problem| printable(&format!("{}: {}", places(problem), problem.output))).collect();
-    let others = members.iter().filter(|one| unregistered().all(|problem| problem.output != one.trouble));
-    troubles.extend(trouble_lines(others.map(|one| (one.name.as_str(), one.trouble.as_str()))));
-    lines.extend(troubles.iter().map(|line| format!("\n{line}")));
-    if overview.problems.is_empty() {
-        // What members say may mean that the checks in the catalog are out of date.
-        if troubles.is_empty() {
-            lines.push("\nNo check fails.".to_owned());
-        }
-        return lines.join("\n");
-    }
-    let mut rows = vec![row(["Problem", "Status", "Nodes", "Since", "Cause"])];
-    for problem in &overview.problems {
-        let since = time(problem.since).unwrap_or_default();
-        rows.push(row([&subject(problem), problem.status, &places(problem), &since, &cause(problem)]));
-    }
-    lines.push(format!("\n{}", columns(&rows)));
-    let hidden = overview.problem_count - overview.problems.len().min(overview.problem_count);
-    if hidden > 0 {
-        lines.push(format!("and {hidden} more"));
-    }
-    lines.join("\n")
-}
-
-/// What has the problem.
-fn subject(problem: &Problem<'_>) -> String {
-    match (problem.kind, problem.service_name, problem.name) {
-        (ProblemKind::Failed, ..) => "no answer".to_owned(),
-        (ProblemKind::Registration, ..) => "registration".to_owned(),
-        (ProblemKind::Maintenance, "", _) => "maintenance".to_owned(),
-        (ProblemKind::Maintenance, service, _) => format!("{service}: maintenance"),
-        (_, "", "") => format!("{} services", problem.service_count),
-        (_, "", check) => check.to_owned(),
-        (_, service, check) => format!("{service}: {check}"),
-    }
-}
-
-fn places(problem: &Problem<'_>) -> String {
-    let hidden = problem.node_count.saturating_sub(problem.nodes.len());
-    let more = if hidden > 0 { format!(" and {hidden} more") } else { String::new() };
-    problem.nodes.join(", ") + &more
-}
-
-/// The first line of the output that says something.
-fn cause(problem: &Problem<'_>) -> String {
-    let line = problem.output.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
-    // The advice after the first sentence is printed above the table.
-    let line = printable(
-        line.split_once(". ").filter(|_| problem.kind == ProblemKind::Registration).map_or(line, |parts| parts.0),
-    );
-    match line.char_indices().nth(CAUSE) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line,
-    }
-}
-
-fn list(names: &[String]) -> String {
-    names.join(", ")
-}
-
-fn time(unix_millis: u64) -> Option<String> {
-    let time = UNIX_EPOCH.checked_add(Duration::from_millis(unix_millis)).filter(|_| unix_millis > 0)?;
-    Some(humantime::format_rfc3339_seconds(time).to_string())
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn overview(problems: Value, count: usize) -> Value {
-        json!({
-            "Nodes": { "passing": 2, "warning": 0, "critical": 1 }, "Services": { "passing": 4, "warning": 0, "critical": 0 },
-            "Boards": { "passing": 0, "warning": 0, "critical": 0 }, "Problems": problems, "ProblemCount": count,
-        })
-    }
-
-    fn servers() -> Vec<Member> {
-        let member = |name: &str, server| Member { name: name.into(), alive: true, server, trouble: String::new() };
-        vec![member("s1", true), member("s2", true), member("web", false)]
-    }
-
-    #[test]
-    fn a_healthy_cluster_takes_a_few_lines() {
-        let leader = Leader { leader: true, ..Leader::default() };
-        assert_eq!(
-            text(&leader, &servers(), &read(&overview(json!([]), 0)).unwrap()),
-            "Servers   2  s1, s2\nNodes     3  2 passing, 1 critical\nServices  4  4 passing\n\nNo check fails."
-        );
-    }
-
-    #[test]
-    fn a_member_that_cannot_register_is_explained_once() {
-        let leader = Leader { leader: true, ..Leader::default() };
-        let why = "cannot register: no token. Provision it";
-        let mut members = servers();
-        members[2].trouble = why.to_owned();
-        let problems =
-            json!([{ "Kind": "registration", "Status": "warning", "Nodes": ["web"], "NodeCount": 1, "Output": why }]);
-        let shown = text(&leader, &members, &read(&overview(problems, 1)).unwrap());
-        assert!(shown.ends_with("\nregistration  warning  web           cannot register: no token"), "{shown}");
-        assert_eq!(shown.matches(&format!("\nweb: {why}\n")).count(), 1, "{shown}");
-        // An older leader does not write the problem into the catalog.
-        let shown = text(&leader, &members, &read(&overview(json!([]), 0)).unwrap());
-        assert!(shown.ends_with(&format!("\nweb: {why}")), "{shown}");
-    }
-
-    #[test]
-    fn problems_have_their_causes() {
-        let leader = Leader { leader: false, since: 1_766_433_600_000, servers: 3, failed: vec!["s3".into()] };
-        let problems = json!([
-            { "Kind": "failed", "Status": "critical", "Nodes": ["s3"], "NodeCount": 1, "Since": 1_766_433_600_000_u64,
-              "Output": "Agent not live or unreachable" },
-            { "Kind": "check", "Status": "warning", "Name": "disk", "ServiceName": "db", "Nodes": ["a", "b"],
-              "NodeCount": 4, "Output": "\n  91 % full\nof 10 GB" },
-        ]);
-        let text = text(&leader, &servers(), &read(&overview(problems, 3)).unwrap());
-        assert!(text.starts_with("The cluster has no leader since 2025-12-22T20:00:00Z, so nothing"), "{text}");
-        assert!(
-            text.contains("\nno answer  critical  s3               2025-12-22T20:00:00Z  Agent not live"),
-            "{text}"
-        );
-        assert!(
-            text.ends_with("\ndb: disk   warning   a, b and 2 more                        91 % full\nand 1 more"),
-            "{text}"
-        );
-    }
-}
+mod tests;

@@ -1,6 +1,9 @@
 //! Formats tables as Consul does: there are two spaces between columns, and none at the end of lines (cli.md §1).
 
+use agent_base::text::one_line;
+
 /// Aligns the columns of `rows`, of which the first is the header. Every row except the last one ends with a line feed.
+/// Control characters in cells become spaces.
 pub fn columns<R: AsRef<[String]>>(rows: &[R]) -> String {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows {
@@ -15,7 +18,7 @@ pub fn columns<R: AsRef<[String]>>(rows: &[R]) -> String {
     let lines: Vec<String> = rows
         .iter()
         .map(|row| {
-            let cells = row.as_ref().iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
+            let cells = row.as_ref().iter().zip(&widths).map(|(cell, &width)| format!("{:width$}", one_line(cell)));
             cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
         })
         .collect();

@@ -43,6 +43,9 @@ pub struct Member {
     /// is no problem.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub trouble: String,
+    /// The same, one by one.
+    #[serde(skip)]
+    pub findings: Vec<agent_listing::Finding>,
 }
 
 /// What the agent knows about itself.
@@ -162,7 +165,8 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn leave(&self) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Marks a member as left. If it is unknown, the error is `agent: No node found with name 'x'`.
     fn force_leave(&self, node: String, prune: bool) -> BoxFuture<'_, Result<(), LocalError>>;
-    /// Reads the configuration again.
+    /// Reads the configuration again. If a service or check in a file cannot be used, everything else is applied, and
+    /// the error names it.
     fn reload(&self) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Lists or changes the gossip keys of the LAN pool's members. Errors are part of the response.
     fn keyring(&self, request: KeyringRequest) -> BoxFuture<'_, KeyringResponse>;
@@ -170,6 +174,11 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn ask(&self, question: Question) -> BoxFuture<'_, Result<Answers, LocalError>>;
     /// Sends a user event to the whole datacenter `dc`.
     fn fire(&self, event: UserEvent, dc: String, token: String) -> BoxFuture<'_, Result<(), LocalError>>;
+    /// Sends a test message to the receiver of alerts, and calls `heartbeat_url`. Returns what has worked. The error says
+    /// what has not.
+    fn test_alerts(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
+        Box::pin(std::future::ready(Err(LocalError::Failed("this agent sends no alerts".to_owned()))))
+    }
     /// Returns the agent's own tokens. `None` if it cannot have any.
     fn tokens(&self) -> Option<&OwnTokens> {
         None

@@ -73,6 +73,10 @@ impl Authorizer for Noting {
         self.may.allows_all()
     }
 
+    fn reads_catalog(&self) -> bool {
+        self.may.reads_catalog()
+    }
+
     fn allows_acl(&self, access: Access) -> bool {
         self.may.allows_acl(access)
     }

@@ -1,7 +1,7 @@
 // The list of boards with Lictor's firmware, and their last reports.
 
 import { h } from '../dom.js';
-import { nodeStatus, short, since, status, troubles } from '../parts.js';
+import { nodeStatus, short, since, status } from '../parts.js';
 import { empty } from '../states.js';
 import { number, say } from '../text.js';
 import { listing } from '../page/lists.js';
@@ -26,7 +26,6 @@ export default function boards(view) {
         return h('button', { type: 'button', key: value, 'aria-pressed': `${on}`, onclick: () => search(on ? '' : text) }, short(value), ` ${number(count)}`);
       }));
     }));
-  const tools = (/** @type {any} */ data, /** @type {(text: string) => void} */ search) => [groups(data, search), troubles(data.Rows.map((/** @type {any} */ row) => ({ Name: row.Name, Trouble: row.Problem })), view)];
   const heads = /** @type {[string, string?][]} */ ([['Node', 'Name'], ['Status', 'Status'], ['Since'], ['Board'], ['Firmware'], ['Uptime'], ['Reset'], ['Signal'], ['Sent/h'], ['Received/h'], ['Release']]);
   return listing(
     view,
@@ -51,6 +50,6 @@ export default function boards(view) {
       ];
     },
     empty(view, say.noBoards, 'lictor device provision -help'),
-    tools,
+    groups,
   );
 }

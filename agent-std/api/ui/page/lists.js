@@ -1,8 +1,9 @@
 // The lists of services, nodes, boards and devices. The agent searches, sorts and paginates them.
 
-import { chosen as stored } from '../api.js';
+import { chosen as stored, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { ROWS, STATUSES, announce, historyNote, short, status, table } from '../parts.js';
+import { ROWS, STATUSES, announce, historyNote, short, status, table, troubles } from '../parts.js';
+import { partial } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
 
 /** Milliseconds without typing after which a search starts. */
@@ -95,7 +96,7 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
     path: `internal/ui/list/${kind}`,
     query: { q: search, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
     draw(data) {
-      if (data.Total === 0) return none;
+      if (data.Total === 0) return data.Hidden && kind !== 'nodes' && !isAnonymous() ? partial() : none;
       const { rows, moved } = orderRows(data, view);
       const release = () => {
         if (!view.local.moved) return;
@@ -107,7 +108,9 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
       return [
         h('div', { class: 'tools' }, searchField(view, search, `Search ${kind}`, { placeholder: say.example }), filter(data), search && !saved.includes(search) && h('button', { type: 'button', onclick: saveSearch, key: 'keep' }, 'Save search'), moved > 0 && h('button', { type: 'button', onclick: release, key: 'moved' }, say.changed(moved))),
         saved.length > 0 && h('div', { class: 'chips', role: 'group', 'aria-label': 'Saved searches', key: 'saved' }, h('span', { class: 'dim' }, 'Saved:'), saved.map((text) => h('button', { type: 'button', key: text, 'aria-pressed': `${text === search}`, onclick: () => searchFor(text === search ? '' : text) }, short(text)))),
+        data.Hidden && partial(),
         above?.(data, searchFor),
+        troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
           : table(titles[kind], heads.map(head), rows, (row) => row.Name, cells, { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),

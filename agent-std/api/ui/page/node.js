@@ -2,7 +2,7 @@
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { MAINTENANCE, action, axis, historyBar, changes, copied, facts, hasFailed, historyNote, instability, item, output, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { MAINTENANCE, action, axis, historyBar, changes, copied, facts, hasFailed, historyNote, instability, item, listed, output, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { leader } from './nodes.js';
 import { checkStatus, historyOrNull } from './service.js';
@@ -64,7 +64,7 @@ export default function node(view, name, tab) {
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
       const isOther = lives && data.Node !== agent.node && view.dc === agent.dc;
-      const [history, leads, members, [there], [here], member, unapplied] = await Promise.all([
+      const [history, leads, members, [there], [here], member, unapplied, row] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
@@ -74,19 +74,20 @@ export default function node(view, name, tab) {
         health && view.read('internal/ui/list/servers', { node: data.Node }).then(({ Rows: [found] }) => found, () => null),
         // Settings that were reloaded and have no effect yet. An agent only knows its own.
         data.Node === agent.node && view.dc === agent.dc ? view.read('agent/self').then(({ Stats }) => Stats.agent?.restart_needed_for, () => '') : '',
+        listed(view, 'nodes', data.Node),
       ]);
-      return { history, leads, members, member, unapplied, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { history, leads, members, member, unapplied, row, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { history, leads, members, member, unapplied, away }) {
+    draw(data, { history, leads, members, member, unapplied, row, away }) {
       const isDead = hasFailed(data.Checks);
       // Consul's servers do not write this into the catalog, so gossip counts too.
       const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
       const level = (/** @type {string} */ name) => (problem && name === 'passing' ? 'warning' : name);
-      const trouble = member?.Trouble || problem;
+      const trouble = member?.Trouble || row?.Findings?.join('; ') || problem;
       const checks = [...data.Checks].sort((a, b) => severity(statusOf(b)) - severity(statusOf(a)) || a.Name.localeCompare(b.Name));
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
       return [
-        h('p', { class: 'lead' }, status(level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), h('code', null, data.Address), member?.Version && h('span', null, member.Version), leading && leader(), away && h('span', { class: 'dim' }, say.distance(milliseconds(away))), buttons(data, members, view)),
+        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), h('code', null, data.Address), member?.Version && h('span', null, member.Version), leading && leader(), away && h('span', { class: 'dim' }, say.distance(milliseconds(away))), buttons(data, members, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         section('checks', `Checks ${number(checks.length)}`, checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),

@@ -2,8 +2,8 @@
 
 import { Failure, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { STATUSES, announce, brief, changes, health, historyNote, logIn, short, silence, since, status, table, troubles } from '../parts.js';
-import { unseen } from '../states.js';
+import { STATUSES, announce, brief, changes, historyNote, logIn, short, silence, since, status, table } from '../parts.js';
+import { partial, unseen } from '../states.js';
 import { counted, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
 import { grouping, isNarrow, map } from './map.js';
@@ -50,14 +50,12 @@ export default function overview(view) {
       if (!STATUSES.some((name) => data.Nodes[name])) return unseen(view);
       const { critical, warning } = data.Checks;
       announce(`${counted(critical, 'critical check')}, ${counted(warning, 'warning')}`, true);
-      const members = more?.members?.Rows ?? [];
-      // Gossip may know of a member that cannot register before the catalog does. If both know, it is shown once.
-      const isListed = (/** @type {any} */ member) => data.Problems.some((/** @type {any} */ one) => one.Kind === 'registration' && one.Output === member.Trouble);
       // On a phone, the causes come before the past.
       const past = data.Day
         ? day(data.Day, view, (all) => latest(all, view))
         : data.Changes === null && h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), historyNote(false));
       return [
+        data.Hidden && partial(),
         isAnonymous() && h('p', { class: 'dim', key: 'anonymous' }, say.notLoggedIn, ' ', h('button', { type: 'button', class: 'quiet', onclick: () => logIn(view) }, 'Log in')),
         h('ul', { class: 'numbers' }, numbers('services', data.Services, WORDS), numbers('nodes', data.Nodes), STATUSES.some((name) => data.Boards[name]) && numbers('boards', data.Boards), STATUSES.some((name) => data.Devices?.[name]) && numbers('devices', data.Devices)),
         data.Map && map(data.Map, view),
@@ -66,9 +64,8 @@ export default function overview(view) {
           'section',
           { 'aria-labelledby': 'problems', key: 'problems' },
           h('h2', { id: 'problems' }, 'Problems'),
-          troubles(members.filter((/** @type {any} */ member) => !isListed(member)), view),
           data.ProblemCount === 0
-            ? !members.some((/** @type {any} */ member) => member.Problem) && h('p', { class: 'good' }, status('passing', say.allPass))
+            ? data.Hidden || view.frozen ? h('p', { class: 'dim' }, say.noneSeen) : h('p', { class: 'good' }, status('passing', say.allPass))
             : table('Problems', ['What', 'Status', 'Since', 'Cause'], data.Problems, keyOf, (one) => problem(one, view), { class: 'rows problems' }),
           data.ProblemCount > data.Problems.length && h('p', { class: 'dim' }, say.latest(data.Problems.length, data.ProblemCount), ' ', data.Problems.length < MOST && h('a', { href: view.link([view.dc, 'overview'], { problems: 'all' }) }, say.allProblems)),
         ),
@@ -102,7 +99,7 @@ async function autopilot(view) {
   }
 }
 
-const keyOf = (/** @type {any} */ one) => [one.Kind, one.ServiceName, one.Name, one.Kind === 'check' && one.ServiceName ? one.Status : one.Nodes[0], one.Output].join(' ');
+const keyOf = (/** @type {any} */ one) => [one.Kind, one.ServiceName, one.Name, one.Status, one.Kind === 'check' && one.ServiceName ? '' : one.Nodes[0], one.Output].join(' ');
 
 /** The cells of a problem. @param {any} one @param {View} view */
 function problem(one, view) {
@@ -111,16 +108,16 @@ function problem(one, view) {
   const joined = (/** @type {any[]} */ parts, /** @type {number} */ all) => [parts.map((part, at) => [at > 0 && ', ', part]), all > parts.length && say.others(all - parts.length)];
   const nodes = joined(one.Nodes.map(node), one.NodeCount);
   const [own] = one.Services;
-  const isDegraded = one.Services.some((/** @type {any} */ each) => each.Healthy < each.Instances);
-  const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' ? say.cannotRegister : one.Kind === 'check' && one.Status === 'warning' && isDegraded && WORDS.warning;
+  const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' && silence(one);
   return [
-    h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : nodes),
-    one.Kind === 'check' && one.ServiceName && own ? health(one.Status, own.Healthy, own.Instances) : status(one.Status, word),
+    h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster),
+    status(one.Status, word),
     since(one.Since, view.now(), one.Registered),
     [
       (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes]),
       silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output)),
+      one.Kind === 'check' && one.ServiceName && own && h('p', { class: 'dim' }, say.healthy(own.Healthy, own.Instances)),
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
     ],
   ];

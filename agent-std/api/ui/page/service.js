@@ -2,7 +2,7 @@
 
 import { Failure, agent, chosen, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, output, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
+import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, listed, output, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
 
@@ -42,17 +42,18 @@ export default function service(view, name, only, opened) {
       const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status !== 'critical');
       // Instances also fail with the checks of their nodes.
       const failing = all.filter((/** @type {any} */ one) => here(one) && (only || one.Checks.some((/** @type {any} */ check) => check.Status !== 'passing')));
-      const [own, ofNodes, members, troubled, rules] = await Promise.all([
+      const [own, ofNodes, members, troubled, rules, row] = await Promise.all([
         historyOrNull(view.read('health/transitions', { service: name, registrations: 1, stale: '1' })),
         failing.length ? historyOrNull(view.read('health/transitions', { node: failing.slice(0, DATED).map((/** @type {any} */ one) => one.Node.Node), registrations: 1, stale: '1' })) : [],
         view.dc !== agent.dc || all.filter(here).every(lives) ? null : view.read('agent/members').catch(() => null),
         view.read('internal/ui/list/servers').then(({ Rows }) => Rows, () => []),
         only ? null : concerning(view, name),
+        only ? null : listed(view, 'services', name),
       ]);
       const history = own && [...own, ...(ofNodes ?? []).filter((/** @type {any} */ one) => !one.ServiceID)].sort((a, b) => b.UnixMillis - a.UnixMillis);
-      return { history, members, troubled, rules };
+      return { history, members, troubled, rules, row };
     },
-    draw(all, { history, members, troubled, rules }) {
+    draw(all, { history, members, troubled, rules, row }) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
@@ -66,7 +67,7 @@ export default function service(view, name, only, opened) {
       const refused = instances.map((/** @type {any} */ one) => refusal(one, troubled)).filter(Boolean);
       const level = (healthy && healthy < instances.length) || (refused.length && most === 'passing') ? 'warning' : most;
       return [
-        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc)),
+        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc)),
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
         section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, short(one.Name)), ' on ', short(one.Node)]) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),

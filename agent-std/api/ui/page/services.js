@@ -18,7 +18,7 @@ export default function services(view) {
     heads,
     (row) => [
       h('a', { href: view.link([view.dc, 'services', row.Name]) }, short(row.Name)),
-      health(row.Status, row.Healthy, row.Instances),
+      health(row.Status, row.Healthy, row.Instances, row.Unknown),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       [number(row.Nodes), h('span', { class: 'unit' }, row.Nodes === 1 ? ' node' : ' nodes')],
       tally(row.Checks),

@@ -46,9 +46,7 @@ impl Line {
         for letter in self.message.trim_end().chars() {
             match letter {
                 '\n' | '\r' | '\t' => text.push(' '),
-                // These are control codes, other line separators, and characters that change the direction of the
-                // text.
-                _ if letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') => {
+                _ if crate::text::is_unprintable(letter) => {
                     // Writing to a `String` cannot fail.
                     let _ = write!(text, "{}", letter.escape_unicode());
                 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QueryOptions, catalog::replies, common::QueryMeta, is_zero};
+use super::{QueryOptions, common::QueryMeta, is_zero};
 
 /// `Internal.Listing`
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,15 @@ pub struct ListingRequest {
     pub options: QueryOptions,
 }
 
-replies! {
-    /// `Internal.Listing`: JSON for the web page.
-    ListingReply { page: String }
+/// The reply of `Internal.Listing`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ListingReply {
+    /// JSON for the web page.
+    pub page: String,
+    /// The version of the health model that the page follows. Older servers send none.
+    pub model: u64,
+    /// Index and freshness.
+    #[serde(flatten)]
+    pub meta: QueryMeta,
 }

@@ -8,14 +8,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 /// A URL without user and password.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Address {
+pub(crate) struct Address {
     pub url: String,
     /// Value of the `Authorization` header, made from user name and password.
     pub authorization: Option<String>,
 }
 
 /// Normalizes `text`. It reports no errors: [`fault`] finds them in the result.
-pub(super) fn read(text: &str) -> Address {
+pub(crate) fn read(text: &str) -> Address {
     let text = text.trim();
     let without = |url: String| Address { url, authorization: None };
     let Some((scheme, rest)) = text.split_once("://") else {
@@ -54,7 +54,7 @@ pub(super) fn read(text: &str) -> Address {
 }
 
 /// Returns why a URL that begins with `http://` or `https://` cannot be used, or `None` if it can.
-pub(super) fn fault(url: &str) -> Option<String> {
+pub(crate) fn fault(url: &str) -> Option<String> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     if url.chars().any(char::is_control) {
         return Some("its URL has a control character, perhaps the end of a line".into());

@@ -17,6 +17,8 @@ use crate::{
 pub struct Definitions {
     /// Messages about those that were left out, with file, definition and cause.
     pub refused: Vec<String>,
+    /// The file of the first one that was left out.
+    pub first_refused_file: Option<String>,
     /// The file in which each is defined, by kind and id.
     files: BTreeMap<(DefinitionKind, String), String>,
     /// Kinds and ids of those that were left out.
@@ -71,6 +73,7 @@ impl Definitions {
     /// Records that the service with this id is left out, for a cause that only the running agent can find.
     pub fn refuse_service(&mut self, id: &str, why: &str) {
         let file = self.file_of_service(id).map(|file| format!("{file}: ")).unwrap_or_default();
+        self.first_refused_file = self.first_refused_file.take().or(self.file_of_service(id).map(str::to_owned));
         self.refused.push(format!("{file}service {id:?}: {why}"));
         self.mark_wrong(DefinitionKind::Service, id.to_owned());
     }
@@ -134,6 +137,7 @@ impl Definitions {
                 list.push(value);
             }
             Err(why) => {
+                self.first_refused_file.get_or_insert_with(|| position.file.to_owned());
                 self.refused.push(format!("{named}: {}", cut(why)));
                 id.into_iter().for_each(|id| self.mark_wrong(kind, id));
             }

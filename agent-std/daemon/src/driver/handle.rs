@@ -1,6 +1,10 @@
 //! Access to a running state machine for other tasks.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    collections::HashSet,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+};
 
 use agent_base::number::AtomicU64;
 use agent_core::{
@@ -21,11 +25,20 @@ pub struct Handle<K: MachineKind> {
     jobs: mpsc::Sender<MachineJob<K>>,
     notices: broadcast::Sender<Notice>,
     unsent: Arc<AtomicU64>,
+    senders: Senders,
 }
+
+/// The addresses from which datagrams have come, while somebody wants to know them.
+pub(super) type Senders = Arc<Mutex<Option<HashSet<SocketAddr>>>>;
 
 impl<K: MachineKind> Clone for Handle<K> {
     fn clone(&self) -> Self {
-        Handle { jobs: self.jobs.clone(), notices: self.notices.clone(), unsent: self.unsent.clone() }
+        Handle {
+            jobs: self.jobs.clone(),
+            notices: self.notices.clone(),
+            unsent: self.unsent.clone(),
+            senders: self.senders.clone(),
+        }
     }
 }
 
@@ -50,8 +63,9 @@ pub fn channel<K: MachineKind>() -> (Handle<K>, Inbox<K>) {
     let (jobs, inbox) = mpsc::channel(JOBS);
     let (notices, _) = broadcast::channel(NOTICES);
     let unsent = Arc::new(AtomicU64::new(0));
-    let handle = Handle { jobs, notices: notices.clone(), unsent: unsent.clone() };
-    (handle, Inbox { jobs: inbox, notices, unsent })
+    let senders = Senders::default();
+    let handle = Handle { jobs, notices: notices.clone(), unsent: unsent.clone(), senders: senders.clone() };
+    (handle, Inbox { jobs: inbox, notices, unsent, senders })
 }
 
 /// The loop's end of the channels to all handles.
@@ -59,6 +73,7 @@ pub struct Inbox<K: MachineKind> {
     pub(super) jobs: mpsc::Receiver<MachineJob<K>>,
     pub(super) notices: broadcast::Sender<Notice>,
     pub(super) unsent: Arc<AtomicU64>,
+    pub(super) senders: Senders,
 }
 
 impl<K: MachineKind> Handle<K> {
@@ -79,6 +94,17 @@ impl<K: MachineKind> Handle<K> {
         });
         self.jobs.send(job).await.map_err(|_| Stopped)?;
         result.await.map_err(|_| Stopped)
+    }
+
+    /// Makes the loop add the senders of datagrams to this set, or stops that. Returns the previous set.
+    pub(crate) fn note_senders(&self, set: Option<HashSet<SocketAddr>>) -> Option<HashSet<SocketAddr>> {
+        std::mem::replace(&mut self.senders.lock().unwrap_or_else(PoisonError::into_inner), set)
+    }
+
+    /// Tells all subscribers of a change for which the machine has no event. Call it inside a job, so that it keeps its
+    /// place among the other notices.
+    pub(crate) fn publish(&self, notice: Notice) {
+        let _ = self.notices.send(notice);
     }
 
     /// Starts a command and waits until it has finished.

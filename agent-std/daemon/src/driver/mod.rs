@@ -30,7 +30,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -116,7 +116,7 @@ pub async fn run<K: MachineKind>(
     host: Host,
     inbox: Inbox<K>,
 ) {
-    let Inbox { mut jobs, notices, unsent } = inbox;
+    let Inbox { mut jobs, notices, unsent, senders } = inbox;
     let (sender, mut inputs) = mpsc::channel(INPUTS);
     let mut io = Io {
         clock,
@@ -128,6 +128,7 @@ pub async fn run<K: MachineKind>(
         tasks: JoinSet::new(),
         notices,
         unsent,
+        senders,
     };
     if let Some(listener) = sockets.tcp {
         io.tasks.spawn(tcp::accept(listener, Port::Gossip, io.inputs.clone()));
@@ -177,6 +178,7 @@ struct Io {
     tasks: JoinSet<()>,
     notices: broadcast::Sender<Notice>,
     unsent: Arc<AtomicU64>,
+    senders: handle::Senders,
 }
 
 /// The loop's side of a stream. [`tcp::pump`] is the socket's side.
@@ -267,6 +269,9 @@ fn receive<M: Machine>(machine: &mut M, io: &mut Io, datagram: &mut [u8], out: &
         match io.udp.try_recv_from(datagram) {
             Ok((len, from)) => {
                 Count::GossipUdpReceived.add(len as u64);
+                if let Some(senders) = &mut *io.senders.lock().unwrap_or_else(PoisonError::into_inner) {
+                    senders.insert(plain(from));
+                }
                 machine.handle_datagram(io.clock.now(), Port::Gossip, plain(from), &mut datagram[..len]);
                 // The queues of a machine only have room for the outputs of one input.
                 let _ = drain(machine, io, out);

@@ -3,36 +3,65 @@
 //! This module changes services, checks, and all settings that no other part of the agent owns. The other parts follow
 //! [`Local::settings`] and apply the settings that they own. All other changes take effect at the next start.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use agent_api::{dns, http::local::LocalError};
 use agent_base::{config_entry::ConfigEntry, model::ConfigEntryRequest};
 use agent_config::{Settings, definition::Check};
+use agent_listing::tags;
 use agent_rpc::RpcError;
 
 use super::Local;
+use crate::InvalidConfig;
 use crate::registrations::{
     defined, log_invalid_definitions,
     persisted::{Entry, EntryKind, Key},
     tidy::Live,
 };
 
+/// Maximum length of the file name in the tag [`tags::BAD_CONFIG`], in bytes.
+const MAX_FILE_NAME: usize = 48;
+
 impl Local {
     /// Reads the files again and applies what may change.
     ///
     /// # Errors
-    /// The files or a definition in them are invalid. Nothing has changed then.
+    /// The files are invalid, and nothing has changed. Or some services or checks in them are, and everything else is
+    /// applied.
     pub(super) async fn read_again(&self) -> Result<(), LocalError> {
         log::info!("Reloading configuration...");
-        let (config, warnings) = (self.read)().map_err(LocalError::Failed)?;
-        warnings.iter().chain(&config.warnings).for_each(|warning| log::warn!("{warning}"));
-        let before = self.current.borrow().clone();
-        if let Err(error) = self.apply_definitions(&config).await {
-            if let Err(another) = self.apply_definitions(&before).await {
-                log::error!("the previous services and checks could not all be restored: {another}");
+        let invalid = match (self.read)() {
+            Ok((config, warnings)) => {
+                warnings.iter().chain(&config.warnings).for_each(|warning| log::warn!("{warning}"));
+                self.apply(config).await.unwrap_or_else(|error| vec![error.to_string().into()])
             }
-            return Err(error);
-        }
+            Err(invalid) => vec![invalid],
+        };
+        self.announce_config(&invalid).await;
+        let texts: Vec<String> = invalid.into_iter().map(|one| one.text).collect();
+        if texts.is_empty() { Ok(()) } else { Err(LocalError::Failed(texts.join("\n"))) }
+    }
+
+    /// Tells the other members whether a config file cannot be used. They only learn its name, because an error may quote
+    /// its content.
+    pub(crate) async fn announce_config(&self, invalid: &[InvalidConfig]) {
+        let file = invalid.iter().find_map(|one| Path::new(one.file.as_ref()?).file_name()?.to_str());
+        let file = file.filter(|name| name.len() <= MAX_FILE_NAME).unwrap_or(tags::YES);
+        self.bad_config.lock().await.set(if invalid.is_empty() { "" } else { file }).await;
+    }
+
+    /// Applies what may change, and returns the definitions that were left out.
+    async fn apply(&self, config: Settings) -> Result<Vec<InvalidConfig>, LocalError> {
+        let before = self.current.borrow().clone();
+        let mut invalid = match self.apply_definitions(&config).await {
+            Ok(invalid) => invalid,
+            Err(error) => {
+                if let Err(another) = self.apply_definitions(&before).await {
+                    log::error!("the previous services and checks could not all be restored: {another}");
+                }
+                return Err(error);
+            }
+        };
         if config.node_meta != before.node_meta {
             self.set_meta(&config).await?;
         }
@@ -58,19 +87,28 @@ impl Local {
         self.dns.send_replace(Arc::new(dns));
         let waiting = config.given.needing_restart(&self.config.given);
         self.current.send_replace(Arc::new(config));
-        if waiting.is_empty() {
-            log::info!("the configuration is reloaded, and all changes are in use");
-        } else {
+        if !waiting.is_empty() {
             log::warn!("the configuration is reloaded, but these changes need a restart: {}", waiting.join(", "));
+        } else if invalid.is_empty() {
+            log::info!("the configuration is reloaded, and all changes are in use");
         }
-        Ok(())
+        if !invalid.is_empty() {
+            let rest = "Everything else is reloaded. What was registered under these IDs before stays as it is";
+            let restart =
+                (!waiting.is_empty()).then(|| format!("These changes need a restart: {}", waiting.join(", ")));
+            invalid.extend([rest.to_owned()].into_iter().chain(restart).map(InvalidConfig::from));
+        }
+        Ok(invalid)
     }
 
     /// Replaces the services and checks that come from files with those of `config`. Unchanged ones keep their state.
     /// Those that were registered over HTTP stay, unless `config` defines them, too: as at the start, the configuration
     /// takes precedence. If a definition is invalid now, its previous registration stays. So a typing error takes no
-    /// service out of use.
-    pub(in super::super) async fn apply_definitions(&self, config: &Settings) -> Result<(), LocalError> {
+    /// service out of use. Returns the definitions that were left out.
+    pub(in super::super) async fn apply_definitions(
+        &self,
+        config: &Settings,
+    ) -> Result<Vec<InvalidConfig>, LocalError> {
         let mut known = self.configured.lock().await;
         let mut persisted = self.shared.persisted.lock().await;
         // An item from a file may have been registered again over HTTP. It then stays when the file no longer has it.
@@ -84,7 +122,7 @@ impl Local {
                 || services.contains(id)
         });
         let config = &*self.with_sidecars(config, ports).await;
-        log_invalid_definitions(&config.definitions, "what was registered before stays as it is");
+        let mut invalid = log_invalid_definitions(&config.definitions, "what was registered before stays as it is");
         let defined = defined(config);
         let stays = |(key, entry): &(&Key, &Entry)| {
             let service = match entry {
@@ -120,13 +158,13 @@ impl Local {
         // Items that were deregistered are registered again, and so are checks that were removed together with their
         // service.
         known.retain(|key, _| live.has(key));
-        self.add(config, &config.definitions, &mut known).await;
+        invalid.extend(self.add(config, &config.definitions, &mut known).await);
         let mut waiting = persisted.take_back(|_| true);
         persisted.retain(|key| !known.contains_key(key));
         waiting.retain(|entry| persisted.has(&entry.key()));
         self.restore_checks(config, &mut persisted, waiting).await;
         self.tidy(&mut persisted).await;
-        Ok(())
+        Ok(invalid)
     }
 
     /// Sets whether the output of checks is stored or discarded, as `config` says.
@@ -272,7 +310,7 @@ mod tests {
         let is_broken = Arc::new(AtomicBool::new(true));
         let broken = is_broken.clone();
         let read: SettingsReader = Arc::new(move || match broken.load(Ordering::Relaxed) {
-            true => Err("no such file".to_owned()),
+            true => Err("no such file".to_owned().into()),
             false => Ok((next.clone(), Vec::new())),
         });
         let asked = RecordingCaller::default();
@@ -283,8 +321,12 @@ mod tests {
         assert!(error.contains("no such file"), "{error}");
         assert_eq!((rack().await.as_str(), asked.0.lock().unwrap().0.len()), ("1", 0));
 
+        let is_announced = async || local.members(false).await[0].trouble.contains("config file cannot be used");
+        assert!(is_announced().await);
+
         is_broken.store(false, Ordering::Relaxed);
         local.reload().await.unwrap();
+        assert!(!is_announced().await);
         assert_eq!(rack().await, "2");
         assert_eq!(local.settings().borrow().node_meta["rack"], "2");
         let asked = asked.0.lock().unwrap();

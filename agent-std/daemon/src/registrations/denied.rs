@@ -1,20 +1,20 @@
 //! Announces which services and checks of this agent the servers refuse, because their tokens lack the right.
 //!
 //! The catalog keeps their last known state then: a service that is down would stay "passing", and nobody would notice.
-//! The agent cannot write that into the catalog itself, so it uses a gossip tag. All agents show it in `members`, and
-//! the leader writes it into the node's check `serfHealth`.
+//! The agent cannot write that into the catalog itself, so it uses a gossip tag. All agents show it as a problem, and
+//! the leader writes it into the node's check `serfHealth`. A second tag makes the leader mark refused checks critical.
 //!
 //! A gateway for devices does the same if the servers refuse its token, so that others do its work.
 
 use std::time::Duration;
 
-use agent_core::local;
-use agent_server::leader::DENIED_TAG;
+use agent_core::{checks::Health, local};
+use agent_listing::tags::{DENIED, DENIED_CRITICAL};
 use tokio::sync::{broadcast::error::RecvError, watch};
 
 use crate::{
     driver::{AgentKind, Handle, Notice},
-    tags,
+    tags::Announcement,
 };
 
 /// Time between a change and its announcement, so that one announcement covers several changes.
@@ -22,16 +22,10 @@ const DELAY: Duration = Duration::from_secs(1);
 /// Maximum length of the names in bytes, because all tags of a member together have at most 512.
 const MAX_NAMES: usize = 120;
 
-/// Whether this value of the tag says that the member's gateway for devices lacks its rights. If only its service is refused, it still
-/// works.
-pub(crate) fn has_gateway(names: &str) -> bool {
-    names.split([',', ' ']).any(|name| name == agent_devices::SERVICE)
-}
-
 /// Keeps the tag up to date until the driver stops. `is_powerless`: the servers refuse the token of the gateway for devices.
 pub(crate) async fn announce(handle: Handle<AgentKind>, mut is_powerless: watch::Receiver<bool>) {
     let mut notices = handle.subscribe();
-    let mut announced = String::new();
+    let [mut tag, mut critical_tag] = [DENIED, DENIED_CRITICAL].map(|tag| Announcement::new(tag, handle.clone()));
     loop {
         tokio::select! {
             notice = notices.recv() => match notice {
@@ -43,19 +37,15 @@ pub(crate) async fn announce(handle: Handle<AgentKind>, mut is_powerless: watch:
         }
         tokio::time::sleep(DELAY).await;
         notices = notices.resubscribe();
-        let Ok(mut names) = handle.with(|agent, _| denied(agent.local())).await else { return };
+        let found = handle.with(|agent, _| (denied(agent.local()), critical(agent.local()))).await;
+        let Ok((mut names, critical)) = found else { return };
         if *is_powerless.borrow_and_update() {
             // The first names are never left out.
             names.insert(0, agent_devices::SERVICE.to_owned());
         }
-        let names = shorten(names);
-        if names == announced {
-            continue;
-        }
-        match tags::set(&handle, DENIED_TAG, names.clone()).await {
-            Ok(()) => announced = names,
-            Err(error) => log::warn!("ACLs refuse {names}, and other members cannot be told: {error}"),
-        }
+        // The leader looks at all tags when one changes, and must not find a check here that has just recovered.
+        critical_tag.set(&critical).await;
+        tag.set(&shorten(names)).await;
     }
 }
 
@@ -73,6 +63,24 @@ fn denied(local: &local::Local<'_>) -> Vec<String> {
     checks.sort();
     names.extend(checks);
     names
+}
+
+/// Returns the value of [`DENIED_CRITICAL`].
+fn critical(local: &local::Local<'_>) -> String {
+    if !local.has_denied() {
+        return String::new();
+    }
+    let is_of_denied = |check: &local::Check<'_>| local.service(check.service_id()).is_some_and(|it| it.is_denied());
+    let denied = local.checks().filter(|check| check.is_denied() || is_of_denied(check));
+    let mut ids: Vec<&str> =
+        denied.filter(|check| check.health() == Health::Critical).map(|check| check.id()).collect();
+    ids.sort_unstable();
+    let mut length = 0;
+    ids.retain(|id| {
+        length += id.len() + 1;
+        length <= MAX_NAMES
+    });
+    ids.join(",")
 }
 
 /// Joins names to a text of limited length.
@@ -96,13 +104,6 @@ fn shorten(names: Vec<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn gateways_without_rights_are_found() {
-        assert!(has_gateway("device-gateway") && has_gateway("device-gateway and 3 more"));
-        assert!(has_gateway("device-gateway,service:device-gateway"));
-        assert!(!has_gateway("") && !has_gateway("service:device-gateway,check:device-gateway"));
-    }
 
     #[test]
     fn long_lists_are_counted() {

@@ -265,7 +265,7 @@ async fn a_reload_applies_the_valid_definitions() {
         "checks": [{ "name": "lost", "service_id": "nowhere", "ttl": "1h" }, { "name": "node", "ttl": "1h" }],
     });
     let local = start(&good, &config(folder.path(), bad)).await;
-    local.reload().await.unwrap();
+    assert!(local.reload().await.unwrap_err().to_string().contains("nowhere"));
     let services = local.services().await;
     assert_eq!(services.keys().collect::<Vec<_>>(), ["ghost", "web"]);
     assert_eq!((services["web"].port, check_ids(&local).await), (2, vec!["node".to_owned()]));
@@ -292,7 +292,7 @@ async fn invalid_definitions_are_left_out_and_a_reload_preserves_the_old_ones() 
     assert_eq!((first.definitions.refused.len(), next.definitions.refused.len()), (1, 1));
     let local = start_with(first, next).await;
     assert_eq!(local.services().await.into_keys().collect::<Vec<_>>(), ["db", "web"]);
-    local.reload().await.unwrap();
+    assert!(local.reload().await.unwrap_err().to_string().contains("one hour"));
     assert_eq!(local.services().await.into_keys().collect::<Vec<_>>(), ["new", "web"]);
     assert_eq!(check_ids(&local).await, ["service:web"]);
 }

@@ -1,80 +1,111 @@
-//! Shows in `members` and `status` of all agents what fails on a server that is alive. Gossip tags carry it, because a
-//! full disk or a split cluster may prevent a write to the catalog.
+//! The problems that a server knows of, and that are not in the catalog.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use agent_base::member::MemberInfo;
+use agent_base::model::GoTime;
+use agent_config::Settings;
 use agent_core::pool::MemberStatus;
-use agent_store::raft::Raft;
+use agent_listing::{Finding, ProblemKind, tags};
+use agent_server::server::Findings;
+use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;
 
 use crate::{
     driver::{AgentKind, Handle},
-    tags,
+    members::Members,
+    tags::Announcement,
 };
 
-/// Time between two checks of the free disk space.
-const DISK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two looks at raft.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of looks without a leader that no election explains.
+const LOOKS_WITHOUT_LEADER: u32 = 15;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Trouble {
-    DiskFull,
-    /// This server leads, and other servers of the pool belong to another cluster.
-    Split,
-}
-
-impl Trouble {
-    fn tag(self) -> &'static str {
-        match self {
-            Trouble::DiskFull => "disk_full",
-            Trouble::Split => "split",
+/// Returns the function that lists the findings of all members, and those of the cluster as a whole.
+pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
+    Arc::new(move || {
+        let mut found = members.findings();
+        if raft.status().leader.is_none() {
+            // That explains what the other servers announce.
+            found.retain(|finding| finding.kind != ProblemKind::Servers);
+            found.push(Finding::no_leader());
         }
-    }
-
-    fn text(self) -> &'static str {
-        match self {
-            Trouble::DiskFull => "the disk of data_dir is full",
-            Trouble::Split => {
-                "this datacenter has more than one cluster: the log of each leader names the other servers"
-            }
-        }
-    }
+        found.extend(of_servers(&config, raft.servers().len(), &members));
+        let end = store.state().authorities().first().map(|authority| authority.ends);
+        let root = end.and_then(|end| Finding::certificate(ProblemKind::Root, "", "the root", end, GoTime::now()));
+        found.extend(root.map(|mut finding| {
+            finding.text += ". `lictor connect ca set-config` replaces it";
+            finding
+        }));
+        found
+    })
 }
 
-/// Returns what a member announces.
-pub(crate) fn of(member: &MemberInfo) -> impl Iterator<Item = String> {
-    let has = |trouble: &Trouble| member.status == MemberStatus::Alive && member.tag(trouble.tag()).is_some();
-    [Trouble::DiskFull, Trouble::Split].into_iter().filter(has).map(|trouble| trouble.text().to_owned())
-}
-
-/// The tag of one kind of trouble.
-pub(super) struct Announcement {
-    trouble: Trouble,
-    handle: Handle<AgentKind>,
-    is_set: bool,
-}
-
-impl Announcement {
-    pub fn new(trouble: Trouble, handle: Handle<AgentKind>) -> Self {
-        Announcement { trouble, handle, is_set: false }
+/// Finds servers that have left or were forgotten, and servers without a receiver for alerts. `in_raft` is the number of
+/// servers in raft's configuration.
+fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Finding> {
+    let alive = members.servers(&config.datacenter);
+    let announced = alive.iter().filter_map(|server| server.tag("expect")?.parse::<usize>().ok());
+    let expected = announced.fold(in_raft.max(config.bootstrap_expect.into()), usize::max);
+    let mut found = Vec::new();
+    // A server that has failed is a problem of its own.
+    let known = alive.len() + members.count_servers(&config.datacenter, MemberStatus::Failed);
+    if known < expected {
+        let text = format!(
+            "the cluster knows only {known} of {expected} expected servers. Start the others, or lower bootstrap_expect"
+        );
+        found.push(Finding::new(ProblemKind::Servers, "", text));
     }
-
-    /// Sets or removes the tag. After an error, the next call tries again.
-    pub async fn set(&mut self, is_set: bool) {
-        if is_set != self.is_set {
-            match tags::set(&self.handle, self.trouble.tag(), if is_set { "1" } else { "" }.to_owned()).await {
-                Ok(()) => self.is_set = is_set,
-                Err(error) => log::debug!("the tag {} cannot be changed: {error}", self.trouble.tag()),
-            }
-        }
-    }
+    let (senders, others): (Vec<_>, Vec<_>) = alive.iter().partition(|server| server.tag(tags::NOTIFY).is_some());
+    let text = "no alerts are sent while this server leads: give it the block lictor { notify { … } } of the others";
+    let others = others.into_iter().filter(|_| !senders.is_empty());
+    found.extend(others.map(|server| Finding::new(ProblemKind::Alerts, &server.name, text)));
+    found
 }
 
-/// Announces a full disk for as long as it lasts.
-pub(super) async fn watch_disk(raft: Raft, handle: Handle<AgentKind>) {
-    let mut announcement = Announcement::new(Trouble::DiskFull, handle);
+/// Announces a full disk and a lost leader for as long as they last. In gossip, such a server looks healthy.
+pub(super) async fn announce(raft: Raft, handle: Handle<AgentKind>) {
+    let [mut disk, mut leader] = [tags::DISK_FULL, tags::NO_LEADER].map(|tag| Announcement::new(tag, handle.clone()));
+    let mut looks: u32 = 0;
     loop {
-        announcement.set(raft.is_disk_full()).await;
-        sleep(DISK_INTERVAL).await;
+        disk.set_if(raft.is_disk_full()).await;
+        looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
+        leader.set_if(looks >= LOOKS_WITHOUT_LEADER).await;
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::member::MemberInfo;
+    use agent_config::load::Loaded;
+
+    use super::*;
+
+    #[test]
+    fn servers_that_are_gone_or_have_no_receiver_are_findings() {
+        let config = Loaded::from_json(serde_json::json!({"bind_addr": "127.0.0.1"})).unwrap();
+        let config = Settings::resolve(config, true).unwrap();
+        let kinds = |third: MemberStatus, senders: u8| {
+            let server = |number: u8| {
+                let all = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("expect", "3"), (tags::NOTIFY, "1")];
+                let all = &all[..if number <= senders { 5 } else { 4 }];
+                MemberInfo {
+                    name: format!("s{number}"),
+                    address: ([10, 0, 0, number], 8301).into(),
+                    tags: all.iter().map(|(tag, value)| ((*tag).into(), (*value).into())).collect(),
+                    status: if number == 3 { third } else { MemberStatus::Alive },
+                    vsn: [1, 5, 2, 2, 5, 4],
+                }
+            };
+            let found = of_servers(&config, 2, &Members::of([1, 2, 3].map(server).into()));
+            found.into_iter().map(|finding| (finding.kind, finding.node)).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            [kinds(MemberStatus::Alive, 0), kinds(MemberStatus::Alive, 3), kinds(MemberStatus::Failed, 2)].concat(),
+            []
+        );
+        assert_eq!(kinds(MemberStatus::Left, 0), [(ProblemKind::Servers, String::new())]);
+        assert_eq!(kinds(MemberStatus::Alive, 2), [(ProblemKind::Alerts, "s3".to_owned())]);
     }
 }

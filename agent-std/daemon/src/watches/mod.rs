@@ -19,6 +19,9 @@ pub mod remote_exec;
 mod settings;
 pub(crate) mod would_refuse;
 
+#[cfg(feature = "server")]
+pub(crate) use handler::run as run_program;
+
 use std::sync::Arc;
 
 use agent_api::http::Api;

@@ -35,6 +35,7 @@ use agent_base::model::Map;
 use agent_config::Broker;
 use agent_rpc::tls::Security;
 use tokio::{
+    sync::watch,
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at},
 };
@@ -70,15 +71,24 @@ const GREETING: (&str, &str) = ("homeassistant/status", "online");
 const OFFENCE_TIME: Duration = Duration::from_secs(3);
 
 /// Adds the devices of a broker to the catalog, whenever this gateway has the lock. It never ends by itself.
-pub async fn read_broker(parts: Parts, broker: Broker, security: Security) {
+/// `is_lost` says whether its last attempt to connect to the broker has failed.
+pub async fn read_broker(parts: Parts, broker: Broker, security: Security, is_lost: watch::Sender<bool>) {
     let place = place(&broker, parts.address);
     let cluster = cluster(&parts, &place);
     loop {
-        let lock = Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}")).await;
+        let mut acquiring = std::pin::pin!(Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}")));
+        let lock = match timeout_at(Instant::now() + TURN_PAUSE, &mut acquiring).await {
+            Ok(lock) => lock,
+            Err(_) => {
+                // Another gateway has the lock, and announces it if it fails, too.
+                is_lost.send_replace(false);
+                acquiring.await
+            }
+        };
         log::info!("this agent reads the MQTT broker {place}");
         tokio::select! {
             why = lock.lost() => log::warn!("this agent does not read the MQTT broker {place} any more: {why}"),
-            () = Reader::new(&parts, &cluster, &place).read(&broker, &security) => lock.release().await,
+            () = Reader::new(&parts, &cluster, &place).read(&broker, &security, &is_lost) => lock.release().await,
         }
         parts.stats.mqtt_devices.store(0, Relaxed);
         sleep(TURN_PAUSE).await;
@@ -149,14 +159,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the broker until it could not be reached for some time.
-    async fn read(mut self, broker: &Broker, security: &Security) {
+    async fn read(mut self, broker: &Broker, security: &Security, is_lost: &watch::Sender<bool>) {
         let place = broker.address();
         self.finish().await;
         let mut announced = Announced::new(&broker.prefix);
         let mut last = Instant::now();
         loop {
-            match self.connect(broker, security, last + PATIENCE).await {
+            match self.connect(broker, security, last + PATIENCE, is_lost).await {
                 Ok(connection) => {
+                    is_lost.send_replace(false);
                     self.gateway.begin_anew(self.start.elapsed());
                     let why = self.listen(connection, &mut announced, &broker.prefix).await;
                     log::warn!("the connection to the MQTT broker {place} has ended: {why}");
@@ -174,13 +185,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Connects to the broker. Until then, nothing is written: nobody can hear the devices.
-    async fn connect(&self, broker: &Broker, security: &Security, until: Instant) -> Result<Connection, String> {
+    async fn connect(
+        &self,
+        broker: &Broker,
+        security: &Security,
+        until: Instant,
+        is_lost: &watch::Sender<bool>,
+    ) -> Result<Connection, String> {
         let mut why = String::new();
         loop {
             match timeout_at(until, Connection::open(broker, client_name(), security)).await {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) if error != why => {
                     log::warn!("connecting to the MQTT broker {}: {error}", broker.address());
+                    is_lost.send_replace(true);
                     why = error;
                 }
                 Ok(Err(_)) => {}

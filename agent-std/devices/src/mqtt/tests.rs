@@ -504,12 +504,12 @@ async fn without_the_broker_its_devices_are_critical_after_a_minute() {
     let cluster = cluster(&parts, "127.0.0.1:1");
     // Nobody listens on this port.
     let broker = Broker::parse("mqtt://lictor:xyzzy@127.0.0.1:1", "").unwrap();
-    let start = Instant::now();
-    Reader::new(&parts, &cluster, "127.0.0.1:1").read(&broker, &Security::default()).await;
+    let (start, is_lost) = (Instant::now(), watch::Sender::new(false));
+    Reader::new(&parts, &cluster, "127.0.0.1:1").read(&broker, &Security::default(), &is_lost).await;
     assert!((60..70).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
     let change = changes.recv().await.unwrap().ops.unwrap();
     let check = change.into_iter().find_map(|operation| operation.check).unwrap().check;
     assert_eq!((check.node.as_str(), check.status.as_str()), ("lamp", "warning"));
     assert!(check.output.starts_with("unknown: the MQTT broker 127.0.0.1:1 cannot be reached: "), "{}", check.output);
-    assert!(!check.output.contains("xyzzy"));
+    assert!(!check.output.contains("xyzzy") && *is_lost.borrow());
 }

@@ -23,7 +23,7 @@ use super::{
     rules::RuleKind,
     table::{Found, Pair, Table},
 };
-use crate::authorizer::{Access, Authorizer, Resource};
+use crate::authorizer::{ALERTS_KEY, Access, Authorizer, Resource};
 
 /// The policies and identities of a token.
 #[derive(Clone, Debug, Default)]
@@ -195,6 +195,10 @@ impl RuleAuthorizer {
         };
         let needed = verdict(access);
         match resource {
+            Resource::Key(ALERTS_KEY) if !self.reads_catalog() => (false, By::Default),
+            Resource::Key(ALERTS_KEY) if access == Access::Write && !self.allows(access, Resource::Operator) => {
+                self.single("operator", self.operator, needed)
+            }
             Resource::Key(name) => self.named(RuleKind::Key, name, needed),
             Resource::KeyPrefix(prefix) if access == Access::Write => self.writes_below(RuleKind::Key, prefix),
             Resource::KeyPrefix(prefix) => self.named(RuleKind::Key, prefix, Verdict::List),
@@ -307,6 +311,14 @@ impl Authorizer for RuleAuthorizer {
 
     fn allows_all(&self) -> bool {
         self.may_all
+    }
+
+    fn reads_catalog(&self) -> bool {
+        [RuleKind::Node, RuleKind::Service].into_iter().all(|kind| {
+            let table = &self.tables[kind as usize];
+            self.by_rule(kind, table.find_prefix(""), Verdict::Read).0
+                && table.below("").all(|found| found.rule.verdict >= Verdict::Read)
+        })
     }
 
     fn allows_intention(&self, access: Access, service: &str) -> bool {

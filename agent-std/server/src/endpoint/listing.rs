@@ -3,23 +3,21 @@
 use std::time::SystemTime;
 
 use agent_base::listed::{CheckView, NodeView};
-use agent_listing::{CHANGES, Day, ListingQuery, OVERVIEW, Overview, Page, Since};
+use agent_listing::{CHANGES, Day, Health, ListingQuery, MODEL, OVERVIEW, Overview, Page, Since};
 
 use super::{transitions::newest, *};
 
 pub(super) async fn page(call: Call<'_>) -> CallResult {
     let interests = |_: &ListingRequest| [Topic::Nodes, Topic::Services, Topic::Checks].map(topic).into();
     call.read(interests, |context, args| {
-        let nodes: Vec<NodeView<'_>> = context.state.nodes().filter_map(|node| seen(context.may, node)).collect();
-        let since = |check: CheckView<'_>| {
-            let Some(node) = context.state.node(check.node()) else { return Since::default() };
-            match node.transitions(check.id()).last() {
-                Some(change) => Since { unix_millis: change.unix_millis, registered: false },
-                None => Since { unix_millis: registered(node, check.id()), registered: true },
-            }
-        };
+        let mut is_partial = false;
+        let nodes: Vec<_> = context.state.nodes().filter_map(|node| seen(context.may, node, &mut is_partial)).collect();
+        let mut findings = (context.shared.config.findings)();
+        findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
+        let health = Health::new(&nodes, findings, is_partial);
+        let since = |check: CheckView<'_>| since(context.state, check);
         let page = if args.list == OVERVIEW {
-            let mut overview = Overview::new(&nodes, args);
+            let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
             if args.by.is_some() {
                 overview.day = Some(day(context.state, &nodes));
@@ -27,19 +25,25 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
             serde_json::to_string(&overview)
         } else {
             let wish = ListingQuery::new(args).map_err(CallError::refused)?;
-            let mut page = Page::new(&nodes, &wish);
+            let mut page = Page::new(&health, &wish);
             page.date(since);
             serde_json::to_string(&page)
         };
         let page = page.map_err(|error| CallError::refused(error.to_string()))?;
-        Ok((context.state.catalog_index(), ListingReply { page, ..<_>::default() }))
+        Ok((context.state.catalog_index(), ListingReply { page, model: MODEL, ..<_>::default() }))
     })
     .await
 }
 
-/// When a check was registered, in Unix milliseconds. 0 if nobody knows.
-fn registered(node: &NodeEntry, check: &str) -> u64 {
-    node.checks.get(check).map_or(0, |check| check.registered)
+/// Returns since when a check has its status.
+pub fn since(state: &State, check: CheckView<'_>) -> Since {
+    let Some(node) = state.node(check.node()) else { return Since::default() };
+    match node.transitions(check.id()).last() {
+        Some(change) => Since { unix_millis: change.unix_millis, registered: false },
+        None => {
+            Since { unix_millis: node.checks.get(check.id()).map_or(0, |check| check.registered), registered: true }
+        }
+    }
 }
 
 /// Counts the nodes with problems in the last 24 hours.
@@ -56,15 +60,20 @@ fn day(state: &State, nodes: &[NodeView<'_>]) -> Day {
     day
 }
 
-/// Returns what the caller may read of a node. `None` if the caller may not even read the node itself.
-fn seen<'a>(may: &dyn Authorizer, node: &'a NodeEntry) -> Option<NodeView<'a>> {
+/// Returns what the caller may read of a node. `None` if the caller may not even read the node itself. Sets `is_partial`
+/// if anything is left out.
+fn seen<'a>(may: &dyn Authorizer, node: &'a NodeEntry, is_partial: &mut bool) -> Option<NodeView<'a>> {
     let mut view = NodeView::from(node);
-    if !may.allows_all() {
-        view.services.retain(|service| may.reads(Resource::Service(service.name())));
-        let sees = |service: &str| service.is_empty() || may.reads(Resource::Service(service));
-        view.checks.retain(|check| sees(check.service_name()));
+    if may.allows_all() {
+        return Some(view);
     }
-    (may.allows_all() || may.reads(Resource::Node(view.name))).then_some(view)
+    let all = view.services.len() + view.checks.len();
+    view.services.retain(|service| may.reads(Resource::Service(service.name())));
+    let sees = |service: &str| service.is_empty() || may.reads(Resource::Service(service));
+    view.checks.retain(|check| sees(check.service_name()));
+    let is_readable = may.reads(Resource::Node(view.name));
+    *is_partial |= !is_readable || view.services.len() + view.checks.len() < all;
+    is_readable.then_some(view)
 }
 
 /// The page only contains what the caller may read, so there is nothing to remove.

@@ -49,6 +49,7 @@ use acl_filter::AclFilter;
 pub(crate) use acl_filter::sees_instance;
 pub(crate) use catalog::{matching_instances, service_interests};
 pub(crate) use intention::by_default as default_verdict;
+pub use listing::since as check_since;
 use unsupported::EmptyField;
 
 use super::server::{CallError, Freshness, Lock, Shared};

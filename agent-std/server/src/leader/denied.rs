@@ -1,34 +1,35 @@
-//! Says in the catalog that a node's services or checks are out of date, because its tokens may not write them.
+//! Marks checks critical that their agent cannot write, because their token is refused. Gossip is trusted with no other
+//! change of a check: each member can already make a whole node critical.
 
-use agent_config::DeviceGateway;
+use agent_base::{
+    member::MemberInfo,
+    model::{CRITICAL, HealthCheck, RegisterRequest, SERF_HEALTH},
+};
+use agent_listing::tags::DENIED_CRITICAL;
+use agent_rpc::RpcError;
 
-/// The gossip tag in which an agent names them, for example `service:web,check:disk`. It is missing if there are none.
-pub const DENIED_TAG: &str = "acl_denied";
+use super::Leader;
 
-/// Says what the value of [`DENIED_TAG`] means.
-pub fn denied_text(names: &str) -> String {
-    // The agent registers this service itself, so it has no file and no token of its own.
-    let is_gateway = |name: &str| name.strip_prefix("service:").unwrap_or(name) == DeviceGateway::SERVICE;
-    let advice = if names.split([',', ' ']).any(is_gateway) {
-        "A gateway of devices uses its `agent` token: run `lictor cluster create -gateway=NAME` and `lictor acl enable`, \
-         or give that token the rules of `lictor device policy -gateway`"
-    } else {
-        "Register them again with a token that has service:write or node:write, or write it to `token` in their file"
-    };
-    format!(
-        "the ACL tokens of its registrations may not write {names}: the catalog keeps their last known state. {advice}"
-    )
-}
+const OUTPUT: &str = "its agent has announced by gossip that this check fails. It cannot write the output or a recovery, \
+                      because the servers refuse the check's ACL token";
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_gateway_is_told_about_its_agent_token() {
-        assert!(denied_text("service:web").ends_with("`token` in their file"));
-        for names in ["device-gateway", "service:device-gateway,check:disk"] {
-            assert!(denied_text(names).contains("-gateway=NAME"), "{names}");
+impl Leader {
+    pub(super) async fn mark_denied_checks(&self, member: &MemberInfo) -> Result<(), RpcError> {
+        let Some(ids) = member.tag(DENIED_CRITICAL).map(|ids| format!(",{ids},")) else { return Ok(()) };
+        let Some(node) = self.server.store().state().node(&member.name).map(|node| node.info()) else { return Ok(()) };
+        let is_named =
+            |check: &HealthCheck| check.check_id != SERF_HEALTH && ids.contains(&format!(",{},", check.check_id));
+        for check in node.checks.into_iter().flatten().filter(|check| check.status != CRITICAL && is_named(check)) {
+            self.register(RegisterRequest {
+                id: node.id.clone(),
+                node: node.node.clone(),
+                address: node.address.clone(),
+                check: Some(HealthCheck { status: CRITICAL.into(), output: OUTPUT.into(), ..check }),
+                skip_node_update: true,
+                ..RegisterRequest::default()
+            })
+            .await?;
         }
+        Ok(())
     }
 }

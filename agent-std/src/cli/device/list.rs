@@ -2,12 +2,12 @@
 //! contains their reports.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     time::{Duration, UNIX_EPOCH},
 };
 
 use agent_devices as sleeping;
-use agent_listing::{registration, reported};
+use agent_listing::{Health, Item, ListingKind, ProblemKind, reported};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,7 @@ use crate::cli::{
     client::Client,
     context::{Context, Outcome, none},
     flags,
+    health::Snapshot,
     members::trouble_lines,
     table::{columns, row},
 };
@@ -32,48 +33,13 @@ pub(crate) const SPEC: Spec = Spec {
     about: "Lists the nodes of a datacenter that are boards: what they are, which firmware they run, and what they last \
             reported: why they started, how long they run, and what else the board tells, such as the release that it runs and what an update \
             is doing. A board that no member reaches is \
-            missing, and then these are its last words. A board that cannot register has the status warning, and the reason is \
-            below the table.\n\n\
+            missing, and then these are its last words. Otherwise its status is the worst of all its checks, as in `{cmd} status` \
+            and the web UI, and the causes are below the table.\n\n\
             Devices that sleep follow, with the gateway that has heard them last, and the time within which they promise to report \
             again. Those behind an MQTT broker are listed with the broker.\n\n$ {cmd} device list",
     kind: CommandKind::Leaf { flags: |command| flags::http_and_server(command).arg(flags::format()), run },
     ours: true,
 };
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Node {
-    node: String,
-    address: String,
-    #[serde(default)]
-    datacenter: String,
-    #[serde(default)]
-    meta: Option<BTreeMap<String, String>>,
-}
-
-/// A member of the agent's gossip pool.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Member {
-    name: String,
-    tags: BTreeMap<String, String>,
-}
-
-impl Member {
-    fn tag(&self, name: &str) -> Option<&str> {
-        self.tags.get(name).map(String::as_str)
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Check {
-    node: String,
-    #[serde(rename = "CheckID")]
-    id: String,
-    status: String,
-    output: String,
-}
 
 /// A change in the status of a check.
 #[derive(Deserialize)]
@@ -96,8 +62,11 @@ struct Device {
     address: String,
     board: String,
     firmware: String,
-    /// Status of the check that contains the report, or `missing`. It is empty if the board has not reported yet.
+    /// The status of the node, or `missing` for a board that is critical because it does not answer.
     status: String,
+    /// Why it is not passing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    causes: Vec<String>,
     /// When the servers noticed that the board is missing. Consul's servers do not remember this.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing_since: Option<String>,
@@ -121,23 +90,21 @@ struct Device {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
+    let wants_json = flags::wants_json(matches)?;
     let client = Client::connect(context, matches)?;
-    let failed = |error: crate::cli::client::ClientError| format!("Error listing devices: {error}");
-    let nodes: Vec<Node> = client.get("/v1/catalog/nodes", &[]).map_err(failed)?;
-    let checks: Vec<Check> = client.get("/v1/health/state/any", &[]).map_err(failed)?;
-    // Consul's servers do not write into the catalog why a board cannot register, but its gossip tag says it.
-    let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
-        context.complain(&format!("Warning: boards that cannot register may be missing or look healthy: {error}"));
-        Vec::new()
-    });
-    let mut devices = devices(nodes, checks, &members);
+    let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
+    let snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
+    let mut devices = snapshot.with(devices);
     if devices.iter().any(|device| device.status == MISSING) {
         // Consul's servers have no such list.
-        let changes: Vec<Transition> = client.get("/v1/health/transitions", &[("check", ALIVE)]).unwrap_or_default();
+        let changes: Vec<Transition> =
+            client.get("/v1/health/transitions", &[("check", ALIVE), ("stale", "")]).unwrap_or_default();
         date(&mut devices, &changes);
     }
-    if flags::wants_json(matches)? {
+    if wants_json {
         context.say(&serde_json::to_string_pretty(&devices).map_err(|error| error.to_string())?);
+    } else if devices.is_empty() && snapshot.is_partial {
+        context.complain("This token sees no board and no device.");
     } else if devices.is_empty() {
         context.complain("No node is a board with our firmware, or a device that has reported.");
     } else {
@@ -155,73 +122,53 @@ fn date(devices: &mut [Device], changes: &[Transition]) {
     }
 }
 
-fn devices(nodes: Vec<Node>, checks: Vec<Check>, members: &[Member]) -> Vec<Device> {
-    let members: BTreeMap<&str, &Member> = members.iter().map(|member| (member.name.as_str(), member)).collect();
-    let problems = checks.iter().filter(|check| registration::is_problem(&check.id, &check.status));
-    let mut problems: BTreeMap<String, String> =
-        problems.map(|check| (check.node.clone(), check.output.clone())).collect();
-    let is_gone = |check: &&Check| check.id == ALIVE && check.status == "critical";
-    let gone: BTreeSet<String> = checks.iter().filter(is_gone).map(|check| check.node.clone()).collect();
-    let is_report = |check: &Check| check.id == CHECK || check.id == sleeping::CHECK;
-    let mut reports: BTreeMap<String, Check> =
-        checks.into_iter().filter(is_report).map(|check| (check.node.clone(), check)).collect();
-    let devices = nodes.into_iter().filter_map(|node| {
-        let mut meta = node.meta.unwrap_or_default();
-        let heard_by = meta.remove(sleeping::GATEWAY).or(meta.remove(sleeping::BROKER));
-        let (board, gateway) = (meta.remove(BOARD), meta.remove(sleeping::DEVICE).and(heard_by));
-        let member = members.get(node.node.as_str()).filter(|member| member.tag("dc") == Some(&node.datacenter));
-        let is_gone = gone.contains(&node.node);
-        let problem = problems.remove(&node.node);
-        let problem = problem.or_else(|| registration::reported_problem(member?.tag(registration::TAG)));
-        let problem = problem.filter(|_| !is_gone);
-        // A board that has never registered has no metadata of its own.
-        let is_firmware = meta.contains_key(registration::UNREGISTERED)
-            || (meta.is_empty() && member.is_some_and(|member| registration::is_firmware(member.tag("build"))));
-        let is_unregistered = is_firmware && (is_gone || problem.is_some());
-        if board.is_none() && gateway.is_none() && !is_unregistered {
-            return None;
-        }
-        let within = gateway.as_ref().and(meta.remove(sleeping::WITHIN)).and_then(|seconds| seconds.parse().ok());
-        let (mut status, output) =
-            reports.remove(&node.node).map(|check| (check.status, check.output)).unwrap_or_default();
-        if is_gone {
-            MISSING.clone_into(&mut status);
-        } else if problem.is_some() && status != "critical" {
-            "warning".clone_into(&mut status);
-        }
-        let report = reported(&output).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let firmware = meta.remove(FIRMWARE).unwrap_or_default();
-        let board = board.unwrap_or_default();
-        let (release, update) = (meta.remove(RELEASE), meta.remove(UPDATE));
-        let Node { node, address, .. } = node;
-        let missing_since = None;
-        Some(Device {
-            node,
-            address,
-            board,
-            firmware,
-            status,
-            missing_since,
-            problem,
-            report,
-            release,
-            update,
-            gateway,
-            within,
-        })
-    });
-    devices.collect()
+/// Returns the boards and devices, sorted by name.
+fn devices(health: &Health<'_>) -> Vec<Device> {
+    let mut causes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for symptom in health.symptoms().into_iter().filter(|symptom| symptom.kind != ProblemKind::Failed) {
+        let is_named = symptom.check.is_some_and(|check| check.id() != sleeping::CHECK);
+        let parts = [symptom.service, if is_named { symptom.name } else { "" }, symptom.output.trim()];
+        let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        causes.entry(symptom.node).or_default().extend((!parts.is_empty()).then(|| parts.join(": ")));
+    }
+    let all = [ListingKind::Boards, ListingKind::Devices].into_iter().flat_map(|kind| health.items(kind));
+    let all: BTreeMap<&str, Item<'_>> = all.map(|item| (item.name, item)).collect();
+    all.values().filter_map(|item| device(item, causes.remove(item.name).unwrap_or_default())).collect()
 }
 
-/// Returns a table of the boards, and one of the devices that sleep.
+fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
+    let (node, meta) = (item.node?, |key: &str| item.meta(key).map(str::to_owned));
+    let gateway = meta(sleeping::DEVICE).and(meta(sleeping::GATEWAY).or(meta(sleeping::BROKER)));
+    let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
+    let report = reported(report.map_or("", |check| check.output()));
+    Some(Device {
+        node: node.name.to_owned(),
+        address: node.address.to_owned(),
+        board: meta(BOARD).unwrap_or_default(),
+        firmware: meta(FIRMWARE).unwrap_or_default(),
+        status: if item.failed { MISSING } else { item.status() }.to_owned(),
+        causes,
+        missing_since: None,
+        problem: item.registration_problem().map(str::to_owned),
+        report: report.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        release: meta(RELEASE),
+        update: meta(UPDATE),
+        within: gateway.as_ref().and(meta(sleeping::WITHIN)).and_then(|seconds| seconds.parse().ok()),
+        gateway,
+    })
+}
+
+/// Returns a table of the boards, and one of the devices that sleep. The causes of problems follow each.
 fn tables(devices: &[Device]) -> String {
     let (asleep, boards): (Vec<&Device>, Vec<&Device>) = devices.iter().partition(|device| device.gateway.is_some());
-    let problems =
-        trouble_lines(boards.iter().filter_map(|board| Some((board.node.as_str(), board.problem.as_deref()?))));
-    let problems = (!problems.is_empty()).then(|| problems.join("\n"));
-    let boards = (!boards.is_empty()).then(|| table(&boards));
-    let asleep = (!asleep.is_empty()).then(|| table_of_sleeping(&asleep));
-    boards.into_iter().chain(problems).chain(asleep).collect::<Vec<_>>().join("\n\n")
+    let mut parts = Vec::new();
+    for (devices, table) in [(boards, table as fn(&[&Device]) -> String), (asleep, table_of_sleeping)] {
+        let causes = devices.iter().flat_map(|one| one.causes.iter().map(|cause| (one.node.as_str(), cause.as_str())));
+        let causes = trouble_lines(causes);
+        parts.extend((!devices.is_empty()).then(|| table(&devices)));
+        parts.extend((!causes.is_empty()).then(|| causes.join("\n")));
+    }
+    parts.join("\n\n")
 }
 
 fn table_of_sleeping(devices: &[&Device]) -> String {
@@ -254,8 +201,7 @@ fn table(devices: &[&Device]) -> String {
     }
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
-        let status = if device.status.is_empty() { "-" } else { &device.status };
-        let Device { node, address, board, firmware, .. } = *device;
+        let Device { node, address, board, firmware, status, .. } = *device;
         let mut cells = row([node, address, board, firmware, status]);
         cells.extend(["uptime", "reset", "rssi", "sent", "received"].map(|name| told(name).to_owned()));
         cells.push(device.missing_since.clone().unwrap_or("-".to_owned()));
@@ -269,9 +215,19 @@ fn table(devices: &[&Device]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use agent_base::model::{HealthCheck, NodeInfo};
+    use agent_listing::{Finding, registration, tags};
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn listed(nodes: Value, checks: Value, findings: Vec<Finding>) -> Vec<Device> {
+        let mut nodes: Vec<NodeInfo> = serde_json::from_value(nodes).unwrap();
+        for check in serde_json::from_value::<Vec<HealthCheck>>(checks).unwrap() {
+            nodes.iter_mut().find(|node| node.node == check.node).unwrap().checks.get_or_insert_default().push(check);
+        }
+        Snapshot { nodes, findings, is_partial: false }.with(devices)
+    }
 
     #[test]
     fn boards_and_what_they_report() {
@@ -292,18 +248,20 @@ mod tests {
             {"Node": "kitchen", "CheckID": "device", "Status": "passing", "Output": "battery=83 temp=21.5"},
             {"Node": "lamp", "CheckID": "device", "Status": "critical", "Output": "lamp/status: offline"},
         ]);
-        let mut devices = devices(serde_json::from_value(nodes).unwrap(), serde_json::from_value(checks).unwrap(), &[]);
+        let mut devices = listed(nodes, checks, Vec::new());
         let changes = json!([{"Node": "c", "UnixMillis": 1_798_000_000_000u64}, {"Node": "c", "UnixMillis": 5}]);
         date(&mut devices, &serde_json::from_value::<Vec<_>>(changes).unwrap());
         assert_eq!(
             tables(&devices),
-            "Node  Address   Board        Firmware  Status   Uptime  Reset     RSSI  Sent/h  Received/h  Missing since\n\
-             a     10.0.0.1  lm3s6965evb  0.1.0     passing  3d      watchdog  -     500k    700k        -\n\
-             b     10.0.0.2  esp32-c3               -        -       -         -     -       -           -\n\
-             c     10.0.0.6  pico-w       0.1.0     missing  9d      power-on  -     -       -           2026-12-23T04:26:40Z\n\n\
+            "Node  Address   Board        Firmware  Status    Uptime  Reset     RSSI  Sent/h  Received/h  Missing since\n\
+             a     10.0.0.1  lm3s6965evb  0.1.0     critical  3d      watchdog  -     500k    700k        -\n\
+             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           -\n\
+             c     10.0.0.6  pico-w       0.1.0     missing   9d      power-on  -     -       -           2026-12-23T04:26:40Z\n\n\
+             a: other: uptime=9d\n\n\
              Node     Address   Gateway  Status    Within  Battery\n\
              kitchen  10.0.0.4  server   passing   300s    83\n\
-             lamp     10.0.0.5  mq:1883  critical  -       -"
+             lamp     10.0.0.5  mq:1883  critical  -       -\n\n\
+             lamp: lamp/status: offline"
         );
         assert_eq!(devices[0].report["writes"], "2");
     }
@@ -328,10 +286,8 @@ mod tests {
             check("revoked", "serfHealth", "warning", "refused"),
             check("revoked", "board", "passing", "uptime=3d"),
         ]);
-        let member = |name, dc| json!({"Name": name, "Tags": {"build": "1.8.7", "dc": dc, "sync": "no-token"}});
-        let members = json!([member("dead", "dc1"), member("elsewhere", "dc2"), member("tagged", "dc1")]);
-        let members: Vec<Member> = serde_json::from_value(members).unwrap();
-        let found = devices(serde_json::from_value(nodes).unwrap(), serde_json::from_value(checks).unwrap(), &members);
+        let found =
+            listed(nodes, checks, tags::findings("tagged", [("build", "1.8.7"), ("sync", "no-token")].into_iter()));
         let statuses: Vec<String> = found.iter().map(|one| format!("{} {}", one.node, one.status)).collect();
         assert_eq!(
             statuses,
@@ -348,7 +304,7 @@ mod tests {
     fn boards_that_are_updated_say_so() {
         let meta = json!({"board": "pico-w", "firmware": "0.1.0", "release": "16", "update": "17 refused: not newer"});
         let nodes = json!([{"Node": "a", "Address": "10.0.0.1", "Meta": meta}]);
-        let shown = tables(&devices(serde_json::from_value(nodes).unwrap(), Vec::new(), &[]));
+        let shown = tables(&listed(nodes, json!([]), Vec::new()));
         assert!(shown.lines().next().unwrap().ends_with("Missing since  Release  Update"), "{shown}");
         assert!(shown.ends_with("16       17 refused: not newer"), "{shown}");
     }

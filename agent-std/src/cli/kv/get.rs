@@ -66,7 +66,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             return flags::print_json(context, &found.unwrap_or_default());
         }
         for name in found.unwrap_or_default() {
-            context.say(&name);
+            context.say_raw(&name);
         }
         return Ok(());
     }

@@ -77,7 +77,7 @@ async fn pages_know_whether_they_are_read_only() {
         (json!({"ui": true, "http_config": {"allow_write_http_from": ["127.0.0.0/8"]}}), false),
     ] {
         let bench = Bench::start_with(settings.clone()).await;
-        bench.cluster.answer("Internal.Listing", Ok(json!({"Index": 1, "Page": "{\"Failing\":[]}"})));
+        bench.cluster.answer("Internal.Listing", Ok(json!({"Index": 1, "Model": 1, "Page": "{\"Failing\":[]}"})));
         assert_eq!(bench.get("/ui/").await.body.contains(" data-read-only>"), read_only, "{settings}");
         assert_eq!(bench.get("/v1/internal/ui/overview").await.json()["ReadOnly"], json!(read_only), "{settings}");
     }

@@ -231,7 +231,7 @@ async fn the_overview_shows_problems() {
     let web = json!([{"Name": "web", "Healthy": 1, "Instances": 2}]);
     let problem = |name: &str, service: &str, output: &str, since: u64| {
         json!({
-            "Kind": "check", "Status": "warning", "Name": name, "Output": output, "ServiceName": service, "Nodes": ["n2"],
+            "Kind": "check", "Status": if name == "http" { "critical" } else { "warning" }, "Name": name, "Output": output, "ServiceName": service, "Nodes": ["n2"],
             "NodeCount": 1, "Checks": 1, "Services": web, "ServiceCount": 1, "Down": 0, "Since": since,
         })
     };

@@ -96,6 +96,11 @@ pub(super) async fn reload(api: &Api) -> Result {
     Ok(Reply::empty())
 }
 
+/// Sends a test alert. Consul has no such endpoint.
+pub(super) async fn test_alerts(api: &Api) -> Result {
+    Ok(Reply::json(&api.local.test_alerts().await?))
+}
+
 /// Sets one of the agent's own tokens.
 pub(super) async fn token(api: &Api, ask: &ApiRequest) -> Result {
     #[derive(Default, Deserialize)]

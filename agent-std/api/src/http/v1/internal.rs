@@ -1,12 +1,12 @@
 //! `/v1/internal/ui` (http.md §8) and `/v1/health/transitions`: the endpoints for the web UI. `nodes`, `node` and
-//! `services` are those of Consul. The [lists](agent_rpc::listing) are our own.
+//! `services` are those of Consul. The [lists](agent_listing) are our own.
 
 mod agent_token;
 mod expected_servers;
 mod keys;
 mod mesh;
 mod node_list_cache;
-mod registration;
+mod own_view;
 mod servers;
 mod summary;
 
@@ -21,7 +21,10 @@ use agent_base::{
         TransitionsReply, TransitionsRequest,
     },
 };
-use agent_listing::{CHANGES, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ROWS, Since};
+use agent_listing::{
+    CHANGES, ListingKind, ListingQuery, MODEL, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS, Since,
+    add_findings,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Api, ApiRequest, HttpError, Reply, Result, catalog::about, named};
@@ -198,9 +201,9 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         return Ok(finished(ask, reply.page, reply.meta));
     }
     let all = node_list_cache::nodes(api, ask).await?;
-    let problems = registration::Problems::read(api, ask).await;
-    let nodes = problems.apply(&all.0);
-    let mut page = Page::new(&nodes, &ListingQuery::new(&request).map_err(HttpError::bad)?);
+    let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
+    let health = own_view::health(api, ask, &nodes).await;
+    let mut page = Page::new(&health, &ListingQuery::new(&request).map_err(HttpError::bad)?);
     if let Some(history) = last_changes(api, ask, page.watched()).await? {
         page.date(|check| history.since(check));
     }
@@ -216,12 +219,18 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
         ..ListingRequest::default()
     };
     let (page, meta) = match made(api, ask, &request).await? {
-        Some(reply) => (reply.page, reply.meta),
+        Some(ListingReply { page, meta, .. }) => {
+            // The server knows all tags, but not what this agent has seen itself.
+            let mut seen = own_view::findings(api, ask).await;
+            seen.retain(|finding| finding.kind == ProblemKind::Gossip);
+            let page = if seen.is_empty() { Ok(page) } else { add_findings(&page, seen) };
+            (page.map_err(|error| HttpError::new(500, error.to_string()))?, meta)
+        }
         None => {
             let all = node_list_cache::nodes(api, ask).await?;
-            let problems = registration::Problems::read(api, ask).await;
-            let nodes = problems.apply(&all.0);
-            let mut overview = Overview::new(&nodes, &request);
+            let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
+            let health = own_view::health(api, ask, &nodes).await;
+            let mut overview = Overview::new(&health, &request);
             let history = last_changes(api, ask, overview.watched()).await?;
             let newest = TransitionsRequest { limit: CHANGES, ..TransitionsRequest::default() };
             let changes = if history.is_some() { remembered(api, ask, newest).await? } else { None };
@@ -236,7 +245,7 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
     Ok(finished(ask, format!("{{\"ReadOnly\":{read_only},{}", &page[1..]), meta))
 }
 
-/// Returns a page that a server has created. `None` if the servers cannot do this, or if the nodes have to be filtered
+/// Returns a page that a server has created. `None` if the servers cannot do this or are older, or if the nodes have to be filtered
 /// first.
 async fn made(
     api: &Api,
@@ -248,7 +257,7 @@ async fn made(
     }
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
-        reply => reply.map(Some),
+        reply => reply.map(|reply: ListingReply| (reply.model >= MODEL).then_some(reply)),
     }
 }
 

@@ -13,6 +13,7 @@ pub(super) fn command(endpoint: Endpoint, node: &str) -> Option<(Access, Resourc
         Endpoint::AgentMetrics | Endpoint::AgentMonitor | Endpoint::AgentSelf => (Access::Read, Resource::Agent(node)),
         Endpoint::AgentJoin
         | Endpoint::AgentLeave
+        | Endpoint::AgentNotifyTest
         | Endpoint::AgentQuery
         | Endpoint::AgentReload
         | Endpoint::AgentToken => (Access::Write, Resource::Agent(node)),

@@ -58,7 +58,7 @@ async fn sidecars_in_files_keep_their_ports() {
     let (first, next) = (with(json!([c])), with(json!([a, c, d])));
     let local = start(&first, &next).await;
     local.register_service(service(b), false).await.unwrap();
-    local.reload().await.unwrap();
+    assert!(local.reload().await.unwrap_err().to_string().contains("none left"));
     // No port is left for the last one.
     let all = ["a:80", "a+:21002", "b:80", "b+:21001", "c:80", "c+:21000"];
     assert_eq!(listed(&local).await, all);

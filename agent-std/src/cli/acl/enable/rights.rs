@@ -40,6 +40,9 @@ pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, allows: bool)
     ];
     if machine.is_server {
         agent.push("operator = \"write\"".to_owned());
+        // Servers mark devices as unknown if no gateway reads their MQTT broker.
+        agent.retain(|known| *known != rule("node_prefix", "", "read"));
+        agent.extend([rule("node_prefix", "", "write"), rule("key_prefix", LOCKS, "read")]);
     }
     if programs.iter().any(|known| *known == rule("service", GATEWAY, "write")) {
         let more = gateway(api, name)?;

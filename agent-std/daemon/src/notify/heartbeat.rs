@@ -1,0 +1,47 @@
+//! The leader calls `heartbeat_url` every minute, so that a service outside notices a site that has gone dark.
+
+use std::{sync::Arc, time::Duration};
+
+use agent_config::Settings;
+use agent_listing::tags;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use super::{LOG, Parts, deliver, is_confirmed};
+use crate::tags::Announcement;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+/// Time until a call that has failed is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
+
+pub(super) async fn run(parts: &Parts, mut settings: watch::Receiver<Arc<Settings>>) {
+    let mut tag = Announcement::new(tags::NO_HEARTBEAT, parts.handle.clone());
+    let (consensus, mut failures) = (parts.server.consensus(), 0_u32);
+    loop {
+        let (view, mut next) = (consensus.view(), Instant::now() + INTERVAL);
+        let webhook = settings.borrow_and_update().notify.as_ref().and_then(|notify| notify.heartbeat.clone());
+        match webhook.filter(|_| view.is_leader) {
+            None => failures = 0,
+            // A leader that has lost its majority may not know that yet.
+            Some(_) if !is_confirmed(&parts.server).await => next = Instant::now() + Duration::from_secs(1),
+            Some(webhook) => match deliver::call(&webhook, None, &parts.security).await {
+                Ok(()) => failures = 0,
+                Err(why) => {
+                    // One line in ten minutes.
+                    if failures.is_multiple_of(40) {
+                        log::error!(target: LOG, "heartbeat_url cannot be called: {why}");
+                    }
+                    (failures, next) = (failures + 1, Instant::now() + RETRY_INTERVAL);
+                }
+            },
+        }
+        tag.set(if failures > 1 { tags::YES } else { "" }).await;
+        tokio::select! {
+            () = sleep_until(next) => {}
+            () = consensus.leadership_change(&view) => {}
+            changed = settings.changed() => if changed.is_err() { return },
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Findings: problems that no check in the catalog shows. Members announce theirs in gossip tags, because a refused
+//! token, a full disk or a lost quorum may prevent a write to the catalog.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use agent_base::{
+    listed::{CheckView, NodeView, ServiceView},
+    model::{CRITICAL, GoTime, PASSING, WARNING},
+};
+use agent_config::DeviceGateway;
+
+use crate::{ProblemKind, device, registration, rows::has_failed, tags};
+
+/// A certificate is a problem from this time before its end.
+const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// A problem of a member or of the whole cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: ProblemKind,
+    /// `warning` or `critical`.
+    pub status: &'static str,
+    /// Empty if it concerns the whole cluster.
+    pub node: String,
+    /// What is wrong, and what to do. It names no other node, because the reader may not be allowed to see that.
+    pub text: String,
+    /// For [`ProblemKind::Refused`], the value of [`tags::DENIED`].
+    pub(crate) denied: String,
+    /// For [`ProblemKind::Registration`], whether the member is a board.
+    pub(crate) is_board: bool,
+}
+
+impl Finding {
+    /// Creates a warning.
+    pub fn new(kind: ProblemKind, node: &str, text: impl Into<String>) -> Self {
+        let (node, text) = (node.to_owned(), text.into());
+        Finding { kind, status: WARNING, node, text, denied: String::new(), is_board: false }
+    }
+
+    /// Makes it critical.
+    #[must_use]
+    pub fn critical(self) -> Self {
+        Finding { status: CRITICAL, ..self }
+    }
+
+    /// The cluster has no leader.
+    pub fn no_leader() -> Self {
+        let text = "the cluster has no leader, so nothing can be written, and all other states may be out of date";
+        Finding::new(ProblemKind::NoLeader, "", text).critical()
+    }
+
+    /// Returns a finding if a certificate ends within 30 days. `whose` begins its text.
+    pub fn certificate(kind: ProblemKind, node: &str, whose: &str, end: GoTime, now: GoTime) -> Option<Self> {
+        let left = end.since(now).duration();
+        let finding = |when: String| Finding::new(kind, node, format!("{whose} certificate {when} at {end}"));
+        match left.as_secs() / (24 * 3600) {
+            _ if left >= CERTIFICATE_NOTICE => None,
+            _ if left.is_zero() => Some(finding("ended".to_owned()).critical()),
+            0 | 1 => Some(finding(format!("ends in {} h,", left.as_secs() / 3600))),
+            days => Some(finding(format!("ends in {days} days,"))),
+        }
+    }
+
+    /// Whether the catalog may have an outdated state of this instance. `checks` are those that count for it.
+    pub(crate) fn outdates<'a>(
+        &self,
+        service: ServiceView<'_>,
+        mut checks: impl Iterator<Item = CheckView<'a>>,
+    ) -> bool {
+        match self.kind {
+            ProblemKind::Registration | ProblemKind::Unheard => true,
+            ProblemKind::Refused => {
+                tags::is_denied(&self.denied, "service", service.id())
+                    || checks.any(|check| tags::is_denied(&self.denied, "check", check.id()))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// The nodes and findings that one reader may see. All statuses and problems are derived from this.
+pub struct Health<'a> {
+    pub(crate) nodes: &'a [NodeView<'a>],
+    /// By node.
+    findings: BTreeMap<String, Vec<Finding>>,
+    /// Whether ACLs have hidden something, so that the absence of problems means nothing.
+    pub(crate) is_partial: bool,
+}
+
+impl<'a> Health<'a> {
+    /// `is_partial`: the reader may not see all nodes and services.
+    pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
+        let mut health = Health { nodes, findings: BTreeMap::new(), is_partial };
+        findings.into_iter().for_each(|finding| health.add(finding));
+        for node in nodes {
+            // The leader has written the tag into the catalog, or has found that a board registers nothing.
+            if let Some(check) = registration::problem_check(node)
+                && health.of(node.name).iter().all(|finding| finding.kind != ProblemKind::Registration)
+            {
+                health.add(Finding::new(ProblemKind::Registration, node.name, check.output()));
+            }
+        }
+        health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
+        health
+    }
+
+    fn add(&mut self, finding: Finding) {
+        self.findings.entry(finding.node.clone()).or_default().push(finding);
+    }
+
+    /// Returns the findings of a node.
+    pub(crate) fn of(&self, node: &str) -> &[Finding] {
+        self.findings.get(node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns all findings.
+    pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.values().flatten()
+    }
+
+    /// Finds the passing devices whose deadlines nobody tracks, because no gateway works. They would pass for ever.
+    fn unheard_devices(&self) -> Vec<Finding> {
+        let is_gateway = |node: &&NodeView<'_>| node.services.iter().any(|it| it.name() == DeviceGateway::SERVICE);
+        let works = |node: &NodeView<'_>| {
+            !has_failed(node) && !self.of(node.name).iter().any(|finding| tags::is_powerless(&finding.denied))
+        };
+        if self.nodes.iter().filter(is_gateway).any(works) {
+            return Vec::new();
+        }
+        let mut gateways: HashMap<&str, bool> = HashMap::new();
+        let mut found = Vec::new();
+        for node in self.nodes {
+            let Some(meta) = node.meta.filter(|meta| meta.contains_key(device::DEVICE)) else { continue };
+            let Some(gateway) = meta.get(device::GATEWAY) else { continue };
+            // A gateway without the right to register its service still tracks its own devices.
+            let is_heard = *gateways
+                .entry(gateway)
+                .or_insert_with(|| self.nodes.iter().find(|node| node.name == gateway).map_or(self.is_partial, works));
+            if !is_heard && node.checks.iter().any(|check| check.id() == device::CHECK && check.status() == PASSING) {
+                let text = "unknown: no gateway for devices works, so a failure of the device would not be noticed";
+                found.push(Finding::new(ProblemKind::Unheard, node.name, text));
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_says_how_much_time_is_left() {
+        let (hour, now) = (3600, GoTime::from_unix(Duration::from_secs(1_800_000_000)));
+        let after = |seconds: u64| {
+            let end = now.plus(Duration::from_secs(seconds).into());
+            Finding::certificate(ProblemKind::Certificate, "n", "its", end, now).map(|it| (it.status, it.text))
+        };
+        assert_eq!(after(0), Some((CRITICAL, "its certificate ended at 2027-01-15T08:00:00Z".to_owned())));
+        assert_eq!(after(47 * hour), Some((WARNING, "its certificate ends in 47 h, at 2027-01-17T07:00:00Z".into())));
+        assert!(after(29 * 24 * hour).unwrap().1.starts_with("its certificate ends in 29 days, "));
+        assert_eq!(after(30 * 24 * hour), None);
+    }
+}

@@ -1,0 +1,94 @@
+//! Tests of the model as a whole: statuses, problems and symptoms of the same nodes.
+
+use agent_base::model::{ListingRequest, NodeInfo};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// A node with services, and with checks as `(ID, service, status, output)`.
+fn node(name: &str, meta: Value, services: &[&str], checks: &[(&str, &str, &str, &str)]) -> NodeInfo {
+    let check = |(id, service, status, output): &(&str, &str, &str, &str)| json!({"Node": name, "CheckID": id, "ServiceID": service, "ServiceName": service, "Status": status, "Output": output});
+    let services: Value = services.iter().map(|name| json!({"ID": name, "Service": name})).collect();
+    let checks: Value = checks.iter().map(check).collect();
+    serde_json::from_value(json!({"Node": name, "Meta": meta, "Services": services, "Checks": checks})).unwrap()
+}
+
+/// Returns the nodes and services that are not passing, and the problems.
+fn shown(nodes: &[NodeInfo], findings: Vec<Finding>, is_partial: bool) -> (Vec<String>, Vec<String>) {
+    let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
+    let health = Health::new(&views, findings, is_partial);
+    let items = [ListingKind::Nodes, ListingKind::Services].into_iter().flat_map(|kind| health.items(kind));
+    let items = items.filter(|item| item.status() != "passing").map(|item| format!("{} {}", item.name, item.status()));
+    let overview = Overview::new(&health, &ListingRequest::default());
+    let problem = |it: &Problem<'_>| format!("{} {} {}", it.kind.title(), it.status, it.nodes.join(","));
+    let mut problems: Vec<String> = overview.problems.iter().map(problem).collect();
+    problems.sort();
+    (items.collect(), problems)
+}
+
+#[test]
+fn a_board_has_one_status_and_only_equal_outputs_are_joined() {
+    let board = |name, status, output| node(name, json!({}), &["thermo"], &[("t", "thermo", status, output)]);
+    let nodes = [
+        board("a", "critical", "45.2"),
+        board("b", "critical", "45.2"),
+        board("c", "critical", "no sensor"),
+        board("d", "passing", ""),
+    ];
+    let (items, problems) = shown(&nodes, Vec::new(), false);
+    assert_eq!(items, ["a critical", "b critical", "c critical", "thermo warning"]);
+    assert_eq!(problems, ["check critical a,b", "check critical c"]);
+}
+
+#[test]
+fn what_cannot_be_updated_is_not_healthy() {
+    let nodes = [node("n", json!({}), &["db", "mail", "web"], &[("c", "db", "passing", "")])];
+    let refused = |names| shown(&nodes, tags::findings("n", [(tags::DENIED, names)].into_iter()), false);
+    assert_eq!(refused("service:web,check:c").0, ["n warning", "db warning", "web warning"]);
+    assert_eq!(refused("service:web and 9 more").0.len(), 4);
+    assert_eq!(refused("service:web").1, ["token refused warning n"]);
+    let (items, _) = shown(&nodes, tags::findings("n", [(tags::BAD_CONFIG, "a.hcl")].into_iter()), false);
+    assert_eq!(items, ["n warning"], "its services are still known");
+}
+
+#[test]
+fn a_device_is_unknown_if_no_gateway_works() {
+    let door = || node("door", json!({"device": "udp", "gateway": "a"}), &[], &[("device", "", "passing", "")]);
+    let gateway = |name, status| node(name, json!({}), &["device-gateway"], &[("serfHealth", "", status, "")]);
+    let is_unknown = |nodes: &[NodeInfo], findings, is_partial| {
+        shown(nodes, findings, is_partial).0.contains(&"door warning".to_owned())
+    };
+    assert!(is_unknown(&[door(), gateway("a", "critical")], Vec::new(), false));
+    assert!(!is_unknown(&[door(), gateway("a", "critical"), gateway("b", "passing")], Vec::new(), false));
+    let powerless = tags::findings("a", [(tags::DENIED, "device-gateway")].into_iter());
+    assert!(is_unknown(&[door(), gateway("a", "passing")], powerless, false));
+    // It has left, or ACLs hide it.
+    assert_eq!([false, true].map(|is_partial| is_unknown(&[door()], Vec::new(), is_partial)), [true, false]);
+}
+
+#[test]
+fn a_maintenance_covers_the_sidecar_and_a_reboot() {
+    let checks = [("_service_maintenance:web", "web", "critical", ""), ("alias", "web-sidecar-proxy", "critical", "")];
+    let nodes = [
+        node("a", json!({}), &["web", "web-sidecar-proxy"], &checks),
+        node("b", json!({}), &[], &[("_node_maintenance", "", "critical", ""), ("serfHealth", "", "critical", "")]),
+        node("c", json!({}), &[], &[("disk", "", "passing", "")]),
+    ];
+    let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
+    let health = Health::new(&views, Vec::new(), false);
+    let symptoms: Vec<_> = health.symptoms().iter().map(|it| (it.kind, it.is_planned)).collect();
+    assert_eq!(symptoms, [(ProblemKind::Maintenance, true), (ProblemKind::Failed, true)]);
+    let absence = health.absence();
+    assert_eq!([absence("a", "alias"), absence("b", "")], [Absence::Unknown; 2]);
+    assert_eq!([absence("c", "gone"), absence("gone", "")], [Absence::Removed; 2]);
+    assert_eq!([absence("c", "disk"), absence("", "")], [Absence::Recovered; 2]);
+}
+
+#[test]
+fn an_agent_adds_what_the_server_has_not_seen() {
+    let finding = |text: &str| Finding::new(ProblemKind::Gossip, "n", text);
+    let page = json!({"Problems": [{"Status": "maintenance", "Output": "known"}], "ProblemCount": 1}).to_string();
+    let page: Value =
+        serde_json::from_str(&add_findings(&page, vec![finding("known"), finding("new")]).unwrap()).unwrap();
+    assert_eq!((&page["ProblemCount"], &page["Problems"][0]["Output"]), (&json!(2), &json!("new")));
+}

@@ -1,0 +1,129 @@
+//! Reads what the model of [`agent_listing`] needs, for commands that list statuses. It only uses routes that Consul's
+//! agents have, too.
+
+use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
+use agent_listing::{Finding, Health, tags};
+use serde::Deserialize;
+
+use super::{
+    client::{Client, ClientError},
+    context::Context,
+};
+
+/// What commands say if ACLs have hidden something.
+pub(super) const HIDDEN: &str = "ACLs hide nodes or services from this token, and their problems, too. To see all, use a \
+                                 token with node:read and service:read for all names: see -token and -token-file.";
+/// [`Member::status`] of a member that is alive.
+const ALIVE: u8 = 1;
+
+/// The nodes and findings that the token may see.
+pub(super) struct Snapshot {
+    pub nodes: Vec<NodeInfo>,
+    pub findings: Vec<Finding>,
+    pub is_partial: bool,
+}
+
+/// The fields of `/v1/internal/ui/nodes` that statuses depend on. Others differ between versions of Consul.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Node {
+    node: String,
+    address: String,
+    meta: Option<Map<String>>,
+    services: Option<Vec<Service>>,
+    checks: Option<Vec<Check>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Service {
+    #[serde(rename = "ID")]
+    id: String,
+    service: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Check {
+    #[serde(rename = "CheckID")]
+    check_id: String,
+    name: String,
+    status: String,
+    notes: String,
+    output: String,
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    service_name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Member {
+    name: String,
+    status: u8,
+    tags: Option<Map<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Notes {
+    hidden: bool,
+    leader: bool,
+}
+
+impl From<Node> for NodeInfo {
+    fn from(Node { node, address, meta, services, checks }: Node) -> Self {
+        let service = |Service { id, service }| NodeService { id, service, ..NodeService::default() };
+        let check = |Check { check_id, name, status, notes, output, service_id, service_name }| {
+            let (node, rest) = (node.clone(), HealthCheck::default());
+            HealthCheck { node, check_id, name, status, notes, output, service_id, service_name, ..rest }
+        };
+        let checks = checks.map(|all| all.into_iter().map(check).collect());
+        let services = services.map(|all| all.into_iter().map(service).collect());
+        NodeInfo { node, address, meta, services, checks, ..NodeInfo::default() }
+    }
+}
+
+impl Snapshot {
+    /// Reads the catalog and the members. Warns if the result is incomplete or may be out of date. `datacenter` is the
+    /// value of that flag.
+    ///
+    /// # Errors
+    /// The catalog cannot be read.
+    pub fn read(context: &mut Context<'_>, client: &Client, datacenter: Option<&str>) -> Result<Self, ClientError> {
+        // Consul's agents have neither of Lictor's own routes.
+        let is_stale = client.get::<Notes>("/v1/internal/ui/list/leader", &[]).is_ok_and(|notes| !notes.leader);
+        let stale: &[_] = if is_stale { &[("stale", "")] } else { &[] };
+        let nodes: Option<Vec<Node>> = client.get("/v1/internal/ui/nodes", stale)?;
+        let nodes: Vec<NodeInfo> = nodes.into_iter().flatten().map(Into::into).collect();
+        let notes = client.get::<Notes>("/v1/internal/ui/list/nodes", &[("limit", "1"), ("stale", "")]);
+        // Each datacenter has at least one node.
+        let is_partial = nodes.is_empty() || notes.is_ok_and(|notes| notes.hidden);
+        let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
+            context.complain(&format!("Warning: members that cannot register may be missing or look healthy: {error}"));
+            Vec::new()
+        });
+        let mut findings = Vec::new();
+        for Member { name, tags: all, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
+            let all = all.unwrap_or_default();
+            let is_asked =
+                |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
+            if all.get("dc").is_some_and(is_asked) {
+                findings.extend(tags::findings(&name, all.iter().map(|(tag, value)| (tag.as_str(), value.as_str()))));
+            }
+        }
+        if is_stale {
+            context.complain("Warning: the cluster has no leader, so these are the last known states.");
+        }
+        if is_partial {
+            context.complain(HIDDEN);
+        }
+        Ok(Snapshot { nodes, findings, is_partial })
+    }
+
+    /// Calls `read` with the model.
+    pub fn with<T>(&self, read: impl FnOnce(&Health<'_>) -> T) -> T {
+        let nodes: Vec<_> = self.nodes.iter().map(Into::into).collect();
+        read(&Health::new(&nodes, self.findings.clone(), self.is_partial))
+    }
+}

@@ -1,0 +1,55 @@
+//! `status -check`: the exit code and the first line of a Nagios plugin.
+
+use agent_base::{
+    model::{CRITICAL, WARNING},
+    text::one_line,
+};
+use agent_listing::Problem;
+
+use super::text::{Shown, places, subject};
+
+/// The exit code if the state cannot be known.
+pub(in crate::cli) const UNKNOWN: u8 = 3;
+/// Maximum number of problems that the first line names.
+const NAMED: usize = 3;
+
+/// Returns the exit code and the first line. `missing` says which servers are missing.
+pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
+    let problems = &shown.overview.problems;
+    let with = |status: &'static str| problems.iter().filter(move |problem| problem.status == status);
+    let (critical, warning) = (with(CRITICAL).count(), with(WARNING).count());
+    let name = |problem: &Problem<'_>| match places(problem) {
+        places if places.is_empty() => subject(problem),
+        places => format!("{} on {places}", subject(problem)),
+    };
+    let named: Vec<String> = with(CRITICAL).chain(with(WARNING)).take(NAMED).map(name).collect();
+    let summary = format!("{critical} critical, {warning} warning: {}", named.join("; "));
+    let other = shown.troubles().into_iter().next().or(missing.map(str::to_owned));
+    let (code, line) = match (critical, warning, other) {
+        _ if !shown.leader.leader => no_leader(),
+        (1.., ..) => result(2, &summary),
+        (0, 1.., _) => result(1, &summary),
+        (0, 0, Some(other)) => result(1, &other),
+        (0, 0, None) if shown.is_partial() => return unknown("ACLs hide nodes or services from this token"),
+        (0, 0, None) => result(0, "no problem"),
+    };
+    (code, format!("{line} | critical={critical};;;0 warning={warning};;;0"))
+}
+
+pub(super) fn no_leader() -> (u8, String) {
+    result(2, "the cluster has no leader")
+}
+
+pub(super) fn unknown(why: &str) -> (u8, String) {
+    result(UNKNOWN, why)
+}
+
+fn result(code: u8, text: &str) -> (u8, String) {
+    let word = ["OK", "WARNING", "CRITICAL", "UNKNOWN"][usize::from(code)];
+    (code, format!("LICTOR {word} - {}", plain(&one_line(text))))
+}
+
+/// Nagios takes what follows `|` for performance data.
+pub(super) fn plain(text: &str) -> String {
+    text.replace('|', "¦")
+}
