@@ -29,11 +29,13 @@
 //! process       a running program, with its log and signals
 //! proxy         a network between servers that can be cut, without privileges
 //! qemu          the boards that QEMU emulates
+//! receiver      an HTTP server that takes alerts
 //! releases      the owner of a key for updates of boards
 //! scenario      what an agent must do among real ones, whichever program it is
 //! secure_cluster  a cluster of `cluster create` and `acl enable`, and its boards
 //! serf          real Serf agents
 //! sim           clusters of the core in virtual time
+//! site          the whole product with faults, and the truth about it
 //! skip          tests and steps that cannot run on this machine
 //! subject       finds our own program, and says which agent a scenario tests
 //! wait          waits for a condition, with a time limit
@@ -73,12 +75,14 @@ pub mod preload;
 pub mod process;
 pub mod proxy;
 pub mod qemu;
+pub mod receiver;
 pub mod releases;
 pub mod sample;
 pub mod scenario;
 pub mod secure_cluster;
 pub mod serf;
 pub mod sim;
+pub mod site;
 pub mod skip;
 pub mod subject;
 pub mod wait;

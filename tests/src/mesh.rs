@@ -188,7 +188,16 @@ impl Echo {
     ///
     /// The system's error.
     pub fn start(ip: IpAddr) -> Result<Self> {
-        let listener = TcpListener::bind((ip, 0))?;
+        Echo::at((ip, 0).into())
+    }
+
+    /// Listens at this address.
+    ///
+    /// # Errors
+    ///
+    /// The system's error.
+    pub fn at(address: SocketAddr) -> Result<Self> {
+        let listener = TcpListener::bind(address)?;
         let echo = Echo { address: listener.local_addr()?, is_over: Arc::default() };
         let is_over = echo.is_over.clone();
         thread::spawn(move || {

@@ -33,12 +33,14 @@ pub struct SecureCluster {
     pub network: Network,
     /// The servers. They end before `folder` is deleted.
     pub servers: Vec<Server>,
+    /// The clients, whose hosts follow those of the servers.
+    pub clients: Vec<Server>,
     /// The secret of the management token. It is empty before [`SecureCluster::enable_acls`].
     pub token: String,
     folder: TempDir,
 }
 
-/// A server that runs in its folder of `cluster create`.
+/// A server or client that runs in its folder of `cluster create`.
 #[derive(Debug)]
 pub struct Server {
     /// Its node name, such as `server-1`.
@@ -69,29 +71,57 @@ impl SecureCluster {
     /// The command fails, or a server cannot be started.
     pub fn create(servers: u8, flags: &[&str], settings: &Value) -> Result<Self> {
         let (network, folder) = (Network::free(servers)?, tempfile::Builder::new().prefix("lictor-test-").tempdir()?);
-        let mut cluster = SecureCluster { network, servers: Vec::new(), token: String::new(), folder };
+        let mut cluster =
+            SecureCluster { network, servers: Vec::new(), clients: Vec::new(), token: String::new(), folder };
         let addresses: Vec<String> = (1..=servers).map(|host| format!("-server={}", network.address(host))).collect();
         // Each server runs in its own folder.
         let mut args = vec!["cluster", "create", "-config-dir=.", "-data-dir=data"];
         args.extend(addresses.iter().map(String::as_str).chain(flags.iter().copied()));
         cluster.run(&args)?;
         for host in 1..=servers {
-            let (name, address, ports) = (format!("server-{host}"), network.address(host), network.ports);
-            let folder = cluster.path("cluster").join(&name);
-            let own = json!({
-                "client_addr": address,
-                "performance": { "raft_multiplier": 1 },
-                "ports": {
-                    "http": ports.http, "dns": ports.dns, "server": ports.server,
-                    "serf_lan": ports.serf_lan, "serf_wan": ports.serf_wan,
-                },
-            });
-            fs::write(folder.join(TEST_CONFIG), own.to_string())?;
-            set(&folder, settings)?;
-            let (http, dns) = (Client::new((address, ports.http).into()), (address, ports.dns).into());
-            cluster.servers.push(Server { process: spawn(&name, &folder)?, name, http, dns, folder });
+            cluster.servers.push(cluster.start_agent(format!("server-{host}"), host, settings)?);
         }
         Ok(cluster)
+    }
+
+    /// Adds clients as the manual says, with more `flags` for `cluster create`. Starts them with more `settings`, and waits
+    /// until they have joined.
+    ///
+    /// # Errors
+    /// A command fails, or a client does not join within [`START_TIMEOUT`].
+    pub fn add_clients(&mut self, count: u8, flags: &[&str], settings: &Value) -> Result<()> {
+        let servers = u8::try_from(self.servers.len())?;
+        let flag =
+            |host| format!("-{}={}", if host <= servers { "server" } else { "client" }, self.network.address(host));
+        let mut create = self.command(&["cluster", "create", "-config-dir=.", "-data-dir=data"])?;
+        output(create.args((1..=servers + count).map(flag)).args(flags))?;
+        self.run(&["acl", "enable"])?;
+        for number in 1..=count {
+            let name = format!("client-{number}");
+            self.clients.push(self.start_agent(name.clone(), servers + number, settings)?);
+            wait::until(&format!("{name} to join"), START_TIMEOUT, || {
+                self.sees(&name, Status::Alive)?;
+                self.shows_check(&name, "serfHealth", "passing")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn start_agent(&self, name: String, host: u8, settings: &Value) -> Result<Server> {
+        let (folder, address, ports) =
+            (self.path("cluster").join(&name), self.network.address(host), self.network.ports);
+        let own = json!({
+            "client_addr": address,
+            "performance": { "raft_multiplier": 1 },
+            "ports": {
+                "http": ports.http, "dns": ports.dns, "server": ports.server,
+                "serf_lan": ports.serf_lan, "serf_wan": ports.serf_wan,
+            },
+        });
+        fs::write(folder.join(TEST_CONFIG), own.to_string())?;
+        set(&folder, settings)?;
+        let (http, dns) = (Client::new((address, ports.http).into()), (address, ports.dns).into());
+        Ok(Server { process: spawn(&name, &folder)?, name, http, dns, folder })
     }
 
     /// Waits for a leader, and runs `acl enable`. Returns its output.
@@ -165,10 +195,7 @@ impl SecureCluster {
     /// # Errors
     /// There is no answer, its status is not 200, or it is not JSON.
     pub fn request(&self, method: &str, path: &str, body: &str) -> Result<Value> {
-        let mut answer = self.servers.first().ok_or("no server")?.http.send(method, path, &self.token, body)?;
-        let body = answer.body_mut().read_to_string()?;
-        wait::check(answer.status() == 200, || format!("{method} {path}: status {}: {body}", answer.status()))?;
-        Ok(if body.is_empty() { Value::Null } else { serde_json::from_str(&body)? })
+        self.servers.first().ok_or("no server")?.request(method, path, &self.token, body)
     }
 
     /// `GET path` with the management token.
@@ -235,6 +262,22 @@ impl SecureCluster {
 }
 
 impl Server {
+    /// The path of a file in its config directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.join(name)
+    }
+
+    /// Sends a request with a token.
+    ///
+    /// # Errors
+    /// See [`SecureCluster::request`].
+    pub fn request(&self, method: &str, path: &str, token: &str, body: &str) -> Result<Value> {
+        let mut answer = self.http.send(method, path, token, body)?;
+        let body = answer.body_mut().read_to_string()?;
+        wait::check(answer.status() == 200, || format!("{method} {path}: status {}: {body}", answer.status()))?;
+        Ok(if body.is_empty() { Value::Null } else { serde_json::from_str(&body)? })
+    }
+
     /// Sends SIGTERM, and waits for its end.
     ///
     /// # Errors

@@ -256,6 +256,26 @@ const PARTS: &[Part] = &[
         ],
     },
     Part {
+        page: "docs/alerts.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("lictor {", Writes(ONE, "/etc/lictor/alerts.hcl")),
+            // This machine has no way to ntfy.sh.
+            ("", Instead(ONE, r#"sed -i 's,url = .*,args = ["tee"\, "/etc/lictor/sent"],' /etc/lictor/alerts.hcl"#)),
+            ("", StartsInstead(ONE, "lictor agent -dev -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "curl -s http://127.0.0.1:8500/v1/status/leader", ":8300")),
+            ("lictor reload", Runs(ONE)),
+            ("lictor notify test", Shows("server-1", "has delivered a test message")),
+            ("", ShowsInstead("server-1", "cat /etc/lictor/sent", "Lictor dc1: test")),
+            ("Lictor dc1", Skips("a message")),
+            ("lictor {", IsValid("server-1")),
+            ("{", Skips("a message")),
+            ("lictor {", IsValid("server-1")),
+            ("lictor status -check", Shows("server-1", "LICTOR OK")),
+        ],
+    },
+    Part {
         page: "docs/sleeping-devices.md",
         heading: "",
         machines: ONE,

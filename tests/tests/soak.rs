@@ -28,12 +28,10 @@ use std::{
 
 use agent_tests::{
     Result,
-    cluster::{START_TIMEOUT, Status},
     dns::{self, RecordType},
     http::{Client, list, text},
     keep_figures,
     mesh::{self, Echo},
-    process::Process,
     secure_cluster::SecureCluster,
     wait,
 };
@@ -82,14 +80,13 @@ fn soak(minutes: u64) -> Result<()> {
     on_servers["performance"] = json!({"raft_multiplier": 5});
     let mut cluster = SecureCluster::create(3, &[], &on_servers)?;
     cluster.enable_acls()?;
-    let clients = add_clients(&cluster, &settings)?;
+    cluster.add_clients(2, &[], &settings)?;
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "soak", "Rules": RULES}).to_string())?;
     let token = cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "soak"}]}"#)?;
     let intention = json!({"SourceName": "*", "DestinationName": "echo", "Action": "allow"});
     cluster.request("POST", "/v1/connect/intentions", &intention.to_string())?;
 
-    let servers = cluster.servers.iter().map(|server| (server.name.as_str(), server.process.id()));
-    let processes = servers.chain(clients.iter().map(|(name, process)| (*name, process.id())));
+    let processes = cluster.servers.iter().chain(&cluster.clients).map(|agent| (&agent.name, agent.process.id()));
     let agents = (1..).zip(processes).map(|(host, (name, process))| {
         let (address, ports) = (cluster.network.address(host), cluster.network.ports);
         Ok(Agent {
@@ -138,32 +135,6 @@ fn soak(minutes: u64) -> Result<()> {
         workers.into_iter().try_for_each(|worker| worker.join().map_err(|_| "a worker has panicked")?).and(measured)
     })?;
     evaluate(&agents, &samples, run.length)
-}
-
-/// Adds two clients as the manual says, and starts them.
-fn add_clients(cluster: &SecureCluster, settings: &Value) -> Result<Vec<(&'static str, Process)>> {
-    let (network, names) = (cluster.network, ["client-1", "client-2"]);
-    let flag = |host| format!("-{}={}", if host <= 3 { "server" } else { "client" }, network.address(host));
-    let mut create = cluster.command(&["cluster", "create", "-config-dir=.", "-data-dir=data"])?;
-    let created = create.args((1..=5).map(flag)).output()?;
-    wait::check(created.status.success(), || String::from_utf8_lossy(&created.stderr).into_owned())?;
-    cluster.run(&["acl", "enable"])?;
-    let mut clients = Vec::new();
-    for (host, name) in (4..).zip(names) {
-        let (folder, ports) = (cluster.path("cluster").join(name), network.ports);
-        let mut own = settings.clone();
-        own["client_addr"] = json!(network.address(host));
-        own["ports"] = json!({"http": ports.http, "dns": ports.dns, "serf_lan": ports.serf_lan});
-        fs::write(folder.join("zz-test.json"), own.to_string())?;
-        let mut command = cluster.command(&["agent", "-config-dir=."])?;
-        command.current_dir(&folder);
-        clients.push((name, Process::start(name, command, &folder.join("log"))?));
-        wait::until(&format!("{name} to join"), START_TIMEOUT, || {
-            cluster.sees(name, Status::Alive)?;
-            cluster.shows_check(name, "serfHealth", "passing")
-        })?;
-    }
-    Ok(clients)
 }
 
 /// The time in which all workers run.

@@ -51,6 +51,8 @@ pub const PACKAGES: [Package; 3] = [
     Package { name: "lintian", provides: "lintian" },
     Package { name: "qemu-user-static", provides: "qemu-arm-static" },
 ];
+/// A receiver of alerts.
+pub const ALERTMANAGER: Package = Package { name: "prometheus-alertmanager", provides: "prometheus-alertmanager" };
 /// Creates network namespaces for tests.
 pub const IP: Package = Package { name: "iproute2", provides: "ip" };
 

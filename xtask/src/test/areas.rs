@@ -55,6 +55,7 @@ pub const PROGRAMS: &[Program] = &[
     program("sim_churn", Simulations, 100),
     program("sim_scenarios", Simulations, 200),
     program("acls", Servers, 20),
+    program("alerts", Servers, 40),
     program("answers", Servers, 20),
     program("boot_loader", Boards, 30),
     // Building its firmware takes minutes, and so do its updates.
@@ -71,12 +72,14 @@ pub const PROGRAMS: &[Program] = &[
     // It builds the program for two other processors.
     Program { name: "processors", area: Cli, seconds: 1800, alone: false, long: true },
     program("serve_stale", Servers, 60),
+    program("site", Boards, 150),
     program("sleeping_devices", Peers, 150),
     // It lets one thing after the other fail for ten minutes.
     Program { name: "sleeping_faults", area: Peers, seconds: 700, alone: false, long: true },
     program("sleeping_mqtt", Peers, 40),
     // It runs a cluster for 30 minutes.
     Program { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
+    program("status", Cli, 20),
     program("subscribe", Servers, 20),
     program("mdns", Peers, 20),
     program("mesh_proxy", Peers, 20),

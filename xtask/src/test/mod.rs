@@ -78,6 +78,9 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
         packages::ensure(&packages::PATRONI)?;
         packages::ensure(&packages::PACKAGES)?;
     }
+    if long && has(Area::Servers) {
+        packages::ensure(&[packages::ALERTMANAGER])?;
+    }
     if long && has(Area::Boards) {
         packages::ensure(&packages::WINE)?;
     }

@@ -1,0 +1,107 @@
+//! An HTTP server that takes alerts, and remembers all requests.
+
+use std::{
+    collections::BTreeSet,
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{SocketAddr, TcpListener, TcpStream},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Duration,
+};
+
+use serde_json::Value;
+
+use crate::{Result, http::text};
+
+/// A receiver on loopback. It listens until it is dropped.
+#[derive(Debug)]
+pub struct Receiver {
+    address: SocketAddr,
+    state: Arc<Mutex<State>>,
+}
+
+/// A request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// The first line and the headers.
+    pub head: String,
+    /// Null if it is no JSON.
+    pub body: Value,
+    /// Whether the answer was 200. Otherwise it was 503.
+    pub is_accepted: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    requests: Vec<Request>,
+    is_down: bool,
+    is_over: bool,
+}
+
+impl Receiver {
+    /// Listens on a free port.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn start() -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let receiver = Receiver { address: listener.local_addr()?, state: Arc::default() };
+        let state = receiver.state.clone();
+        thread::spawn(move || {
+            for stream in listener.incoming().take_while(|_| !lock(&state).is_over).flatten() {
+                // A server that is killed leaves half a request.
+                let _ = answer(&stream, &state);
+            }
+        });
+        Ok(receiver)
+    }
+
+    /// Returns its URL with this path.
+    pub fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.address)
+    }
+
+    /// While it is down, it answers 503 and quotes the request's path.
+    pub fn set_down(&self, is_down: bool) {
+        lock(&self.state).is_down = is_down;
+    }
+
+    /// Returns all requests, the oldest first.
+    pub fn requests(&self) -> Vec<Request> {
+        lock(&self.state).requests.clone()
+    }
+
+    /// Returns the messages in Lictor's JSON that it has accepted, each ID once.
+    pub fn messages(&self) -> Vec<Value> {
+        let mut ids = BTreeSet::new();
+        let accepted = self.requests().into_iter().filter(|request| request.is_accepted && request.body.is_object());
+        accepted.map(|request| request.body).filter(|body| ids.insert(text(body, "id").to_owned())).collect()
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        lock(&self.state).is_over = true;
+        // This wakes its thread.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn answer(mut stream: &TcpStream, state: &Mutex<State>) -> Result<()> {
+    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    while reader.read_line(&mut head)? > 2 {}
+    let length = head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    reader.read_exact(&mut body)?;
+    let path = head.split(' ').nth(1).ok_or("no request")?.to_owned();
+    let mut state = lock(state);
+    let is_accepted = !state.is_down;
+    state.requests.push(Request { head, body: serde_json::from_slice(&body).unwrap_or_default(), is_accepted });
+    let (status, said) = if is_accepted { (200, String::new()) } else { (503, format!("nobody serves {path}")) };
+    Ok(write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{said}", said.len())?)
+}

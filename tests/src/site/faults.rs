@@ -1,0 +1,215 @@
+//! What the test breaks and repairs, and in which order.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::{LAMPS, SERVERS, Site};
+use crate::{
+    Result,
+    devices::{Kind, Thing},
+    ether::Conditions,
+    http::text,
+    mesh::Echo,
+    wait,
+};
+
+/// A fault. A number is the index of a board or lamp.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A board has no power.
+    BoardOff(usize),
+    /// Its cable is cut.
+    BoardCut(usize),
+    /// Its thermometer shows 45.2 °C.
+    BoardHot(usize),
+    /// Its token has lost its role.
+    BoardToken(usize),
+    /// A lamp has no power.
+    LampOff(usize),
+    /// The broker has crashed.
+    BrokerDown,
+    /// The battery of the sleeping device is empty.
+    DoorSilent,
+    /// The program behind `shop` has ended.
+    ShopDown,
+    /// The same after its token was deleted, so that its agent cannot write that into the catalog.
+    ShopToken,
+    /// `shop` is in maintenance.
+    ShopMaintenance,
+    /// A service in a config file of the client has a typing error.
+    BadService,
+    /// A config file of `server-2` has a syntax error.
+    BadSyntax,
+    /// The client is killed.
+    ClientDown,
+    /// The leader is killed.
+    LeaderDown,
+    /// The leader and another server are killed.
+    NoQuorum,
+}
+
+use Fault::*;
+
+const ALL: [Fault; 17] = [
+    BoardOff(0),
+    LampOff(0),
+    ShopToken,
+    NoQuorum,
+    BoardHot(1),
+    BrokerDown,
+    BadService,
+    BoardToken(0),
+    LeaderDown,
+    DoorSilent,
+    ClientDown,
+    BoardCut(1),
+    ShopDown,
+    BadSyntax,
+    BoardHot(0),
+    ShopMaintenance,
+    LampOff(1),
+];
+
+/// One step of a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Causes a fault.
+    Break(Fault),
+    /// Ends it.
+    Repair(Fault),
+}
+
+impl Fault {
+    /// The parts that it changes, or that must work to cause and repair it. Faults that share one do not overlap.
+    fn parts(self) -> Vec<&'static str> {
+        match self {
+            BoardOff(at) | BoardCut(at) | BoardHot(at) | BoardToken(at) => vec![super::BOARDS[at]],
+            LampOff(at) => vec![LAMPS[at]],
+            BrokerDown => LAMPS.into(),
+            DoorSilent => vec!["door"],
+            ShopDown | ShopMaintenance => vec!["shop"],
+            ShopToken => vec!["shop", "files"],
+            BadService => vec!["files"],
+            ClientDown => vec![LAMPS[0], LAMPS[1], "door", "shop", "files"],
+            BadSyntax | LeaderDown | NoQuorum => vec!["servers"],
+        }
+    }
+}
+
+/// Returns the steps of a seed, with `count` faults of which two overlap at most. The seeds from 1 to 10 have all faults
+/// among their first two.
+pub fn plan(seed: u64, count: usize) -> Vec<Step> {
+    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut below = |limit: usize| {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        (state >> 32) as usize % limit
+    };
+    let (mut rest, mut steps, mut active) = (ALL.to_vec(), Vec::new(), Vec::<Fault>::new());
+    for number in 0..count.min(ALL.len()) {
+        let first = (2 * seed as usize + number) % ALL.len();
+        let fault = if number < 2 { ALL[first] } else { rest[below(rest.len())] };
+        rest.retain(|other| *other != fault);
+        // Nothing can be written without a quorum, so nothing else changes meanwhile.
+        let collides =
+            |other: &Fault| *other == NoQuorum || other.parts().iter().any(|part| fault.parts().contains(part));
+        while let Some(at) = active.iter().rposition(collides).or((active.len() > 1).then(|| below(2))) {
+            steps.push(Step::Repair(active.remove(at)));
+        }
+        active.push(fault);
+        steps.push(Step::Break(fault));
+    }
+    steps.extend(active.into_iter().rev().map(Step::Repair));
+    steps
+}
+
+impl Site {
+    pub(super) fn apply(&mut self, step: Step) -> Result<()> {
+        let (Step::Break(fault) | Step::Repair(fault)) = step;
+        let breaks = step == Step::Break(fault);
+        match (fault, breaks) {
+            (BoardOff(at), true) => self.boards[at].board.power_off(),
+            (BoardOff(at), false) => self.boards[at].board.power_on(),
+            (BoardCut(at), cut) => self.switch.set(self.boards[at].port, Conditions { cut, ..Conditions::default() }),
+            (BoardHot(at), _) => self.boards[at].board.set_sensor(if breaks { 452 } else { 215 }),
+            (BoardToken(at), _) => {
+                let mut token = self.server().http.send("GET", "/v1/acl/token/self", &self.boards[at].token, "")?;
+                let mut token: Value = serde_json::from_str(&token.body_mut().read_to_string()?)?;
+                token["Roles"] = if breaks { json!([]) } else { json!([{"Name": "lictor-board"}]) };
+                self.request("PUT", &format!("/v1/acl/token/{}", text(&token, "AccessorID")), &token.to_string())?;
+            }
+            (LampOff(at), true) => self.lamps[at].take().ok_or("it is off")?.stop(),
+            (LampOff(at), false) => self.lamps[at] = Some(Thing::start(Kind::Lamp, LAMPS[at], self.broker.address())),
+            (BrokerDown, true) => self.broker.kill()?,
+            (BrokerDown, false) => self.broker.restart()?,
+            (DoorSilent, true) => self.door.take().ok_or("it is silent")?.stop(),
+            (DoorSilent, false) => self.start_door(),
+            (ShopDown, true) => self.shop = None,
+            (ShopDown, false) => self.shop = Some(Echo::at(self.addresses[0])?),
+            (ShopToken, true) => {
+                self.command(self.server(), &["acl", "token", "delete", "-id", &self.shop_token])?;
+                self.shop = None;
+            }
+            (ShopToken, false) => {
+                self.shop = Some(Echo::at(self.addresses[0])?);
+                self.shop_token = self.define("shop")?;
+            }
+            (ShopMaintenance, _) => {
+                self.command(self.client(), &["maint", if breaks { "-enable" } else { "-disable" }, "-service=shop"])?;
+            }
+            (BadService | BadSyntax, _) => self.edit_file(fault, breaks)?,
+            (ClientDown, true) => self.cluster.clients[0].process.kill()?,
+            (ClientDown, false) => self.cluster.clients[0].start()?,
+            (LeaderDown | NoQuorum, true) => {
+                let address = self.request("GET", "/v1/status/leader", "")?;
+                let is_leader = |at: &usize| {
+                    let network = self.cluster.network;
+                    address == format!("{}:{}", network.address(*at as u8 + 1), network.ports.server)
+                };
+                let leader = (0..SERVERS.len()).find(is_leader).ok_or("there is no leader")?;
+                self.killed =
+                    (leader..).take(if fault == NoQuorum { 2 } else { 1 }).map(|at| at % SERVERS.len()).collect();
+                self.killed.iter().try_for_each(|at| self.cluster.servers[*at].process.kill())?;
+            }
+            (LeaderDown | NoQuorum, false) => {
+                std::mem::take(&mut self.killed).into_iter().try_for_each(|at| self.cluster.servers[at].start())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes or removes a file with a mistake. The reload must fail or succeed accordingly.
+    fn edit_file(&self, fault: Fault, breaks: bool) -> Result<()> {
+        let (agent, content) = match fault {
+            BadService => {
+                (self.client(), r#"service { name = "mail", check { tcp = "127.0.0.1:1", intervall = "1s" } }"#)
+            }
+            _ => (&self.cluster.servers[1], "node_meta {"),
+        };
+        let file = agent.path("typo.hcl");
+        if breaks { fs::write(file, content) } else { fs::remove_file(file) }?;
+        let (code, _, errors) = self.run(agent, &["reload"])?;
+        wait::check(code == i32::from(breaks) && errors.contains("typo.hcl") == breaks, || {
+            format!("reload: {code}, {errors}")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ten_seeds_cause_and_repair_all_faults() {
+        let steps: Vec<Step> = (1..=10).flat_map(|seed| plan(seed, 5)).collect();
+        for fault in ALL {
+            let count = |step| steps.iter().filter(|other| **other == step).count();
+            assert!(
+                count(Step::Break(fault)) > 0 && count(Step::Break(fault)) == count(Step::Repair(fault)),
+                "{fault:?}"
+            );
+        }
+    }
+}

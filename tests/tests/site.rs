@@ -1,0 +1,58 @@
+//! The whole product at once: a site in which things break and are repaired. After each step, DNS, the commands, the web
+//! UI's data and the alerts must agree with what the test has done. See `agent_tests::site`.
+
+use std::{
+    sync::Mutex,
+    thread,
+    time::{Duration, Instant},
+};
+
+use agent_tests::{
+    Result, keep_figures,
+    site::{Fault, Site, Step, plan},
+};
+
+/// Number of faults of each seed.
+const FAULTS: usize = 5;
+/// Number of sites that run at the same time. They mostly wait.
+const AT_ONCE: usize = 3;
+
+/// Returns how long the slowest step took.
+fn run(seed: u64, steps: &[Step]) -> Result<Duration> {
+    let mut site = Site::start(seed).map_err(|error| format!("seed {seed}, at the start: {error}"))?;
+    steps.iter().try_fold(Duration::ZERO, |slowest, step| {
+        let time = site.take(*step).map_err(|error| format!("seed {seed}, {step:?} of {steps:?}: {error}"))?;
+        println!("seed {seed}: {step:?} was shown everywhere after {time:.0?}");
+        Ok(slowest.max(time))
+    })
+}
+
+#[test]
+fn a_few_faults_are_shown_everywhere() {
+    let faults = [Fault::BoardHot(0), Fault::LampOff(0), Fault::ShopToken];
+    run(0, &[faults.map(Step::Break), faults.map(Step::Repair)].concat()).unwrap();
+}
+
+/// `LICTOR_SEEDS=3,7` runs other seeds.
+#[test]
+#[ignore = "long"]
+fn ten_seeds_of_faults_are_shown_everywhere() {
+    let given = std::env::var("LICTOR_SEEDS").map(|seeds| seeds.split(',').map(|seed| seed.parse().unwrap()).collect());
+    let seeds: Vec<u64> = given.unwrap_or_else(|_| (1..=10).collect());
+    let (start, waiting, ends) = (Instant::now(), Mutex::new(seeds.iter()), Mutex::new(Vec::new()));
+    thread::scope(|scope| {
+        for _ in 0..AT_ONCE {
+            scope.spawn(|| {
+                for seed in std::iter::from_fn(|| waiting.lock().unwrap().next()) {
+                    let end = run(*seed, &plan(*seed, FAULTS)).inspect_err(|error| println!("{error}"));
+                    ends.lock().unwrap().push(end);
+                }
+            });
+        }
+    });
+    let slowest = ends.into_inner().unwrap().into_iter().map(|end| end.unwrap()).max().unwrap();
+    let (count, minutes) = (seeds.len(), start.elapsed().as_secs() / 60);
+    let figures =
+        format!("site: {count} seeds of {FAULTS} faults in {minutes} min; the slowest step took {slowest:.0?}\n");
+    keep_figures("site", &figures).unwrap();
+}

@@ -1,0 +1,116 @@
+//! `status` and the lists of commands claim only what they have seen, and commands drop nothing in silence.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use std::fs;
+
+use agent_tests::{cluster::SETTLE_TIMEOUT, http::text, secure_cluster::SecureCluster, wait};
+use serde_json::json;
+
+/// Runs a command with a token. Returns its exit code, and its output followed by its errors.
+fn run(cluster: &SecureCluster, token: &str, line: &str) -> (i32, String) {
+    let args: Vec<&str> = line.split(' ').collect();
+    let output = cluster.command(&args).unwrap().env("CONSUL_HTTP_TOKEN", token).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// Waits until a command ends with `code` and prints all `parts`. Returns its output.
+fn prints(cluster: &SecureCluster, token: &str, line: &str, code: i32, parts: &[&str]) -> String {
+    let look = || {
+        let (ended, shown) = run(cluster, token, line);
+        let is_right = ended == code && parts.iter().all(|part| shown.contains(part));
+        wait::check(is_right, || format!("{ended}: {shown}")).map(|()| shown)
+    };
+    wait::until(&format!("{parts:?} from {line}"), SETTLE_TIMEOUT, look).unwrap()
+}
+
+fn token(cluster: &SecureCluster, name: &str, rules: &str) -> String {
+    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string()).unwrap();
+    let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string()).unwrap();
+    text(&token, "SecretID").to_owned()
+}
+
+#[test]
+fn a_summary_says_when_acls_hide_something() {
+    let cluster = SecureCluster::start(1).unwrap();
+    let keys = r#"key_prefix "" { policy = "write" }"#;
+    let read = format!(r#"node_prefix "" {{ policy = "read" }} service_prefix "" {{ policy = "read" }} {keys}"#);
+    let all = token(&cluster, "all", &read);
+    prints(&cluster, &all, "status -check", 0, &["LICTOR OK", "server-1 (leader)", "No check fails."]);
+    cluster.request("PUT", "/v1/agent/service/register", r#"{"Name": "db", "Check": {"TTL": "9m"}}"#).unwrap();
+    let shown = prints(&cluster, &all, "status -check", 2, &["LICTOR CRITICAL - 1 critical, 0 warning: db"]);
+    assert!(!shown.contains("ACLs hide"), "{shown}");
+    prints(&cluster, &all, "status", 0, &["critical"]);
+    prints(&cluster, &all, "services list", 0, &["db       critical  0 of 1 healthy"]);
+
+    cluster.request("PUT", "/v1/kv/lictor/alerts", "{}").unwrap();
+    prints(&cluster, &all, "kv get lictor/alerts", 0, &["{}"]);
+    prints(&cluster, &all, "kv put lictor/alerts x", 1, &["403"]);
+    for (name, rules) in [("none", keys.to_owned()), ("some", format!(r#"{read} service "db" {{ policy = "deny" }}"#))]
+    {
+        let token = token(&cluster, name, &rules);
+        let shown = prints(&cluster, &token, "status", 0, &["ACLs hide nodes or services"]);
+        assert!(!shown.contains("No check fails") && !shown.contains("db"), "{shown}");
+        prints(&cluster, &token, "status -check", 3, &["LICTOR UNKNOWN"]);
+        prints(&cluster, &token, "services list", 0, &["ACLs hide"]);
+        prints(&cluster, &token, "device list", 0, &["ACLs hide", "This token sees no board"]);
+        // Alerts have the names and outputs of all checks.
+        prints(&cluster, &token, "kv get lictor/alerts", 1, &["403"]);
+        assert!(!run(&cluster, &token, "kv get -recurse lictor/").1.contains("alerts"));
+    }
+}
+
+#[test]
+fn each_device_has_its_own_cause_and_no_text_controls_the_terminal() {
+    let cluster = SecureCluster::start(1).unwrap();
+    for (node, output) in
+        [("smoke", "smoke in the hall\u{1b}[2J\u{9b}1m"), ("door", "battery is empty"), ("gate", "battery is empty")]
+    {
+        let check = json!({"CheckID": "device", "Name": "Device", "Status": "critical", "Output": output});
+        let meta = json!({"device": "udp", "gateway": "gw\u{1b}[1m"});
+        let request = json!({"Node": node, "Address": "10.0.0.1", "NodeMeta": meta, "Check": check});
+        cluster.request("PUT", "/v1/catalog/register", &request.to_string()).unwrap();
+    }
+    cluster.manage(&["maint", "-enable", "-reason=\u{1b}]0;title\u{7}"]).unwrap();
+    let lines =
+        |shown: &str, part: &str| shown.lines().filter(|line| line.contains(part)).collect::<Vec<_>>().join("\n");
+    for command in ["status", "device list"] {
+        let shown = prints(&cluster, &cluster.token, command, 0, &["smoke in the hall", "battery is empty"]);
+        let (alarm, battery) = (lines(&shown, "in the hall"), lines(&shown, "battery is empty"));
+        assert!(battery.contains("door, gate") && !battery.contains("smoke") && !alarm.contains("door"), "{shown}");
+    }
+    for line in [
+        "status",
+        "status -check",
+        "status -format=json",
+        "device list",
+        "device list -format=json",
+        "maint",
+        "watch -type=checks",
+    ] {
+        let shown = run(&cluster, &cluster.token, line).1;
+        assert!(!shown.contains(|letter: char| letter.is_control() && letter != '\n'), "{line}: {shown:?}");
+    }
+}
+
+#[test]
+fn a_file_or_flag_that_cannot_be_used_is_an_error() {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    let (token, file) = (cluster.token.clone(), cluster.servers[0].path("web.json"));
+    fs::write(cluster.path("web.json"), r#"{"service": {"name": "web", "port": 1}}"#).unwrap();
+    prints(&cluster, &token, "services register -http=/ web.json", 1, &["-http cannot be used with a file"]);
+    assert!(cluster.shows_service("server-1", "web").is_err());
+
+    let check = json!({"ttl": "9m", "status": "passing"});
+    let services =
+        json!([{"name": "db", "token": token, "check": check}, {"name": "web", "check": {"intervall": "1s"}}]);
+    fs::write(&file, json!({"services": services}).to_string()).unwrap();
+    prints(&cluster, &token, "reload", 1, &["web.json", "intervall", "Everything else is reloaded"]);
+    prints(&cluster, &token, "services list", 0, &["db "]);
+    prints(&cluster, &token, "status -check", 1, &["config file on server-1", "web.json cannot be used"]);
+    cluster.restart().unwrap();
+    prints(&cluster, &token, "status -check", 1, &["web.json cannot be used"]);
+    fs::remove_file(&file).unwrap();
+    prints(&cluster, &token, "reload", 0, &[]);
+    prints(&cluster, &token, "status -check", 0, &["No check fails."]);
+}
