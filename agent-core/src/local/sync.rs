@@ -388,6 +388,10 @@ impl Sync {
                 // An entry that was registered again in the meantime stays, and is out of sync.
                 if local.slots.get(key).is_some_and(|slot| slot.flags & flag::DELETED != 0) {
                     self.dropped |= !denied;
+                    if denied && !local.token_of(key).is_empty() {
+                        // A full sync finds it in the catalog, and removes it with the node's token.
+                        (local.revived, local.dirty) = (true, true);
+                    }
                     local.free(key);
                 }
             }
