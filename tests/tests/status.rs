@@ -114,3 +114,54 @@ fn a_file_or_flag_that_cannot_be_used_is_an_error() {
     prints(&cluster, &token, "reload", 0, &[]);
     prints(&cluster, &token, "status -check", 0, &["No check fails."]);
 }
+
+#[test]
+fn an_agent_that_cannot_update_the_catalog_is_a_problem() {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    let root = cluster.token.clone();
+    let register = |cluster: &SecureCluster, token: &str, service: serde_json::Value| {
+        cluster.servers[0].request("PUT", "/v1/agent/service/register", token, &service.to_string()).unwrap();
+    };
+    // Only the servers reject this name.
+    register(&cluster, &root, json!({"ID": "odd", "Name": "a\tb"}));
+    prints(&cluster, &root, "status -check", 1, &["the servers reject"]);
+    prints(&cluster, &root, "services deregister -id=odd", 0, &[]);
+    prints(&cluster, &root, "status -check", 0, &[]);
+
+    // The token of a service is not needed to remove it.
+    let own = token(&cluster, "web", "service \"web\" { policy = \"write\" }");
+    register(&cluster, &own, json!({"Name": "web"}));
+    wait::until("the service", SETTLE_TIMEOUT, || cluster.shows_service("server-1", "web")).unwrap();
+    prints(&cluster, &root, "acl policy delete -name=web", 0, &[]);
+    prints(&cluster, &root, "services deregister -id=web", 0, &[]);
+    let is_gone = || wait::check(cluster.shows_service("server-1", "web").is_err(), || "it is there".to_owned());
+    wait::until("its removal", SETTLE_TIMEOUT, is_gone).unwrap();
+
+    // A check does not wait for its interval after a start.
+    let check = json!({"name": "dns", "tcp": cluster.servers[0].dns.to_string(), "interval": "24h", "token": root});
+    fs::write(cluster.servers[0].path("check.json"), json!({"check": check}).to_string()).unwrap();
+    cluster.restart().unwrap();
+    wait::until("the first run", SETTLE_TIMEOUT, || cluster.shows_check("server-1", "dns", "passing")).unwrap();
+
+    prints(&cluster, &root, "acl set-agent-token agent 11111111-2222-3333-4444-555555555555", 0, &[]);
+    prints(&cluster, &root, "status -check", 1, &["do not know its `agent` token"]);
+    prints(
+        &cluster,
+        &root,
+        "acl token create -secret=11111111-2222-3333-4444-555555555555 -policy-name=global-management",
+        0,
+        &[],
+    );
+    prints(&cluster, &root, "status -check", 0, &[]);
+}
+
+#[test]
+fn a_node_in_maintenance_may_be_switched_off() {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    cluster.add_clients(1, &[], &json!({})).unwrap();
+    let root = cluster.token.clone();
+    cluster.clients[0].request("PUT", "/v1/agent/maintenance?enable=true&reason=repair", &root, "").unwrap();
+    prints(&cluster, &root, "status -check", 0, &["repair"]);
+    cluster.clients[0].stop().unwrap();
+    prints(&cluster, &root, "status -check", 0, &["no answer", "repair"]);
+}

@@ -287,7 +287,7 @@ fn a_refused_registration_is_not_healthy() {
     browser.sees(&["● 1 of 1 healthy"]).unwrap();
     http.delete(&as_root(&format!("/v1/acl/token/{}", text(&token, "AccessorID")))).unwrap();
     http.put(&as_root("/v1/agent/check/fail/beat"), "").unwrap();
-    browser.sees(&["▲ 1 of 1 healthy", "last known", "may not write"]).unwrap();
+    browser.sees(&["✖ 0 of 1 healthy", "last known", "may not write"]).unwrap();
     browser.ends_well(http, REFUSED).unwrap();
 }
 

@@ -173,7 +173,7 @@ impl Notifier {
                 };
                 // A message about a receiver that is down would only arrive after the end of that problem.
                 let is_wanted = |symptom: &&Symptom<'_>| {
-                    !symptom.is_planned && ![ProblemKind::Delivery, ProblemKind::NoLeader].contains(&symptom.kind)
+                    !symptom.is_planned() && ![ProblemKind::Delivery, ProblemKind::NoLeader].contains(&symptom.kind)
                 };
                 let present = health.symptoms().iter().filter(is_wanted).map(alert).collect();
                 leading.outbox.tracker.observe(present, unix_millis(), health.absence());

@@ -49,10 +49,14 @@ pub(crate) mod persisted;
 mod sidecar_ports;
 mod sidecars;
 pub(crate) mod tidy;
+mod unsynced;
 
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
 /// has run for the first time.
 const DEREGISTER_MIN: Duration = Duration::from_secs(60);
+
+/// Time between the first runs of checks after a start or a reload.
+const FIRST_RUN_STEP: agent_core::time::Duration = agent_core::time::Duration::from_millis(10);
 
 /// What the core has registered from files, with the original definitions.
 pub(super) type Configured = BTreeMap<Key, Entry>;
@@ -86,6 +90,21 @@ impl Local {
         self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
+        self.run_new_checks().await;
+    }
+
+    /// Runs the checks that are only critical because they have no result yet. The core would spread them over their
+    /// intervals, and so long their services would be missing in DNS, and cause alerts.
+    pub(super) async fn run_new_checks(&self) {
+        let hasten = |agent: &mut Agent<'_>, now: Instant| {
+            let new = agent.local().checks().filter(|it| it.health() == Health::Critical && it.output().is_empty());
+            let ids: Vec<String> = new.map(|check| check.id().to_owned()).collect();
+            for (id, nth) in ids.iter().zip(0..) {
+                agent.run_check_by(now, id, now + FIRST_RUN_STEP.saturating_mul(nth));
+            }
+        };
+        // It only fails if the agent stops.
+        let _ = self.command(hasten).await;
     }
 
     /// Registers what `config` defines, except for items that are `known` with the same definition. If the core refuses

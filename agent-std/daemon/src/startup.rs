@@ -234,6 +234,9 @@ impl Startup {
             tasks.spawn(running.clone().send_alerts(local.settings()));
         }
         tasks.spawn(recursors::follow(local.clone()));
+        if !self.config.lictor.serf_only {
+            tasks.spawn(local.clone().announce_unsynced());
+        }
         if self.config.devices.is_some() {
             tasks.spawn(local.clone().follow_own_token());
         }

@@ -234,7 +234,7 @@ impl<'a> Item<'a> {
         shared.for_each(|finding| counts.add(finding.status));
         let worst = counts.worst();
         if self.node.is_some() {
-            return if self.maintained > 0 && !self.failed { MAINTENANCE } else { worst };
+            return if self.maintained > 0 { MAINTENANCE } else { worst };
         }
         if self.healthy == self.instances.len() {
             return worst;

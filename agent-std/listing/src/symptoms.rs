@@ -91,7 +91,7 @@ impl ProblemKind {
 #[derive(Clone, Copy)]
 pub struct Symptom<'a> {
     pub kind: ProblemKind,
-    /// `critical`, `warning` or `maintenance`.
+    /// `critical` or `warning`. It is `maintenance` for a maintenance, and for everything on a node in maintenance.
     pub status: &'static str,
     /// Empty if it concerns the whole cluster.
     pub node: &'a str,
@@ -103,9 +103,14 @@ pub struct Symptom<'a> {
     pub output: &'a str,
     /// The check that shows it.
     pub check: Option<CheckView<'a>>,
-    /// Whether it is a maintenance, or on a node in maintenance.
-    pub is_planned: bool,
     pub(crate) finding: Option<&'a Finding>,
+}
+
+impl Symptom<'_> {
+    /// Whether a maintenance explains it.
+    pub fn is_planned(&self) -> bool {
+        self.status == MAINTENANCE
+    }
 }
 
 /// Why an earlier symptom is not there any more.
@@ -129,7 +134,12 @@ impl Health<'_> {
             let maintenance = failing().find(|check| check.id() == NODE_MAINTENANCE);
             planned.extend(maintenance.map(|_| node.name));
             if let Some(check) = failing().find(|check| check.id() == SERF_HEALTH && has_failed(node)) {
-                found.push(Symptom { is_planned: maintenance.is_some(), ..of_check(ProblemKind::Failed, node, check) });
+                let failed = of_check(ProblemKind::Failed, node, check);
+                found.push(maintenance.map_or(failed, |it| Symptom {
+                    status: MAINTENANCE,
+                    output: it.notes(),
+                    ..failed
+                }));
             } else if let Some(check) = maintenance {
                 found.push(of_check(ProblemKind::Maintenance, node, check));
             } else {
@@ -145,13 +155,12 @@ impl Health<'_> {
         planned.sort_unstable();
         found.extend(self.findings().map(|finding| Symptom {
             kind: finding.kind,
-            status: finding.status,
+            status: if planned.binary_search(&finding.node.as_str()).is_ok() { MAINTENANCE } else { finding.status },
             node: &finding.node,
             service: "",
             name: finding.kind.title(),
             output: &finding.text,
             check: None,
-            is_planned: planned.binary_search(&finding.node.as_str()).is_ok(),
             finding: Some(finding),
         }));
         found
@@ -184,6 +193,6 @@ fn of_check<'a>(kind: ProblemKind, node: &NodeView<'a>, check: CheckView<'a>) ->
             (status, if check.name().is_empty() { check.id() } else { check.name() }, check.output())
         }
     };
-    let (service, is_planned) = (check.service_name(), kind == ProblemKind::Maintenance);
-    Symptom { kind, status, node: node.name, service, name, output, check: Some(check), is_planned, finding: None }
+    let service = check.service_name();
+    Symptom { kind, status, node: node.name, service, name, output, check: Some(check), finding: None }
 }

@@ -3,6 +3,7 @@
 
 use agent_base::model::GoTime;
 use agent_config::DeviceGateway;
+use agent_embedded::core::agent::SyncProblem;
 
 use crate::{Finding, ProblemKind, registration};
 
@@ -12,6 +13,9 @@ pub const DENIED: &str = "acl_denied";
 /// The IDs of the refused checks that are critical, with commas between them. The leader marks them critical in the
 /// catalog, so that DNS does not return a service that is down. Those that do not fit are left out.
 pub const DENIED_CRITICAL: &str = "acl_critical";
+/// Why the agent of a machine cannot update the catalog: a [`SyncProblem`]. Unlike [`registration::TAG`], it does not change
+/// the check `serfHealth`, so DNS answers as before.
+pub const UNSYNCED: &str = "unsynced";
 /// The agent cannot use its config files. The value is the name of the first file, or [`YES`] if that is unknown.
 pub const BAD_CONFIG: &str = "bad_config";
 /// When the agent's certificate ends, in RFC 3339.
@@ -44,6 +48,7 @@ pub fn findings<'a>(node: &str, tags: impl Iterator<Item = (&'a str, &'a str)>) 
         Some(match (tag, value) {
             (registration::TAG, _) => new(ProblemKind::Registration, &registration::reported_problem(Some(value))?),
             (DENIED, _) => Finding { denied: value.to_owned(), ..new(ProblemKind::Refused, &denied_text(value)) },
+            (UNSYNCED, _) => new(ProblemKind::Registration, &unsynced_text(value)),
             (BAD_CONFIG, _) => {
                 let file = if value == YES { String::new() } else { format!(" {value}") };
                 let advice = "`lictor reload` on that node, or its log, shows the error";
@@ -81,6 +86,19 @@ pub fn findings<'a>(node: &str, tags: impl Iterator<Item = (&'a str, &'a str)>) 
     let mut found: Vec<Finding> = found.collect();
     found.iter_mut().for_each(|finding| finding.is_board = is_board);
     found
+}
+
+/// Says what the value of [`UNSYNCED`] means.
+fn unsynced_text(value: &str) -> String {
+    let why = match SyncProblem::parse(value) {
+        Some(SyncProblem::NoServer) => "no server is reachable. Check that it can connect to the servers' port 8300",
+        Some(SyncProblem::TokenRefused) => {
+            "the servers do not know its `agent` token. Run `lictor acl enable`, or `lictor acl set-agent-token agent` there"
+        }
+        Some(SyncProblem::Rejected) => "the servers reject its node, or a service or check. Its log has their error",
+        _ => "its log says why",
+    };
+    format!("cannot register: {why}")
 }
 
 /// Says what the value of [`DENIED`] means.

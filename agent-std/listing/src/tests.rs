@@ -76,7 +76,7 @@ fn a_maintenance_covers_the_sidecar_and_a_reboot() {
     ];
     let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
     let health = Health::new(&views, Vec::new(), false);
-    let symptoms: Vec<_> = health.symptoms().iter().map(|it| (it.kind, it.is_planned)).collect();
+    let symptoms: Vec<_> = health.symptoms().iter().map(|it| (it.kind, it.is_planned())).collect();
     assert_eq!(symptoms, [(ProblemKind::Maintenance, true), (ProblemKind::Failed, true)]);
     let absence = health.absence();
     assert_eq!([absence("a", "alias"), absence("b", "")], [Absence::Unknown; 2]);

@@ -22,8 +22,9 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 5] = [
+const OWN: [&str; 6] = [
     "GET /v1/acl/check",
+    "PUT /v1/agent/notify/test",
     "PUT /v1/agent/query/",
     "GET /v1/health/transitions",
     "GET /v1/internal/ui/list/",

@@ -37,10 +37,14 @@ pub(super) async fn send(receiver: &Receiver, body: Body, security: &Security) -
     command.kill_on_drop(true);
     match timeout(PROGRAM_TIMEOUT, watches::run_program(command, body.text + "\n")).await {
         Ok((Ok(()), _)) => Ok(()),
-        Ok((Err(why), output)) => {
+        Ok((Err(mut why), output)) => {
             let output = output.trim();
             let end = &output[output.ceil_char_boundary(output.len().saturating_sub(QUOTED))..];
             let urls = args.iter().filter_map(|arg| Some(arg.split_once("://")?.1));
+            // A whole command line in the first entry may contain the URL.
+            if let Some((line, _)) = args.split_first().filter(|(line, _)| line.contains([' ', ':'])) {
+                why = why.replace(line, "the first entry of args, which must be the program alone");
+            }
             Err(format!("the program has failed: {why}{}", quote(end, urls)))
         }
         Err(_) => Err(format!("timeout: the program has not ended within {PROGRAM_TIMEOUT:?}")),

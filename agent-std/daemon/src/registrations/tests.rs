@@ -107,28 +107,20 @@ async fn checks_keep_their_result_over_a_short_restart() {
         config(folder.path(), json!({ "services": [{ "name": "web", "check": check }] }))
     };
     let status = async |local: &Local| local.checks().await["door"].status.clone();
-    let (often, seldom) = (with("50ms"), with("1h"));
-    let first = start(&often, &often).await;
+    let (changed, seldom) = (with("2h"), with("1h"));
+    let first = start(&seldom, &seldom).await;
     timeout(TIMEOUT, async {
         while status(&first).await != "passing" {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
     .await
-    .expect("the check runs");
+    .expect("a check without a result runs at once");
+    // From now on, only a kept result passes.
+    drop(listener);
     first.keep_results().await;
-    // The definition has changed, so the result does not count.
-    let changed = start(&seldom, &seldom).await;
-    assert_eq!(status(&changed).await, "critical");
-    changed.command(|agent, now| agent.run_check_by(now, "door", now)).await.unwrap();
-    timeout(TIMEOUT, async {
-        while status(&changed).await != "passing" {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await
-    .expect("the check runs");
-    changed.keep_results().await;
+    assert_eq!(status(&start(&changed, &changed).await).await, "critical", "the definition has changed");
+    first.keep_results().await;
     assert_eq!(status(&start(&seldom, &seldom).await).await, "passing");
     assert_eq!(status(&start(&seldom, &seldom).await).await, "critical", "the file counts only once");
 }

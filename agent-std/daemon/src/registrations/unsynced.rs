@@ -1,0 +1,48 @@
+//! Announces why this agent cannot update the catalog, unless [`denied`](super::denied) already says so. The catalog keeps
+//! the last known states then, and the node still looks healthy, because it answers in gossip.
+
+use std::{sync::Arc, time::Duration};
+
+use agent_base::model::{NodeRequest, NodeServiceListReply, QueryOptions};
+use agent_core::agent::SyncProblem;
+use agent_listing::tags::UNSYNCED;
+use tokio::time::{sleep, timeout};
+
+use crate::{local::Local, tags::Announcement};
+
+/// How often the state of the core is read.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+impl Local {
+    /// Keeps the tag up to date until the driver stops.
+    pub async fn announce_unsynced(self: Arc<Self>) {
+        let mut tag = Announcement::new(UNSYNCED, self.handle.clone());
+        loop {
+            sleep(INTERVAL).await;
+            let found = self.handle.with(|agent, _| (agent.sync_problem(), agent.local().has_denied())).await;
+            let Ok((problem, has_denied)) = found else { return };
+            let problem = problem.filter(|problem| match problem {
+                // The node's own fields cannot be written, but its services and checks can.
+                SyncProblem::Denied | SyncProblem::NoToken => false,
+                SyncProblem::TokenRefused => !has_denied,
+                _ => true,
+            });
+            tag.set(problem.map_or("", SyncProblem::as_str)).await;
+            // `acl enable` creates the token that the agent already has. The core would wait up to 30 s to try it again.
+            if problem == Some(SyncProblem::TokenRefused) && self.is_token_known().await {
+                let _ = self.handle.with(|agent, now| agent.end_sync_pause(now)).await;
+            }
+        }
+    }
+
+    /// Whether the servers know the agent's own token.
+    async fn is_token_known(&self) -> bool {
+        let request = NodeRequest {
+            datacenter: self.config.datacenter.clone(),
+            node: self.config.node_name.clone(),
+            options: QueryOptions { token: self.own.agent(), ..QueryOptions::default() },
+        };
+        let read = self.rpc.call::<_, NodeServiceListReply>("Catalog.NodeServiceList", &request);
+        matches!(timeout(INTERVAL, read).await, Ok(Ok(_)))
+    }
+}
