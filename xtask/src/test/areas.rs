@@ -53,7 +53,8 @@ pub const PROGRAMS: &[Program] = &[
     // It measures how fast agents answer, and how much memory they use, while others send hostile messages.
     Program { name: "hostile_load", area: Simulations, seconds: 40, alone: true, long: false },
     program("sim_churn", Simulations, 100),
-    program("sim_scenarios", Simulations, 200),
+    // Even its short form needs minutes of processor time.
+    Program { name: "sim_scenarios", area: Simulations, seconds: 200, alone: false, long: true },
     program("acls", Servers, 20),
     program("alerts", Servers, 40),
     program("answers", Servers, 20),

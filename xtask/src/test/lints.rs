@@ -36,11 +36,9 @@ pub fn run(areas: &[Area], long: bool, free: impl FnOnce()) -> Result<()> {
     let mut ends = Vec::new();
     thread::scope(|scope| {
         // Firmware is built in folders of its own, so this step only has to wait for other builds of firmware.
-        let boards = areas.contains(&Area::Lints).then(|| {
-            // Each family of chips has hundreds of crates of its own.
-            let all = if_long(long, "the check of the firmware for STM32, ESP32 and W5500, and of the examples");
-            scope.spawn(move || firmware::check_untested(all))
-        });
+        // Each family of chips has hundreds of crates of its own.
+        let boards = areas.contains(&Area::Lints) && if_long(long, "the check of the firmware that QEMU does not run");
+        let boards = boards.then(|| scope.spawn(firmware::check_untested));
         free();
         run_on_host(areas, long, &mut ends);
         let boards =
@@ -60,18 +58,13 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
             command
         };
         ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(["--", "-D", "warnings"])));
-        let log = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
-        ends.push(quietly("lints of the reader of boards' logs", &mut cargo(&log)));
-        // Only these two crates are for users, and have examples. The others would have to be built just to find that out.
-        let libraries =
-            ["--locked", "--package", "agent-core", "--package", "agent-embedded", FEATURES[0], FEATURES[1]];
-        let mut docs = cargo(&["doc", "--no-deps"]);
-        match if_long(long, "the docs of the program's own crates") {
-            true => docs.args(WORKSPACE).args(FEATURES),
-            false => docs.args(libraries),
-        };
-        ends.push(quietly("docs", docs.env("RUSTDOCFLAGS", "-D warnings")));
-        ends.push(quietly("examples in the docs", cargo(&["test", "--doc", "--quiet"]).args(libraries)));
+        // With the flags of the tests, no crate is compiled again.
+        ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
+        if if_long(long, "the docs of all crates, and the lints of the reader of boards' logs") {
+            ends.push(quietly("docs", all(&["doc", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings")));
+            let log = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
+            ends.push(quietly("lints of the reader of boards' logs", &mut cargo(&log)));
+        }
         // This compiles every dependency for two more systems.
         if if_long(long, "the program for macOS and Windows") {
             ends.push(systems::check());
@@ -87,7 +80,10 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         let small =
             ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
         let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
-        ends.push(quietly("tests of the core as small boards have it", cargo(&small).args(parts)));
+        let title = "tests of the core as small boards have it";
+        if if_long(long, title) {
+            ends.push(quietly(title, cargo(&small).args(parts)));
+        }
         ends.push(features(if_long(long, "each feature of the core alone")));
         if if_long(long, "the core without alloc on bare targets") {
             ends.push(no_alloc());
