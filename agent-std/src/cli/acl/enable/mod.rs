@@ -155,7 +155,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_waiting()).collect();
     if !new.is_empty() || !waiting.is_empty() {
-        return hand_out(context, &new, &waiting);
+        return hand_out(context, &new, &waiting, allows);
     }
     if allows { deny(context, &api, &folder, &members, &machines) } else { done(context, &api, &folder, &machines) }
 }
@@ -333,9 +333,10 @@ fn allows_by_default(api: &Api) -> Result<bool, String> {
     Ok(false)
 }
 
-/// Step 2: each agent gets its tokens.
-fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member]) -> Outcome {
-    context.say("Step 2 of 3: each agent gets its own tokens. Nothing is refused.\n");
+/// Step 2: each agent gets its tokens. Unless the cluster `allows` by default, step 3 was done before these agents came.
+fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member], allows: bool) -> Outcome {
+    let effect = if allows { "Nothing is refused" } else { "The cluster already refuses what no rule allows" };
+    context.say(&format!("Step 2 of 3: each agent gets its own tokens. {effect}.\n"));
     let (servers, clients): (Vec<&Machine>, Vec<&Machine>) = new.iter().copied().partition(|machine| machine.is_server);
     if !servers.is_empty() {
         let command = format!("run `{} reload` on these servers", context.product.command());
