@@ -142,6 +142,13 @@ fn an_agent_that_cannot_update_the_catalog_is_a_problem() {
     fs::write(cluster.servers[0].path("check.json"), json!({"check": check}).to_string()).unwrap();
     cluster.restart().unwrap();
     wait::until("the first run", SETTLE_TIMEOUT, || cluster.shows_check("server-1", "dns", "passing")).unwrap();
+    // Neither does one that was changed.
+    let check = json!({"name": "dns", "tcp": "127.0.0.1:1", "interval": "24h", "token": root});
+    fs::write(cluster.servers[0].path("check.json"), json!({"check": check}).to_string()).unwrap();
+    prints(&cluster, &root, "reload", 0, &[]);
+    prints(&cluster, &root, "status -check", 2, &["127.0.0.1:1"]);
+    fs::remove_file(cluster.servers[0].path("check.json")).unwrap();
+    prints(&cluster, &root, "reload", 0, &[]);
 
     prints(&cluster, &root, "acl set-agent-token agent 11111111-2222-3333-4444-555555555555", 0, &[]);
     prints(&cluster, &root, "status -check", 1, &["do not know its `agent` token"]);
@@ -164,4 +171,18 @@ fn a_node_in_maintenance_may_be_switched_off() {
     prints(&cluster, &root, "status -check", 0, &["repair"]);
     cluster.clients[0].stop().unwrap();
     prints(&cluster, &root, "status -check", 0, &["no answer", "repair"]);
+}
+
+#[test]
+fn a_client_that_reaches_no_server_does_not_blame_the_cluster() {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    cluster.add_clients(1, &[], &json!({})).unwrap();
+    cluster.clients[0].stop().unwrap();
+    // It no longer trusts the servers.
+    cluster.run(&["tls", "ca", "create", "-domain=other"]).unwrap();
+    let settings = json!({"ca_file": cluster.path("other-agent-ca.pem")});
+    cluster.clients[0].set(&settings).unwrap();
+    cluster.clients[0].start().unwrap();
+    let line = format!("status -check -http-addr={}", cluster.clients[0].http.address());
+    prints(&cluster, &cluster.token, &line, 3, &["UNKNOWN - this agent gets no status from any server"]);
 }

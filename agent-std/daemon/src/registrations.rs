@@ -93,11 +93,11 @@ impl Local {
         self.run_new_checks().await;
     }
 
-    /// Runs the checks that are only critical because they have no result yet. The core would spread them over their
-    /// intervals, and so long their services would be missing in DNS, and cause alerts.
+    /// Runs the critical checks, which have no result yet or an old one. The core would spread them over their intervals,
+    /// and so long their services would be missing in DNS, and cause alerts.
     pub(super) async fn run_new_checks(&self) {
         let hasten = |agent: &mut Agent<'_>, now: Instant| {
-            let new = agent.local().checks().filter(|it| it.health() == Health::Critical && it.output().is_empty());
+            let new = agent.local().checks().filter(|it| it.health() == Health::Critical);
             let ids: Vec<String> = new.map(|check| check.id().to_owned()).collect();
             for (id, nth) in ids.iter().zip(0..) {
                 agent.run_check_by(now, id, now + FIRST_RUN_STEP.saturating_mul(nth));
@@ -231,6 +231,8 @@ impl Local {
         service.checks.iter_mut().for_each(raise_deregister_time);
         let jobs: Vec<HostCheck> = service.checks.iter().map(|check| self.add_job(check)).collect();
         let keys = service.checks.iter().zip(&jobs).map(|(check, job)| (check.id.clone(), job.key)).collect();
+        let changed = service.checks.iter().filter(|check| self.shared.results.is_changed(check));
+        let changed: Vec<String> = changed.map(|check| check.id.clone()).collect();
         let states: Vec<_> =
             service.checks.iter().zip(&jobs).map(|(check, job)| self.first_state(check, job)).collect();
         let id = service.id.clone();
@@ -239,6 +241,7 @@ impl Local {
             for ((check, job), state) in service.checks.iter().zip(&jobs).zip(&states) {
                 begin_with(agent, now, check, job, state.as_ref())?;
             }
+            changed.iter().for_each(|id| agent.run_check_by(now, id, now));
             if replace {
                 let own: BTreeSet<&str> = service.checks.iter().map(|check| check.id.as_str()).collect();
                 let all = agent.local().checks_of(&service.id).map(|check| check.id());
@@ -260,10 +263,14 @@ impl Local {
         raise_deregister_time(&mut check);
         let job = self.add_job(&check);
         let (id, key, service_id) = (check.id.clone(), job.key, check.service_id.clone());
+        let is_changed = self.shared.results.is_changed(&check);
         let state = self.first_state(&check, &job);
         let result = self
             .command(move |agent, now| {
                 put_alone(agent, now, &check, &job)?;
+                if is_changed {
+                    agent.run_check_by(now, &check.id, now);
+                }
                 begin_with(agent, now, &check, &job, state.as_ref())
             })
             .await;

@@ -15,3 +15,10 @@ pub struct Leader {
     /// Names of the servers that do not answer the gossip of other members.
     pub failed: Vec<String>,
 }
+
+impl Leader {
+    /// Whether so many servers have failed that the others are no majority.
+    pub fn has_lost_quorum(&self) -> bool {
+        !self.failed.is_empty() && self.failed.len() * 2 >= self.servers
+    }
+}

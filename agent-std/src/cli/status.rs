@@ -43,6 +43,7 @@ pub(super) const SPEC: Spec = Spec {
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of problems to ask for. The table shows fewer.
 const MOST_PROBLEMS: &str = "500";
+const NO_ANSWER: &str = "this agent gets no status from any server, so the state of the cluster is unknown";
 const NOT_BEGUN: &str = "There is no leader: the cluster has not begun, or has not added this server yet.";
 
 #[derive(Default, Deserialize)]
@@ -94,7 +95,9 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let (result, report) = match &catalog {
         None => (check::no_leader(), NOT_BEGUN.to_owned()),
         Some(Err(why)) if leader.leader || !is_check => return Err(format!("{why}{more}").into()),
-        Some(Err(why)) => (check::no_leader(), why.clone()),
+        Some(Err(why)) if leader.has_lost_quorum() => (check::no_leader(), why.clone()),
+        // Perhaps only this agent is cut off.
+        Some(Err(why)) => (check::unknown(NO_ANSWER), why.clone()),
         Some(Ok((servers, whole_overview))) => {
             (all["Servers"], all["Overview"]) = (servers.clone(), whole_overview.clone());
             let (servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);

@@ -98,6 +98,12 @@ impl LastResults {
         result
     }
 
+    /// Whether a check with this ID runs with another definition, so that its result says nothing about `check`.
+    pub fn is_changed(&self, check: &Check) -> bool {
+        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.get(&check.id).is_some_and(|(definition, _)| *definition != fingerprint(check))
+    }
+
     /// The IDs of the checks of which anything is known.
     pub fn ids(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.before.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect();
