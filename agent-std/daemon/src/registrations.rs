@@ -58,6 +58,9 @@ const DEREGISTER_MIN: Duration = Duration::from_secs(60);
 /// Time between the first runs of checks after a start or a reload.
 const FIRST_RUN_STEP: agent_core::time::Duration = agent_core::time::Duration::from_millis(10);
 
+/// Time after the start at which critical checks run once more.
+const SECOND_RUN: Duration = Duration::from_secs(10);
+
 /// What the core has registered from files, with the original definitions.
 pub(super) type Configured = BTreeMap<Key, Entry>;
 
@@ -90,6 +93,12 @@ impl Local {
         self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
+        self.run_new_checks().await;
+    }
+
+    /// When a machine starts, the agent is often ready before the services that it checks.
+    pub async fn repeat_first_runs(self: Arc<Self>) {
+        tokio::time::sleep(SECOND_RUN).await;
         self.run_new_checks().await;
     }
 

@@ -234,6 +234,7 @@ impl Startup {
             tasks.spawn(running.clone().send_alerts(local.settings()));
         }
         tasks.spawn(recursors::follow(local.clone()));
+        tasks.spawn(local.clone().repeat_first_runs());
         if !self.config.lictor.serf_only {
             tasks.spawn(local.clone().announce_unsynced());
         }
