@@ -294,7 +294,7 @@ function problem() {
   const { answer, failure, received } = state;
   const age = (/** @type {number} */ more) => (answer ? say.age(span(more + Date.now() - received)) : '');
   const why = view.frozen && notice(
-    [h('strong', null, say.noLeader(leaderless?.Since ? moment(leaderless.Since, view.now()) : '')), leaderless?.Failed.length ? [' ', say.failedServers(leaderless.Failed)] : ''],
+    [h('strong', null, say.noLeader(leaderless?.Since ? moment(leaderless.Since, view.now()) : '')), leaderless?.Failed.length ? [' ', say.failedServers(leaderless.Failed)] : [' ', say.perhapsCutOff]],
     [manual('servers.md#recovering-from-the-loss-of-a-majority', say.recover), '. ', answer && (answer.leader || answer.contact < NEVER) && age(answer.leader ? 0 : answer.contact)],
     null,
     'leader',

@@ -94,6 +94,7 @@ export const say = {
   busy: 'The agent allows no more connections from this computer (http_max_conns_per_client). This page tries again after 30 s.',
   noLeader: (/** @type {string} */ since) => (since ? `No leader since ${since}.` : 'No leader.'),
   leaderless: 'no leader',
+  perhapsCutOff: 'Perhaps only this agent is cut off from the servers.',
   failedServers: (/** @type {string[]} */ names) => `Failed: ${names.join(', ')}.`,
   recover: 'How to recover',
   manual: 'Manual',

@@ -132,6 +132,9 @@ fn ask(client: &Client) -> Result<Answers, String> {
         ClientError::Status { status: 404, .. } => {
             "The agent here is not Lictor's, and cannot answer this. See the commands members and catalog".to_owned()
         }
+        ClientError::Status { status: 403, .. } => {
+            format!("Error reading the status: {error}. Pass a valid token. A new cluster has none before `acl enable`")
+        }
         error => format!("Error reading the status: {error}"),
     };
     let leader: Value = client.get("/v1/internal/ui/list/leader", &[]).map_err(failed)?;

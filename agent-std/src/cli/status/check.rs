@@ -22,7 +22,8 @@ pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
         places if places.is_empty() => subject(problem),
         places => format!("{} on {places}", subject(problem)),
     };
-    let named: Vec<String> = with(CRITICAL).chain(with(WARNING)).take(NAMED).map(name).collect();
+    let mut named: Vec<String> = with(CRITICAL).chain(with(WARNING)).take(NAMED).map(name).collect();
+    named.extend((critical + warning > NAMED).then(|| format!("and {} more", critical + warning - NAMED)));
     let summary = format!("{critical} critical, {warning} warning: {}", named.join("; "));
     let other = shown.troubles().into_iter().next().or(missing.map(str::to_owned));
     let (code, line) = match (critical, warning, other) {
