@@ -58,7 +58,8 @@ pub const PROGRAMS: &[Program] = &[
     program("acls", Servers, 20),
     program("alerts", Servers, 40),
     program("answers", Servers, 20),
-    program("boot_loader", Boards, 30),
+    // Its emulator needs minutes of processor time.
+    Program { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.
     Program { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
     program("clients", Cli, 90),
