@@ -93,21 +93,21 @@ impl Local {
         self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
-        self.run_new_checks().await;
+        self.run_critical_checks().await;
     }
 
-    /// When a machine starts, the agent is often ready before the services that it checks.
+    /// Runs critical checks once more after the start, because the agent is often ready before the services that it checks.
     pub async fn repeat_first_runs(self: Arc<Self>) {
         tokio::time::sleep(SECOND_RUN).await;
-        self.run_new_checks().await;
+        self.run_critical_checks().await;
     }
 
     /// Runs the critical checks, which have no result yet or an old one. The core would spread them over their intervals,
-    /// and so long their services would be missing in DNS, and cause alerts.
-    pub(super) async fn run_new_checks(&self) {
+    /// and until then their services would be missing in DNS and cause alerts.
+    pub(super) async fn run_critical_checks(&self) {
         let hasten = |agent: &mut Agent<'_>, now: Instant| {
-            let new = agent.local().checks().filter(|it| it.health() == Health::Critical);
-            let ids: Vec<String> = new.map(|check| check.id().to_owned()).collect();
+            let critical = agent.local().checks().filter(|it| it.health() == Health::Critical);
+            let ids: Vec<String> = critical.map(|check| check.id().to_owned()).collect();
             for (id, nth) in ids.iter().zip(0..) {
                 agent.run_check_by(now, id, now + FIRST_RUN_STEP.saturating_mul(nth));
             }

@@ -164,7 +164,7 @@ impl Local {
         waiting.retain(|entry| persisted.has(&entry.key()));
         self.restore_checks(config, &mut persisted, waiting).await;
         self.tidy(&mut persisted).await;
-        self.run_new_checks().await;
+        self.run_critical_checks().await;
         Ok(invalid)
     }
 
