@@ -55,7 +55,9 @@ impl Agent<'_> {
                 Arrival::Nothing
             }
             StreamInput::Data(data) => {
-                let us = identity(self.config, &self.node, self.pool.own_address().ip());
+                let meta = self.extra_meta.with(self.node.meta);
+                let us =
+                    identity(self.config, &NodeSettings { meta: &meta, ..self.node }, self.pool.own_address().ip());
                 let (sync, local, dns, watch) = (&mut self.sync, &mut self.local, &mut self.dns, &mut self.watch);
                 self.session.on_data(now, data, &mut |task, item, _| match task {
                     Task::Sync(_) => sync.on_item(item, &us, local),
@@ -189,7 +191,9 @@ impl Agent<'_> {
             self.note_problem(now, self.sync.problem());
         }
         if let Some(call) = call {
-            let us = identity(self.config, &self.node, self.pool.own_address().ip());
+            let extra = self.extra_meta;
+            let meta = extra.with(self.node.meta);
+            let us = identity(self.config, &NodeSettings { meta: &meta, ..self.node }, self.pool.own_address().ip());
             let method = self.sync.method(call);
             self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
         } else if COORDINATES && now >= self.coordinate_due {

@@ -274,10 +274,12 @@ impl Agent<'_> {
             let from = slot.from;
             let query = slot.query.get(..usize::from(slot.len)).unwrap_or(&[]);
             let out_of_time = slot.deadline <= self.now || slot.asks >= ASKS;
+            let extra = self.extra_meta;
+            let meta = extra.with(self.node.meta);
             let directory = AgentDirectory {
                 now: self.now,
                 config: self.config,
-                meta: self.node.meta,
+                meta: &meta,
                 token: self.node.default_token,
                 pool: &self.pool,
                 local: &self.local,

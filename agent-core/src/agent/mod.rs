@@ -16,6 +16,8 @@ mod channel;
 mod checks;
 mod commands;
 mod dns;
+#[cfg_attr(not(feature = "watch"), path = "extra_meta_disabled.rs")]
+mod extra_meta;
 mod memory;
 mod outputs;
 mod problem;
@@ -62,6 +64,7 @@ use crate::{
 use calls::{COORDINATE, NodeSettings, record_limit};
 use channel::Channel;
 use dns::DnsTables;
+use extra_meta::ExtraMeta;
 use problem::Problem;
 use streams::{Streams, Usage};
 use watch::Watch;
@@ -108,6 +111,7 @@ pub struct Agent<'m> {
     stats: Stats,
     channel: Channel,
     problem: Problem,
+    extra_meta: ExtraMeta,
 }
 
 impl<'m> Agent<'m> {
@@ -190,6 +194,7 @@ impl<'m> Agent<'m> {
             stats: Stats::default(),
             channel: Channel::OFF,
             problem: Problem::NONE,
+            extra_meta: ExtraMeta::NONE,
             node: NodeSettings::new(config),
             config,
             rng,
@@ -344,6 +349,12 @@ impl<'m> Agent<'m> {
     /// See [`Pool::hold_keys`].
     pub fn hold_keys(&mut self) {
         self.pool.hold_keys();
+    }
+
+    /// See [`Pool::freeze_keys`].
+    #[cfg(feature = "watch")]
+    pub fn freeze_keys(&mut self) {
+        self.pool.freeze_keys();
     }
 
     /// See [`Pool::admit_only`].

@@ -117,6 +117,8 @@ impl<'m> Pool<'m> {
             lagged: false,
             keys_changed: false,
             holds_keys: false,
+            #[cfg(feature = "watch")]
+            has_frozen_keys: false,
             requested_keys: None,
             delivered: None,
             reaped: None,

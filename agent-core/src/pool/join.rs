@@ -44,6 +44,9 @@ pub(super) struct Joins {
     only_us: bool,
     /// The state of the current round over the seeds. It only matters on a server, see [`Pool::wants_seed`].
     round: Round,
+    /// See [`Pool::has_joined`].
+    #[cfg(feature = "watch")]
+    has_joined: bool,
 }
 
 /// A server's first round over the seeds. It is repeated as long as a seed fails and no other member answers.
@@ -106,7 +109,30 @@ enum Step {
 
 impl Joins {
     pub fn new(now: Instant) -> Self {
-        Joins { seed: 0, seed_at: now, met_server: false, only_us: false, round: Round::Begun }
+        Joins {
+            seed: 0,
+            seed_at: now,
+            met_server: false,
+            only_us: false,
+            round: Round::Begun,
+            #[cfg(feature = "watch")]
+            has_joined: false,
+        }
+    }
+}
+
+/// For a board that tries new settings, and must know whether their seeds work.
+#[cfg(feature = "watch")]
+impl<'m> Pool<'m> {
+    /// The seeds of the configuration.
+    pub fn seeds(&self) -> &'m [&'m str] {
+        self.config.seeds
+    }
+
+    /// Whether a join through a seed has reached another member. A member may know others without that, if they still
+    /// know its address and contact it first.
+    pub fn has_joined(&self) -> bool {
+        self.join.has_joined
     }
 }
 
@@ -196,6 +222,10 @@ impl Pool<'_> {
         }
         self.join.only_us |= join.only_us;
         if join.contacted > 0 {
+            #[cfg(feature = "watch")]
+            {
+                self.join.has_joined = true;
+            }
             self.join.only_us = false;
             self.periodic.heard = now;
             // The member that answered may know no server either. So the next attempt uses the next seed.

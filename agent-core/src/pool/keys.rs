@@ -24,6 +24,13 @@ impl Pool<'_> {
         self.holds_keys = true;
     }
 
+    /// Refuses all changes of the keys from now on. This is for a board that tries new settings: it could not persist the
+    /// keys, and would be locked out after its next start.
+    #[cfg(feature = "watch")]
+    pub fn freeze_keys(&mut self) {
+        self.has_frozen_keys = true;
+    }
+
     /// The keys after the change that is waiting, the primary first. `None`: no change is waiting.
     pub fn keys_wanted(&self) -> Option<heapless::Vec<Key, MAX_KEYS>> {
         let (ring, _) = self.requested_keys.as_ref()?;
@@ -65,6 +72,10 @@ impl Pool<'_> {
 
     /// Changes the keys. `None`: the change waits until the application has persisted the keys.
     fn change_keys(&mut self, change: Change, key: &[u8], asked: &Asked) -> Option<Result<(), &'static str>> {
+        #[cfg(feature = "watch")]
+        if self.has_frozen_keys {
+            return Some(Err("this board is trying new settings; try again when `device configure` has ended"));
+        }
         if self.requested_keys.is_some() {
             return Some(Err("another change of the keys is under way here; try again"));
         }

@@ -94,6 +94,9 @@ pub struct Pool<'m> {
     keys_changed: bool,
     /// See [`Pool::hold_keys`].
     holds_keys: bool,
+    /// See [`Pool::freeze_keys`].
+    #[cfg(feature = "watch")]
+    has_frozen_keys: bool,
     leave: leave::Leave,
     source: push_pull_merge::Source,
     awareness: Awareness,

@@ -16,7 +16,7 @@ pub(super) struct AgentDirectory<'a, 'm> {
     pub now: Instant,
     pub config: &'a Config<'m>,
     /// Our current metadata. The configuration may have an older version.
-    pub meta: &'m [(&'m str, &'m str)],
+    pub meta: &'a [(&'a str, &'a str)],
     /// The token with which servers are asked.
     pub token: &'m str,
     pub pool: &'a Pool<'m>,

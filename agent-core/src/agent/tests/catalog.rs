@@ -132,3 +132,23 @@ fn a_proxy_is_written_again_only_if_the_catalog_differs() {
         assert_eq!(world.server.services["proxy"], written, "{path}");
     }
 }
+
+#[cfg(feature = "watch")]
+#[test]
+fn extra_metadata_is_copied_and_never_blocks_the_registration() {
+    let mut world = World::new(true);
+    world.agent.set_meta(world.now, &[("rack", "9"), ("release", "0")]);
+    world.meet_server();
+    for number in 1..50 {
+        let number = std::format!("{number}");
+        world.agent.set_extra_meta(world.now, &[("release", &number)]).unwrap();
+        world.run(secs(5));
+        assert_eq!(world.server.node["Meta"], serde_json::json!({"rack": "9", "release": number}));
+    }
+    assert!(world.agent.set_extra_meta(world.now, &[("long", &"x".repeat(250))]).is_err());
+    assert!(world.agent.set_extra_meta(world.now, &[("a\0b", "c")]).is_err());
+    world.agent.set_meta(world.now, Box::leak(Box::new([("long", &*"x".repeat(300).leak())])));
+    assert!(world.agent.set_extra_meta(world.now, &[("more", &"x".repeat(240))]).is_err());
+    world.run(secs(5));
+    assert_eq!(world.server.node["Meta"]["release"], "49");
+}

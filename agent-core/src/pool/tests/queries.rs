@@ -236,6 +236,16 @@ fn a_key_request_is_answered_after_the_keys_were_persisted() {
     assert_eq!(world.pools[0].keys(), [old, new], "nothing waited");
 }
 
+#[cfg(feature = "watch")]
+#[test]
+fn frozen_keys_do_not_change() {
+    let mut world = joined(2, encrypted);
+    world.pools[0].freeze_keys();
+    key_query(&mut world, "_serf_install-key", &[9; 16]);
+    assert_eq!([0, 1].map(|pool| world.pools[pool].keys().len()), [1, 2]);
+    assert!(world.log.iter().any(|(_, what)| what.contains("trying new settings")), "{:?}", world.log);
+}
+
 #[test]
 fn keys_are_rotated_on_all_members() {
     let mut world = joined(4, encrypted);
