@@ -1,18 +1,35 @@
-//! Updates over the network: two slots for firmware in flash, and what says which of them starts.
+//! OTA updates with rollback: two slots for firmware in flash, and what says which of them starts. Firmware uses `Ota`,
+//! which needs the feature `update`. The formats, and the protocol between boards and `lictor device update`, are always here.
 //!
 //! The boot loader in `boards/boot` only reads the flash. The firmware writes a new release into the slot that it does
 //! not run from, and restarts once into it, on trial. A [`Record`] then makes it the one that starts. An ESP32 has Espressif's boot
 //! loader instead, and the firmware writes for it what the record says.
 //!
-//! The formats are always here. The feature `update` adds `Updates`, the task that loads releases.
+//! | part of the protocol | type |
+//! |---|---|
+//! | keys of the key-value store | [`StoreKey`] |
+//! | the signed start of a release | [`Manifest`] |
+//! | from the command to a board | [`Order`], [`SettingsOrder`] |
+//! | from a board to the command | [`Metadata`], with its [`Status`] |
 
+#[cfg(feature = "update")]
+mod annex;
+#[cfg(feature = "update")]
+mod crashes;
 mod format;
+#[cfg(feature = "update")]
+mod key_log;
+mod keys;
+mod metadata;
 mod order;
+#[cfg(feature = "update")]
+mod ota;
 #[cfg(feature = "update")]
 mod otadata;
 #[cfg(test)]
 #[cfg(feature = "update")]
 mod power_cuts;
+mod product;
 mod record;
 mod settings;
 #[cfg(feature = "update")]
@@ -21,23 +38,40 @@ mod settings_trial;
 mod signature;
 #[cfg(feature = "update")]
 mod slots;
+mod status;
 #[cfg(feature = "update")]
 mod task;
 mod ticket;
+/// For Lictor's simulator. It is no part of the stable API.
+#[cfg(feature = "update")]
+#[doc(hidden)]
+pub mod updater;
 #[cfg(feature = "update")]
 mod verdict;
 
 pub use format::{BASE_FORMAT, format_read_by};
+pub use keys::{CHUNK, StoreKey};
+pub use metadata::{ImageId, KeyId, Metadata, Pairs, Protection};
 pub use order::Order;
 #[cfg(feature = "update")]
+pub use ota::{Chip, Ota, OtaMemory, Register, SettingsArea, restart};
+#[cfg(feature = "update")]
 pub use otadata::{OTADATA, end_otadata_trial};
+pub use product::Product;
 pub use record::{Layout, Record, TRIAL};
 pub use settings::{
     MAX_ORDER, NewSettings, Parcel, SETTINGS_TRIAL, SettingsOrder, SettingsPages, State, choose_settings,
 };
+pub use status::{Refusal, Status};
 #[cfg(feature = "update")]
 pub use task::{Firmware, Inbox, KEYS, Notes, Updates};
 pub use ticket::{Image, Ticket};
+
+/// The signed start of a release: its number, its kind of board and the hashes of its images.
+pub type Manifest<'a> = Ticket<'a>;
+
+/// How long a release or settings on trial wait for their confirmation, from the board's start. Then the board rolls back.
+pub const TRIAL_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(600);
 
 /// Node metadata: the number of the release that runs. It is 0 if the firmware was written by cable.
 pub const RELEASE: &str = "release";

@@ -4,13 +4,11 @@
 use std::vec::Vec;
 
 use agent_core::rand::Rng;
-use embassy_futures::block_on;
+use ed25519_compact::sha512;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
-    Layout, TRIAL, end_otadata_trial,
-    signature::tests::image as describe,
-    slots::{PIECE, Slots},
+    BASE_FORMAT, CHUNK, Layout, TRIAL, end_otadata_trial, signature::tests::image as describe, slots::Slots,
     verdict::Situation,
 };
 use crate::flash_model::Model;
@@ -135,7 +133,7 @@ impl<const WORD: usize, const PAGE: usize, const LEN: usize> Board<WORD, PAGE, L
             assert_eq!(running, wanted);
             assert!(self.tried < self.attempt, "a release has one start");
             self.tried = self.attempt;
-            if is_bad || !slots.keep(Some([running; 32])) {
+            if is_bad || !slots.keep(Some([running; 32]), None) {
                 return None;
             }
             self.kept = running;
@@ -147,10 +145,12 @@ impl<const WORD: usize, const PAGE: usize, const LEN: usize> Board<WORD, PAGE, L
         assert_eq!(slots.record.key, [running; 32], "the key changes together with the release");
         self.kept = running;
         if running != wanted && slots.record.attempt != self.attempt {
-            for (at, piece) in (0..).step_by(PIECE).zip(image.chunks(PIECE)) {
-                slots.write_piece(at, &mut piece.try_into().unwrap()).then_some(())?;
+            let mut hash = sha512::Hash::new();
+            slots.begin_loading(BASE_FORMAT).then_some(())?;
+            for (at, chunk) in (0..).step_by(CHUNK).zip(image.chunks(CHUNK)) {
+                slots.write_chunk(at, chunk, &mut hash).then_some(())?;
             }
-            assert!(block_on(slots.has(describe(&image))));
+            assert_eq!(hash.finalize()[..32], describe(&image).hash);
             self.token = slots.begin_trial(wanted.into(), self.attempt);
             return None;
         }
@@ -287,6 +287,6 @@ fn an_update_of_an_stm32_erases_each_sector_once_and_leaves_what_is_stored() {
     let others = [0..0x2_0000, 0x16_0000..0x20_0000];
     others.iter().for_each(|range| board.flash.bytes[range.clone()].fill(7));
     board.live();
-    assert_eq!(board.flash.erased, 3 * (2 + 2), "two sectors for each image, and two records");
+    assert_eq!(board.flash.erased, 3 * (2 + 3) - 1, "two sectors for each image, and three records, but two at first");
     assert!(others.into_iter().all(|range| board.flash.bytes[range].iter().all(|byte| *byte == 7)));
 }

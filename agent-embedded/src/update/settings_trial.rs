@@ -3,21 +3,21 @@
 use agent_core::wire::crypt::Key;
 use embedded_storage::nor_flash::NorFlash;
 
-use super::{NewSettings, Parcel, SettingsPages, State, signature::is_signed, verdict::Situation};
+use super::{NewSettings, Parcel, Refusal, SettingsPages, State, signature::is_signed, verdict::Situation};
 use crate::{
     fmt::log,
-    provision::{MoreSettings, format_of},
+    provision::{MAX_IMAGE, MoreSettings, Settings, format_of},
     serial,
 };
 
 /// The last settings that came from afar, and where they are.
 #[derive(Clone, Copy)]
 pub(super) struct SettingsTrial {
-    pages: SettingsPages,
+    pub pages: SettingsPages,
     /// Whether the board runs with them, and nobody has confirmed them.
     pub is_on: bool,
     /// Their attempt and what has become of them. `None`: there are none.
-    last: Option<(u32, State)>,
+    pub last: Option<(u32, State)>,
 }
 
 /// What to do about new settings.
@@ -27,7 +27,7 @@ pub(super) enum Judgement {
     Kept,
     /// They are the last ones, and have returned.
     Returned,
-    Refused(&'static str),
+    Refused(Refusal),
     /// They are in their page now.
     Try,
 }
@@ -68,29 +68,38 @@ impl SettingsTrial {
             Some((attempt, State::Tried)) if attempt == parcel.attempt => return Judgement::Returned,
             Some((attempt, _)) if attempt == parcel.attempt => return Judgement::Kept,
             // They could not be copied, so their page has the board's only whole settings.
-            Some((_, State::Kept)) => return Judgement::Refused("flash is worn out"),
+            Some((_, State::Kept)) => return Judgement::Refused(Refusal::WornOut),
             _ => {}
         }
         let (signed, signature) = parcel.signed();
-        if !situation.current_keys().iter().any(|key| is_signed(signed, signature, key)) {
-            return Judgement::Refused("not signed by our keys");
+        let [everyday, emergency] = situation.current_keys();
+        if ![everyday, emergency].iter().any(|key| is_signed(signed, signature, key)) {
+            return Judgement::Refused(Refusal::NotSigned);
         }
         if parcel.node != node {
-            return Judgement::Refused("for another board");
+            return Judgement::Refused(Refusal::OtherBoard);
         }
         if self.last.is_some_and(|(attempt, _)| parcel.attempt < attempt) {
-            return Judgement::Refused("not newer");
+            return Judgement::Refused(Refusal::NotNewer);
         }
         let mut page = [0xff; NewSettings::MOST];
         let Some(len) = parcel.open(keys, &mut page[NewSettings::START..]) else {
-            return Judgement::Refused("other gossip key");
+            return Judgement::Refused(Refusal::OtherGossipKey);
         };
         let image = &page[NewSettings::START..][..len];
-        if serial::check(image).is_err() || MoreSettings::decode(image).is_ok_and(|more| more.update_keys.is_empty()) {
-            return Judgement::Refused("invalid");
+        let [everyday, next_emergency] = update_keys(image);
+        let Some(next) = serial::check(image).ok().filter(|_| everyday != [0; 32]) else {
+            return Judgement::Refused(Refusal::Invalid);
+        };
+        if *emergency != [0; 32] && next_emergency != *emergency && !is_signed(signed, signature, emergency) {
+            return Judgement::Refused(Refusal::EmergencyKey);
         }
+        if self.drops_gossip_key(flash, &next, keys) {
+            return Judgement::Refused(Refusal::LacksGossipKey);
+        }
+        drop(next);
         if format_of(image) > Some(max_format) {
-            return Judgement::Refused("other slot is too old");
+            return Judgement::Refused(Refusal::OtherSlotTooOld);
         }
         page[NewSettings::START + len..].fill(0xff);
         let written = NewSettings::seal(parcel.attempt, &mut page, len).is_some_and(|_| {
@@ -98,10 +107,25 @@ impl SettingsTrial {
             flash.erase(self.pages.new, end).is_ok() && flash.write(self.pages.new, &page).is_ok()
         });
         if !written {
-            return Judgement::Refused("flash is worn out");
+            return Judgement::Refused(Refusal::WornOut);
         }
         self.last = Some((parcel.attempt, State::Tried));
         Judgement::Try
+    }
+
+    /// Whether the board would lose one of its gossip `keys` that the cluster has installed and may be about to use, or would
+    /// send with one that the cluster may be about to remove. Saved keys only stay if the keys of the settings do not change.
+    #[inline(never)] // its buffer must not stay on the stack
+    fn drops_gossip_key<F: NorFlash>(&self, flash: &mut F, next: &Settings<'_>, keys: &[Key]) -> bool {
+        let mut page = [0; MAX_IMAGE];
+        let current = flash.read(self.current(), &mut page).ok().and_then(|()| Settings::decode(&page).ok());
+        let is_known = |key: &Key, current: &Settings<'_>| {
+            next.keys.contains(&key.as_bytes()) || current.keys.contains(&key.as_bytes())
+        };
+        let has_primary = next.keys.first().copied() == keys.first().map(Key::as_bytes);
+        current.is_some_and(|current| {
+            current.keys != next.keys && !(has_primary && keys.iter().all(|key| is_known(key, &current)))
+        })
     }
 
     /// Whether the board is trying the settings of this attempt.
@@ -136,6 +160,12 @@ impl SettingsTrial {
     }
 }
 
+/// The everyday key and the emergency key in a page of settings. Zeros stand for none.
+pub(super) fn update_keys(page: &[u8]) -> [[u8; 32]; 2] {
+    let keys = MoreSettings::decode(page).unwrap_or_default().update_keys;
+    core::array::from_fn(|at| keys.get(at).copied().unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use agent_core::wire::crypt::NONCE;
@@ -144,7 +174,6 @@ mod tests {
     use super::*;
     use crate::{
         flash_model::Model,
-        provision::{MAX_IMAGE, Settings},
         update::{Layout, MAX_ORDER, Record, SETTINGS_TRIAL, SettingsOrder, choose_settings},
     };
 
@@ -215,7 +244,7 @@ mod tests {
         let mut flash = keep(on_trial::<4>().cut_after(8 + 1));
         let mut trial = SettingsTrial::new(&mut &mut flash, PAGES, false);
         flash.power_on();
-        assert_eq!(send(&mut trial, &mut flash, 2, "newer"), Judgement::Refused("flash is worn out"));
+        assert_eq!(send(&mut trial, &mut flash, 2, "newer"), Judgement::Refused(Refusal::WornOut));
         assert_eq!(name(&flash, 0), "new");
     }
 }

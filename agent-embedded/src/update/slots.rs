@@ -1,15 +1,18 @@
 //! What an update writes into the flash: the image in the other slot, and the records.
 
+use agent_core::wire::crc;
 use ed25519_compact::sha512;
-use embassy_futures::yield_now;
 use embedded_storage::nor_flash::NorFlash;
-use heapless::Vec;
 
-use super::{BASE_FORMAT, Image, Layout, Record, TRIAL, format, otadata};
+use super::{
+    BASE_FORMAT, CHUNK, ImageId, Layout, Record, TRIAL,
+    annex::{Annex, Spare},
+    format, otadata,
+};
 use crate::fmt::log;
 
-/// Bytes of an image that one key has.
-pub(super) const PIECE: usize = 4096;
+/// Bytes that are read at once.
+const BLOCK: usize = 256;
 
 /// The flash of a board with two slots. Methods that return `false` or `None` have logged why.
 pub(super) struct Slots<F> {
@@ -19,6 +22,8 @@ pub(super) struct Slots<F> {
     slot: usize,
     /// The newest record.
     pub record: Record,
+    /// What is behind it.
+    pub annex: Annex,
     /// The page that it is in.
     page: usize,
     /// The newest format of settings that the release in each slot reads, or 0 if that is unknown.
@@ -29,7 +34,7 @@ pub(super) struct Slots<F> {
 
 impl<F: NorFlash> Slots<F> {
     /// Bytes that are erased at once.
-    const SECTOR: u32 = PIECE.next_multiple_of(F::ERASE_SIZE) as u32;
+    const SECTOR: u32 = CHUNK.next_multiple_of(F::ERASE_SIZE) as u32;
 
     /// Reads the newest record. `slot` is the one that runs.
     pub fn new(mut flash: F, layout: Layout, slot: usize) -> Self {
@@ -43,7 +48,11 @@ impl<F: NorFlash> Slots<F> {
         let mut formats = newest.map_or([0; 2], |(page, _)| [0, 1].map(|slot| pages[page][Record::FORMATS + slot]));
         formats[slot] = format::own();
         let (page, record) = newest.unwrap_or((1, Record::default()));
-        Slots { flash, layout, slot, record, page, formats, has_otadata: false }
+        let mut bytes = [0; Annex::LEN];
+        // A page that cannot be read has no annex.
+        let _ = flash.read(layout.records[page] + Annex::AT, &mut bytes);
+        let annex = newest.and_then(|_| Annex::decode(&bytes, record.count)).unwrap_or_default();
+        Slots { flash, layout, slot, record, annex, page, formats, has_otadata: false }
     }
 
     /// The newest format of settings that all firmware in the flash reads. An erased slot never starts.
@@ -55,17 +64,17 @@ impl<F: NorFlash> Slots<F> {
     }
 
     /// Call this before a release that reads settings up to `format` is written to the other slot. The record must not
-    /// promise more than that, also if the release is never tried. Returns whether it does not.
+    /// promise more than that, also if the release is never tried, nor a whole release there. Returns whether it does not.
     pub fn begin_loading(&mut self, format: u8) -> bool {
-        let other = &mut self.formats[1 - self.slot];
-        let before = *other;
-        if before <= format {
+        let other = 1 - self.slot;
+        let before = self.formats[other];
+        if before <= format && self.annex.spare == Spare::Unknown {
             return true;
         }
-        *other = format;
-        let is_written = self.write_record(self.record);
+        self.formats[other] = before.min(format);
+        let is_written = self.write_record(self.record, Annex { spare: Spare::Unknown, ..self.annex });
         if !is_written {
-            self.formats[1 - self.slot] = before;
+            self.formats[other] = before;
         }
         is_written
     }
@@ -75,36 +84,23 @@ impl<F: NorFlash> Slots<F> {
         self.formats[1 - self.slot] = format;
     }
 
-    /// Writes the piece that begins `at` bytes into the other slot. Pieces must come in their order, because the first one of a
-    /// sector erases it.
-    pub fn write_piece(&mut self, at: u32, piece: &mut Vec<u8, PIECE>) -> bool {
-        // Some chips only write whole words.
-        while !piece.len().is_multiple_of(F::WRITE_SIZE) && piece.push(0xff).is_ok() {}
+    /// Writes the chunk that begins `at` bytes into the other slot, and adds what is in the flash then to `hash`. Chunks must
+    /// come in their order, because the first one of a sector erases it.
+    pub fn write_chunk(&mut self, at: u32, chunk: &[u8], hash: &mut sha512::Hash) -> bool {
         let address = self.layout.slots[1 - self.slot] + at;
-        let is_blank = !at.is_multiple_of(Self::SECTOR) || self.flash.erase(address, address + Self::SECTOR).is_ok();
-        written(is_blank && self.flash.write(address, piece).is_ok())
-    }
-
-    /// Whether the other slot has this image.
-    pub async fn has(&mut self, image: Image) -> bool {
-        let (start, len) = (self.layout.slots[1 - self.slot], image.len as usize);
-        let mut hash = sha512::Hash::new();
-        let mut bytes = [0; 256];
-        for at in (0..len).step_by(bytes.len()) {
-            if self.flash.read(start + at as u32, &mut bytes).is_err() {
-                log!(error, "the flash cannot be read");
-                return false;
-            }
-            hash.update(&bytes[..(len - at).min(256)]);
-            if at % PIECE == 0 {
-                yield_now().await;
-            }
-        }
-        let is_right = hash.finalize().first_chunk() == Some(&image.hash);
-        if !is_right {
-            log!(error, "the image has another hash than its ticket says");
-        }
-        is_right
+        // Some chips only write whole words.
+        let (words, rest) = chunk.split_at(chunk.len() - chunk.len() % F::WRITE_SIZE);
+        let mut block = [0xff; BLOCK];
+        block[..rest.len()].copy_from_slice(rest);
+        let last = &block[..rest.len().next_multiple_of(F::WRITE_SIZE)];
+        let is_written = (!at.is_multiple_of(Self::SECTOR)
+            || self.flash.erase(address, address + Self::SECTOR).is_ok())
+            && (words.is_empty() || self.flash.write(address, words).is_ok())
+            && (last.is_empty() || self.flash.write(address + words.len() as u32, last).is_ok());
+        let read_back = |(part, from): (&[u8], u32)| {
+            self.flash.read(from, &mut block).map(|()| hash.update(&block[..part.len()])).is_ok()
+        };
+        written(is_written && chunk.chunks(BLOCK).zip((address..).step_by(BLOCK)).all(read_back))
     }
 
     /// Prepares the one start of the release in the other slot. Returns the value for the register that the boot loader reads.
@@ -112,35 +108,83 @@ impl<F: NorFlash> Slots<F> {
         let other = 1 - self.slot;
         let mut record = Record { attempt, ..self.record };
         record.releases[other] = release;
+        let mut annex = Annex { spare: Spare::Tried, ..self.annex };
+        annex.images[other] = None;
         // The record comes first, so that a release never starts without its number.
-        let is_ready = self.write_record(record)
+        let is_ready = self.write_record(record, annex)
             && (!self.has_otadata || written(otadata::begin_trial(&mut self.flash, other).is_ok()));
         is_ready.then_some(TRIAL + other as u32)
     }
 
-    /// Confirms the release that runs. Its `next_key` replaces the everyday key.
-    pub fn keep(&mut self, next_key: Option<[u8; 32]>) -> bool {
+    /// Confirms the release that runs, which is `image`. Its `next_key` replaces the everyday key.
+    pub fn keep(&mut self, next_key: Option<[u8; 32]>, image: Option<ImageId>) -> bool {
         let key = next_key.unwrap_or(self.record.key);
-        let is_kept = self.write_record(Record { slot: self.slot as u8, key, ..self.record });
-        if is_kept && self.has_otadata {
+        // The other slot is still the confirmed one, so it is whole.
+        let mut annex = Annex { spare: self.checksum_of_other().map_or(Spare::Unknown, Spare::Previous), ..self.annex };
+        annex.images[self.slot] = image;
+        self.confirm(Record { slot: self.slot as u8, key, ..self.record }, annex)
+    }
+
+    /// Confirms the other slot again, if it still has the previous release, and that reads settings of this `format`. Returns
+    /// whether the next start is that of the other slot.
+    pub fn roll_back(&mut self, format: u8) -> bool {
+        let other = 1 - self.slot;
+        let Spare::Previous(checksum) = self.annex.spare else { return false };
+        let is_usable = usize::from(self.record.slot) == self.slot
+            && self.formats[other].max(BASE_FORMAT) >= format
+            && self.checksum_of_other() == Some(checksum);
+        let annex = Annex { spare: Spare::CrashLoop, ..self.annex };
+        is_usable && self.confirm(Record { slot: other as u8, ..self.record }, annex)
+    }
+
+    /// Sets the key that replaces the everyday key of the settings. Zeros stand for none.
+    pub fn set_key(&mut self, key: [u8; 32]) -> bool {
+        key == self.record.key || self.write_record(Record { key, ..self.record }, self.annex)
+    }
+
+    fn confirm(&mut self, record: Record, annex: Annex) -> bool {
+        let is_confirmed = self.write_record(record, annex);
+        if is_confirmed && self.has_otadata {
             // The record has decided. If this fails, the next start makes up for it.
-            written(otadata::confirm(&mut self.flash, self.slot).is_ok());
+            written(otadata::confirm(&mut self.flash, record.slot.into()).is_ok());
         }
-        is_kept
+        is_confirmed
+    }
+
+    /// A checksum of the other slot, up to its first blank [`CHUNK`]. The length of an image that was written by cable, or by
+    /// older firmware, is not known.
+    fn checksum_of_other(&mut self) -> Option<u32> {
+        let start = self.layout.slots[1 - self.slot];
+        let mut block = [0; BLOCK];
+        let mut sum = 0_u32;
+        for chunk in (start..start + self.layout.slot_len).step_by(CHUNK) {
+            let mut is_blank = true;
+            for at in (chunk..chunk + CHUNK as u32).step_by(BLOCK) {
+                self.flash.read(at, &mut block).ok()?;
+                is_blank &= block == [0xff; BLOCK];
+                sum = (sum.rotate_left(5) ^ crc::checksum(&block)).wrapping_mul(0x9e37_79b1);
+            }
+            if is_blank {
+                return (chunk != start).then_some(sum);
+            }
+        }
+        Some(sum)
     }
 
     /// Writes a record into the page that does not have the newest one. Returns whether it is there.
-    fn write_record(&mut self, record: Record) -> bool {
+    fn write_record(&mut self, record: Record, annex: Annex) -> bool {
         let record = Record { count: self.record.count + 1, ..record };
         let page = 1 - self.page;
         let at = self.layout.records[page];
         let mut bytes = [0; Record::LEN];
+        // The record comes last, so that it never counts without its annex.
         let is_there = self.flash.erase(at, at + Self::SECTOR).is_ok()
+            && self.flash.write(at + Annex::AT, &annex.encode(record.count)).is_ok()
             && self.flash.write(at, &record.encode_with(self.formats)).is_ok()
             && self.flash.read(at, &mut bytes).is_ok()
             && Record::decode(&bytes) == Some(record);
         if is_there {
-            (self.record, self.page) = (record, page);
+            (self.record, self.annex, self.page) = (record, annex, page);
         }
         written(is_there)
     }

@@ -1,44 +1,34 @@
-//! The task that loads releases, tries them, and keeps them if the cluster says so.
+//! Connects the [`Updater`] with the agent and the clock.
 
-use core::{cell::RefCell, mem::take};
+use core::{cell::RefCell, fmt::Write as _, time::Duration};
 
 use agent_core::{
-    agent::{Command, Event},
-    wire::rpc::Text,
+    agent::{Agent, Command, Event, SyncProblem},
+    pool::MemberStatus,
+    wire::crypt::Key,
 };
 use embassy_futures::select::{Either, select};
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
-use embassy_time::{Duration, Instant, Timer, with_timeout};
+use embassy_time::{Instant, Timer};
 use embedded_storage::nor_flash::NorFlash;
-use heapless::Vec;
+use heapless::{String, Vec};
 
 use super::{
-    Image, Layout, Order, Parcel, RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SECURED_BY_TOKEN, SETTINGS_FORMAT,
-    SETTINGS_TRIAL, SettingsOrder, SettingsPages, UPDATE,
-    settings_trial::{Judgement, SettingsTrial},
-    slots::{PIECE, Slots},
-    verdict::{Situation, Verdict},
+    CHUNK, Layout, SettingsPages, TRIAL_TIMEOUT,
+    updater::{Node, Step, Updater},
 };
-use crate::{
-    Handle, Listen,
-    fmt::log,
-    provision::{FORMAT, MAX_IMAGE, MoreSettings, Settings, format_of},
-};
+use crate::{Handle, Listen, fmt::log, report::BOARD};
 
 /// Where the keys for updates are in the key-value store.
 pub const KEYS: &str = "lictor/";
-/// How long a release waits for its confirmation.
-const TRIAL: Duration = Duration::from_secs(600);
-const PATIENCE: Patience = Patience {
-    piece: Duration::from_secs(180),
-    again: [Duration::from_secs(60), Duration::from_secs(600), Duration::from_secs(3600)],
-};
+/// Time between two attempts to join through a seed of settings on trial. A connection has as long.
+const SEED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Where the agent leaves the values that it reads for [`Updates`]. Pass it to [`Probes::tell`](crate::Probes::tell).
+/// Where the agent leaves the values that it reads for updates. Pass it to [`Probes::tell`](crate::Probes::tell).
 pub struct Inbox {
-    value: RefCell<Vec<u8, PIECE>>,
-    /// The whole value's bytes, or `None` if there is no such key.
-    found: Signal<NoopRawMutex, Option<u32>>,
+    value: RefCell<Vec<u8, CHUNK>>,
+    /// Whether the key exists.
+    found: Signal<NoopRawMutex, bool>,
 }
 
 impl Inbox {
@@ -57,35 +47,20 @@ impl Listen for Inbox {
         {
             let mut place = self.value.borrow_mut();
             place.clear();
-            place.extend(value.unwrap_or_default().iter().copied().take(PIECE));
-            self.found.signal(value.map(|_| octets));
+            let whole = value.filter(|value| value.len() == octets as usize);
+            self.found.signal(whole.is_some_and(|value| place.extend_from_slice(value).is_ok()));
         }
     }
 }
 
-/// A pair of the node's metadata.
-type Pair = (&'static str, &'static str);
-/// Most pairs of the firmware.
-const OWN_PAIRS: usize = 6;
-/// Most pairs of a node: those of the firmware, and four about updates.
-const PAIRS: usize = OWN_PAIRS + 4;
-/// The formats of settings as text.
-const FORMATS: [&str; 8] = ["0", "1", "2", "3", "4", "5", "6", "7"];
-const _: () = assert!((FORMAT as usize) < FORMATS.len());
-/// How many different metadata a board can have from one start to the next.
-const NOTES: usize = 24;
-
-/// Memory for the node's metadata. The agent borrows it for ever, so each text has a place of its own.
-pub struct Notes {
-    texts: [[u8; 40]; NOTES],
-    lists: [[Pair; PAIRS]; NOTES],
-}
+/// The argument of [`Updates::new`]. It has no content.
+pub struct Notes(());
 
 impl Notes {
-    /// Unused memory.
-    #[allow(clippy::new_without_default, reason = "a default would be built on the stack")]
+    /// Creates it.
+    #[allow(clippy::new_without_default, reason = "it is only used in statics")]
     pub const fn new() -> Self {
-        Notes { texts: [[0; 40]; NOTES], lists: [[("", ""); PAIRS]; NOTES] }
+        Notes(())
     }
 }
 
@@ -95,7 +70,7 @@ pub struct Firmware {
     /// The kind of board, such as `pico-w`.
     pub board: &'static str,
     /// Its other metadata, at most six pairs.
-    pub meta: &'static [Pair],
+    pub meta: &'static [(&'static str, &'static str)],
     /// Where its slots are.
     pub layout: Layout,
     /// The slot that it runs from, 0 or 1.
@@ -108,102 +83,51 @@ pub struct Firmware {
 }
 
 /// Updates a board. It needs a flash driver of its own, which blocks the executor while it erases and writes.
+///
+/// New firmware should use [`Ota`](super::Ota), which needs less code and also ends crash loops.
 pub struct Updates<F> {
     firmware: Firmware,
-    slots: Slots<F>,
-    texts: &'static mut [[u8; 40]],
-    lists: &'static mut [[Pair; PAIRS]],
-    told: Vec<&'static [Pair], NOTES>,
-    settings: Option<SettingsTrial>,
-    /// The format of the settings that the board runs with, or 0 if that is unknown.
-    settings_format: u8,
-    /// The value of [`SECURED_BY`].
-    secured_by: Option<&'static str>,
-    /// Tests have less of it.
-    patience: Patience,
-}
-
-/// How long a download waits.
-struct Patience {
-    /// For one piece. The agent repeats a read that fails every 15 to 30 s, also one that ACLs forbid.
-    piece: Duration,
-    /// After these times, a release whose pieces were missing or damaged is loaded again.
-    again: [Duration; 3],
-}
-
-/// A release that could not be loaded.
-struct Failure {
-    order: [u8; Order::LEN],
-    times: usize,
-    /// When it is tried again, if at all.
-    again: Option<Instant>,
+    updater: Updater<F>,
 }
 
 impl<F: NorFlash> Updates<F> {
-    /// Reads the board's record. `notes` must be unused.
-    pub fn new(firmware: Firmware, flash: F, notes: &'static mut Notes) -> Self {
-        let slots = Slots::new(flash, firmware.layout, firmware.slot);
-        let Notes { texts, lists } = notes;
-        Updates {
-            firmware,
-            slots,
-            texts,
-            lists,
-            told: Vec::new(),
-            settings: None,
-            settings_format: 0,
-            secured_by: None,
-            patience: PATIENCE,
-        }
+    /// Reads the board's record.
+    pub fn new(firmware: Firmware, flash: F, _notes: &'static mut Notes) -> Self {
+        let Firmware { board, layout, slot, keys, .. } = firmware;
+        Updates { firmware, updater: Updater::new(flash, board, layout, slot, keys) }
     }
 
     /// Also accepts settings from afar. `is_on_trial` is what [`choose_settings`](super::choose_settings) has returned.
     /// Without this call, the board says that it refuses them.
     pub fn with_settings(mut self, pages: SettingsPages, is_on_trial: bool) -> Self {
-        let settings = SettingsTrial::new(&mut self.slots.flash, pages, is_on_trial);
-        self.settings = Some(settings);
-        let mut page = [0; MAX_IMAGE];
-        // A page that cannot be read has no settings.
-        let _ = self.slots.flash.read(settings.current(), &mut page);
-        self.with_current_settings(&page)
+        self.updater.accept_settings(pages, is_on_trial);
+        self
     }
 
     /// Refuses releases that cannot read the settings in `page`, with which the board runs. Without this call, such a release
     /// is tried and rolled back. [`with_settings`](Self::with_settings) includes it.
     pub fn with_current_settings(mut self, page: &[u8]) -> Self {
-        self.settings_format = format_of(page).unwrap_or_default();
-        self.secured_by = match MoreSettings::decode(page).is_ok_and(|more| more.require_channel) {
-            true => Some(SECURED_BY_CHANNEL),
-            false => Settings::decode(page).is_ok_and(|it| !it.token.is_empty()).then_some(SECURED_BY_TOKEN),
-        };
+        self.updater.note_settings(page);
         self
     }
 
-    /// The newest format of settings that the board accepts. The format that it runs with never makes things worse.
-    fn max_format(&mut self) -> u8 {
-        self.slots.common_format().max(self.settings_format)
-    }
-
     /// Also tells Espressif's boot loader which slot starts. The firmware must have called
-    /// [`end_otadata_trial`](super::end_otadata_trial). [`Firmware::restart`] then only needs to keep [`SETTINGS_TRIAL`].
+    /// [`end_otadata_trial`](super::end_otadata_trial). [`Firmware::restart`] then only needs to keep
+    /// [`SETTINGS_TRIAL`](super::SETTINGS_TRIAL).
     pub fn with_otadata(mut self) -> Self {
-        self.slots.has_otadata = true;
+        self.updater.slots.has_otadata = true;
         self
     }
 
     /// Whether the release that runs, or its settings, are still to be confirmed.
     pub fn is_on_trial(&self) -> bool {
-        self.situation().is_on_trial() || self.tries_settings()
-    }
-
-    fn tries_settings(&self) -> bool {
-        self.settings.is_some_and(|settings| settings.is_on)
+        self.updater.is_on_trial()
     }
 
     /// Whether there was no confirmation for so long that the old release or settings must return. [`run`](Self::run) takes care of it.
     /// A board that waits for its network must ask, and restart: the new release may be the reason why it has none.
     pub fn is_overdue(&self) -> bool {
-        self.is_on_trial() && Instant::now() >= Instant::MIN + TRIAL
+        self.is_on_trial() && uptime() >= TRIAL_TIMEOUT
     }
 
     /// Restarts the board with its old release and settings if it is on trial, and else does nothing. Call it when the board finds
@@ -216,248 +140,118 @@ impl<F: NorFlash> Updates<F> {
 
     /// Whether the board has a key that can sign its updates.
     pub fn has_keys(&self) -> bool {
-        self.firmware.keys != [[0; 32]; 2]
+        self.updater.has_keys()
     }
 
     /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent. The firmware can
     /// watch a key of its own by [`Link::watch_second`](crate::Link::watch_second).
     pub async fn run(mut self, link: Handle, inbox: &Inbox) -> ! {
-        self.obey(link, inbox).await
+        let Firmware { board, meta, restart, .. } = self.firmware;
+        link.input(|agent, now| agent.set_meta(now, &meta[..meta.len().min(6)]));
+        let trial = drive(&mut self.updater, board, link, inbox, |_| {}).await;
+        restart(trial)
     }
+}
 
-    async fn obey(&mut self, link: Handle, inbox: &Inbox) -> ! {
-        let mut key = Text::<128>::new("lictor/updates/");
-        link.look(|agent| key.push(agent.pool().local().name.as_bytes()));
-        let situation = self.situation();
-        let own = situation.release();
-        let end = self.is_on_trial().then_some(Instant::MIN + TRIAL);
-        match self.tries_settings() {
-            true => self.tell_text(link, "settings trial"),
-            false => self.tell(link, own, if end.is_some() { "trial" } else { "" }),
-        }
-        let mut failure: Option<Failure> = None;
-        // The order whose release is whole in the other slot.
-        let mut loaded = None;
-        self.watch(link, inbox, key.as_str());
-        loop {
-            let on_trial = self.is_on_trial();
-            let again = failure.as_ref().and_then(|failure| failure.again);
-            let deadline = if on_trial { end } else { again }.unwrap_or(Instant::MAX);
-            let is_late = matches!(select(inbox.found.wait(), Timer::at(deadline)).await, Either::Second(()));
-            if is_late && on_trial {
-                log!(error, "nobody has confirmed this release, or these settings: the old ones return");
-                (self.firmware.restart)(None);
-            }
-            if !is_late && self.obey_settings(link, &inbox.value.borrow()) {
-                failure = None;
-                continue;
-            }
-            let mut bytes = [0; Order::LEN];
-            match &failure {
-                Some(failure) if is_late => bytes = failure.order,
-                _ => {
-                    let value = inbox.value.borrow();
-                    bytes.iter_mut().zip(value.iter()).for_each(|(place, byte)| *place = *byte);
-                }
-            }
-            let Some(order) = Order::read(&bytes) else {
-                if !on_trial {
-                    self.tell(link, 0, "");
-                }
-                failure = None;
-                continue;
-            };
-            // Only the order that is in the store now is loaded again.
-            failure.take_if(|failure| failure.order != bytes);
-            let (release, format) = (order.ticket.release(), order.ticket.settings_format());
-            match self.situation().judge(&order) {
-                Verdict::Nothing if on_trial => {}
-                Verdict::Nothing => self.tell(link, 0, ""),
-                Verdict::Returned => self.tell(link, release, "returned"),
-                Verdict::Refused(why) => {
-                    let mut text = Text::<32>::new("refused: ");
-                    text.push(why.as_bytes());
-                    self.tell(link, release, text.as_str());
-                }
-                Verdict::Keep(next_key) => {
-                    // If the flash is worn out, the trial ends without a confirmation.
-                    if self.slots.keep(next_key) {
-                        log!(info, "release {} stays", release);
-                        self.tell(link, 0, "");
-                    }
-                }
-                Verdict::Try if format < self.settings_format => {
-                    self.tell(link, release, "refused: cannot read settings")
-                }
-                Verdict::Try if loaded == Some(bytes) => {
-                    self.slots.end_loading(format);
-                    if let Some(trial) = self.slots.begin_trial(release, order.attempt) {
-                        log!(info, "trying release {}", release);
-                        (self.firmware.restart)(Some(trial));
-                    }
-                    self.tell(link, release, "damaged");
-                }
-                Verdict::Try => {
-                    let times = match &failure {
-                        // The same order arrives again after each attempt to load.
-                        Some(_) if !is_late => continue,
-                        Some(failure) => failure.times,
-                        None => 0,
-                    };
-                    loaded = None;
-                    self.tell(link, release, "loading");
-                    let other = 1 - self.firmware.slot;
-                    let image = order.ticket.image(other);
-                    let mut prefix = Text::<64>::new("lictor/firmware/");
-                    prefix.push(self.firmware.board.as_bytes());
-                    prefix.push(b"/");
-                    prefix.push_number(release.into());
-                    prefix.push(if other > 0 && order.ticket.images() > 1 { b"/b/" } else { b"/a/" });
-                    if self.slots.begin_loading(format) && self.load(link, inbox, prefix.as_str(), image).await {
-                        // The order may have been taken back meanwhile.
-                        (loaded, failure) = (Some(bytes), None);
-                        self.watch(link, inbox, key.as_str());
-                        continue;
-                    }
-                    self.tell(link, release, "damaged");
-                    let again = self.patience.again.get(times).map(|time| Instant::now() + *time);
-                    failure = Some(Failure { order: bytes, times: times + 1, again });
-                    self.watch(link, inbox, key.as_str());
-                }
-            }
-        }
+pub(super) fn uptime() -> Duration {
+    Duration::from_millis(Instant::now().as_millis())
+}
+
+/// Waits until the uptime is `deadline`, or for ever.
+pub(super) async fn until(deadline: Option<Duration>) {
+    match deadline {
+        Some(deadline) => Timer::at(Instant::from_millis(deadline.as_millis() as u64 + 1)).await,
+        None => core::future::pending().await,
     }
+}
 
-    /// Obeys an order about settings. Returns whether there is nothing else to do.
-    fn obey_settings(&mut self, link: Handle, value: &[u8]) -> bool {
-        match SettingsOrder::read(value) {
-            Some(SettingsOrder::Keep(attempt)) => self.keep_settings(link, attempt),
-            Some(SettingsOrder::Try(parcel)) if !self.is_on_trial() => self.try_settings(link, parcel),
-            Some(SettingsOrder::Try(_)) => {}
-            // Only a confirmation counts in a trial of settings.
-            None => return self.tries_settings(),
+/// Runs `updater` until the board must restart, and returns the value for the register for trials. `arm` gets each value of
+/// the register for crashes.
+pub(super) async fn drive<F: NorFlash>(
+    updater: &mut Updater<F>,
+    board: &str,
+    link: Handle,
+    inbox: &Inbox,
+    arm: fn(u32),
+) -> Option<u32> {
+    let name: String<128> = link.look(|agent| agent.pool().local().name.try_into().unwrap_or_default());
+    if updater.tries_settings() {
+        // Nothing is saved on this trial, so new gossip keys would be gone after the next start.
+        link.with(Agent::freeze_keys);
+    }
+    let mut seeds = SeedTest { next: 0, due: uptime() + SEED_INTERVAL };
+    let mut step = updater.listen(uptime());
+    loop {
+        match step {
+            Step::Wait => {}
+            Step::Watch => watch(link, inbox, updater.key(&name)),
+            Step::Restart(trial) => return trial,
+        }
+        arm(updater.crash_register());
+        let lacks_seed = updater.tries_settings() && seeds.fails(link);
+        publish(link, board, updater, lacks_seed);
+        let look_again = lacks_seed.then(|| uptime() + Duration::from_secs(1));
+        let deadline = updater.deadline().into_iter().chain(look_again).min();
+        step = match select(inbox.found.wait(), until(deadline)).await {
+            Either::First(exists) => {
+                let keys: Vec<Key, 4> = link.look(|agent| agent.pool().keys().iter().copied().take(4).collect());
+                let value = inbox.value.borrow();
+                updater.on_value(uptime(), exists.then_some(&value), Node { name: &name, gossip_keys: &keys })
+            }
+            Either::Second(()) => updater.on_time(uptime(), link.look(has_server)),
+        };
+    }
+}
+
+fn has_server(agent: &Agent<'_>) -> bool {
+    agent.sync_problem() != Some(SyncProblem::NoServer)
+        && agent.members().any(|member| member.is_server() && member.status == MemberStatus::Alive)
+}
+
+fn watch(link: Handle, inbox: &Inbox, key: impl core::fmt::Display) {
+    inbox.found.reset();
+    let mut text = String::<128>::new();
+    if write!(text, "{key}").is_err() || link.command(Command::Watch { key: &text }).is_err() {
+        log!(error, "no updates: the agent has no memory to watch {}", text.as_str());
+    }
+}
+
+/// Writes the state of the board into the node's metadata. What does not fit is left out, from the least important pair on.
+#[inline(never)] // its buffers must not stay on the stack
+fn publish<F: NorFlash>(link: Handle, board: &str, updater: &mut Updater<F>, lacks_seed: bool) {
+    let mut metadata = updater.metadata();
+    metadata.lacks_seed = lacks_seed;
+    let pairs = metadata.pairs();
+    let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
+    let mut pairs: Vec<(&str, &str), 13> = [(BOARD, board)].into_iter().chain(pairs).collect();
+    while link.input(|agent, now| agent.set_extra_meta(now, &pairs)).is_err()
+        && let Some((key, _)) = pairs.pop()
+    {
+        log!(warn, "the node metadata {} does not fit: give the agent more memory for `request`", key);
+    }
+}
+
+/// Tests the seeds of settings on trial. Other members still know the board's address and contact it, so it would be a member
+/// with wrong seeds too, until it was off for long.
+struct SeedTest {
+    next: usize,
+    due: Duration,
+}
+
+impl SeedTest {
+    /// Whether no seed has answered so far. Tries the next one if that is due.
+    fn fails(&mut self, link: Handle) -> bool {
+        let (seeds, has_joined) = link.look(|agent| (agent.pool().seeds(), agent.pool().has_joined()));
+        if seeds.is_empty() || has_joined {
+            return false;
+        }
+        if uptime() >= self.due {
+            self.due = uptime() + SEED_INTERVAL;
+            self.next = (self.next + 1) % seeds.len();
+            // A seed that is refused has not answered.
+            let _ = link.command(Command::Join { seed: seeds[self.next], ignore_old: true });
         }
         true
-    }
-
-    /// Keeps the settings on trial, if the order is for them.
-    fn keep_settings(&mut self, link: Handle, attempt: u32) {
-        if let Some(settings) = self.settings.as_mut().filter(|settings| settings.tries(attempt)) {
-            settings.keep(&mut self.slots.flash);
-            log!(info, "the new settings stay");
-            (self.firmware.restart)(None);
-        }
-        if !self.is_on_trial() {
-            self.tell(link, 0, "");
-        }
-    }
-
-    /// Restarts with new settings, unless there is a reason against it.
-    fn try_settings(&mut self, link: Handle, parcel: Parcel<'_>) {
-        let (situation, max_format) = (self.situation(), self.max_format());
-        let Some(settings) = &mut self.settings else {
-            return self.tell_text(link, "settings refused: it takes them by cable");
-        };
-        let judged = link.look(|agent| {
-            let pool = agent.pool();
-            settings.judge(&mut self.slots.flash, parcel, pool.local().name, pool.keys(), &situation, max_format)
-        });
-        match judged {
-            Judgement::Try => {
-                log!(info, "trying new settings");
-                (self.firmware.restart)(Some(SETTINGS_TRIAL));
-            }
-            Judgement::Kept => self.tell(link, 0, ""),
-            Judgement::Returned => self.tell_text(link, "settings returned"),
-            Judgement::Refused(why) => {
-                let mut text = Text::<40>::new("settings refused: ");
-                text.push(why.as_bytes());
-                self.tell_text(link, text.as_str());
-            }
-        }
-    }
-
-    fn situation(&self) -> Situation<'static> {
-        let Firmware { board, layout, slot, keys, .. } = self.firmware;
-        Situation { board, layout, slot, record: self.slots.record, keys }
-    }
-
-    fn watch(&self, link: Handle, inbox: &Inbox, key: &str) {
-        inbox.found.reset();
-        if link.command(Command::Watch { key }).is_err() {
-            log!(error, "no updates: the agent has no memory to watch {}", key);
-        }
-    }
-
-    /// Loads an image into the other slot. Returns whether it is there without a fault.
-    async fn load(&mut self, link: Handle, inbox: &Inbox, prefix: &str, image: Image) -> bool {
-        let len = image.len as usize;
-        for (number, at) in (0..len).step_by(PIECE).enumerate() {
-            let mut key = Text::<72>::new(prefix);
-            for unit in [1000, 100, 10, 1] {
-                key.push_number((number / unit % 10) as u64);
-            }
-            self.watch(link, inbox, key.as_str());
-            let wanted = PIECE.min(len - at);
-            if with_timeout(self.patience.piece, inbox.found.wait()).await != Ok(Some(wanted as u32)) {
-                log!(error, "{} cannot be read, is missing, or has another length", key.as_str());
-                return false;
-            }
-            if !self.slots.write_piece(at as u32, &mut inbox.value.borrow_mut()) {
-                return false;
-            }
-        }
-        self.slots.has(image).await
-    }
-
-    /// Writes into the node's metadata which release runs, and what an update is doing: the release, and `what`. If `what` is
-    /// empty, there is no update.
-    fn tell(&mut self, link: Handle, release: u32, what: &str) {
-        let mut text = Text::<40>::new("");
-        if !what.is_empty() {
-            text.push_number(release.into());
-            text.push(b" ");
-            text.push(what.as_bytes());
-        }
-        self.tell_text(link, text.as_str());
-    }
-
-    fn tell_text(&mut self, link: Handle, text: &str) {
-        let update = |list: &[Pair]| list.iter().find(|(name, _)| *name == UPDATE).map_or("", |(_, value)| *value);
-        let format = (SETTINGS_FORMAT, FORMATS[usize::from(self.max_format().min(FORMAT))]);
-        let known = self.told.iter().copied().find(|list| update(list) == text && list.contains(&format));
-        // Many orders that lead to nothing have used up the memory. A restart gives it back.
-        let Some(list) = known.or_else(|| self.note(text, format)) else { (self.firmware.restart)(None) };
-        link.input(|agent, now| agent.set_meta(now, list));
-    }
-
-    /// Makes new metadata, in memory that was not used before.
-    fn note(&mut self, update: &str, format: Pair) -> Option<&'static [Pair]> {
-        let (list, lists) = take(&mut self.lists).split_first_mut()?;
-        self.lists = lists;
-        let release = match self.told.first() {
-            Some(list) => list.iter().find(|(name, _)| *name == RELEASE)?.1,
-            None => {
-                let mut number = Text::<10>::new("");
-                number.push_number(self.situation().release().into());
-                self.keep(number.as_str())?
-            }
-        };
-        let update = if update.is_empty() { None } else { Some((UPDATE, self.keep(update)?)) };
-        let pairs = self.firmware.meta.iter().copied().take(OWN_PAIRS).chain([(RELEASE, release), format]);
-        let pairs = pairs.chain(self.secured_by.map(|by| (SECURED_BY, by))).chain(update);
-        let len = list.iter_mut().zip(pairs).map(|(place, pair)| *place = pair).count();
-        let list: &'static [Pair] = list;
-        self.told.push(&list[..len]).ok()?;
-        Some(&list[..len])
-    }
-
-    fn keep(&mut self, text: &str) -> Option<&'static str> {
-        let (place, texts) = take(&mut self.texts).split_first_mut()?;
-        self.texts = texts;
-        let place = place.get_mut(..text.len())?;
-        place.copy_from_slice(text.as_bytes());
-        core::str::from_utf8(place).ok()
     }
 }
 

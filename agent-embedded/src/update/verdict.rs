@@ -1,6 +1,6 @@
 //! What a board makes of an order.
 
-use super::{Layout, Order, Record, Ticket};
+use super::{Layout, Order, Record, Refusal, Ticket};
 
 /// What a board decides by.
 pub(super) struct Situation<'a> {
@@ -23,7 +23,7 @@ pub(super) enum Verdict {
     Keep(Option<[u8; 32]>),
     /// It was tried, and has returned.
     Returned,
-    Refused(&'static str),
+    Refused(Refusal),
 }
 
 impl Situation<'_> {
@@ -55,12 +55,12 @@ impl Situation<'_> {
             return Verdict::Nothing;
         }
         match self.signer(ticket) {
-            None => Verdict::Refused("not signed by our keys"),
-            Some(_) if ticket.board() != self.board => Verdict::Refused("for another board"),
+            None => Verdict::Refused(Refusal::NotSigned),
+            Some(_) if ticket.board() != self.board => Verdict::Refused(Refusal::OtherBoard),
             // Whoever steals the everyday key must not be able to use up all numbers.
-            Some(Signer::Everyday) if ticket.release() < self.release() => Verdict::Refused("not newer"),
+            Some(Signer::Everyday) if ticket.release() < self.release() => Verdict::Refused(Refusal::NotNewer),
             Some(_) if !(1..=self.layout.slot_len).contains(&ticket.image(1 - self.slot).len) => {
-                Verdict::Refused("too long")
+                Verdict::Refused(Refusal::TooLong)
             }
             Some(_) => Verdict::Try,
         }
@@ -121,12 +121,12 @@ mod tests {
         let board = board();
         assert_eq!(try_it(&board, ticket(DAILY, "pico-w", 17)), Verdict::Try);
         assert_eq!(try_it(&board, ticket(DAILY, "pico-w", 16)), Verdict::Nothing);
-        assert_eq!(try_it(&board, ticket(DAILY, "pico-w", 15)), Verdict::Refused("not newer"));
+        assert_eq!(try_it(&board, ticket(DAILY, "pico-w", 15)), Verdict::Refused(Refusal::NotNewer));
         assert_eq!(try_it(&board, ticket(EMERGENCY, "pico-w", 15)), Verdict::Try);
-        assert_eq!(try_it(&board, ticket(DAILY, "esp32-c3", 17)), Verdict::Refused("for another board"));
-        assert_eq!(try_it(&board, ticket(NEXT, "pico-w", 17)), Verdict::Refused("not signed by our keys"));
+        assert_eq!(try_it(&board, ticket(DAILY, "esp32-c3", 17)), Verdict::Refused(Refusal::OtherBoard));
+        assert_eq!(try_it(&board, ticket(NEXT, "pico-w", 17)), Verdict::Refused(Refusal::NotSigned));
         let long = [IMAGES[0], Image { len: (1004 << 10) + 1, ..IMAGES[0] }];
-        assert_eq!(try_it(&board, sign(DAILY, "pico-w", 17, [0; 32], &long)), Verdict::Refused("too long"));
+        assert_eq!(try_it(&board, sign(DAILY, "pico-w", 17, [0; 32], &long)), Verdict::Refused(Refusal::TooLong));
         assert_eq!(judge(&board, true, 101, &ticket(DAILY, "pico-w", 17)), Verdict::Nothing);
         assert_eq!(judge(&board, false, 100, &ticket(DAILY, "pico-w", 17)), Verdict::Returned);
     }
@@ -141,7 +141,7 @@ mod tests {
             bytes
         };
         for len in 1..99 {
-            assert_eq!(judge(&board, false, 101, &unsigned(len)), Verdict::Refused("not signed by our keys"));
+            assert_eq!(judge(&board, false, 101, &unsigned(len)), Verdict::Refused(Refusal::NotSigned));
         }
     }
 
@@ -164,7 +164,7 @@ mod tests {
         // From now on, the everyday key of the settings counts no more, and the emergency key does.
         (board.record.slot, board.record.key) = (1, public(NEXT));
         assert!(!board.is_on_trial());
-        assert_eq!(judge(&board, false, 101, &ticket(DAILY, 18)), Verdict::Refused("not signed by our keys"));
+        assert_eq!(judge(&board, false, 101, &ticket(DAILY, 18)), Verdict::Refused(Refusal::NotSigned));
         assert_eq!(judge(&board, false, 101, &ticket(NEXT, 18)), Verdict::Try);
         assert_eq!(judge(&board, false, 101, &ticket(EMERGENCY, 3)), Verdict::Try);
     }

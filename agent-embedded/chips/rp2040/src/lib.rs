@@ -1,0 +1,125 @@
+//! Lictor on an RP2040 with at least 2 MB of flash: what [`Ota`](agent_embedded::update::Ota) needs from the chip.
+//!
+//! ```ignore
+//! let chip = embassy_rp::init(Default::default());
+//! let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
+//! ```
+//!
+//! It uses the watchdog's scratch registers 0 to 2. The flash must only be used by the first core.
+#![no_std]
+
+use core::ops::Range;
+
+use agent_embedded::{
+    core::wire::crc,
+    report::Reset,
+    update::{Chip, Layout, Register, SettingsArea, SettingsPages},
+};
+use embassy_rp::{
+    Peri,
+    clocks::RoscRng,
+    flash::Blocking,
+    peripherals::{FLASH, WATCHDOG},
+    watchdog::{ResetReason, Watchdog},
+};
+
+/// The driver of the flash.
+pub type Flash = embassy_rp::flash::Flash<'static, FLASH, Blocking, { 2 << 20 }>;
+
+/// Where the agent saves its state, in bytes from the start of the flash.
+pub const STATE: Range<u32> = 0x1F_B000..0x1F_F000;
+/// Where the settings are.
+pub const SETTINGS: Range<u32> = SettingsPages::RP2040.usual..0x20_0000;
+
+/// Where the processor sees the start of the flash.
+const XIP: u32 = 0x1000_0000;
+/// Why the whole chip was last reset (RP2040 data sheet 2.8.6), and its bits for the power and for the pin RUN.
+const CHIP_RESET: *const u32 = 0x4006_4008 as _;
+const HAD_POR: u32 = 1 << 8;
+const HAD_RUN: u32 = 1 << 16;
+/// The scratch register that shows whether firmware has run since then, and its value.
+const STARTED: (usize, u32) = (2, u32::from_le_bytes(*b"lict"));
+
+/// The chip.
+pub struct Rp2040(());
+
+impl Rp2040 {
+    /// Takes over the flash.
+    pub fn new(_flash: Peri<'static, FLASH>) -> Self {
+        Rp2040(())
+    }
+
+    /// Makes a MAC address from the unique ID of the flash, for network chips that have none.
+    ///
+    /// # Errors
+    /// The flash does not tell its ID.
+    pub fn mac(&mut self) -> Result<[u8; 6], embassy_rp::flash::Error> {
+        let mut id = [0; 8];
+        self.flash().blocking_unique_id(&mut id)?;
+        let [a, b, c, d] = crc::checksum(&id).to_le_bytes();
+        // The second bit marks an address that no manufacturer has assigned.
+        Ok([0x02, id[7], a, b, c, d])
+    }
+}
+
+/// Returns random bytes from the ring oscillator. Each byte combines sixteen readings, because one reading is too similar to
+/// the one before. The chip has no generator that is specified as secure: test this source before a product relies on it.
+pub fn random<const N: usize>() -> [u8; N] {
+    core::array::from_fn(|_| (0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8()))
+}
+
+fn watchdog() -> Watchdog {
+    // SAFETY: this driver only uses the scratch registers and the trigger. The firmware's own driver keeps the timer.
+    Watchdog::new(unsafe { WATCHDOG::steal() })
+}
+
+impl Chip for Rp2040 {
+    type Flash = Flash;
+    const LAYOUT: Layout = Layout::RP2040;
+    const SETTINGS: SettingsArea = SettingsArea::TwoPages(SettingsPages::RP2040);
+
+    fn flash(&mut self) -> Flash {
+        // SAFETY: `new` has taken the peripheral. Each operation of a blocking driver is complete when it returns.
+        Flash::new_blocking(unsafe { FLASH::steal() })
+    }
+
+    fn running_slot(&mut self) -> Option<usize> {
+        // SAFETY: only reads the address of the vector table.
+        let vectors = unsafe { (*cortex_m::peripheral::SCB::PTR).vtor.read() };
+        Self::LAYOUT.slots.iter().position(|slot| XIP + slot == vectors)
+    }
+
+    fn reset_cause(&mut self) -> Reset {
+        let mut watchdog = watchdog();
+        let has_run = watchdog.get_scratch(STARTED.0) == STARTED.1;
+        watchdog.set_scratch(STARTED.0, STARTED.1);
+        // SAFETY: reading this register has no effect.
+        let causes = unsafe { CHIP_RESET.read_volatile() };
+        match watchdog.reset_reason() {
+            Some(ResetReason::TimedOut) if has_run => Reset::Watchdog,
+            // Also the chip's boot ROM, which uses the watchdog to start new firmware.
+            Some(_) => Reset::Software,
+            // A reset of the processor alone leaves the causes of the chip as they are.
+            None if has_run => Reset::Software,
+            None if causes & HAD_POR != 0 => Reset::PowerOn,
+            None if causes & HAD_RUN != 0 => Reset::Pin,
+            None => Reset::Unknown,
+        }
+    }
+
+    fn read(register: Register) -> u32 {
+        watchdog().get_scratch(register as usize)
+    }
+
+    fn write(register: Register, value: u32) {
+        watchdog().set_scratch(register as usize, value);
+    }
+
+    /// Resets the whole chip. A reset of the processor alone would leave the bus to a radio as it is.
+    fn reset() -> ! {
+        watchdog().trigger_reset();
+        loop {
+            core::hint::spin_loop();
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The name of a kind of board, as a mark in its firmware. `device sign` reads the mark, so that firmware of one product is
+//! never signed for another one.
+
+use super::Ticket;
+
+/// The text before the name in the mark.
+const PREFIX: &[u8; 16] = b"lictor product: ";
+const LEN: usize = PREFIX.len() + Ticket::NAME;
+
+/// A kind of board. Boards only take releases that were signed for its name, which is also their node metadata `board`.
+///
+/// ```
+/// use agent_embedded::update::Product;
+///
+/// static PRODUCT: Product = Product::new("door-sensor");
+/// assert_eq!(PRODUCT.name(), "door-sensor");
+/// ```
+#[derive(Debug)]
+pub struct Product([u8; LEN]);
+
+impl Product {
+    /// Makes the mark. Keep it in a `static`.
+    ///
+    /// # Panics
+    /// If the name is not [valid](Self::is_valid_name). For a `static`, that is an error at compile time.
+    pub const fn new(name: &str) -> Self {
+        assert!(Self::is_valid_name(name), "a product's name has 1 to 20 letters, digits, hyphens and underscores");
+        let mut mark = [0; LEN];
+        let (prefix, rest) = mark.split_at_mut(PREFIX.len());
+        prefix.copy_from_slice(PREFIX);
+        rest.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
+        Product(mark)
+    }
+
+    /// Whether `name` has 1 to 20 ASCII letters, digits, hyphens and underscores.
+    pub const fn is_valid_name(name: &str) -> bool {
+        let mut rest = name.as_bytes();
+        while let [b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z', tail @ ..] = rest {
+            rest = tail;
+        }
+        rest.is_empty() && !name.is_empty() && name.len() <= Ticket::NAME
+    }
+
+    /// Its name. The call keeps the mark in the image.
+    pub fn name(&self) -> &str {
+        name_in(&core::hint::black_box(&self.0)[PREFIX.len()..]).unwrap_or_default()
+    }
+
+    /// Returns the name of the product whose firmware is in `image`. `None`: it has no mark.
+    pub fn find(image: &[u8]) -> Option<&str> {
+        image.windows(LEN).find_map(|bytes| name_in(bytes.strip_prefix(PREFIX)?))
+    }
+}
+
+fn name_in(bytes: &[u8]) -> Option<&str> {
+    let name = core::str::from_utf8(bytes).ok()?.trim_end_matches('\0');
+    Product::is_valid_name(name).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Later versions of `device sign` must find the mark of this firmware, so its bytes never change.
+    #[test]
+    fn the_mark_is_found_in_an_image() {
+        let image = b"lictor product: , code, lictor product: door\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0, data";
+        assert_eq!(Product::find(image), Some("door"));
+        assert_eq!(Product::find(&Product::new("a-name-of-twenty-let").0), Some("a-name-of-twenty-let"));
+        assert_eq!(Product::find(b"older firmware"), None);
+        assert_eq!(["", "a/b", "a b", "a-name-that-is-too-long"].map(Product::is_valid_name), [false; 4]);
+    }
+}

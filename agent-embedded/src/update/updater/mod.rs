@@ -1,0 +1,273 @@
+//! The state machine of OTA updates on a board. It owns the flash, and has no network and no clock: its driver reads the key
+//! that it names, and passes in the value and the uptime.
+
+mod boot;
+mod release;
+mod settings;
+
+use core::time::Duration;
+
+use agent_core::wire::crypt::Key;
+pub use boot::Boot;
+pub(super) use boot::read_settings;
+use ed25519_compact::sha512;
+use embedded_storage::nor_flash::NorFlash;
+
+use super::{
+    CHUNK, KeyId, Layout, Metadata, Order, Protection, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT, annex::Spare,
+    crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, verdict::Situation,
+};
+use crate::{fmt::log, provision::FORMAT, report::Reset};
+
+/// Time between two checks whether the order has been read. The agent repeats a read that fails every 15 to 30 s.
+const READ_CHECK: Duration = Duration::from_secs(45);
+/// After so many such checks with a server in reach, the board reports [`Status::Unreadable`].
+const READ_CHECKS: u8 = 2;
+
+/// What the driver must do next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Step {
+    /// Wait for a change of the key, or for [`Updater::deadline`].
+    Wait,
+    /// Read [`Updater::key`] anew, and then watch it.
+    Watch,
+    /// Restart the board. A number goes into the register that makes the next start a trial.
+    Restart(Option<u32>),
+}
+
+/// What the agent knows about its node.
+#[derive(Clone, Copy)]
+pub struct Node<'a> {
+    pub name: &'a str,
+    pub gossip_keys: &'a [Key],
+}
+
+/// The bytes of an order for a release.
+type OrderBytes = [u8; Order::LEN];
+
+#[allow(clippy::large_enum_variant, reason = "there is no heap")]
+enum Phase {
+    /// It watches its order.
+    Listening,
+    /// It waits for the chunk that begins `at` bytes into the image.
+    Loading { order: OrderBytes, at: u32, hash: sha512::Hash, failures: usize, timeout: Duration },
+    /// The release is whole. It reads the order again, because that may have been withdrawn meanwhile.
+    Loaded { order: OrderBytes },
+    /// The download has failed. It watches its order, and loads again at `retry` if that is still the same.
+    Backoff { order: OrderBytes, failures: usize, retry: Option<Duration> },
+}
+
+/// Updates a board. All times are uptimes.
+pub struct Updater<F> {
+    board: &'static str,
+    layout: Layout,
+    /// The slot that runs.
+    slot: usize,
+    /// The keys of the settings.
+    keys: [[u8; 32]; 2],
+    pub(super) slots: Slots<F>,
+    key_log: Option<KeyLog>,
+    settings: Option<SettingsTrial>,
+    /// The format of the settings that the board runs with, or 0 if that is unknown.
+    settings_format: u8,
+    protection: Option<Protection>,
+    /// Whether a missing order ends the trial. A board that tries another name may find its order only later.
+    expects_order: bool,
+    phase: Phase,
+    status: Status,
+    /// The attempt of the order that `status` is about.
+    attempt: u32,
+    /// While the order has not been read: when that is checked next, and how often it was with a server in reach.
+    unread: Option<(Duration, u8)>,
+    reset: Option<Reset>,
+    crashes: u8,
+}
+
+impl<F: NorFlash> Updater<F> {
+    /// Reads the board's record.
+    pub(super) fn new(flash: F, board: &'static str, layout: Layout, slot: usize, keys: [[u8; 32]; 2]) -> Self {
+        let slots = Slots::new(flash, layout, slot);
+        let mut updater = Updater {
+            board,
+            layout,
+            slot,
+            keys,
+            key_log: None,
+            settings: None,
+            settings_format: 0,
+            protection: None,
+            expects_order: true,
+            phase: Phase::Listening,
+            status: Status::Idle,
+            attempt: slots.record.attempt,
+            unread: None,
+            reset: None,
+            crashes: 0,
+            slots,
+        };
+        let releases = updater.slots.record.releases;
+        if updater.situation().is_on_trial() {
+            updater.status = Status::Trial(releases[slot]);
+        } else if updater.slots.annex.spare == Spare::Tried {
+            updater.status = Status::RolledBack(releases[1 - slot]);
+        }
+        updater
+    }
+
+    /// Whether the release that runs, or its settings, are still to be confirmed.
+    pub fn is_on_trial(&self) -> bool {
+        self.situation().is_on_trial() || self.tries_settings()
+    }
+
+    /// Whether the settings are still to be confirmed.
+    pub fn tries_settings(&self) -> bool {
+        self.settings.is_some_and(|settings| settings.is_on)
+    }
+
+    /// Whether the board has a key that can sign its updates.
+    pub fn has_keys(&self) -> bool {
+        self.keys != [[0; 32]; 2]
+    }
+
+    /// What the register for crashes must have now. Before a planned restart, the driver clears it.
+    pub fn crash_register(&self) -> u32 {
+        if self.is_on_trial() { 0 } else { crashes::armed(self.crashes) }
+    }
+
+    /// What the board says about itself.
+    pub fn metadata(&mut self) -> Metadata {
+        let format = self.max_format().min(FORMAT);
+        let (situation, annex) = (self.situation(), self.slots.annex);
+        let [everyday_key, emergency_key] = situation.current_keys().map(KeyId::of);
+        let is_unreadable = !self.is_on_trial() && self.unread.is_some_and(|(_, checks)| checks >= READ_CHECKS);
+        Metadata {
+            release: situation.release(),
+            status: if is_unreadable { Status::Unreadable } else { self.status },
+            settings_format: Some(format),
+            protection: self.protection,
+            attempt: Some(self.attempt),
+            settings_attempt: self.settings.and_then(|settings| settings.last).map(|(attempt, _)| attempt),
+            image: annex.images[self.slot],
+            everyday_key,
+            emergency_key,
+            reset: self.reset,
+            crashes: self.crashes,
+            crash_loop: (annex.spare == Spare::CrashLoop).then_some(situation.record.releases[1 - self.slot]),
+            lacks_seed: false,
+        }
+    }
+
+    /// The key that the driver must read.
+    pub fn key<'a>(&self, node: &'a str) -> StoreKey<'a> {
+        let Phase::Loading { order, at, .. } = &self.phase else { return StoreKey::Order(node) };
+        let Some(Order { ticket, .. }) = Order::read(order) else { return StoreKey::Order(node) };
+        let image = (1 - self.slot).min(ticket.images() - 1);
+        StoreKey::Chunk { board: self.board, release: ticket.release(), image, index: *at as usize / CHUNK }
+    }
+
+    /// When [`on_time`](Self::on_time) must be called next.
+    pub fn deadline(&self) -> Option<Duration> {
+        let of_phase = match self.phase {
+            Phase::Loading { timeout, .. } => Some(timeout),
+            Phase::Backoff { retry, .. } => retry,
+            Phase::Listening | Phase::Loaded { .. } => None,
+        };
+        let unread = self.unread.filter(|(_, checks)| *checks < READ_CHECKS).map(|(due, _)| due);
+        let (trial, stable) =
+            (self.is_on_trial().then_some(TRIAL_TIMEOUT), (self.crashes > 0).then_some(crashes::STABLE));
+        [of_phase, unread, trial, stable].into_iter().flatten().min()
+    }
+
+    /// Begins to watch the order. Call it when the agent runs.
+    pub fn listen(&mut self, now: Duration) -> Step {
+        self.unread = Some((now + READ_CHECK, 0));
+        Step::Watch
+    }
+
+    /// Does what is due. `has_server`: the agent reaches a server.
+    pub fn on_time(&mut self, now: Duration, has_server: bool) -> Step {
+        if self.is_on_trial() && now >= TRIAL_TIMEOUT {
+            log!(error, "nobody has confirmed this release, or these settings: rolling back");
+            return Step::Restart(None);
+        }
+        if now >= crashes::STABLE {
+            self.crashes = 0;
+        }
+        if let Some((due, checks)) = self.unread.as_mut().filter(|(due, _)| now >= *due) {
+            *due = now + READ_CHECK;
+            *checks = if has_server { checks.saturating_add(1) } else { 0 };
+        }
+        match self.phase {
+            Phase::Loading { timeout, .. } if now >= timeout => self.on_chunk(now, None),
+            Phase::Backoff { order, failures, retry: Some(retry) } if now >= retry => self.load(now, order, failures),
+            _ => Step::Wait,
+        }
+    }
+
+    /// Handles the value of [`key`](Self::key). `None`: there is no such key.
+    pub fn on_value(&mut self, now: Duration, value: Option<&[u8]>, node: Node<'_>) -> Step {
+        if matches!(self.phase, Phase::Loading { .. }) {
+            return self.on_chunk(now, value);
+        }
+        self.unread = None;
+        let value = value.unwrap_or_default();
+        let step = match (SettingsOrder::read(value), Order::read(value)) {
+            (Some(order), _) => self.on_settings_order(order, node),
+            (_, Some(order)) => self.on_release_order(now, &order),
+            _ => None,
+        };
+        step.unwrap_or_else(|| self.on_no_order())
+    }
+
+    /// There is no order that the board can obey now. Its last result stays, for `lictor device list`.
+    fn on_no_order(&mut self) -> Step {
+        self.phase = Phase::Listening;
+        if self.is_on_trial() && self.expects_order {
+            log!(warn, "the order for this trial was withdrawn: rolling back");
+            return Step::Restart(None);
+        }
+        if matches!(self.status, Status::Loading(_)) {
+            self.status = Status::Idle;
+        }
+        Step::Wait
+    }
+
+    /// Ends the work on an order.
+    fn report(&mut self, status: Status) -> Step {
+        self.phase = Phase::Listening;
+        self.status = status;
+        Step::Wait
+    }
+
+    /// The newest format of settings that the board accepts. The format that it runs with never makes things worse.
+    fn max_format(&mut self) -> u8 {
+        self.slots.common_format().max(self.settings_format)
+    }
+
+    fn situation(&self) -> Situation<'static> {
+        Situation {
+            board: self.board,
+            layout: self.layout,
+            slot: self.slot,
+            record: self.slots.record,
+            keys: self.keys,
+        }
+    }
+
+    /// Makes the record and the [`KeyLog`] agree on the key that replaces the everyday key of the settings.
+    pub(super) fn save_key(&mut self) {
+        let Some(log) = self.key_log.filter(|_| self.has_keys() && !self.is_on_trial()) else { return };
+        let ([everyday, _], key) = (self.keys, self.slots.record.key);
+        if key != [0; 32] {
+            log.note(&mut self.slots.flash, &everyday, &key);
+        } else if let Some(key) = log.replacement(&mut self.slots.flash, &everyday) {
+            self.slots.set_key(key);
+            // The replaced key must not count, even if the flash is worn out.
+            self.slots.record.key = key;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
