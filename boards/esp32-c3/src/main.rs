@@ -5,15 +5,15 @@
 #![no_std]
 #![no_main]
 
-use core::{ops::Range, panic::PanicInfo};
+use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place,
-    provision::MoreSettings,
-    report::{BOARD, FIRMWARE, Reset},
-    update::Updates,
+    report::{BOARD, FIRMWARE},
+    update::{self, Ota, OtaMemory, Product},
 };
+use agent_esp32::{Esp32, Flash};
 use embassy_executor::Spawner;
 use embassy_time::Timer;
 use esp_hal::{
@@ -22,7 +22,7 @@ use esp_hal::{
     interrupt::software::SoftwareInterruptControl,
     ram,
     rng::{Trng, TrngSource},
-    rtc_cntl::{Rtc, Rwdt, RwdtStage, SocResetReason},
+    rtc_cntl::{Rtc, Rwdt, RwdtStage},
     system,
     time::Duration,
     timer::timg::TimerGroup,
@@ -31,7 +31,6 @@ use esp_hal::{
 };
 use esp_println as _; // carries the log lines
 use esp_radio::wifi::{self, Interface};
-use esp_storage::FlashStorage;
 use shared::{
     entropy,
     last_words::LastWords,
@@ -45,7 +44,6 @@ use static_cell::ConstStaticCell;
 mod led;
 mod own;
 mod station;
-mod updates;
 
 use station::Station;
 
@@ -60,6 +58,8 @@ agent_core::lictor_memory! {
 }
 
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
+static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
+static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 
 /// Where the firmware panicked. This memory keeps its content unless the power is off.
 #[unsafe(link_section = ".rtc_fast.persistent")]
@@ -67,16 +67,13 @@ static LAST_WORDS: LastWords = LastWords::new();
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
-/// Where the saved state of the agent and the settings are in flash: see partitions.csv.
-const KEEP: Range<u32> = 0x3f_b000..0x3f_f000;
-const SETTINGS: Range<u32> = 0x3f_f000..0x40_0000;
 /// Seconds until the board restarts because its radio did not start.
 const PAUSE: u64 = 5;
 
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     // This must stay the first line: if a new release crashes before it, the old one never returns.
-    let slot = updates::end_trial();
+    let esp = Esp32::start();
     let chip = esp_hal::init(esp_hal::Config::default().with_cpu_clock(CpuClock::max()));
     // The heap is for the radio's library. It consists of the RAM that only the boot loader has used, and 36 KB more.
     esp_alloc::heap_allocator!(#[ram(reclaimed)] size: 64 * 1024);
@@ -90,10 +87,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(guard(watchdog).expect("started once"));
     spawner.spawn(led::show(chip.RMT, chip.GPIO8).expect("started once"));
 
-    // From here on, every restart ends a trial of new settings.
-    let mut flash = FlashStorage::new(chip.FLASH);
-    let (page, on_trial) = updates::settings(&mut flash);
-    let updates = slot.map(|slot| updates::prepare(slot, page, on_trial));
+    let mut ota = Ota::start(esp, &PRODUCT, OTA.take());
 
     // The generator is random only while the analog-to-digital converter feeds it noise, or the radio is on.
     let noise = TrngSource::new(chip.RNG, chip.ADC1);
@@ -108,31 +102,30 @@ async fn main(spawner: Spawner) {
     };
     let card = interfaces.station;
     let board = Board { mac: card.mac_address(), seed: Some(seed), meta: META };
-    // What is saved belongs to the old settings, which may return.
-    let store = Store { flash: (!on_trial).then_some(flash), keep: KEEP, settings: SETTINGS };
+    let store = Store { flash: ota.flash(), keep: agent_esp32::STATE, settings: agent_esp32::SETTINGS };
     let config = uart::Config::default().with_baudrate(9600);
     let Ok(port) = Uart::new(chip.UART1, config) else { return defmt::error!("no serial port at 9600 baud") };
     let port = port.with_rx(chip.GPIO4).with_tx(chip.GPIO5).into_async();
-    let settings = match settings::read(page).and_then(radio::check) {
+    let settings = match settings::read(ota.settings_page()).and_then(radio::check) {
         Ok(settings) => settings,
         Err(why) => {
             // A release that cannot read the settings must not stay.
-            updates.iter().for_each(Updates::abandon_trial);
+            ota.reject_trial();
             watchdog::fed_while(settings::serve(port, store, &board, why)).await;
-            system::software_reset()
+            update::restart::<Esp32>()
         }
     };
     let (stack, runner) = thermometer::network(card, settings, &board);
-    let country = MoreSettings::decode(page).ok().and_then(|more| more.country);
+    let country = ota.more_settings().country;
     let Ok(station) = Station::new(controller, settings.wifi, country) else {
         return defmt::error!("the settings have an invalid network name or password");
     };
     spawner.spawn(join(station).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
-    let (panic, inbox) = (LAST_WORDS.take(), shared::updates::inbox());
-    let start = Start { settings, board, entropy: Some(secret), reset: cause(), panic, store, inbox };
+    let (panic, inbox) = (LAST_WORDS.take(), ota.inbox());
+    let start = Start { settings, board, entropy: Some(secret), reset: ota.reset_cause(), panic, store, inbox };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
-    spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
+    spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
 
     let Ok(sensor) = TemperatureSensor::new(chip.TSENS, tsens::Config::default()) else {
@@ -158,11 +151,11 @@ async fn network(mut runner: thermometer::Network<Interface<'static>>) -> ! {
 async fn lictor(
     spawner: Spawner,
     stack: thermometer::Stack,
-    start: Start<FlashStorage<'static>>,
+    start: Start<Flash>,
     pin: Input<'static>,
-    updates: Option<Updates<FlashStorage<'static>>>,
+    ota: Ota<Esp32>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 #[embassy_executor::task]
@@ -176,20 +169,6 @@ async fn guard(mut watchdog: Rwdt) -> ! {
     loop {
         watchdog::works().await;
         watchdog.feed();
-    }
-}
-
-/// Why the chip started.
-fn cause() -> Reset {
-    use SocResetReason::*;
-    match system::reset_reason() {
-        Some(ChipPowerOn) => Reset::PowerOn,
-        Some(SysBrownOut) => Reset::BrownOut,
-        Some(CoreSw | Cpu0Sw) => Reset::Software,
-        Some(CoreMwdt0 | CoreMwdt1 | CoreRtcWdt | Cpu0Mwdt0 | Cpu0Mwdt1 | Cpu0RtcWdt | SysRtcWdt | SysSuperWdt) => {
-            Reset::Watchdog
-        }
-        _ => Reset::Unknown,
     }
 }
 

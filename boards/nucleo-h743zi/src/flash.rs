@@ -41,18 +41,6 @@ impl Careful {
     pub fn new(flash: Peri<'static, FLASH>) -> Self {
         Careful(Flash::new_blocking(flash))
     }
-
-    /// Makes sure that a page can be read in place: erases it if it has a damaged word. The page's addresses are those
-    /// of the processor. Nothing is lost, because the page had already been erased before the write that was cut off.
-    ///
-    /// # Errors
-    /// The page stays damaged, for the reason in the text.
-    pub fn heal(&mut self, page: Range<u32>) -> Result<(), &'static str> {
-        if is_whole(&page) || (self.erase(page.start - BASE, page.end - BASE).is_ok() && is_whole(&page)) {
-            return Ok(());
-        }
-        Err("the settings page can neither be read nor erased: the flash is worn out")
-    }
 }
 
 impl ErrorType for Careful {
@@ -103,6 +91,9 @@ impl NorFlash for Careful {
     }
 }
 
+/// Where the key of `lictor device sign -next-key` is saved: in the second half of the sector for credentials.
+pub const KEY_LOG: u32 = 0x0817_0000;
+
 /// The credentials, read in place; `None` if there are none, or if their page has a damaged word. Such a page is not
 /// erased: if it were blank, the log would not say at every start that something is missing.
 ///
@@ -110,12 +101,10 @@ impl NorFlash for Careful {
 /// When called twice.
 pub fn credentials() -> Option<&'static Credentials<'static>> {
     unsafe extern "C" {
-        // Addresses only, from layout.x.
+        // An address only, from layout.x.
         static _credentials_start: u8;
-        static _credentials_end: u8;
     }
-    let [start, end] = [&raw const _credentials_start, &raw const _credentials_end].map(|at| at as u32);
-    if is_whole(&(start..end)) {
+    if is_whole(&(&raw const _credentials_start as u32..KEY_LOG)) {
         return settings::credentials();
     }
     defmt::error!("RPC goes without TLS: credentials are damaged: write them again");

@@ -10,9 +10,9 @@ use core::panic::PanicInfo;
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place, Secure,
-    report::{BOARD, FIRMWARE, Reset},
+    report::{BOARD, FIRMWARE},
     tls::{self, TlsBuffers},
-    update::Updates,
+    update::{self, Ota, OtaMemory, Product},
 };
 use cortex_m::peripheral::SCB;
 use defmt_rtt as _; // carries the log lines
@@ -35,7 +35,7 @@ use shared::{
     entropy,
     last_words::LastWords,
     log, reg, serial, settings,
-    store::{self, Store},
+    store::Store,
     thermometer::{self, SIGN, Start, Tls},
     watchdog,
 };
@@ -48,6 +48,7 @@ mod updates;
 mod word;
 
 use flash::Careful;
+use updates::Stm32;
 
 bind_interrupts!(struct Irqs {
     ETH => eth::InterruptHandler;
@@ -65,6 +66,8 @@ agent_core::lictor_memory! {
 }
 
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
+static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
+static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 
 /// Where the firmware panicked.
 #[unsafe(link_section = ".uninit.last_words")]
@@ -72,11 +75,6 @@ static LAST_WORDS: LastWords = LastWords::new();
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
-
-reg! {
-    /// Reset causes, which add up until they are cleared (RM0433 §8.7.39).
-    RCC_RSR = 0x5802_44D0;
-}
 
 /// Connects the sockets and the TLS task.
 static SECURE: Secure = Secure::new();
@@ -124,25 +122,19 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
     watchdog.unleash();
     spawner.spawn(guard(watchdog).expect("started once"));
     let board = Board { mac: mac(uid::uid()), seed: Some(seed), meta: META };
-    let mut flash = Careful::new(chip.FLASH);
-    let [_, page] = store::pages();
-    let healed = flash.heal(page);
-    // A page that is still damaged cannot be read in place.
-    let updates = updates::prepare(if healed.is_ok() { settings::page() } else { &[] });
-    let store = Store::new(Some(flash), word::BASE);
+    let mut ota = Ota::start(Stm32(chip.FLASH), &PRODUCT, OTA.take());
+    let store = Store::new(ota.flash(), word::BASE);
     // The serial port that the board's probe connects to USB.
     let mut config = usart::Config::default();
     config.baudrate = 9600;
     let [sent, heard] = BUFFERS.take();
     let port = BufferedUart::new(chip.USART3, chip.PD9, chip.PD8, sent, heard, Irqs, config)
         .expect("the clocks below allow its speed");
-    let settings = match healed.and_then(|()| settings::load()) {
+    let settings = match settings::read(ota.settings_page()) {
         Ok(settings) => settings,
         Err(why) => {
-            // A release that cannot read the settings must not stay.
-            updates.iter().for_each(Updates::abandon_trial);
             watchdog::fed_while(settings::serve(port, store, &board, why)).await;
-            SCB::sys_reset()
+            update::restart::<Stm32>()
         }
     };
     let packets = PACKETS.init_with(PacketQueue::new);
@@ -164,13 +156,13 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
     );
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
-    let inbox = shared::updates::inbox();
+    let inbox = ota.inbox();
     let panic = LAST_WORDS.take();
-    let start = Start { settings, board, entropy: Some(entropy), reset: cause(), panic, store, inbox, tls };
+    let start = Start { settings, board, entropy: Some(entropy), reset: ota.reset_cause(), panic, store, inbox, tls };
     // The green LED.
     spawner.spawn(show(Output::new(chip.PB0, Level::Low, Speed::Low)).expect("started once"));
     let pin = ExtiInput::new(chip.PC13, chip.EXTI13, Pull::None, Irqs);
-    spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
+    spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     serial::listen(port).await
 }
 
@@ -190,9 +182,9 @@ async fn lictor(
     stack: thermometer::Stack,
     start: Start<Careful>,
     pin: ExtiInput<'static, Async>,
-    updates: Option<Updates<Careful>>,
+    ota: Ota<Stm32>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 /// Feeds the watchdog, which continues to run while a debugger has stopped the processor.
@@ -201,22 +193,6 @@ async fn guard(mut watchdog: IndependentWatchdog<'static, IWDG1>) -> ! {
     loop {
         watchdog::works().await;
         watchdog.pet();
-    }
-}
-
-/// Why the chip started. Call this only once, because it clears the register for the next start.
-fn cause() -> Reset {
-    let causes = RCC_RSR.read();
-    RCC_RSR.write(1 << 16);
-    // Switching the power on sets the bits of other causes too, so it is checked first. Every reset sets the bit of the
-    // pin, so that is checked last.
-    match causes {
-        _ if causes & 1 << 23 != 0 => Reset::PowerOn,
-        _ if causes & 1 << 21 != 0 => Reset::BrownOut,
-        _ if causes & (1 << 26 | 1 << 28) != 0 => Reset::Watchdog,
-        _ if causes & 1 << 24 != 0 => Reset::Software,
-        _ if causes & 1 << 22 != 0 => Reset::Pin,
-        _ => Reset::Unknown,
     }
 }
 

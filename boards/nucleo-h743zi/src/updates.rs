@@ -1,34 +1,81 @@
-//! Updates over the network: what is particular to this chip.
+//! OTA updates: what is particular to this chip.
 //!
 //! The flash has no free sector for new settings, so the board refuses them.
 
-use agent_embedded::update::{Firmware, Layout, Updates};
+use agent_embedded::{
+    report::Reset,
+    update::{Chip, Layout, Register, SettingsArea},
+};
 use cortex_m::peripheral::SCB;
-use embassy_stm32::peripherals::FLASH;
-use shared::updates;
+use embassy_stm32::{Peri, peripherals::FLASH};
+use shared::reg::Reg;
 
-use crate::{META, flash::Careful, token::token, word::BASE};
+use crate::{
+    flash::{Careful, KEY_LOG},
+    token::token,
+    word::BASE,
+};
 
-/// Prepares updates with the keys in `page`, if this firmware was built with the boot loader and so runs from a slot. Call it once.
-pub fn prepare(page: &[u8]) -> Option<Updates<Careful>> {
-    let layout = Layout::STM32H743;
-    // SAFETY: only reads the address of the vector table.
-    let vectors = unsafe { (*SCB::PTR).vtor.read() };
-    let slot = layout.slots.iter().position(|slot| BASE + slot == vectors)?;
-    // SAFETY: all users of the flash's driver are tasks of one executor, and none waits while it uses the flash.
-    let flash = Careful::new(unsafe { FLASH::steal() });
-    let keys = updates::keys(page);
-    let firmware = Firmware { board: env!("CARGO_PKG_NAME"), meta: META, layout, slot, keys, restart };
-    Some(updates::prepare(firmware, flash).with_current_settings(page))
+shared::reg! {
+    /// Reset causes, which add up until they are cleared (RM0433 §8.7.39).
+    RCC_RSR = 0x5802_44D0;
+    /// The second backup register of the real-time clock.
+    RTC_BKP1R = 0x5800_4054;
 }
 
-/// Restarts the chip. The boot loader reads `trial`.
-fn restart(trial: Option<u32>) -> ! {
-    if let Some(trial) = trial {
-        let token = token();
-        token.write(trial);
-        // The write has reached the register when a read of it returns.
-        token.read();
+/// The chip. It owns the flash.
+pub struct Stm32(pub Peri<'static, FLASH>);
+
+fn backup(register: Register) -> Reg {
+    // This also makes the second one writable.
+    let first = token();
+    if register == Register::Trial { first } else { RTC_BKP1R }
+}
+
+impl Chip for Stm32 {
+    type Flash = Careful;
+    const LAYOUT: Layout = Layout::STM32H743;
+    /// The last sector: see layout.x.
+    const SETTINGS: SettingsArea = SettingsArea::OnePage { settings: 0x1E_0000, key_log: KEY_LOG - BASE };
+
+    fn flash(&mut self) -> Careful {
+        // SAFETY: all users of the flash's driver are tasks of one executor, and none waits while it uses the flash.
+        Careful::new(unsafe { self.0.clone_unchecked() })
     }
-    SCB::sys_reset()
+
+    fn running_slot(&mut self) -> Option<usize> {
+        // SAFETY: only reads the address of the vector table.
+        let vectors = unsafe { (*SCB::PTR).vtor.read() };
+        Self::LAYOUT.slots.iter().position(|slot| BASE + slot == vectors)
+    }
+
+    fn reset_cause(&mut self) -> Reset {
+        let causes = RCC_RSR.read();
+        RCC_RSR.write(1 << 16);
+        // Switching the power on sets the bits of other causes too, so it is checked first. Every reset sets the bit of the
+        // pin, so that is checked last.
+        match causes {
+            _ if causes & 1 << 23 != 0 => Reset::PowerOn,
+            _ if causes & 1 << 21 != 0 => Reset::BrownOut,
+            _ if causes & (1 << 26 | 1 << 28) != 0 => Reset::Watchdog,
+            _ if causes & 1 << 24 != 0 => Reset::Software,
+            _ if causes & 1 << 22 != 0 => Reset::Pin,
+            _ => Reset::Unknown,
+        }
+    }
+
+    fn read(register: Register) -> u32 {
+        backup(register).read()
+    }
+
+    fn write(register: Register, value: u32) {
+        let register = backup(register);
+        register.write(value);
+        // The write has reached the register when a read of it returns.
+        register.read();
+    }
+
+    fn reset() -> ! {
+        SCB::sys_reset()
+    }
 }

@@ -10,30 +10,27 @@ use core::panic::PanicInfo;
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place,
-    report::{BOARD, FIRMWARE, Reset},
-    update::Updates,
+    report::{BOARD, FIRMWARE},
+    update::{self, Chip as _, Ota, OtaMemory, Product},
 };
+use agent_rp2040::{Flash, Rp2040, random};
 use cyw43::{NetDriver, PowerManagementMode, SpiBus, State};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
 use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
 use embassy_rp::{
     adc::{self, Adc, Channel},
-    bind_interrupts,
-    clocks::RoscRng,
-    dma,
-    flash::{Blocking, Flash},
+    bind_interrupts, dma,
     gpio::{Input, Level, Output, Pull},
-    peripherals::{DMA_CH0, FLASH, PIO0, UART0, WATCHDOG},
+    peripherals::{DMA_CH0, PIO0, UART0},
     pio::{self, Pio},
     uart::{self, BufferedUart},
-    watchdog::{ResetReason, Watchdog},
+    watchdog::Watchdog,
 };
 use embassy_time::{Duration, Timer, with_timeout};
 use shared::{
-    entropy,
     last_words::LastWords,
-    radio, reg, serial, settings,
+    radio, serial, settings,
     store::Store,
     thermometer::{self, Start},
     watchdog,
@@ -43,7 +40,6 @@ use static_cell::{ConstStaticCell, StaticCell};
 mod firmware;
 mod own;
 mod station;
-mod updates;
 
 use station::Station;
 
@@ -54,7 +50,6 @@ bind_interrupts!(struct Irqs {
 });
 
 type Bus = SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
-type Storage = Flash<'static, FLASH, Blocking, { 2 << 20 }>;
 
 // Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -65,6 +60,8 @@ agent_core::lictor_memory! {
 }
 
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
+static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
+static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 
 /// Where the firmware panicked.
 #[unsafe(link_section = ".uninit.last_words")]
@@ -72,19 +69,11 @@ static LAST_WORDS: LastWords = LastWords::new();
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
-reg! {
-    /// Why the whole chip was last reset (RP2040 data sheet 2.8.6).
-    CHIP_RESET = 0x4006_4008;
-}
 
-/// Where the processor sees the start of the flash.
-const FLASH_START: u32 = 0x1000_0000;
 /// The longest time for which the chip's watchdog can wait.
 const LONGEST: Duration = Duration::from_secs(8);
 /// Time between two feedings.
 const STEP: Duration = Duration::from_secs(2);
-/// What the firmware writes into the watchdog's first scratch register. A reset leaves it there.
-const STARTED: u32 = u32::from_le_bytes(*b"lict");
 
 #[embassy_executor::main]
 async fn main(spawner: Spawner) {
@@ -95,10 +84,10 @@ async fn main(spawner: Spawner) {
     let chip = embassy_rp::init(Default::default());
     // The radio's driver waits for the radio without end, and lets no other task run. So the watchdog runs before.
     let mut watchdog = Watchdog::new(chip.WATCHDOG);
-    let (page, on_trial) = updates::settings(watchdog.get_scratch(0));
-    let (reset, panic) = (cause(&mut watchdog), LAST_WORDS.take());
     watchdog.start(LONGEST);
     spawner.spawn(guard(watchdog).expect("started once"));
+    let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
+    let (reset, panic) = (ota.reset_cause(), LAST_WORDS.take());
 
     // The connections between RP2040 and CYW43439 on this board.
     let (power, select) = (Output::new(chip.PIN_23, Level::Low), Output::new(chip.PIN_25, Level::High));
@@ -118,33 +107,30 @@ async fn main(spawner: Spawner) {
     // for our answers. In this mode, it sleeps little.
     control.set_power_management(PowerManagementMode::Performance).await;
 
-    let board = Board { mac: control.address().await, seed: Some(entropy::draw(draw)), meta: META };
-    // What is saved belongs to the old settings, which may return.
-    let flash = (!on_trial).then(|| Storage::new_blocking(chip.FLASH));
-    let store = Store::new(flash, FLASH_START);
+    let board = Board { mac: control.address().await, seed: Some(random()), meta: META };
+    let store = Store { flash: ota.flash(), keep: agent_rp2040::STATE, settings: agent_rp2040::SETTINGS };
     let mut config = uart::Config::default();
     config.baudrate = 9600;
     let [sent, heard] = BUFFERS.take();
     let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
-    let updates = updates::prepare(page, on_trial);
-    let settings = match settings::read(page).and_then(radio::check) {
+    let settings = match settings::read(ota.settings_page()).and_then(radio::check) {
         Ok(settings) => settings,
         Err(why) => {
             // A release that cannot read the settings must not stay.
-            updates.iter().for_each(Updates::abandon_trial);
+            ota.reject_trial();
             watchdog::fed_while(settings::serve(&mut port, store, &board, why)).await;
             // The end of the last answer is still in the UART, and a reset would lose it.
             while port.busy() {}
-            restart()
+            update::restart::<Rp2040>()
         }
     };
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
-    let entropy = Some(entropy::draw(draw));
-    let start = Start { settings, board, entropy, reset, panic, store, inbox: shared::updates::inbox() };
+    let entropy = Some(random());
+    let start = Start { settings, board, entropy, reset, panic, store, inbox: ota.inbox() };
     let pin = Input::new(chip.PIN_2, Pull::Up);
-    spawner.spawn(lictor(spawner, stack, start, pin, updates).expect("started once"));
+    spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
 
     let mut converter = Adc::new_blocking(chip.ADC, adc::Config::default());
@@ -177,11 +163,11 @@ async fn join(mut station: Station) -> ! {
 async fn lictor(
     spawner: Spawner,
     stack: thermometer::Stack,
-    start: Start<Storage>,
+    start: Start<Flash>,
     pin: Input<'static>,
-    updates: Option<Updates<Storage>>,
+    ota: Ota<Rp2040>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, updates, |lictor| own::start(spawner, lictor, pin)).await
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
 }
 
 #[embassy_executor::task]
@@ -206,41 +192,11 @@ async fn guard(mut watchdog: Watchdog) -> ! {
     }
 }
 
-/// Why the chip started.
-fn cause(watchdog: &mut Watchdog) -> Reset {
-    let causes = CHIP_RESET.read();
-    let has_run = watchdog.get_scratch(0) == STARTED;
-    watchdog.set_scratch(0, STARTED);
-    match watchdog.reset_reason() {
-        Some(ResetReason::TimedOut) if has_run => Reset::Watchdog,
-        // Also the chip's boot loader, which uses the watchdog to start new firmware.
-        Some(_) => Reset::Software,
-        None if causes & 1 << 8 != 0 => Reset::PowerOn,
-        None if causes & 1 << 16 != 0 => Reset::Pin,
-        None => Reset::Unknown,
-    }
-}
-
-/// Fills `out` with random bytes from the ring oscillator. Each byte combines sixteen readings, because one reading is too
-/// similar to the one before.
-fn draw(out: &mut [u8]) {
-    out.fill_with(|| (0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8()));
-}
-
 /// Tenths of a degree from the converter's 12 bits of 3.3 V (RP2040 data sheet 4.9.5): 27 °C at 0.706 V, one degree for
 /// each 1.721 mV below.
 fn tenths(reading: u16) -> i32 {
     let tenths_of_millivolts = i32::from(reading) * 33_000 / 4096;
     270 - (tenths_of_millivolts - 7060) * 1000 / 1721
-}
-
-/// Restarts the whole chip. A reset of the processor alone would leave the radio's bus as it is.
-fn restart() -> ! {
-    // SAFETY: nothing else runs any more.
-    Watchdog::new(unsafe { WATCHDOG::steal() }).trigger_reset();
-    loop {
-        core::hint::spin_loop();
-    }
 }
 
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
@@ -249,5 +205,5 @@ fn panic(info: &PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
     LAST_WORDS.keep(info);
     defmt::error!("{}", defmt::Display2Format(info));
-    restart()
+    Rp2040::reset()
 }

@@ -9,23 +9,21 @@
 // Lictor
 use agent_core::{
     agent::{Command, REQUEST_MIN},
+    checks::Health,
     local::{CheckDef, ServiceDef},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use agent_embedded::{
-    Board, Handle, Paced, Place, Probes, Pulse, SOCKETS, Sign,
+    Board, Handle, Paced, Place, Probes, Pulse, SOCKETS, Sign, Text,
     identity::SavedState,
     persist::StateStore,
-    report::{BOARD, FIRMWARE},
+    report::{self, BOARD, FIRMWARE, Report, Reset},
 };
+use agent_rp2040::{Flash, Rp2040, random};
 use static_cell::ConstStaticCell;
 // end
 // Updates
-use agent_embedded::{
-    provision::MoreSettings,
-    update::{Firmware, Inbox, Layout, Notes, SETTINGS_TRIAL, SettingsPages, Updates, choose_settings},
-};
-use embassy_rp::peripherals::WATCHDOG;
+use agent_embedded::update::{self, Chip as _, Ota, OtaMemory, Product};
 // end
 // Thermometer, and settings
 use agent_embedded::{
@@ -46,17 +44,14 @@ use embassy_futures::select::select;
 use embassy_net::StackResources;
 use embassy_net_wiznet::{Device, State, chip::W5500};
 use embassy_rp::{
-    bind_interrupts,
-    clocks::RoscRng,
-    dma,
-    flash::{Blocking, Flash},
+    bind_interrupts, dma,
     gpio::{Input, Level, Output, Pull},
-    peripherals::{DMA_CH0, DMA_CH1, FLASH, SPI0},
+    peripherals::{DMA_CH0, DMA_CH1, SPI0},
     spi::{self, Async, Spi},
     watchdog::Watchdog,
 };
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, mutex::Mutex};
-use embassy_time::{Delay, Duration as Time, Timer, with_timeout};
+use embassy_time::{Delay, Duration as Time, Timer};
 use embedded_hal_bus::spi::ExclusiveDevice;
 use static_cell::StaticCell;
 
@@ -76,7 +71,6 @@ bind_interrupts!(struct Irqs {
 });
 
 type Bus = ExclusiveDevice<Spi<'static, SPI0, Async>, Output<'static>, Delay>;
-type Storage = Flash<'static, FLASH, Blocking, { 2 << 20 }>;
 type Chip = embassy_net_wiznet::Runner<'static, W5500, Shared<Bus>, Impatient, Output<'static>>;
 
 // Lictor: memory for the agent, and the board's service. Updates need the third connection, and `watch`.
@@ -89,11 +83,12 @@ agent_core::lictor_memory! {
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 /// What the LED shows.
 static SIGN: Sign = Sign::new();
-/// The pages of flash where the agent saves its counters, gossip keys and servers: see layout.x.
-const KEEP: core::ops::Range<u32> = 0x1F_B000..0x1F_F000;
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 const THERMOMETER: ServiceDef<'static> = ServiceDef {
-    checks: &[CheckDef::host("temperature", 0, Duration::from_secs(2))],
+    checks: &[
+        CheckDef::host("temperature", 0, Duration::from_secs(2)),
+        CheckDef::ttl(report::CHECK, Duration::from_secs(30)),
+    ],
     ..ServiceDef::new("thermo", 8301)
 };
 // end
@@ -102,8 +97,9 @@ const LIMITS: Limits = Limits { passing: (i32::MIN, 299), warning: (i32::MIN, 39
 // end
 /// The longest time for which the chip's watchdog can wait.
 const LONGEST: Time = Time::from_secs(8);
-// Settings: the page of flash that layout.x keeps free for them.
-const SETTINGS: core::ops::Range<u32> = 0x1F_F000..0x20_0000;
+// Updates
+static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
+static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 // end
 
 #[embassy_executor::main]
@@ -120,16 +116,22 @@ async fn main(spawner: Spawner) {
     watchdog.start(LONGEST);
     spawner.spawn(show(Output::new(chip.PIN_25, Level::Low)).expect("started once"));
     // end
-    let mut flash = Flash::new_blocking(chip.FLASH);
-    let mac = mac(&mut flash);
+    let mut rp2040 = Rp2040::new(chip.FLASH);
+    let mac = rp2040.mac().unwrap_or_else(|_| {
+        defmt::warn!("the flash does not tell its id: every such board has the same MAC address");
+        [2, 0, 0, 0, 0, 0]
+    });
+    // Updates: counts crashes, and reads the settings.
+    let mut ota = Ota::start(rp2040, &PRODUCT, OTA.take());
+    // end
 
     // Settings: a board without settings waits for them, and then restarts.
-    let (page, on_trial) = settings_page(&mut watchdog);
-    let (settings, more) = match settings(page) {
-        Ok(settings) => settings,
-        // Updates: a release that cannot read the settings must not stay.
-        Err(_) if updates(&[], on_trial).is_some_and(|updates| updates.is_on_trial()) => restart(None),
-        // end
+    static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
+    let settings = ota.settings();
+    #[cfg(feature = "faulty")]
+    let settings = settings.map(|settings| faults::spoil(settings, ota.is_on_trial()));
+    let settings: &Settings<'_> = match settings {
+        Ok(settings) => SETTINGS.init(settings),
         Err(why) => {
             // The longest line must fit, because the driver does not wake tasks that wait for room.
             static BUFFERS: ConstStaticCell<[[u8; 256]; 2]> = ConstStaticCell::new([[0; 256]; 2]);
@@ -138,10 +140,10 @@ async fn main(spawner: Spawner) {
             config.baudrate = 9600;
             let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
             let hello = Hello { board: env!("CARGO_PKG_NAME"), firmware: env!("CARGO_PKG_VERSION"), mac, why };
-            select(serial::serve(&mut port, Some(flash), SETTINGS, &hello), feed(&mut watchdog)).await;
+            select(serial::serve(&mut port, ota.flash(), agent_rp2040::SETTINGS, &hello), feed(&mut watchdog)).await;
             // The end of the last answer is still in the UART, and a reset would lose it.
             while port.busy() {}
-            cortex_m::peripheral::SCB::sys_reset()
+            update::restart::<Rp2040>()
         }
     };
     // end
@@ -161,46 +163,36 @@ async fn main(spawner: Spawner) {
         // It may only have started too slowly.
         defmt::error!("no agent: the W5500 does not answer; starting again");
         Timer::after_secs(5).await;
-        cortex_m::peripheral::SCB::sys_reset()
+        Rp2040::reset()
     };
     spawner.spawn(carry(runner).expect("started once"));
 
     let resources = RESOURCES.init_with(StackResources::new);
     // Settings: whether the address comes from DHCP. Lictor: the agent reads each datagram before the next one comes.
-    let (stack, runner) = embassy_net::new(Paced::new(card), settings.network.into(), resources, seed(8));
+    let (stack, runner) =
+        embassy_net::new(Paced::new(card), settings.network.into(), resources, u64::from_le_bytes(random()));
     // end
     spawner.spawn(network(runner).expect("started once"));
-    // Updates: only the owner of a key can make the board run other firmware.
-    let updates = if more.update_keys.is_empty() { None } else { updates(more.update_keys, on_trial) };
-    // end
     defmt::info!("waiting for a cable and an address");
-    while with_timeout(LONGEST / 2, stack.wait_config_up()).await.is_err() {
-        // Updates: this release may be the reason why there is no address.
-        if updates.as_ref().is_some_and(Updates::is_overdue) {
-            restart(None);
-        }
-        // end
-        watchdog.feed(LONGEST);
-    }
+    // Updates: this release may be the reason why there is no address.
+    ota.supervise(select(stack.wait_config_up(), feed(&mut watchdog))).await;
+    // end
 
     // Lictor: the agent and its service.
-    let [seed, entropy] = [(); 2].map(|()| core::array::from_fn(|_| seed(1) as u8));
-    let board = Board { mac, seed: Some(seed), meta: META };
-    let (store, saved) = match (!on_trial).then(|| StateStore::open(flash, KEEP, settings)) {
-        // Updates: what is saved belongs to the old settings, which may return.
-        None => (None, SavedState::default()),
-        // end
+    let board = Board { mac, seed: Some(random()), meta: META };
+    let (store, saved) = match ota.flash().map(|flash| StateStore::open(flash, agent_rp2040::STATE, settings)) {
         Some(Ok((store, saved))) => (Some(store), saved),
         Some(Err(why)) => {
             defmt::error!("nothing is saved: {=str}", why.as_str());
             (None, SavedState::default())
         }
+        None => (None, SavedState::default()),
     };
     let (lictor, runner) = match agent_embedded::resume(LICTOR.take(), stack, settings, &board, &saved) {
         Ok(started) => started,
         Err(why) => return defmt::error!("no agent: {=str}", why.as_str()),
     };
-    lictor.use_channel(Some(&entropy), more.require_channel);
+    lictor.use_channel(Some(&random()), ota.more_settings().require_channel);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         defmt::error!("the service was refused");
         lictor.mark_incomplete();
@@ -208,14 +200,11 @@ async fn main(spawner: Spawner) {
     if let Some(store) = store {
         spawner.spawn(save(store, lictor).expect("started once"));
     }
-    spawner.spawn(guard(lictor, stack, watchdog, mac, bus).expect("started once"));
+    spawner.spawn(guard(lictor, stack, watchdog, mac, bus, ota.reset_cause()).expect("started once"));
     // end
     // Updates
-    static INBOX: ConstStaticCell<Inbox> = ConstStaticCell::new(Inbox::new());
-    let inbox: &Inbox = INBOX.take();
-    if let Some(updates) = updates {
-        spawner.spawn(update(updates, lictor, inbox).expect("started once"));
-    }
+    let inbox = ota.inbox();
+    spawner.spawn(updates(ota, lictor).expect("started once"));
     // end
     // Thermometer: the sensor in the chip.
     let mut converter = Adc::new_blocking(chip.ADC, adc::Config::default());
@@ -239,7 +228,8 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Device<'static>>
     runner.run().await
 }
 
-// Lictor: resets the board when the agent or the network has stopped. Starts the W5500 anew if it seems to hang.
+// Lictor: resets the board when the agent or the network has stopped. Starts the W5500 anew if it seems to hang, and
+// reports why the board has started.
 #[embassy_executor::task]
 async fn guard(
     lictor: Handle,
@@ -247,11 +237,17 @@ async fn guard(
     mut watchdog: Watchdog,
     mac: [u8; 6],
     bus: &'static Mutex<NoopRawMutex, Bus>,
+    reset: Reset,
 ) {
     let mut pulse = Pulse::default();
     while pulse.beats(lictor, stack.is_link_up()) {
         watchdog.feed(LONGEST);
         SIGN.look(lictor, stack.is_config_up());
+        let (uptime, mut output) = (agent_embedded::now().saturating_since(Instant::ZERO), Text::new());
+        let report = Report { reset, uptime, writes: Some(lictor.counters().kept), rssi: None, hour: None };
+        if report.write(&mut output).is_err() || lictor.report(report::CHECK, Health::Passing, &output).is_err() {
+            defmt::warn!("the board's check is not registered");
+        }
         if pulse.is_deaf(lictor) {
             defmt::warn!("nothing arrives: starting the W5500 again");
             again::start(mac, Shared(bus)).await;
@@ -263,7 +259,7 @@ async fn guard(
 
 /// Saves what must survive a restart, whenever it changes.
 #[embassy_executor::task]
-async fn save(mut store: StateStore<Storage>, lictor: Handle) -> ! {
+async fn save(mut store: StateStore<Flash>, lictor: Handle) -> ! {
     store.run(lictor).await
 }
 
@@ -283,60 +279,9 @@ async fn feed(watchdog: &mut Watchdog) {
 // end
 
 // Updates
-/// Prepares updates, if this firmware was built with the boot loader and so runs from a slot. Call it once.
-fn updates(keys: &[[u8; 32]], tries_settings: bool) -> Option<Updates<Storage>> {
-    static NOTES: ConstStaticCell<Notes> = ConstStaticCell::new(Notes::new());
-    // SAFETY: only reads the address of the vector table.
-    let vectors = unsafe { (*cortex_m::peripheral::SCB::PTR).vtor.read() };
-    let slot = Layout::RP2040.slots.iter().position(|slot| 0x1000_0000 + slot == vectors)?;
-    // SAFETY: all users of the flash are tasks of one executor, and none waits while it uses the flash.
-    let flash: Storage = Flash::new_blocking(unsafe { FLASH::steal() });
-    let keys = core::array::from_fn(|i| keys.get(i).copied().unwrap_or_default());
-    let firmware = Firmware { board: env!("CARGO_PKG_NAME"), meta: META, layout: Layout::RP2040, slot, keys, restart };
-    Some(Updates::new(firmware, flash, NOTES.take()).with_settings(SettingsPages::RP2040, tries_settings))
-}
-
 #[embassy_executor::task]
-async fn update(updates: Updates<Storage>, lictor: Handle, inbox: &'static Inbox) -> ! {
-    updates.run(lictor, inbox).await
-}
-
-/// Restarts the chip. The boot loader reads `trial`.
-fn restart(trial: Option<u32>) -> ! {
-    // SAFETY: nothing else runs any more.
-    let mut watchdog = Watchdog::new(unsafe { WATCHDOG::steal() });
-    if let Some(trial) = trial {
-        watchdog.set_scratch(0, trial);
-    }
-    watchdog.trigger_reset();
-    loop {
-        core::hint::spin_loop();
-    }
-}
-// end
-
-// Settings
-/// The page with the settings for this start, and whether they have come from afar and are on trial.
-fn settings_page(watchdog: &mut Watchdog) -> (&'static [u8], bool) {
-    let register = watchdog.get_scratch(0);
-    if register == SETTINGS_TRIAL {
-        watchdog.set_scratch(0, 0);
-    }
-    // SAFETY: the linker script keeps these bytes of flash free of everything else. Only the page that is not in use is
-    // written, or that of a board that then restarts.
-    let [usual, new] = [SettingsPages::RP2040.usual, SettingsPages::RP2040.new]
-        .map(|page| unsafe { &*((0x1000_0000 + page) as *const [u8; 4096]) });
-    choose_settings(usual, new, register)
-}
-
-/// Reads the settings from their page.
-fn settings(page: &'static [u8]) -> Result<(&'static Settings<'static>, MoreSettings<'static>), &'static str> {
-    static PLACE: StaticCell<Settings<'static>> = StaticCell::new();
-    let more = MoreSettings::decode(page).unwrap_or_default();
-    let settings = serial::check(page);
-    #[cfg(feature = "faulty")]
-    let settings = settings.map(faults::spoil);
-    settings.map(|settings| (PLACE.init(settings) as &_, more))
+async fn updates(ota: Ota<Rp2040>, lictor: Handle) -> ! {
+    ota.run(lictor).await
 }
 // end
 
@@ -349,27 +294,10 @@ fn tenths(reading: u16) -> i32 {
 }
 // end
 
-/// Returns this many random bytes from the ring oscillator. Each byte combines sixteen readings, because one reading is
-/// too similar to the one before.
-fn seed(bytes: usize) -> u64 {
-    (0..bytes).fold(0, |seed, _| seed << 8 | u64::from((0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8())))
-}
-
-/// A MAC address made from the flash's unique id, because the board has none.
-fn mac(flash: &mut Flash<'_, FLASH, Blocking, { 2 << 20 }>) -> [u8; 6] {
-    let mut id = [0; 8];
-    if flash.blocking_unique_id(&mut id).is_err() {
-        defmt::warn!("the flash does not tell its id: every such board has the same MAC address");
-    }
-    let [a, b, c, d] = agent_core::wire::crc::checksum(&id).to_le_bytes();
-    // The second bit marks an address that no manufacturer has assigned.
-    [0x02, id[7], a, b, c, d]
-}
-
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
     defmt::error!("{}", defmt::Display2Format(info));
-    cortex_m::peripheral::SCB::sys_reset()
+    Rp2040::reset()
 }
