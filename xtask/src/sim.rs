@@ -2,36 +2,40 @@
 
 use crate::shell::{Result, cargo, step};
 
-/// Number of seeds for `--raft` if none is given.
-const RAFT_SEEDS: u64 = 1000;
+/// Number of seeds for `--raft` and `--rollouts` if none is given.
+pub const SEEDS: u64 = 1000;
 /// The test that simulates groups of servers.
 const SERVERS_TEST: &str = "raft::sim::every_seed_keeps_its_promises";
 
-/// Runs the task. The simulator of gossip is a program that reads the options itself; that of raft is a test of
-/// agent-store, which reads them from its environment.
+/// Runs the task. The simulator of gossip is a program that reads the options itself; those of raft and of rollouts
+/// are tests, which read them from their environment.
 pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let options: Vec<_> = args.raw_args()?.collect();
     if options.iter().any(|option| option == "--raft") {
-        return raft(&mut lexopt::Parser::from_args(options));
+        return seeds(&mut lexopt::Parser::from_args(options)).and_then(|(first, seeds)| servers(first, seeds));
+    }
+    if options.iter().any(|option| option == "--rollouts") {
+        return seeds(&mut lexopt::Parser::from_args(options)).and_then(|(first, seeds)| rollouts(first, seeds));
     }
     let mut command = cargo(&["run", "--profile", "sim", "--locked", "--package", "agent-tests", "--bin", "sim", "--"]);
     step("simulation", command.args(options))
 }
 
-fn raft(args: &mut lexopt::Parser) -> Result<()> {
+/// Returns the first seed and their number.
+fn seeds(args: &mut lexopt::Parser) -> Result<(u64, u64)> {
     use lexopt::prelude::*;
 
     let (mut first, mut seeds) = (None, None);
     while let Some(arg) = args.next()? {
         match arg {
-            Long("raft") => {}
+            Long("raft" | "rollouts") => {}
             Long("seeds") => seeds = Some(args.value()?.parse::<u64>()?),
             Long("seed" | "first") => first = Some(args.value()?.parse::<u64>()?),
             other => return Err(other.unexpected().into()),
         }
     }
     // If only a first seed is given, run only that one, to replay a failure.
-    servers(first.unwrap_or(1), seeds.unwrap_or(if first.is_some() { 1 } else { RAFT_SEEDS }))
+    Ok((first.unwrap_or(1), seeds.unwrap_or(if first.is_some() { 1 } else { SEEDS })))
 }
 
 /// Simulates one group of servers for each of `seeds` seeds, starting with `first`.
@@ -43,4 +47,13 @@ pub fn servers(first: u64, seeds: u64) -> Result<()> {
     command.args([SERVERS_TEST, "--exact", "--nocapture"]);
     command.env("LICTOR_SIM_SEED", first.to_string()).env("LICTOR_SIM_SEEDS", seeds.to_string());
     step("simulation of raft", &mut command)
+}
+
+/// Simulates OTA updates of 200 boards for each of `seeds` seeds, starting with `first`.
+///
+/// # Errors
+/// When a seed has failed. Its number and the output of its commands have been printed.
+pub fn rollouts(first: u64, seeds: u64) -> Result<()> {
+    let mut command = cargo(&["test", "--profile", "sim", "--locked", "--package", "agent-rollout", "--lib", "sim::"]);
+    step("simulation of rollouts", command.env("LICTOR_SEEDS", format!("{first}..{}", first + seeds)))
 }

@@ -27,8 +27,16 @@ use Area::{Boards, Cli, Core, Lints, Peers, Servers, Simulations};
 pub const SERVER_CRATES: [&str; 3] = ["agent-base", "agent-server", "agent-store"];
 
 /// All other crates of the program. Their tests belong to [`Area::Cli`].
-pub const OTHER_CRATES: [&str; 7] =
-    ["agent-api", "agent-config", "agent-daemon", "agent-devices", "agent-listing", "agent-rpc", "agent-std"];
+pub const OTHER_CRATES: [&str; 8] = [
+    "agent-api",
+    "agent-config",
+    "agent-daemon",
+    "agent-devices",
+    "agent-listing",
+    "agent-rollout",
+    "agent-rpc",
+    "agent-std",
+];
 
 /// A program of cross-crate tests, in `tests/tests`.
 #[derive(Debug, PartialEq, Eq)]

@@ -128,6 +128,9 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
         // The unit tests have already simulated servers for some seconds. This many seeds need an optimised build.
         ends.push(sim::servers(1, LONG_SEEDS));
     }
+    if has(Area::Boards) && skipped::if_long(long, "1,000 simulated rollouts") {
+        ends.push(sim::rollouts(1, sim::SEEDS));
+    }
     if has(Area::Boards) {
         // This comes after the tests, which have measured the stack.
         let each = skipped::if_long(long, "all firmware, and its size with each feature");

@@ -1,0 +1,542 @@
+//! The rollout as a whole: groups, pauses, and when it stops.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::take,
+    time::Duration,
+};
+
+use agent_embedded::update::{KeyId, Metadata, Status};
+
+use crate::{
+    Baseline, Board, Boards, Goal, Plan,
+    trial::{ROLLBACK, Trial, Verdict},
+    watch::{Condition, SETTLE, Watch},
+};
+
+/// The most time that counts between two looks at the catalog. A board that nobody has seen was not watched.
+const MAX_GAP: Duration = Duration::from_secs(10);
+
+/// What the command must do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Store the baseline, and with it the order to try. The number is the order's attempt.
+    Order(String, u32, Baseline),
+    /// Replace the order by its confirmation.
+    Confirm(String, u32),
+    /// Delete the order.
+    Withdraw(String),
+    /// Store the baseline of this board, or delete it.
+    Remember(String, Option<Baseline>),
+    /// Print this line.
+    Say(String),
+}
+
+/// What has become of a board. One without a state has not had its turn.
+#[derive(Debug)]
+pub(crate) enum State {
+    /// It has been on the trial of another command for so long.
+    Busy(Duration),
+    Ordered(Trial),
+    /// Its order was withdrawn. Times so far: in all, and since it is back.
+    RollingBack {
+        failure: Option<String>,
+        waited: Duration,
+        back: Duration,
+    },
+    /// It has kept what it got.
+    Watched(Watch),
+    /// The same in an earlier round.
+    Done,
+    /// It is left out, and that says nothing about the release.
+    Skipped(String),
+    Failed(String),
+    /// It has failed after it had kept what it got.
+    FailedLater(String),
+}
+
+impl State {
+    pub fn is_failure(&self) -> bool {
+        matches!(self, State::Failed(_) | State::FailedLater(_) | State::RollingBack { failure: Some(_), .. })
+    }
+}
+
+/// A rollout. It consists of rounds: each begins with [`Rollout::begin`], and ends when [`Rollout::is_over`] says so. Only
+/// `device update -follow` has more than one.
+#[derive(Debug)]
+pub struct Rollout {
+    pub(crate) plan: Plan,
+    pub(crate) states: BTreeMap<String, State>,
+    baselines: BTreeMap<String, Baseline>,
+    /// The keys of boards that have refused the signature.
+    other_keys: Vec<[Option<KeyId>; 2]>,
+    /// The time of day at the start of the round, in seconds since 1970.
+    clock: u32,
+    /// The time of the last step.
+    now: Duration,
+    /// The size of the last group and of the largest one, and how many there were.
+    size: usize,
+    most: usize,
+    groups: usize,
+    /// Whether a board has finished since the last group began.
+    has_succeeded: bool,
+    /// How long the finished boards have been watched since then.
+    paused: Option<Duration>,
+    is_over: bool,
+    actions: Vec<Action>,
+}
+
+impl Rollout {
+    pub fn new(plan: Plan) -> Self {
+        Rollout {
+            plan,
+            states: BTreeMap::new(),
+            baselines: BTreeMap::new(),
+            other_keys: Vec::new(),
+            clock: 0,
+            now: Duration::ZERO,
+            size: 0,
+            most: 0,
+            groups: 0,
+            has_succeeded: false,
+            paused: None,
+            is_over: false,
+            actions: Vec::new(),
+        }
+    }
+
+    /// Begins a round. `baselines` are those in the store, and `clock` is the time of day in seconds since 1970. There must be
+    /// no order for any of the boards. The times of [`step`](Self::step) count from now.
+    pub fn begin(&mut self, clock: u32, mut baselines: BTreeMap<String, Baseline>, boards: &Boards) {
+        baselines.retain(|name, _| boards.contains_key(name));
+        self.baselines = baselines;
+        self.clock = clock;
+        self.now = Duration::ZERO;
+        self.has_succeeded = false;
+        self.paused = None;
+        self.is_over = false;
+        for (name, board) in boards {
+            if !self.states.contains_key(name)
+                && let Some(state) = board.metadata.and_then(|metadata| self.resume(name, &metadata))
+            {
+                self.states.insert(name.clone(), state);
+            }
+        }
+        // The groups go on where those of an earlier command have ended.
+        self.size = self.states.values().filter(|state| matches!(state, State::Watched(_))).count().div_ceil(2);
+        let limits = self.plan.limits;
+        self.most = limits.most.of(self.candidates(boards).len()).max(limits.canary);
+    }
+
+    /// Returns the state in which an earlier command has left a board.
+    fn resume(&mut self, name: &str, metadata: &Metadata) -> Option<State> {
+        let release = self.plan.goal.release()?;
+        if metadata.crash_loop == Some(release) && !self.plan.is_by_name {
+            let why =
+                format!("a crash loop of release {release} has rolled it back. To try that again, name it by -node");
+            return Some(State::Failed(why));
+        }
+        let before = self.baselines.get(name).filter(|before| before.to == Some(release))?;
+        if self.plan.goal.is_reached(metadata) {
+            self.has_succeeded = true;
+            return Some(State::Watched(Watch::default()));
+        }
+        // Current firmware has rolled back when its order was deleted. Older firmware waits for the confirmation.
+        (metadata.status == Status::Trial(release) && metadata.attempt.is_none()).then(|| {
+            self.actions.push(Action::Order(name.to_owned(), before.attempt, before.clone()));
+            let mut trial = Trial::new(1, None);
+            trial.is_excused = true;
+            State::Ordered(trial)
+        })
+    }
+
+    /// Whether more boards have failed than may.
+    pub fn is_stopped(&self) -> bool {
+        self.failures() > self.plan.limits.tolerate
+    }
+
+    /// Whether the round has ended.
+    pub fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Whether another round would give an order. A board that was left out gets another turn after it has been away.
+    pub fn has_work(&mut self, boards: &Boards) -> bool {
+        let is_there = |name: &str| boards.get(name).is_some_and(|board| board.is_member);
+        self.states.retain(|name, state| !matches!(state, State::Skipped(_)) || is_there(name));
+        !self.candidates(boards).is_empty()
+    }
+
+    fn failures(&self) -> usize {
+        self.states.values().filter(|state| state.is_failure()).count()
+    }
+
+    /// Whether a board needs an order.
+    ///
+    /// # Errors
+    /// Why it gets none, although it may lack what it should have.
+    pub(crate) fn needs_order(&self, board: &Board) -> Result<bool, String> {
+        let goal = self.plan.goal;
+        let Some(metadata) = board.metadata else {
+            let why = if board.is_member {
+                "it accepts no updates: its settings have no update key"
+            } else {
+                "it is no member now"
+            };
+            return Err(why.to_owned());
+        };
+        let is_newer = goal.release().is_some_and(|release| metadata.release > release) && !metadata.status.is_trial();
+        Err(match metadata.status {
+            _ if !board.is_member && goal.is_reached(&metadata) => format!("it is no member now. It had {goal} last"),
+            _ if !board.is_member => "it is no member now".to_owned(),
+            _ if goal.is_reached(&metadata) => return Ok(false),
+            // Only the board knows whether its emergency key has signed the release, which may then have any number.
+            _ if is_newer && !self.plan.is_by_name => {
+                "it has a newer release: name it by -node if the emergency key has signed this one".to_owned()
+            }
+            Status::Unreadable => {
+                "it cannot read its order: its token needs the rules that `device policy -updates` prints".to_owned()
+            }
+            _ if self.other_keys.contains(&keys_of(&metadata)) => {
+                let keys: Vec<String> = keys_of(&metadata).iter().flatten().map(|key| format!("{key}…")).collect();
+                format!("refused: not signed by its keys, which are {}. Sign with one of them", keys.join(" and "))
+            }
+            _ => return Ok(true),
+        })
+    }
+
+    /// The boards that wait for their turn, in its order. Those that have tried the release come first, because it may be bad
+    /// only on them. Sick ones come last, because they show little about it.
+    pub(crate) fn candidates<'a>(&self, boards: &'a Boards) -> Vec<(&'a String, &'a Board)> {
+        let waits =
+            |(name, board): &(&String, &Board)| !self.states.contains_key(*name) && self.needs_order(board) == Ok(true);
+        let mut waiting: Vec<_> = boards.iter().filter(waits).collect();
+        let release = self.plan.goal.release();
+        waiting.sort_by_cached_key(|(name, board)| {
+            let status = board.metadata.map(|metadata| metadata.status);
+            let has_tried = self.baselines.get(*name).is_some_and(|before| before.to == release)
+                || status == release.map(Status::RolledBack);
+            (!has_tried, board.severity())
+        });
+        waiting
+    }
+
+    /// The size of the group after one of `size` boards, or of the first one after 0.
+    pub(crate) fn next_size(&self, size: usize) -> usize {
+        (2 * size).clamp(self.plan.limits.canary, self.most)
+    }
+
+    /// Decides what to do next. `now` is the time since the round began.
+    pub fn step(&mut self, now: Duration, boards: &Boards) -> Vec<Action> {
+        let elapsed = now.saturating_sub(self.now).min(MAX_GAP);
+        self.now = now;
+        let (was_stopped, gone) = (self.is_stopped(), Board::default());
+        let (mut ready, mut suspects) = (BTreeSet::new(), 0);
+        let mut states = take(&mut self.states);
+        states.retain(|name, state| {
+            let board = boards.get(name).unwrap_or(&gone);
+            match self.advance(name, state, elapsed, board) {
+                Note::Nothing => {}
+                Note::Ready => drop(ready.insert(name.clone())),
+                Note::Suspect => suspects += 1,
+                Note::Free => return false,
+            }
+            true
+        });
+        self.states = states;
+        let is_stopped = self.is_stopped();
+        // Nothing goes on while boards that are in doubt could still stop the rollout.
+        let is_held = self.failures() + suspects > self.plan.limits.tolerate;
+        if is_stopped {
+            self.stop(boards, was_stopped);
+        } else {
+            ready.iter().for_each(|name| self.confirm(name, is_held));
+        }
+        let is_active = |state: &State| matches!(state, State::Ordered(_) | State::RollingBack { .. } | State::Busy(_));
+        if !self.states.values().any(is_active) {
+            let waiting = if is_stopped { Vec::new() } else { self.candidates(boards) };
+            if is_stopped || waiting.is_empty() && suspects == 0 {
+                self.end(boards);
+            } else if !waiting.is_empty() && self.has_paused(elapsed) && !is_held {
+                self.next_group(&waiting);
+            }
+        }
+        take(&mut self.actions)
+    }
+
+    fn advance(&mut self, name: &str, state: &mut State, elapsed: Duration, board: &Board) -> Note {
+        let is_on_trial = board.metadata.is_some_and(|metadata| metadata.status.is_trial());
+        match state {
+            State::Busy(_) if !is_on_trial || !board.is_member => return Note::Free,
+            State::Busy(waited) if *waited > ROLLBACK => {
+                *state = State::Skipped("it is still on the trial of another command".to_owned());
+            }
+            State::Busy(waited) => *waited += elapsed,
+            State::Ordered(_) => return self.advance_trial(name, state, elapsed, board),
+            State::RollingBack { failure, waited, back } => {
+                let before = self.baselines.get(name);
+                let is_back =
+                    board.is_member && !is_on_trial && before.is_none_or(|it| it.new_problem(board).is_none());
+                let is_healthy = before.is_none_or(|it| it.regression(board, &self.plan.ignored).is_none());
+                *waited += elapsed;
+                *back = if is_back { *back + elapsed } else { Duration::ZERO };
+                if is_back && (is_healthy || *back > SETTLE) {
+                    *state = self.withdrawn(failure.take(), &format!(". It has {}", self.old(board)));
+                } else if *waited > ROLLBACK {
+                    *state = self.withdrawn(failure.take(), ". It has not rolled back in time: somebody must go there");
+                }
+            }
+            State::Watched(watch) => {
+                let Some(before) = self.baselines.get_mut(name) else { return Note::Nothing };
+                let why = match watch.judge(elapsed, board, before, &self.plan) {
+                    Condition::Healthy => {
+                        if watch.concern.take().is_some() {
+                            self.say(name, "healthy again");
+                        }
+                        return Note::Nothing;
+                    }
+                    Condition::Suspect(why) => {
+                        if watch.concern.as_ref() != Some(&why) {
+                            self.say(name, &format!("{why}: waiting up to 3 minutes for it to recover"));
+                        }
+                        watch.concern = Some(why);
+                        return Note::Suspect;
+                    }
+                    Condition::Failed(why) => why,
+                    Condition::Crashed => {
+                        before.has_crashed = true;
+                        self.actions.push(Action::Remember(name.to_owned(), Some(before.clone())));
+                        "it has crashed".to_owned()
+                    }
+                };
+                let why = format!("it has kept {}, but {why}", self.plan.goal);
+                self.say(name, &format!("failed: {why}"));
+                *state = State::FailedLater(why);
+            }
+            State::Done | State::Skipped(_) | State::Failed(_) | State::FailedLater(_) => {}
+        }
+        Note::Nothing
+    }
+
+    fn advance_trial(&mut self, name: &str, state: &mut State, elapsed: Duration, board: &Board) -> Note {
+        let (State::Ordered(trial), Some(before)) = (&mut *state, self.baselines.get_mut(name)) else {
+            return Note::Free;
+        };
+        let (text, note) = match trial.judge(elapsed, board, before, &self.plan) {
+            Verdict::Wait(text) => (text.to_owned(), Note::Nothing),
+            Verdict::Suspect(why) => (format!("{why}: waiting up to a minute for it to recover"), Note::Suspect),
+            Verdict::Ready => return Note::Ready,
+            Verdict::Again(why) => {
+                self.say(name, why);
+                *state = self.order(name, board, trial.orders + 1);
+                return Note::Nothing;
+            }
+            Verdict::Kept => {
+                self.actions.push(Action::Withdraw(name.to_owned()));
+                self.say(name, &format!("has kept {}", self.plan.goal));
+                self.has_succeeded = true;
+                *state = State::Watched(Watch::default());
+                // The rollout may end with this step.
+                return self.advance(name, state, Duration::ZERO, board);
+            }
+            Verdict::Off => {
+                self.actions.push(Action::Withdraw(name.to_owned()));
+                self.say(name, "skipped");
+                *state = State::Skipped("it went off before it had read its order".to_owned());
+                return Note::Nothing;
+            }
+            Verdict::OtherKeys => {
+                self.actions.push(Action::Withdraw(name.to_owned()));
+                self.say(name, "refuses the signature: skipping all boards with its keys");
+                self.other_keys.extend(board.metadata.as_ref().map(keys_of));
+                return Note::Free;
+            }
+            Verdict::Failed(why) => {
+                self.say(name, &format!("failed: {why}"));
+                *state = self.withdraw(name, board, Some(why));
+                return Note::Nothing;
+            }
+        };
+        if !text.is_empty() && text != trial.said {
+            self.say(name, &text);
+            trial.said = text;
+        }
+        note
+    }
+
+    /// Confirms a board that is ready, unless the rollout `is_held`.
+    fn confirm(&mut self, name: &str, is_held: bool) {
+        let (Some(State::Ordered(trial)), Some(before)) = (self.states.get_mut(name), self.baselines.get(name)) else {
+            return;
+        };
+        trial.is_excused |= is_held;
+        trial.is_confirmed = !is_held;
+        if !is_held {
+            self.actions.push(Action::Confirm(name.to_owned(), before.attempt));
+            self.say(name, "is healthy and keeps it");
+        }
+    }
+
+    /// Withdraws all orders that are not confirmed.
+    fn stop(&mut self, boards: &Boards, was_stopped: bool) {
+        if !was_stopped {
+            self.actions.push(Action::Say("Stopping the rollout".to_owned()));
+        }
+        let (mut states, gone) = (take(&mut self.states), Board::default());
+        states.retain(|_, state| !matches!(state, State::Busy(_)));
+        for (name, state) in &mut states {
+            if matches!(state, State::Ordered(trial) if !trial.is_confirmed) {
+                *state = self.withdraw(name, boards.get(name).unwrap_or(&gone), None);
+            }
+        }
+        self.states = states;
+    }
+
+    /// Deletes the order of a board, because of its `failure` or of those of others.
+    fn withdraw(&mut self, name: &str, board: &Board, failure: Option<String>) -> State {
+        self.actions.push(Action::Withdraw(name.to_owned()));
+        let metadata = board.metadata.unwrap_or_default();
+        if !board.is_member {
+            return self.withdrawn(failure, "");
+        }
+        let may_be_on_trial = metadata.status.is_trial() || board.problem.is_some();
+        if metadata.attempt.is_none() {
+            let end = if may_be_on_trial {
+                ". It rolls back within 10 minutes"
+            } else {
+                &format!(". It has {}", self.old(board))
+            };
+            return self.withdrawn(failure, end);
+        }
+        if may_be_on_trial {
+            self.say(name, "rolling back: waiting up to 13 minutes");
+        }
+        State::RollingBack { failure, waited: Duration::ZERO, back: Duration::ZERO }
+    }
+
+    fn withdrawn(&self, failure: Option<String>, end: &str) -> State {
+        match failure {
+            Some(why) => State::Failed(why + end),
+            None => State::Skipped(format!("its order was withdrawn, because others have failed{end}")),
+        }
+    }
+
+    /// What a board has that has rolled back.
+    fn old(&self, board: &Board) -> String {
+        match self.plan.goal {
+            Goal::Release(_) => format!("release {} again", board.metadata.unwrap_or_default().release),
+            Goal::Settings => "its old settings again".to_owned(),
+        }
+    }
+
+    /// Lets the pause after a group pass. Returns whether it is over.
+    fn has_paused(&mut self, elapsed: Duration) -> bool {
+        let pause = self.plan.limits.pause;
+        if !self.has_succeeded || pause.is_zero() {
+            return true;
+        }
+        if self.paused.is_none() {
+            let (minutes, seconds) = (pause.as_secs() / 60, pause.as_secs() % 60);
+            let time =
+                if minutes < 10 { format!("{} s", 60 * minutes + seconds) } else { format!("{minutes} minutes") };
+            self.actions.push(Action::Say(format!("Watching the finished boards for {time} before the next group")));
+        }
+        let paused = self.paused.map_or(Duration::ZERO, |time| time + elapsed);
+        self.paused = Some(paused);
+        paused >= pause
+    }
+
+    fn next_group(&mut self, waiting: &[(&String, &Board)]) {
+        let is_busy = |board: &Board| board.metadata.is_some_and(|metadata| metadata.status.is_trial());
+        // A board on the trial of a dead command may be the one that shows what is wrong with this release.
+        let mut busy = waiting.iter().filter(|(_, board)| is_busy(board)).peekable();
+        if busy.peek().is_some() {
+            for (name, _) in busy {
+                self.say(name, "is on the trial of an earlier command: waiting up to 13 minutes for its rollback");
+                self.states.insert((*name).clone(), State::Busy(Duration::ZERO));
+            }
+            return;
+        }
+        if take(&mut self.has_succeeded) || self.size == 0 {
+            self.size = self.next_size(self.size);
+        }
+        self.paused = None;
+        self.groups += 1;
+        let group = &waiting[..self.size.min(waiting.len())];
+        self.actions.push(Action::Say(format!(
+            "Group {}: {} of {} waiting boards",
+            self.groups,
+            group.len(),
+            waiting.len()
+        )));
+        for (name, board) in group {
+            let state = self.order(name, board, 1);
+            self.states.insert((*name).clone(), state);
+        }
+    }
+
+    /// Gives a board an order, which is the one with the number `orders` in this round.
+    fn order(&mut self, name: &str, board: &Board, orders: u8) -> State {
+        let metadata = board.metadata.unwrap_or_default();
+        let earlier = self.baselines.remove(name);
+        // The clock alone is not enough: it may have been wrong when the last order was given.
+        let known = [metadata.attempt, metadata.settings_attempt, earlier.as_ref().map(|before| before.attempt)];
+        let clock = self.clock.saturating_add(self.now.as_secs() as u32);
+        let attempt = known.into_iter().flatten().fold(clock, |highest, last| highest.max(last.saturating_add(1)));
+        let (from, to, health) = (metadata.release, self.plan.goal.release(), board.health.clone());
+        let mut before =
+            Baseline { from, to, attempt, health, had_problem: board.problem.is_some(), has_crashed: false };
+        // After a rollback, the catalog may still show the harm of the trial.
+        if let Some(earlier) = earlier.filter(|earlier| earlier.from == from) {
+            before.health.raise(&earlier.health);
+            before.had_problem &= earlier.had_problem;
+        }
+        self.actions.push(Action::Order(name.to_owned(), attempt, before.clone()));
+        self.baselines.insert(name.to_owned(), before);
+        self.say(name, &format!("trying {}", self.plan.goal));
+        State::Ordered(Trial::new(orders, Some(metadata.status)))
+    }
+
+    /// Ends the round, and deletes the baselines that the next command does not need.
+    fn end(&mut self, boards: &Boards) {
+        self.is_over = true;
+        let is_stopped = self.is_stopped();
+        for (name, before) in take(&mut self.baselines) {
+            let Some(board) = boards.get(&name) else { continue };
+            let is_healthy = board.is_member && before.regression(board, &self.plan.ignored).is_none();
+            let is_unchanged = board.metadata.is_some_and(|it| it.release == before.from && !it.status.is_trial());
+            let is_obsolete = match self.states.get(&name) {
+                Some(State::Watched(_)) => !is_stopped,
+                Some(State::FailedLater(_)) => false,
+                _ => is_healthy && is_unchanged,
+            };
+            if is_obsolete {
+                self.actions.push(Action::Remember(name, None));
+            }
+        }
+        self.states
+            .values_mut()
+            .filter(|state| matches!(state, State::Watched(_)))
+            .for_each(|state| *state = State::Done);
+    }
+
+    fn say(&mut self, name: &str, text: &str) {
+        self.actions.push(Action::Say(format!("{name}: {text}")));
+    }
+}
+
+/// What a step has found about a board.
+enum Note {
+    Nothing,
+    Ready,
+    Suspect,
+    /// It has no state any more.
+    Free,
+}
+
+fn keys_of(metadata: &Metadata) -> [Option<KeyId>; 2] {
+    [metadata.everyday_key, metadata.emergency_key]
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,253 @@
+//! Follows one board from its order to its confirmation. Each state has a time limit.
+
+use std::time::Duration;
+
+use agent_embedded::{
+    report::Reset,
+    update::{Metadata, Refusal, Status, TRIAL_TIMEOUT},
+};
+
+use crate::{
+    Baseline, Board, Goal, Plan,
+    watch::{ABSENCE, Harm, SETTLE},
+};
+
+/// A board that has started a trial has rolled back and joined again after this time.
+pub(crate) const ROLLBACK: Duration = TRIAL_TIMEOUT.saturating_add(ABSENCE);
+/// Timeout for reading an order. A board that also watches a key of its own needs up to a minute.
+const READ: Duration = Duration::from_secs(180);
+/// Timeout of a download, with those that power cuts have interrupted.
+const DOWNLOAD: Duration = Duration::from_secs(30 * 60);
+/// The most orders for one board, if its trials end for reasons that say nothing about the release.
+const ORDERS: u8 = 3;
+
+const NO_RIGHTS: &str = "its token may lack the rules that `device policy -updates` prints";
+
+/// How far a board has got with its order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Unread,
+    Loading,
+    Trial,
+    Kept,
+    RolledBack,
+    Damaged,
+    Refused(Refusal),
+}
+
+/// What to do about a board with an order.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Wait. The text says for what.
+    Wait(&'static str),
+    /// It is worse than before, and may still recover.
+    Suspect(String),
+    /// It has been healthy on trial for long enough.
+    Ready,
+    Kept,
+    /// Give it a new order. The text says why.
+    Again(&'static str),
+    /// It was switched off before it read its order.
+    Off,
+    /// It trusts other keys.
+    OtherKeys,
+    Failed(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct Trial {
+    /// How many orders the board has got, with this one.
+    pub orders: u8,
+    /// Whether it has been told to keep what it has.
+    pub is_confirmed: bool,
+    /// Whether a rollback may be the command's own doing: it has held back the confirmation, or was killed.
+    pub is_excused: bool,
+    /// What was last said about it.
+    pub said: String,
+    /// What it said before it got the order, until it says something else.
+    stale: Option<Status>,
+    /// The furthest that it has got.
+    furthest: Progress,
+    /// Times so far: without having read the order, before its trial, on trial, and without a break as no member or healthy.
+    unread: Duration,
+    before_trial: Duration,
+    on_trial: Duration,
+    absent: Duration,
+    healthy: Option<Duration>,
+    /// Whether it was silent for as long as a trial lasts.
+    has_timed_out: bool,
+    harm: Harm,
+}
+
+impl Trial {
+    pub fn new(orders: u8, stale: Option<Status>) -> Self {
+        Trial {
+            orders,
+            is_confirmed: false,
+            is_excused: false,
+            said: String::new(),
+            stale,
+            furthest: Progress::Unread,
+            unread: Duration::ZERO,
+            before_trial: Duration::ZERO,
+            on_trial: Duration::ZERO,
+            absent: Duration::ZERO,
+            healthy: None,
+            has_timed_out: false,
+            harm: Harm::default(),
+        }
+    }
+
+    pub fn judge(&mut self, elapsed: Duration, board: &Board, before: &mut Baseline, plan: &Plan) -> Verdict {
+        let Some(metadata) = board.metadata.filter(|_| board.is_member) else {
+            return self.on_absence(elapsed, plan.goal);
+        };
+        self.absent = Duration::ZERO;
+        let progress = self.progress(&metadata, before.attempt, plan.goal);
+        match progress {
+            Progress::Unread | Progress::Loading => self.before_trial(elapsed, progress, board, before),
+            Progress::Trial => self.on_trial(elapsed, board, before, plan),
+            Progress::Kept => Verdict::Kept,
+            Progress::RolledBack if metadata.crash_loop.map(Goal::Release) == Some(plan.goal) => {
+                Verdict::Failed("it went into a crash loop after its trial".to_owned())
+            }
+            Progress::RolledBack => self.on_rollback(metadata.reset),
+            Progress::Damaged => Verdict::Failed(format!(
+                "it says: damaged. Its flash may be worn out, a chunk may be missing in the store, or {NO_RIGHTS}"
+            )),
+            Progress::Refused(Refusal::NotSigned) if metadata.everyday_key.is_some() => Verdict::OtherKeys,
+            Progress::Refused(why) => Verdict::Failed(format!("it says: refused: {}{}", why.as_str(), advice(why))),
+        }
+    }
+
+    fn progress(&mut self, metadata: &Metadata, attempt: u32, goal: Goal) -> Progress {
+        self.stale.take_if(|stale| *stale != metadata.status || self.unread > SETTLE);
+        // Older firmware does not say which order it means.
+        let is_current = metadata.attempt.map_or(self.stale.is_none(), |own| own == attempt);
+        let is_ours = |release| goal == Goal::Release(release);
+        match metadata.status {
+            _ if goal.is_reached(metadata) => Progress::Kept,
+            _ if !is_current => Progress::Unread,
+            Status::Loading(release) if is_ours(release) => Progress::Loading,
+            Status::Trial(release) if is_ours(release) => Progress::Trial,
+            Status::RolledBack(release) if is_ours(release) => Progress::RolledBack,
+            Status::Damaged(release) if is_ours(release) => Progress::Damaged,
+            Status::Refused(release, why) if is_ours(release) => Progress::Refused(why),
+            // Older firmware says nothing if the trial was that of another order.
+            Status::Idle if goal != Goal::Settings && self.is_confirmed => Progress::RolledBack,
+            _ if goal != Goal::Settings => Progress::Unread,
+            Status::SettingsTrial => Progress::Trial,
+            Status::SettingsRolledBack => Progress::RolledBack,
+            Status::SettingsRefused(why) => Progress::Refused(why),
+            Status::Idle if self.is_confirmed => Progress::Kept,
+            _ => Progress::Unread,
+        }
+    }
+
+    fn on_absence(&mut self, elapsed: Duration, goal: Goal) -> Verdict {
+        self.absent += elapsed;
+        self.healthy = None;
+        // Its failure is noticed a while after its start.
+        self.has_timed_out |= self.absent + ABSENCE > TRIAL_TIMEOUT;
+        // A board says that it loads a release, but restarts at once with new settings.
+        if self.furthest == Progress::Unread && goal != Goal::Settings {
+            return match self.absent > ABSENCE {
+                true => Verdict::Off,
+                false => Verdict::Wait("no answer before it has read its order: waiting up to 3 minutes"),
+            };
+        }
+        match self.absent > ROLLBACK {
+            true => {
+                Verdict::Failed("it has not come back: if it is not switched off, somebody must go there".to_owned())
+            }
+            false => Verdict::Wait("no answer: waiting up to 13 minutes for it to join, or to roll back"),
+        }
+    }
+
+    fn before_trial(&mut self, elapsed: Duration, progress: Progress, board: &Board, before: &mut Baseline) -> Verdict {
+        self.healthy = None;
+        self.before_trial += elapsed;
+        // A board that cannot register any more does not say that its trial has begun.
+        let problem = before.new_problem(board);
+        let is_too_long = self.harm.add(elapsed, problem.is_some());
+        if let Some(why) = problem {
+            return if is_too_long { Verdict::Failed(why) } else { Verdict::Suspect(why) };
+        }
+        if self.furthest != Progress::Trial {
+            before.raise(board);
+        }
+        if self.before_trial > DOWNLOAD {
+            return Verdict::Failed("its download has not ended within 30 minutes".to_owned());
+        }
+        if progress == Progress::Loading {
+            self.unread = Duration::ZERO;
+            self.furthest = if self.furthest == Progress::Unread { progress } else { self.furthest };
+            return Verdict::Wait("downloading");
+        }
+        self.unread += elapsed;
+        match self.unread {
+            time if time > READ => Verdict::Failed(format!("it has not read its order within 3 minutes: {NO_RIGHTS}")),
+            time if time > SETTLE => Verdict::Wait("it has not read its order yet: waiting 2 more minutes"),
+            _ => Verdict::Wait(""),
+        }
+    }
+
+    fn on_trial(&mut self, elapsed: Duration, board: &Board, before: &Baseline, plan: &Plan) -> Verdict {
+        self.furthest = Progress::Trial;
+        self.unread = Duration::ZERO;
+        self.on_trial += elapsed;
+        if self.on_trial > ROLLBACK {
+            let why = if self.is_confirmed {
+                "has not read its confirmation"
+            } else {
+                "has not been healthy for long enough"
+            };
+            return Verdict::Failed(format!("it {why}, and has not rolled back in time"));
+        }
+        if self.is_confirmed {
+            return Verdict::Wait("");
+        }
+        let regression = before.regression(board, &plan.ignored);
+        let is_too_long = self.harm.add(elapsed, regression.is_some());
+        if let Some(why) = regression {
+            self.healthy = None;
+            return if is_too_long { Verdict::Failed(why) } else { Verdict::Suspect(why) };
+        }
+        let healthy = self.healthy.map_or(Duration::ZERO, |time| time + elapsed);
+        self.healthy = Some(healthy);
+        if healthy >= plan.limits.watch { Verdict::Ready } else { Verdict::Wait("on trial") }
+    }
+
+    fn on_rollback(&self, reset: Option<Reset>) -> Verdict {
+        let is_last = self.orders >= ORDERS;
+        let why = match reset {
+            Some(Reset::PowerOn | Reset::BrownOut | Reset::Pin) if is_last => "its power has failed in each trial",
+            Some(Reset::PowerOn | Reset::BrownOut | Reset::Pin) => {
+                return Verdict::Again("its power has failed on trial");
+            }
+            _ if self.is_excused && !is_last => return Verdict::Again("its trial has ended without a confirmation"),
+            _ if self.has_timed_out => "it has not joined on trial",
+            Some(Reset::Watchdog) => "it hung on trial, and its watchdog has reset it",
+            Some(Reset::Software) if self.is_confirmed => "it has crashed or restarted at the end of its trial",
+            Some(Reset::Software) if self.on_trial + ABSENCE > TRIAL_TIMEOUT => "its trial has timed out",
+            Some(Reset::Software) => "it has crashed or restarted on trial",
+            _ if self.orders == 1 && !self.is_confirmed => {
+                return Verdict::Again("it has rolled back, perhaps because of a power cut");
+            }
+            // Older firmware does not report a crash loop.
+            _ if self.is_confirmed => "it has rolled back after its confirmation",
+            _ => "it has restarted on trial",
+        };
+        Verdict::Failed(why.to_owned())
+    }
+}
+
+/// What to do about a refusal.
+fn advice(why: Refusal) -> &'static str {
+    match why {
+        Refusal::EmergencyKey => ". Give its emergency key as the second -update-key, or sign with that key",
+        Refusal::LacksGossipKey => ". Make the settings with all keys of `keyring -list`, the primary one first",
+        Refusal::OtherGossipKey => ". -encrypt-file must have a gossip key that the cluster has now",
+        _ => "",
+    }
+}
