@@ -12,7 +12,7 @@ use agent_base::{
 };
 use agent_config::DeviceGateway;
 
-use crate::{ProblemKind, device, registration, rows::has_failed, tags};
+use crate::{ProblemKind, device, registration, rows::has_failed, tags, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -102,6 +102,7 @@ impl<'a> Health<'a> {
             {
                 health.add(Finding::new(ProblemKind::Registration, node.name, check.output()));
             }
+            updates::findings(node).into_iter().for_each(|finding| health.add(finding));
         }
         health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
         health

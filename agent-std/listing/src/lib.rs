@@ -25,6 +25,7 @@ mod symptoms;
 pub mod tags;
 #[cfg(test)]
 mod tests;
+pub mod updates;
 
 pub use agent_base::listed::{CheckView, NodeView};
 pub use day::Day;

@@ -46,6 +46,10 @@ pub enum ProblemKind {
     Broker,
     /// No gateway tracks the deadline of a device.
     Unheard,
+    /// A board crashes again and again, or has rolled back because of that.
+    CrashLoop,
+    /// A board lags behind the wanted release, or cannot get one.
+    Update,
     /// Some alerts would not be sent.
     Alerts,
     /// A server cannot deliver alerts.
@@ -78,6 +82,8 @@ impl ProblemKind {
             ProblemKind::Gossip => "gossip",
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
+            ProblemKind::CrashLoop => "crash loop",
+            ProblemKind::Update => "OTA update",
             ProblemKind::Alerts => "alerts",
             ProblemKind::Delivery => "alert delivery",
             ProblemKind::Heartbeat => "heartbeat",

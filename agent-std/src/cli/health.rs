@@ -26,7 +26,7 @@ pub(super) struct Snapshot {
 /// The fields of `/v1/internal/ui/nodes` that statuses depend on. Others differ between versions of Consul.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Node {
+pub(super) struct Node {
     node: String,
     address: String,
     meta: Option<Map<String>>,
@@ -58,7 +58,7 @@ struct Check {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Member {
+pub(super) struct Member {
     name: String,
     status: u8,
     tags: Option<Map<String>>,
@@ -66,8 +66,8 @@ struct Member {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Notes {
-    hidden: bool,
+pub(super) struct Notes {
+    pub hidden: bool,
     leader: bool,
 }
 
@@ -85,6 +85,21 @@ impl From<Node> for NodeInfo {
 }
 
 impl Snapshot {
+    /// Combines the answers of an agent. `datacenter` is the value of that flag.
+    pub fn new(nodes: Vec<Node>, members: Vec<Member>, datacenter: Option<&str>) -> Self {
+        let mut findings = Vec::new();
+        for Member { name, tags: all, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
+            let all = all.unwrap_or_default();
+            let is_asked =
+                |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
+            if all.get("dc").is_some_and(is_asked) {
+                findings.extend(tags::findings(&name, all.iter().map(|(tag, value)| (tag.as_str(), value.as_str()))));
+            }
+        }
+        // Each datacenter has at least one node.
+        Snapshot { is_partial: nodes.is_empty(), nodes: nodes.into_iter().map(Into::into).collect(), findings }
+    }
+
     /// Reads the catalog and the members. Warns if the result is incomplete or may be out of date. `datacenter` is the
     /// value of that flag.
     ///
@@ -95,30 +110,20 @@ impl Snapshot {
         let is_stale = client.get::<Notes>("/v1/internal/ui/list/leader", &[]).is_ok_and(|notes| !notes.leader);
         let stale: &[_] = if is_stale { &[("stale", "")] } else { &[] };
         let nodes: Option<Vec<Node>> = client.get("/v1/internal/ui/nodes", stale)?;
-        let nodes: Vec<NodeInfo> = nodes.into_iter().flatten().map(Into::into).collect();
         let notes = client.get::<Notes>("/v1/internal/ui/list/nodes", &[("limit", "1"), ("stale", "")]);
-        // Each datacenter has at least one node.
-        let is_partial = nodes.is_empty() || notes.is_ok_and(|notes| notes.hidden);
         let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
             context.complain(&format!("Warning: members that cannot register may be missing or look healthy: {error}"));
             Vec::new()
         });
-        let mut findings = Vec::new();
-        for Member { name, tags: all, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
-            let all = all.unwrap_or_default();
-            let is_asked =
-                |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
-            if all.get("dc").is_some_and(is_asked) {
-                findings.extend(tags::findings(&name, all.iter().map(|(tag, value)| (tag.as_str(), value.as_str()))));
-            }
-        }
+        let mut snapshot = Snapshot::new(nodes.unwrap_or_default(), members, datacenter);
+        snapshot.is_partial |= notes.is_ok_and(|notes| notes.hidden);
         if is_stale {
             context.complain("Warning: the cluster has no leader, so these are the last known states.");
         }
-        if is_partial {
+        if snapshot.is_partial {
             context.complain(HIDDEN);
         }
-        Ok(Snapshot { nodes, findings, is_partial })
+        Ok(snapshot)
     }
 
     /// Calls `read` with the model.

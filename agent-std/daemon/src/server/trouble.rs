@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use agent_base::model::GoTime;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
-use agent_listing::{Finding, ProblemKind, tags};
+use agent_listing::{Finding, ProblemKind, tags, updates::WantedReleases};
 use agent_server::server::Findings;
 use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;
@@ -31,7 +31,11 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
             found.push(Finding::no_leader());
         }
         found.extend(of_servers(&config, raft.servers().len(), &members));
-        let end = store.state().authorities().first().map(|authority| authority.ends);
+        let state = store.state();
+        let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
+        let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));
+        found.extend(WantedReleases::read(wanted).lagging(state.nodes().map(Into::into)));
+        let end = state.authorities().first().map(|authority| authority.ends);
         let root = end.and_then(|end| Finding::certificate(ProblemKind::Root, "", "the root", end, GoTime::now()));
         found.extend(root.map(|mut finding| {
             finding.text += ". `lictor connect ca set-config` replaces it";

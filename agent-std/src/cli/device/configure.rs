@@ -1,60 +1,62 @@
-//! `device configure`: sends new settings to a board over the network. The board keeps them only if it is a member with them.
+//! `device configure`: sends new settings to boards over the network. A board keeps them only if it is healthy with them.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, path::Path};
 
-use agent_base::{go_duration::parse_duration, url::escape_path};
+use agent_base::model::NodeInfo;
 use agent_core::wire::crypt::{Key, NONCE};
 use agent_embedded::{
     provision::{MoreSettings, Settings, format_of},
-    update::{
-        BASE_FORMAT, MAX_ORDER, Parcel, RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SETTINGS_FORMAT, SettingsOrder, UPDATE,
-    },
+    update::{BASE_FORMAT, KeyId, MAX_ORDER, Metadata, Parcel, Protection, SettingsOrder, Status},
 };
+use agent_rollout::{Board, Boards, Goal, Rollout};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
-use serde::Deserialize;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
-use super::{admin::Admin, cluster_settings, files::Files, key};
+use super::{
+    admin::Admin,
+    cluster_settings,
+    files::Files,
+    fleet, key,
+    orders::{self, Job},
+    stages, table,
+};
 use crate::cli::{
     CommandKind, Spec,
-    client::{Client, ClientError},
     context::{Context, Failure, Outcome, single},
     flags,
+    health::Snapshot,
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device configure",
-    synopsis: "Sends new settings to a board over the network",
-    usage: "[options] IMAGE",
+    synopsis: "Sends new settings to boards over the network",
+    usage: "[options] IMAGE | -each=TABLE FOLDER",
     about: "Sends IMAGE, which `{cmd} device provision -out` has written, to the board that it names. The board restarts with these \
-            settings, and keeps them only if it is a member with them. Otherwise, its old settings return after ten minutes.\n\n\
+            settings. It keeps them only if it joins through one of their seeds, and all its services and checks are there and \
+            no worse than before. Otherwise it rolls back to its old settings, at the latest after ten minutes.\n\n\
             The settings are signed with the private key for updates, and encrypted with the gossip key that the cluster has now. \
             All settings are replaced, so IMAGE must also have those that stay, such as the keys for updates. For a board of \
             `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass -cluster here too.\n\n\
+            With -each, all boards of a table get the images that `{cmd} device provision -each` has written into FOLDER, in \
+            groups as with `{cmd} device update`.\n\n\
             Settings that require the encrypted channel are only sent if the firmware in both slots of the board can read them.\n\n\
             $ {cmd} device configure -cluster=cluster -key=release.key oven.img\n\
+            $ {cmd} device configure -cluster=cluster -key=release.key -each=boards.csv boards\n\
             $ {cmd} device configure -key=release.key -encrypt-file=gossip.key board.img",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).args([
+            stages::add(command, "How long a board must be healthy before it keeps the settings. The default is 30s.").args([
                 flags::text("key", "file", "The private key for updates, which `device key` has made."),
                 flags::text("encrypt-file", "file", "File with the gossip key that the cluster has now, in base64."),
                 flags::text("cluster", "folder", {
                     "Use the management token in this folder of `cluster create`. Without -encrypt-file, ask the cluster for \
                      its gossip key."
                 }),
+                flags::text("each", "file", "Table with a board on each line, as for `device provision`."),
                 flags::switch("allow-insecure", "Send settings that drop the board's token, or no longer require the channel."),
+                flags::switch("replace-key", "Send settings that no longer have the key of -key."),
                 flags::text("node", "name", "The board's name now, if IMAGE has another one."),
-                flags::text(
-                    "watch",
-                    "duration",
-                    "How long the board must be a member before it keeps the settings. The default is 30s.",
-                ),
             ])
         },
         run,
@@ -62,58 +64,78 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
-/// Time between two looks at the catalog.
-const LOOK: Duration = Duration::from_secs(2);
-/// A board that has not confirmed its settings has the old ones again by then.
-const PATIENCE: Duration = Duration::from_secs(15 * 60);
-/// How long a board may still say what became of earlier settings.
-const SETTLE: Duration = Duration::from_secs(90);
-/// What boards say about new settings, before a reason.
-const STATES: [&str; 3] = ["settings trial", "settings returned", "settings refused: "];
-
-/// The metadata of a node.
-type Meta = BTreeMap<String, String>;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Node {
-    #[serde(default)]
-    meta: Option<Meta>,
+/// The settings for one board.
+struct Image {
+    path: String,
+    bytes: Vec<u8>,
+    /// The board's name with them, if that is another one.
+    next_name: Option<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Answer {
-    node: Option<Node>,
+/// Settings on their way to boards.
+struct Configure {
+    /// By the names that the boards have now.
+    images: BTreeMap<String, Image>,
+    key: Ed25519KeyPair,
+    gossip: Key,
+    /// Random, and different for each order.
+    nonces: ring::rand::SystemRandom,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Check {
-    #[serde(rename = "CheckID")]
-    id: String,
-    status: String,
+impl Job for Configure {
+    fn title(&self) -> String {
+        format!("device configure, for {} boards", self.images.len())
+    }
+
+    fn boards(&mut self, snapshot: &Snapshot) -> Boards {
+        let nodes: BTreeMap<&str, &NodeInfo> = snapshot.nodes.iter().map(|node| (node.node.as_str(), node)).collect();
+        let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &snapshot.findings)).unwrap_or_default();
+        let board = |(name, image): (&String, &Image)| {
+            let old = find(name);
+            // Both names are members for a moment after each restart.
+            let is_back = old.is_member && old.metadata.is_some_and(|it| it.status == Status::SettingsRolledBack);
+            let is_there = |next: &Board| next.is_member && next.metadata.is_some();
+            let next = image.next_name.as_deref().map(find).filter(is_there);
+            let next =
+                next.filter(|next| !is_back || next.metadata.map(|it| it.attempt) > old.metadata.map(|it| it.attempt));
+            (name.clone(), next.unwrap_or(old))
+        };
+        self.images.iter().map(board).collect()
+    }
+
+    fn order(&self, board: &str, attempt: u32, keep: bool) -> Vec<u8> {
+        if keep {
+            return SettingsOrder::keep(attempt).to_vec();
+        }
+        let nonce = ring::rand::generate::<[u8; 16]>(&self.nonces).expect("the system has random data").expose();
+        let nonce: [u8; NONCE] = *nonce.first_chunk().expect("a nonce is shorter");
+        let sign = |signed: &[u8]| self.key.sign(signed).as_ref().try_into().expect("such a signature has 64 bytes");
+        let mut order = [0; MAX_ORDER];
+        let len = Parcel::encode(attempt, board, &self.images[board].bytes, (&self.gossip, nonce), sign, &mut order);
+        order[..len.expect("the lengths of the name and the image were checked")].to_vec()
+    }
+
+    fn next_name(&self, board: &str) -> Option<&str> {
+        self.images.get(board)?.next_name.as_deref()
+    }
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let path = single(&flags::values(matches, "args"), "Missing IMAGE argument")?;
+    let table = flags::value(matches, "each");
+    let missing = if table.is_some() { "Missing FOLDER argument" } else { "Missing IMAGE argument" };
+    let path = single(&flags::values(matches, "args"), missing)?;
+    flags::excludes(matches, "each", &["node"])?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (key, cluster) = (needed("key")?, flags::value(matches, "cluster").map(Path::new));
     let gossip = if cluster.is_some() { flags::value(matches, "encrypt-file") } else { Some(needed("encrypt-file")?) };
-    let watch = flags::value(matches, "watch").unwrap_or("30s");
-    let watch =
-        parse_duration(watch).map_err(|_| format!("-watch {watch}: a duration is needed, such as 30s"))?.duration();
+    let plan = stages::plan(matches, Goal::Settings, "30s")?;
     let mut files = Files::new(context.input);
-    let image = files.read(&path)?;
-    let settings = Settings::decode(&image).map_err(|error| format!("Error in {path}: {error}"))?;
-    if MoreSettings::decode(&image).unwrap_or_default().update_keys.is_empty() {
-        return Err(format!("Error in {path}: it has no update key, so nobody could reach the board any more").into());
-    }
-    let node = flags::value(matches, "node").unwrap_or(settings.node_name).to_owned();
-    if node.is_empty() {
-        return Err(format!("Error in {path}: it does not name the board, so -node is needed").into());
-    }
+    let images = match table {
+        Some(table) => each(&mut files, table, &path)?,
+        None if Path::new(&path).is_dir() => return Err(format!("{path} is a folder: name its table by -each").into()),
+        None => BTreeMap::from([read(&mut files, &path, flags::value(matches, "node"))?]),
+    };
     let key = key::read(key, &mut files)?;
     let text = files.text(gossip)?;
     let admin = Admin::connect(context, matches, cluster)?;
@@ -123,51 +145,128 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             gossip_key(&cluster_settings::gossip_keys(&admin)?).map_err(|why| format!("Error in the keyring: {why}"))?
         }
     };
-    let mut nonce = [0; NONCE];
-    getrandom::fill(&mut nonce).map_err(|error| format!("Error reading random data: {error}"))?;
-    let attempt = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32;
-    let sign = |signed: &[u8]| key.sign(signed).as_ref().try_into().expect("such a signature has 64 bytes");
-    let mut order = [0; MAX_ORDER];
-    let len = Parcel::encode(attempt, &node, &image, (&gossip, nonce), sign, &mut order);
-    let len = len.ok_or("The name of the board is too long")?;
-
-    let next = if settings.node_name.is_empty() { node.clone() } else { settings.node_name.to_owned() };
-    let board = Board { client: admin.client, node, next, attempt };
-    let failed = |error: ClientError| format!("Error sending settings: {error}");
-    let meta = board.meta(&board.node).map_err(failed)?.ok_or_else(|| {
-        format!("{} accepts no settings: it is no member now, or its settings have no update key", board.node)
-    })?;
-    check_format(&meta, &image).map_err(|why| format!("{} cannot take {path}: {why}", board.node))?;
-    if !flags::is_on(matches, "allow-insecure") {
-        if let Some(loss) = loss(&meta, &settings, &image) {
-            return Err(format!(
-                "{} would lose its {loss} with {path}. Make the image with `device provision -cluster=FOLDER -keep-token`, \
-                 or pass -allow-insecure",
-                board.node
-            )
-            .into());
-        }
-        // Older firmware does not say whether it has a token.
-        if settings.token.is_empty() && !meta.contains_key(SETTINGS_FORMAT) && board.has_acls() {
-            context.complain(&format!("Warning: {path} has no token. If {} has one now, it loses it", board.node));
-        }
+    let has_signer = |image: &Image| update_keys(&image.bytes).iter().any(|own| own == key.public_key().as_ref());
+    if let Some(image) = images.values().find(|image| !has_signer(image) && !flags::is_on(matches, "replace-key")) {
+        return Err(format!(
+            "Error in {}: its update keys do not include the one that signs it, so this key could not reach the board any more. \
+             Check -update-key of `device provision`, or pass -replace-key",
+            image.path
+        )
+        .into());
     }
-    let before = meta.get(UPDATE).cloned().unwrap_or_default();
-    board.client.put(&key_of(&board.node), &[], order[..len].to_vec()).map_err(failed)?;
-    context.say(&format!("{}: trying new settings", board.node));
-    let outcome = board.follow(context, &before, watch);
-    // It contains the settings, so it does not stay.
-    for name in [&board.node, &board.next] {
-        board.client.delete(&key_of(name), &[]).map_err(failed)?;
-    }
-    outcome
+    let mut job = Configure { images, key, gossip, nonces: ring::rand::SystemRandom::new() };
+    orders::with_cluster(&admin.client, Err("Interrupted before any order was given".into()), async |cluster| {
+        let snapshot = cluster.whole_snapshot().await?;
+        job.check(context, matches, &snapshot, cluster.has_acls().await)?;
+        stages::overruled(matches, &plan.limits, job.images.len()).iter().for_each(|line| context.complain(line));
+        let mut rollout = Rollout::new(plan);
+        if flags::is_on(matches, "dry-run") {
+            return cluster.preview(context, &mut job, &mut rollout).await;
+        }
+        cluster.lock_or_fail(context, &job).await?;
+        let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
+        orders::report(context, &summary)
+    })
 }
 
-/// Checks that the firmware in both slots of a board with this metadata reads the image.
-fn check_format(meta: &Meta, image: &[u8]) -> Result<(), &'static str> {
-    let accepted = meta.get(SETTINGS_FORMAT).and_then(|format| format.parse::<u8>().ok());
-    match accepted {
-        _ if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
+/// Reads an image. Returns it with the name that its board has now, which is `node` if that is given.
+fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String, Image), String> {
+    let bytes = files.read(path)?;
+    let named = Settings::decode(&bytes).map_err(|error| format!("Error in {path}: {error}"))?.node_name.to_owned();
+    if update_keys(&bytes).is_empty() {
+        return Err(format!("Error in {path}: it has no update key, so nobody could reach the board any more"));
+    }
+    let node = node.unwrap_or(&named).to_owned();
+    if node.is_empty() {
+        return Err(format!("Error in {path}: it does not name the board, so -node is needed"));
+    }
+    let any_key = (&Key::new(&[0; 16]).expect("it has a valid length"), [0; NONCE]);
+    if Parcel::encode(0, &node, &bytes, any_key, |_| [0; 64], &mut [0; MAX_ORDER]).is_none() {
+        return Err(format!("Error in {path}: it is too long, or the name of its board is"));
+    }
+    let next_name = Some(named).filter(|named| !named.is_empty() && *named != node);
+    Ok((node, Image { path: path.to_owned(), bytes, next_name }))
+}
+
+/// Reads the image of each board of a table.
+fn each(files: &mut Files<'_>, table: &str, folder: &str) -> Result<BTreeMap<String, Image>, String> {
+    if !Path::new(folder).is_dir() {
+        return Err(format!(
+            "{folder} is no folder. With -each, name the one that `device provision -each -out` has written"
+        ));
+    }
+    let rows = table::read(&files.up_to(table, table::MOST)?, &serde_json::Map::new());
+    let rows = rows.map_err(|why| format!("Error in {table}: {why}"))?.boards;
+    let image = |row: table::Board| {
+        let path = Path::new(folder).join(format!("{}.img", row.name)).display().to_string();
+        match read(files, &path, Some(&row.name))? {
+            (name, Image { next_name: Some(other), .. }) => {
+                Err(format!("Error in {path}: it is for {other}, not for {name}"))
+            }
+            pair => Ok(pair),
+        }
+    };
+    // Devices that sleep take no settings over the network.
+    match rows.iter().find(|row| row.key.is_some()) {
+        Some(row) => {
+            Err(format!("Error in {table}: line {}: a device that sleeps only takes settings by cable", row.line))
+        }
+        None => rows.into_iter().map(image).collect(),
+    }
+}
+
+fn update_keys(image: &[u8]) -> &[[u8; 32]] {
+    MoreSettings::decode(image).unwrap_or_default().update_keys
+}
+
+impl Configure {
+    /// Checks all images against what their boards say, before the first one is sent.
+    fn check(
+        &self,
+        context: &mut Context<'_>,
+        matches: &ArgMatches,
+        snapshot: &Snapshot,
+        has_acls: bool,
+    ) -> Result<(), String> {
+        let signer = self.key.public_key().as_ref().first_chunk().and_then(KeyId::of);
+        let find =
+            |name: &str| snapshot.nodes.iter().find(|node| node.node == name).map(|node| fleet::board(node, &[]));
+        for (node, Image { path, bytes, next_name }) in &self.images {
+            if let Some(next) = next_name.as_ref().filter(|next| find(next).is_some_and(|board| board.is_member)) {
+                return Err(format!("{node} cannot take {path}: another member has the name {next}"));
+            }
+            // The rollout names a board that is not there.
+            let Some(metadata) = find(node).and_then(|board| board.metadata) else { continue };
+            let refuse = |why| format!("{node} cannot take {path}: {why}");
+            check_format(&metadata, bytes).map_err(refuse)?;
+            check_emergency_key(&metadata, bytes, signer).map_err(refuse)?;
+            if metadata.everyday_key.is_none() && update_keys(bytes).len() == 1 {
+                context.complain(&format!(
+                    "Warning: {path} has one update key. If {node} has an emergency key now, it loses it"
+                ));
+            }
+            if flags::is_on(matches, "allow-insecure") {
+                continue;
+            }
+            if let Some(loss) = loss(&metadata, bytes) {
+                return Err(format!(
+                    "{node} would lose its {loss} with {path}. Make the image with `device provision -cluster=FOLDER \
+                     -keep-token`, or pass -allow-insecure"
+                ));
+            }
+            // Older firmware does not say whether it has a token.
+            if !has_token(bytes) && metadata.settings_format.is_none() && has_acls {
+                context.complain(&format!("Warning: {path} has no token. If {node} has one now, it loses it"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks that the firmware in both slots of a board reads the image.
+fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
+    match metadata.settings_format {
+        accepted if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
         Some(_) => {
             Err("the firmware in one of its slots cannot read these settings. Sign the current firmware with a new \
                         number, and run `device update` once more")
@@ -177,19 +276,27 @@ fn check_format(meta: &Meta, image: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Returns the protection that a board with this metadata has, and the new settings lack.
-fn loss(meta: &Meta, settings: &Settings<'_>, image: &[u8]) -> Option<&'static str> {
-    let secured_by = meta.get(SECURED_BY)?;
-    let requires_channel = MoreSettings::decode(image).is_ok_and(|more| more.require_channel);
-    match settings.token.is_empty() {
-        true => Some("token"),
-        false => (secured_by == SECURED_BY_CHANNEL && !requires_channel).then_some("setting require_channel"),
+/// Checks that the image keeps the emergency key of a board, unless that key signs it.
+fn check_emergency_key(metadata: &Metadata, image: &[u8], signer: Option<KeyId>) -> Result<(), &'static str> {
+    let (now, next) = (metadata.emergency_key, update_keys(image).get(1).and_then(KeyId::of));
+    if now.is_none() || now == next || now == signer {
+        return Ok(());
     }
+    Err("it would lose its emergency key, which only that key may change. Give it to `device provision` as the second \
+         -update-key. `device list` shows how the keys begin")
 }
 
-/// Where a node finds its orders.
-fn key_of(node: &str) -> String {
-    format!("/v1/kv/lictor/updates/{}", escape_path(node))
+fn has_token(image: &[u8]) -> bool {
+    Settings::decode(image).is_ok_and(|settings| !settings.token.is_empty())
+}
+
+/// Returns the protection that a board has, and the new settings lack.
+fn loss(metadata: &Metadata, image: &[u8]) -> Option<&'static str> {
+    let requires_channel = MoreSettings::decode(image).is_ok_and(|more| more.require_channel);
+    match metadata.protection? {
+        _ if !has_token(image) => Some("token"),
+        protection => (protection == Protection::Channel && !requires_channel).then_some("setting require_channel"),
+    }
 }
 
 /// The first of the keys in a file.
@@ -198,93 +305,24 @@ fn gossip_key(text: &str) -> Result<Key, &'static str> {
     key.and_then(|key| Key::new(&key)).ok_or("it has no gossip key: 16, 24 or 32 bytes in base64")
 }
 
-/// A board that gets settings.
-struct Board {
-    client: Client,
-    /// Its name now.
-    node: String,
-    /// Its name with the new settings.
-    next: String,
-    attempt: u32,
-}
-
-impl Board {
-    /// What the board says about an update under this name. `None`: it is no member, or accepts none.
-    fn tells(&self, name: &str) -> Result<Option<String>, ClientError> {
-        Ok(self.meta(name)?.map(|meta| meta.get(UPDATE).cloned().unwrap_or_default()))
-    }
-
-    /// Whether the cluster checks tokens.
-    fn has_acls(&self) -> bool {
-        !matches!(self.client.get_bytes("/v1/acl/token/self"), Err(ClientError::Status { status: 401, .. }))
-    }
-
-    /// The metadata of the board under this name. `None`: it is no member, or accepts no updates.
-    fn meta(&self, name: &str) -> Result<Option<Meta>, ClientError> {
-        let node = escape_path(name);
-        let checks: Vec<Check> = self.client.get(&format!("/v1/health/node/{node}"), &[])?;
-        let answer: Option<Answer> = self.client.get(&format!("/v1/catalog/node/{node}"), &[])?;
-        let meta = answer.and_then(|answer| answer.node?.meta).unwrap_or_default();
-        let is_member = checks.iter().any(|check| check.id == "serfHealth" && check.status != "critical");
-        Ok((is_member && meta.contains_key(RELEASE)).then_some(meta))
-    }
-
-    /// Waits until the board has kept the settings, or has its old ones again.
-    fn follow(&self, context: &mut Context<'_>, before: &str, watch: Duration) -> Outcome {
-        let [trial, returned, refused] = STATES;
-        let start = Instant::now();
-        let (mut well, mut is_kept) = (None, false);
-        while start.elapsed() < PATIENCE {
-            thread::sleep(LOOK);
-            // The servers may be electing a leader.
-            let told = self
-                .tells(&self.next)
-                .and_then(|told| told.map_or_else(|| self.tells(&self.node), |told| Ok(Some(told))));
-            let Ok(Some(told)) = told else {
-                well = None;
-                continue;
-            };
-            if told == before && !told.is_empty() && start.elapsed() < SETTLE {
-                continue;
-            }
-            if let Some(why) = told.strip_prefix(refused) {
-                return Err(format!("{} refuses these settings: {why}", self.node).into());
-            }
-            if told == returned {
-                return Err(format!(
-                    "{} has its old settings again: it was no member with the new ones, or its power has failed",
-                    self.node
-                )
-                .into());
-            }
-            if is_kept && told.is_empty() {
-                context.say(&format!("{}: has kept the new settings", self.next));
-                return Ok(());
-            }
-            if told == trial && !is_kept && well.get_or_insert_with(Instant::now).elapsed() >= watch {
-                is_kept = self.client.put(&key_of(&self.next), &[], SettingsOrder::keep(self.attempt).to_vec()).is_ok();
-            }
-        }
-        Err(format!("{} has not come back: if it does not, somebody must go there", self.node).into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use agent_base::product::Product;
+    use agent_embedded::update::{RELEASE, SECURED_BY, SETTINGS_FORMAT};
 
     use super::*;
     use crate::cli::tests::run_with;
 
     #[test]
     fn settings_must_fit_both_slots_and_keep_the_protection() {
-        let judge = |meta: &[(&str, &str)], token, require_channel| {
-            let meta = meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let judge = |meta: &[(&'static str, &'static str)], token, require_channel| {
+            let get = |key: &str| [(RELEASE, "1")].iter().chain(meta).find(|pair| pair.0 == key).map(|pair| pair.1);
+            let meta = Metadata::parse(get).unwrap();
             let (settings, mut more) = (Settings { token, ..Settings::default() }, MoreSettings::default());
             (more.update_keys, more.require_channel) = (&[[1; 32]], require_channel);
             let mut image = [0; 1024];
             settings.encode_with(&more, &mut image).unwrap();
-            check_format(&meta, &image).err().or(loss(&meta, &settings, &image))
+            check_format(&meta, &image).err().or(loss(&meta, &image))
         };
         assert_eq!(judge(&[], "", false), None);
         assert!(judge(&[], "secret", true).unwrap().contains("two releases"));
@@ -317,5 +355,24 @@ mod tests {
         more.update_keys = &[[1; 32]];
         let error = send(&more);
         assert!(error.contains("no gossip key") && !error.contains("hens"), "{error}");
+        std::fs::write(path("gossip"), "AAECAwQFBgcICQoLDA0ODw==").unwrap();
+        assert!(send(&more).contains("pass -replace-key"));
+    }
+
+    #[test]
+    fn only_the_emergency_key_changes_itself() {
+        let (everyday, emergency, other) = ([1; 32], [2; 32], [3; 32]);
+        let mut metadata = Metadata::default();
+        metadata.emergency_key = KeyId::of(&emergency);
+        let is_allowed = |keys: &[[u8; 32]], signer| {
+            let (mut image, mut more) = ([0; 1024], MoreSettings::default());
+            more.update_keys = keys;
+            Settings::default().encode_with(&more, &mut image).unwrap();
+            check_emergency_key(&metadata, &image, KeyId::of(&signer)).is_ok()
+        };
+        assert!(is_allowed(&[other, emergency], everyday));
+        assert!(is_allowed(&[everyday, other], emergency));
+        assert!(!is_allowed(&[everyday], everyday));
+        assert!(!is_allowed(&[emergency, everyday], everyday));
     }
 }

@@ -10,6 +10,7 @@
 use std::path::Path;
 
 use agent_base::text::{is_uuid, uuid};
+use agent_embedded::update::StoreKey;
 use agent_embedded::{
     provision::{Error, MoreSettings, Settings},
     registration::Registration,
@@ -298,7 +299,7 @@ impl Enrolment {
             rest = behind;
         }
         // Settings do not say which kind of board they are for.
-        needs.firmware = (!more.update_keys.is_empty()).then(|| policy::FIRMWARE.to_owned());
+        needs.firmware = (!more.update_keys.is_empty()).then(|| StoreKey::Firmware.to_string());
         Ok(policy::board_rules(name, needs).into_iter().flat_map(|(_, rules)| rules).collect())
     }
 

@@ -59,6 +59,17 @@ pub(super) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, 
     Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is no private key"))
 }
 
+/// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
+///
+/// # Errors
+/// It is neither.
+pub(super) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], String> {
+    if !Path::new(text).is_file() {
+        return decode(text).map_err(|why| format!("there is no such file, and {why}"));
+    }
+    Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+}
+
 /// Decodes a key of 32 bytes.
 ///
 /// # Errors

@@ -7,7 +7,10 @@ use std::{
 };
 
 use agent_devices as sleeping;
-use agent_listing::{Health, Item, ListingKind, ProblemKind, reported};
+use agent_listing::{
+    Health, Item, ListingKind, ProblemKind, reported,
+    updates::{self, WantedReleases},
+};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +19,7 @@ use agent_embedded::{
     update::{RELEASE, UPDATE},
 };
 
+use super::orders::Pair;
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
@@ -80,6 +84,9 @@ struct Device {
     /// What an update is doing, such as `17 loading`.
     #[serde(skip_serializing_if = "Option::is_none")]
     update: Option<String>,
+    /// How its everyday key and its emergency key begin.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    update_keys: Vec<String>,
     /// The gateway that has heard it last, or its MQTT broker, if it is a device that sleeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<String>,
@@ -93,7 +100,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let wants_json = flags::wants_json(matches)?;
     let client = Client::connect(context, matches)?;
     let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
-    let snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
+    let mut snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
+    snapshot.findings.extend(wanted(&client).lagging(snapshot.nodes.iter().map(Into::into)));
     let mut devices = snapshot.with(devices);
     if devices.iter().any(|device| device.status == MISSING) {
         // Consul's servers have no such list.
@@ -111,6 +119,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&tables(&devices));
     }
     Ok(())
+}
+
+/// Reads the wanted releases. The servers leave out those that the token may not read.
+fn wanted(client: &Client) -> WantedReleases {
+    let pairs =
+        client.find::<Vec<Pair>>(&format!("/v1/kv/{}", WantedReleases::prefix()), &[("recurse", ""), ("stale", "")]);
+    let pairs: Vec<_> = pairs.ok().flatten().into_iter().flatten().map(|pair| (pair.bytes(), pair.key)).collect();
+    WantedReleases::read(pairs.iter().map(|(value, key)| (key.as_str(), value.as_slice())))
 }
 
 /// Adds since when boards are missing. The newest change of a node comes first.
@@ -141,6 +157,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     let gateway = meta(sleeping::DEVICE).and(meta(sleeping::GATEWAY).or(meta(sleeping::BROKER)));
     let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
     let report = reported(report.map_or("", |check| check.output()));
+    let keys = updates::metadata(node).into_iter().flat_map(|it| [it.everyday_key, it.emergency_key]).flatten();
     Some(Device {
         node: node.name.to_owned(),
         address: node.address.to_owned(),
@@ -153,6 +170,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         report: report.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         release: meta(RELEASE),
         update: meta(UPDATE),
+        update_keys: keys.map(|key| key.to_string()).collect(),
         within: gateway.as_ref().and(meta(sleeping::WITHIN)).and_then(|seconds| seconds.parse().ok()),
         gateway,
     })
@@ -199,6 +217,8 @@ fn table(devices: &[&Device]) -> String {
     if has_releases {
         rows[0].extend(["Release", "Update"].map(str::to_owned));
     }
+    let has_keys = devices.iter().any(|device| !device.update_keys.is_empty());
+    rows[0].extend(has_keys.then(|| "Keys".to_owned()));
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
@@ -208,6 +228,9 @@ fn table(devices: &[&Device]) -> String {
         if has_releases {
             cells.extend([&device.release, &device.update].map(|text| text.clone().unwrap_or("-".to_owned())));
         }
+        cells.extend(
+            has_keys.then(|| if device.update_keys.is_empty() { "-".to_owned() } else { device.update_keys.join(" ") }),
+        );
         rows.push(cells);
     }
     columns(&rows)
@@ -307,5 +330,11 @@ mod tests {
         let shown = tables(&listed(nodes, json!([]), Vec::new()));
         assert!(shown.lines().next().unwrap().ends_with("Missing since  Release  Update"), "{shown}");
         assert!(shown.ends_with("16       17 refused: not newer"), "{shown}");
+        let meta = json!({"board": "pico-w", "release": "16", "update_keys": "AAECAwQF ////////", "crash_loop": "17"});
+        let shown = tables(&listed(json!([{"Node": "a", "Address": "10.0.0.1", "Meta": meta}]), json!([]), Vec::new()));
+        assert!(
+            shown.ends_with("AAECAwQF ////////\n\na: release 17 went into a crash loop, and was rolled back to 16"),
+            "{shown}"
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use agent_base::name_case::fold;
 use agent_devices::{KEYS, LOCKS, SERVICE};
+use agent_embedded::update::StoreKey;
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -48,8 +49,6 @@ pub(crate) const SPEC: Spec = Spec {
 pub(super) const STOCK_SERVICE: &str = "thermo";
 /// The key that it watches.
 pub(super) const STOCK_KEY: &str = "thermo/message";
-/// The prefix of the keys with the releases for all kinds of boards.
-pub(super) const FIRMWARE: &str = "lictor/firmware/";
 
 /// What a board does besides registering its node and answering DNS queries.
 pub(super) struct Needs {
@@ -98,7 +97,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if services.is_empty() && keys.is_empty() {
         (services, keys) = (vec![STOCK_SERVICE.to_owned()], vec![STOCK_KEY.to_owned()]);
     }
-    let firmware = flags::value(matches, "updates").map(|board| format!("{FIRMWARE}{board}/"));
+    let firmware = flags::value(matches, "updates").map(|board| StoreKey::Releases(board).to_string());
     for (comment, rules) in board_rules(&node, Needs { services, keys, firmware }) {
         if !rules.is_empty() {
             context.say(&format!("# {comment}"));
@@ -116,7 +115,7 @@ pub(super) fn board_rules(node: &str, needs: Needs) -> [(&'static str, Vec<Rule>
         names.iter().filter(|name| seen.insert(*name)).map(|name| Rule::new(kind, name, access)).collect()
     };
     let updates = needs.firmware.map_or(Vec::new(), |prefix| {
-        vec![Rule::new("key", &format!("lictor/updates/{node}"), "read"), Rule::new("key_prefix", &prefix, "read")]
+        vec![Rule::new("key", &StoreKey::Order(node).to_string(), "read"), Rule::new("key_prefix", &prefix, "read")]
     });
     [
         (

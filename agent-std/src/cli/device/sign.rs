@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use agent_embedded::update::{BASE_FORMAT, Image, Layout, Ticket, format_read_by};
+use agent_embedded::update::{BASE_FORMAT, Image, Layout, Product, Ticket, format_read_by};
 use clap::ArgMatches;
 use object::{
     elf::{FileHeader32, PT_LOAD},
@@ -33,11 +33,10 @@ pub(crate) const SPEC: Spec = Spec {
                 flags::text("board", "name", "The kind of board."),
                 flags::text("release", "number", "The number of the release, from 1."),
                 flags::text("key", "file", "The private key, which `device key` has made."),
-                flags::text(
-                    "next-key",
-                    "key",
-                    "A public key that replaces the everyday key of boards that keep the release.",
-                ),
+                flags::text("next-key", "file", {
+                    "The key that replaces the everyday key of boards that keep the release: the file of its private key, or \
+                     the public key."
+                }),
                 flags::text("out", "file", "Write the release into this file."),
             ])
         },
@@ -75,14 +74,26 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let release = release.parse().ok().filter(|release| *release > 0);
     let release = release.ok_or("-release: a number from 1 to 4294967295 is needed")?;
-    let next_key = flags::value(matches, "next-key").map(key::decode).transpose();
+    let mut files = Files::new(context.input);
+    let next_key = flags::value(matches, "next-key").map(|text| key::public(text, &mut files)).transpose();
     let next_key = next_key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default();
-    let key = key::read(key, &mut Files::new(context.input))?;
+    let key = key::read(key, &mut files)?;
     let images = images(Path::new(&folder), board, slots)?;
+    if let Some(other) = images.iter().find_map(|image| other_product(image, board)) {
+        return Err(format!("The firmware in {folder} is that of the {other}, not of the {board}").into());
+    }
     let file = file(&key, board, release, &next_key, &images);
     std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
     Ok(())
+}
+
+/// Returns the kind of board that an image was built for, if that is known and not `board`.
+fn other_product<'a>(image: &'a [u8], board: &str) -> Option<&'a str> {
+    // Older firmware has no mark, but ours has its name among its texts.
+    let has = |name: &str| image.windows(name.len()).any(|bytes| bytes == name.as_bytes());
+    let named = || BOARDS.iter().map(|(name, _)| *name).find(|name| has(name)).filter(|_| !has(board));
+    Product::find(image).or_else(named).filter(|name| *name != board)
 }
 
 /// A release, as [`run`] writes it.
@@ -228,6 +239,19 @@ mod tests {
         };
         let new = b"lictor reads settings up to \x07";
         assert_eq!((format([new, new]), format([new, b"old"])), (7, 6));
+    }
+
+    #[test]
+    fn firmware_is_only_signed_for_its_own_product() {
+        let marked = b"pico-w, lictor product: w5500-evb-pico\0\0\0\0\0\0";
+        assert_eq!(
+            ["pico-w", "w5500-evb-pico"].map(|board| other_product(marked, board)),
+            [Some("w5500-evb-pico"), None]
+        );
+        assert_eq!(
+            [&b"a w5500-evb-pico"[..], b"a pico-w", b"abc"].map(|old| other_product(old, "pico-w").is_some()),
+            [true, false, false]
+        );
     }
 
     #[test]

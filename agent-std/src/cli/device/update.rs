@@ -1,68 +1,61 @@
-//! `device update`: brings a release to all boards of a kind, group by group. A board keeps it only if it is healthy.
+//! `device update`: brings a release to the boards of a kind, group by group. A board keeps it only if it is healthy.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
-use agent_base::{go_duration::parse_duration, url::escape_path};
+use agent_base::model::NodeInfo;
 use agent_embedded::{
     report::BOARD,
-    update::{Order, RELEASE, UPDATE},
+    update::{Manifest, Order},
 };
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use agent_rollout::{Boards, Goal, Plan, Rollout, Summary, Wanted};
 use clap::ArgMatches;
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::{
     files::Files,
-    rollout::{Action, Limits, Rollout, Seen},
+    fleet,
+    orders::{self, Cluster, Job},
+    releases::{self, Upload},
     sign::Release,
+    stages,
 };
 use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Failure, Outcome, single},
     flags,
-    remote::Remote,
-    session::{Session, TTL},
+    health::Snapshot,
 };
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device update",
-    synopsis: "Updates the firmware of boards",
-    usage: "[options] FILE",
+    synopsis: "Updates the firmware of boards over the network (OTA)",
+    usage: "[options] [FILE]",
     about: "Brings the release in FILE, which `{cmd} device sign` has made, to all boards of its kind: first to one, then to two, \
-            four and so on. A board keeps the release only if it is a member and no check is worse than before. Otherwise its old \
-            release returns by itself.\n\n\
-            If this command is stopped, boards on trial return as well. Start it again, and it continues.\n\n\
+            four and so on. A board keeps the release only if it is a member, and all its services and checks are there and no \
+            worse than before. Otherwise it rolls back. Boards that have kept it are watched until the end: if one gets worse \
+            or crashes, the rollout stops.\n\n\
+            If this command is stopped, boards on trial roll back as well. Start it again, and it continues.\n\n\
+            A release that has reached all boards that were there is the wanted one for its kind. `{cmd} status` shows boards \
+            that lag behind it, and -follow updates them.\n\n\
             The exit status is 0 if all boards have the release, and 1 if not. Then a line for each other board says why.\n\n\
-            $ {cmd} device update pico-w-17.update",
+            $ {cmd} device update pico-w-17.update\n\
+            $ {cmd} device update -dry-run -pause=2h pico-w-17.update\n\
+            $ {cmd} device update -follow",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).args([
-                flags::text("canary", "count", "Boards in the first group. The default is 1."),
-                flags::text(
-                    "most",
-                    "count",
-                    "The most boards at once, as a number or in per cent. The default is 10%.",
-                ),
-                flags::text(
-                    "watch",
-                    "duration",
-                    "How long a board must be well before it keeps the release. The default is 60s.",
-                ),
-                flags::text(
-                    "tolerate",
-                    "count",
-                    "How many boards may fail before the rollout stops. The default is 0.",
-                ),
-                flags::list(
-                    "node",
-                    "name",
-                    "Only update this board, even if its release has a higher number. May be given several times.",
-                ),
+            stages::add(command, "How long a board must be healthy before it keeps the release. The default is 60s.").args([
+                flags::list("node", "name", {
+                    "Only update this board, even if its release has a higher number. May be given several times."
+                }),
+                flags::list("node-meta", "key=value", "Only update boards with this metadata. May be given several times."),
+                flags::switch("follow", {
+                    "Keep running, and update boards as they return, until a rollout stops. Without FILE, bring each kind of \
+                     board its wanted release."
+                }),
             ])
         },
         run,
@@ -72,378 +65,252 @@ pub(crate) const SPEC: Spec = Spec {
 
 /// The longest file: both slots of the largest boards.
 const MOST: u64 = 8 << 20;
-/// Bytes of an image in one key. Boards have memory for so many.
-const PIECE: usize = 4096;
-/// Pieces in one transaction.
-const TOGETHER: usize = 32;
-const LOCK: &str = "lictor/updates/.lock";
-/// Time between two looks at the catalog.
-const LOOK: Duration = Duration::from_secs(2);
-/// How long the servers may not answer. Boards on trial wait for ten minutes.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Time after which the lock of a command that was killed is free: its session expires, and then servers wait as long again.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
-/// Longest trial for which a board waits.
-const MAX_WATCH: Duration = Duration::from_secs(480);
+/// Time between two looks for boards that have returned.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(4);
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Node {
-    node: String,
-    #[serde(default)]
-    meta: Option<BTreeMap<String, String>>,
+/// The boards that `-node` and `-node-meta` select.
+#[derive(Clone)]
+struct Selection {
+    names: BTreeSet<String>,
+    meta: Vec<(String, String)>,
+    /// The boards that had this metadata once. The release may change it.
+    matched: BTreeSet<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Check {
-    node: String,
-    #[serde(rename = "CheckID")]
-    id: String,
-    status: String,
+impl Selection {
+    fn is_all(&self) -> bool {
+        self.names.is_empty() && self.meta.is_empty()
+    }
+
+    fn has(&mut self, node: &NodeInfo) -> bool {
+        let is_named = self.names.is_empty() || self.names.iter().any(|name| name.eq_ignore_ascii_case(&node.node));
+        if is_named && self.meta.iter().all(|(key, value)| fleet::meta(node, key) == Some(value)) {
+            self.matched.insert(node.node.clone());
+        }
+        self.matched.contains(&node.node)
+    }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Pair {
-    key: String,
-    value: Option<String>,
-    #[serde(default)]
-    session: String,
+/// A release on its way to boards.
+struct Update {
+    manifest: [u8; Manifest::LEN],
+    selection: Selection,
+    plan: Plan,
+}
+
+impl Update {
+    fn new(manifest: Manifest<'_>, selection: &Selection, plan: &Plan) -> Self {
+        let plan = Plan { goal: Goal::Release(manifest.release()), ..plan.clone() };
+        Update { manifest: *manifest.bytes(), selection: selection.clone(), plan }
+    }
+
+    fn manifest(&self) -> Manifest<'_> {
+        Manifest::read(&self.manifest).expect("it was read before")
+    }
+
+    /// Returns the boards of this kind that `is_wanted`.
+    fn of_kind(kind: &str, snapshot: &Snapshot, mut is_wanted: impl FnMut(&NodeInfo) -> bool) -> Boards {
+        let nodes = snapshot.nodes.iter().filter(|node| fleet::meta(node, BOARD) == Some(kind) && is_wanted(node));
+        nodes.map(|node| (node.node.clone(), fleet::board(node, &snapshot.findings))).collect()
+    }
+
+    fn all_boards(&self, snapshot: &Snapshot) -> Boards {
+        Self::of_kind(self.manifest().board(), snapshot, |_| true)
+    }
+
+    /// Returns the selected boards.
+    ///
+    /// # Errors
+    /// There is none, or a name is not that of such a board.
+    fn select(&mut self, snapshot: &Snapshot) -> Result<Boards, String> {
+        let (all, selected) = (self.all_boards(snapshot), self.boards(snapshot));
+        let kind = self.manifest().board();
+        let is_known = |name: &&String| all.keys().any(|known| known.eq_ignore_ascii_case(name));
+        if let Some(name) = self.selection.names.iter().find(|name| !is_known(name)) {
+            return Err(format!("{name}: it is no {kind}. `device list` shows all boards"));
+        }
+        match (all.len(), selected.len()) {
+            (0, _) => Err(format!("No board is a {kind}, which this release is for. `device list` shows all boards")),
+            (count, 0) => Err(format!("-node-meta selects none of the {count} boards of the kind {kind}")),
+            _ => Ok(selected),
+        }
+    }
+
+    /// Runs one round. The command must have the lock.
+    async fn round(
+        &mut self,
+        context: &mut Context<'_>,
+        cluster: &mut Cluster,
+        rollout: &mut Rollout,
+    ) -> Result<Summary, Failure> {
+        let summary = cluster.roll_out(context, self, rollout).await?;
+        if summary.done > 0 && !rollout.is_stopped() {
+            let concluded = async {
+                let boards = self.all_boards(&cluster.snapshot().await?);
+                let next = self.selection.is_all().then(|| Wanted::new(self.manifest(), self.plan.ignored.clone()));
+                releases::conclude(cluster, self.manifest(), next, &boards).await
+            };
+            let failed = |error| format!("{}. Error storing it as the wanted release: {error}", summary.last_line);
+            concluded.await.map_err(failed)?;
+        }
+        cluster.unlock().await;
+        Ok(summary)
+    }
+}
+
+impl Job for Update {
+    fn title(&self) -> String {
+        format!("device update, {} for {}", self.plan.goal, self.manifest().board())
+    }
+
+    fn boards(&mut self, snapshot: &Snapshot) -> Boards {
+        let kind = self.manifest().board().to_owned();
+        Self::of_kind(&kind, snapshot, |node| self.selection.has(node))
+    }
+
+    fn order(&self, _: &str, attempt: u32, keep: bool) -> Vec<u8> {
+        Order { keep, attempt, ticket: self.manifest() }.encode().to_vec()
+    }
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let path = single(&flags::values(matches, "args"), "Missing FILE argument")?;
-    let count = |name: &str, default: usize| match flags::value(matches, name) {
-        Some(text) => text.parse().map_err(|_| format!("-{name} {text}: a number is needed")),
-        None => Ok(default),
-    };
-    let (canary, tolerate) = (count("canary", 1)?, count("tolerate", 0)?);
-    let watch = flags::value(matches, "watch").unwrap_or("60s");
-    let watch =
-        parse_duration(watch).map_err(|_| format!("-watch {watch}: a duration is needed, such as 60s"))?.duration();
-    if watch > MAX_WATCH {
-        return Err("-watch: a board waits for 10 minutes, so 8m is the most".into());
+    let (args, follows) = (flags::values(matches, "args"), flags::is_on(matches, "follow"));
+    let path = if follows && args.is_empty() { None } else { Some(single(&args, "Missing FILE argument")?) };
+    if follows && flags::is_on(matches, "dry-run") {
+        return Err(Failure::Usage("-dry-run needs a FILE, and no -follow.".to_owned()));
     }
-    let most = flags::value(matches, "most").unwrap_or("10%");
-    check_groups(canary, most)?;
-    let wanted: BTreeSet<String> = flags::values(matches, "node").into_iter().collect();
-    let bytes = Files::new(context.input).up_to(&path, MOST)?;
-    let release = Release::read(&bytes).map_err(|why| format!("Error in {path}: {why}"))?;
+    let (names, meta) = (flags::values(matches, "node").into_iter().collect(), flags::pairs(matches, "node-meta")?);
+    let selection = Selection { names, meta, matched: BTreeSet::new() };
+    let mut plan = stages::plan(matches, Goal::Release(0), "60s")?;
+    plan.is_by_name = !selection.names.is_empty();
+    plan.is_selection = !selection.is_all();
+    let bytes = path.as_ref().map(|path| Files::new(context.input).up_to(path, MOST)).transpose()?;
+    let release = bytes.as_deref().map(Release::read).transpose();
+    let release = release.map_err(|why| format!("Error in {}: {why}", path.unwrap_or_default()))?;
     let client = Client::connect(context, matches)?;
-    client.run(async |remote| {
-        let mut remote = remote.clone();
-        // A stale answer could say that a lost lock is still held.
-        remote.common.retain(|(name, _)| *name != "stale");
-        let failed = |error: ClientError| format!("Error updating boards: {error}");
-        let session = Session::create(&remote, json!({"Name": "device update", "TTL": TTL})).await.map_err(failed)?;
-        let cluster = Cluster { remote, session: session.id().to_owned(), release };
-        let outcome = async {
-            cluster.lock().await?;
-            cluster.store_pieces().await.map_err(failed)?;
-            let (boards, others) = cluster.plan(&wanted).await.map_err(failed)?;
-            let most = most_at_once(most, boards.len())?;
-            if flags::is_given(matches, "most") && most < canary.min(boards.len()) {
-                context.complain(&format!(
-                    "Warning: -most allows only {most} at once, but -canary raises that to {canary}"
-                ));
+    let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
+    orders::with_cluster(&client, interrupted, async |cluster| {
+        let snapshot = cluster.whole_snapshot().await?;
+        let mut followed = BTreeMap::new();
+        if let Some(release) = release {
+            let mut update = Update::new(release.ticket, &selection, &plan);
+            let mut rollout = Rollout::new(update.plan.clone());
+            warn(context, matches, &update.select(&snapshot)?, &update);
+            if flags::is_on(matches, "dry-run") {
+                compare(cluster, release, &update).await?;
+                return cluster.preview(context, &mut update, &mut rollout).await;
             }
-            let most = most.max(canary);
-            let rollout = Rollout::new(release.ticket.release(), Limits { canary, most, watch, tolerate }, boards);
-            let rollout = cluster.roll_out(context, rollout).await?;
-            conclude(context, &cluster, &rollout, others).await
+            cluster.lock_or_fail(context, &update).await?;
+            let stored = compare(cluster, release, &update).await?.write(cluster).await;
+            stored.map_err(|error| {
+                format!("Error storing the release, which needs write access to lictor/firmware/: {error}")
+            })?;
+            let summary = update.round(context, cluster, &mut rollout).await?;
+            if !follows {
+                return orders::report(context, &summary);
+            }
+            report_round(context, &summary, &rollout)?;
+            followed.insert(release.ticket.board().to_owned(), (update, rollout));
         }
-        .await;
-        // If there is no answer, the session expires.
-        let _ = session.destroy().await;
-        outcome
+        follow(context, cluster, followed, &selection, &plan).await
     })
 }
 
-/// Gives a new order its number, which is higher than that of the last one for this board.
-fn number(action: &Action, attempts: &mut BTreeMap<String, u32>) {
-    if let Action::Try(name) = action {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32;
-        attempts.entry(name.clone()).and_modify(|last| *last = now.max(*last + 1)).or_insert(now);
+/// Compares a release with the store and with the boards.
+async fn compare<'a>(cluster: &Cluster, release: Release<'a>, update: &Update) -> Result<Upload<'a>, String> {
+    let failed = |error: ClientError| format!("Error reading the stored releases: {error}");
+    let (upload, snapshot) =
+        (Upload::of(cluster, release).await.map_err(failed)?, cluster.snapshot().await.map_err(failed)?);
+    upload.check_number(release.ticket, &update.all_boards(&snapshot)).map(|()| upload)
+}
+
+fn warn(context: &mut Context<'_>, matches: &ArgMatches, boards: &Boards, update: &Update) {
+    stages::overruled(matches, &update.plan.limits, boards.len()).iter().for_each(|line| context.complain(line));
+    let metadata = boards.values().filter_map(|board| board.metadata);
+    let alone = metadata.filter(|it| it.everyday_key.is_some() && it.emergency_key.is_none()).count();
+    if alone > 0 && update.manifest().next_key().is_some() {
+        context.complain(&format!(
+            "Warning: this release replaces the only key of {alone} boards. Without the next private key, they need a cable"
+        ));
     }
 }
 
-/// Whether a board gets an order for `release`. `is_named` says that `-node` has asked for it.
+/// Prints the summary of a round after which more may follow.
 ///
 /// # Errors
-/// Why it does not get the release that it lacks.
-fn need(seen: &Seen, can_update: bool, release: u32, is_named: bool) -> Result<bool, &'static str> {
-    match seen {
-        _ if !can_update => Err("it accepts no updates: its settings have no update key"),
-        Seen { is_member: false, .. } => Err("it is no member now"),
-        _ if seen.release == release && seen.update.is_empty() => Ok(false),
-        // Only the board knows whether its emergency key has signed the release, which may then have any number.
-        _ if seen.release > release && !is_named => {
-            Err("it has a newer release: name it by -node if the emergency key has signed this one")
-        }
-        _ if seen.bad_checks.values().any(|state| *state > 1) => Err("it is not healthy now"),
-        _ => Ok(true),
+/// The rollout has stopped.
+fn report_round(context: &mut Context<'_>, summary: &Summary, rollout: &Rollout) -> Outcome {
+    match orders::report(context, summary) {
+        Err(_) if !rollout.is_stopped() => context.say(&summary.last_line),
+        outcome => outcome?,
     }
+    Ok(())
 }
 
-/// Checks `-canary` and `-most`, as far as that is possible without the number of boards.
-fn check_groups(canary: usize, most: &str) -> Result<(), String> {
-    match most_at_once(most, 100)? {
-        _ if canary == 0 => Err("-canary must be at least 1".to_owned()),
-        0 => Err("-most must be more than 0".to_owned()),
-        count if count < canary && !most.ends_with('%') => Err(format!("-canary={canary} is more than -most={most}")),
-        _ => Ok(()),
-    }
-}
-
-fn most_at_once(text: &str, boards: usize) -> Result<usize, String> {
-    let number =
-        |text: &str| text.parse::<usize>().map_err(|_| format!("-most {text}: a number or per cent are needed"));
-    match text.strip_suffix('%') {
-        Some(share) => Ok((boards * number(share)?).div_ceil(100)),
-        None => number(text),
-    }
-}
-
-/// Reports the result, and removes older releases if no board needs them any more.
-async fn conclude(
+/// Updates boards as they return, until a rollout stops. It only holds the lock while it gives orders. `followed` has the release
+/// of the FILE, if there is one. It gives way to a later one that is wanted.
+async fn follow(
     context: &mut Context<'_>,
-    cluster: &Cluster<'_>,
-    rollout: &Rollout,
-    others: BTreeMap<String, String>,
+    cluster: &mut Cluster,
+    mut followed: BTreeMap<String, (Update, Rollout)>,
+    selection: &Selection,
+    plan: &Plan,
 ) -> Outcome {
-    let release = cluster.release.ticket.release();
-    let waiting =
-        rollout.waiting().map(|name| (name.clone(), "it got no order, because others have failed".to_owned()));
-    let lacking: BTreeMap<String, String> = others.into_iter().chain(waiting).chain(rollout.failed.clone()).collect();
-    if lacking.is_empty() {
-        cluster.forget_older().await.map_err(|error| format!("Error deleting older releases: {error}"))?;
-        context.say(&format!("All boards have release {release}"));
-        return Ok(());
+    let (only, mut is_failing) = (followed.keys().next().cloned(), false);
+    if only.is_some() {
+        context.say("Waiting for boards that lag");
     }
-    for (name, why) in &lacking {
-        context.complain(&format!("{name}: {why}"));
-    }
-    Err(format!("{} of these boards do not have release {release}", lacking.len()).into())
-}
-
-/// The servers, and the release that they store.
-struct Cluster<'a> {
-    remote: Remote,
-    session: String,
-    release: Release<'a>,
-}
-
-impl Cluster<'_> {
-    async fn get<T: DeserializeOwned + Default>(&self, path: &str, query: &[(&str, &str)]) -> Result<T, ClientError> {
-        let answer = self.remote.get(path, query).await?;
-        match answer.status().as_u16() {
-            200 => Ok(serde_json::from_slice(answer.body())?),
-            404 => Ok(T::default()),
-            status => Err(ClientError::Status { status, body: String::from_utf8_lossy(answer.body()).into_owned() }),
-        }
-    }
-
-    /// Where the pieces of the release are.
-    fn folder(&self, release: u32) -> String {
-        format!("lictor/firmware/{}/{release}/", self.release.ticket.board())
-    }
-
-    fn order_key(name: &str) -> String {
-        format!("/v1/kv/lictor/updates/{}", escape_path(name))
-    }
-
-    /// Makes sure that no other command steers.
-    async fn lock(&self) -> Result<(), String> {
-        let end = Instant::now() + LOCK_TIMEOUT;
-        loop {
-            let taken = self.remote.put(&format!("/v1/kv/{LOCK}"), &[("acquire", &self.session)], "").await;
-            match taken.map_err(|error| format!("Error locking {LOCK}: {error}"))?.trim_ascii() {
-                b"true" => return Ok(()),
-                _ if Instant::now() > end => return Err(format!("Another update is running: it holds {LOCK}")),
-                _ => tokio::time::sleep(LOOK).await,
-            }
-        }
-    }
-
-    async fn is_locked(&self) -> Result<bool, ClientError> {
-        let pairs: Vec<Pair> = self.get(&format!("/v1/kv/{LOCK}"), &[]).await?;
-        Ok(pairs.iter().any(|pair| pair.session == self.session))
-    }
-
-    /// Writes the pieces that the store lacks.
-    async fn store_pieces(&self) -> Result<(), ClientError> {
-        let folder = self.folder(self.release.ticket.release());
-        let stored: Vec<Pair> = self.get(&format!("/v1/kv/{folder}"), &[("recurse", "")]).await?;
-        let stored: BTreeMap<String, Option<String>> = stored.into_iter().map(|pair| (pair.key, pair.value)).collect();
-        let mut missing = Vec::new();
-        for (image, name) in self.release.images().zip(["a", "b"]) {
-            for (number, piece) in image.chunks(PIECE).enumerate() {
-                let (key, value) = (format!("{folder}{name}/{number:04}"), STANDARD.encode(piece));
-                if stored.get(&key).and_then(Option::as_ref) != Some(&value) {
-                    missing.push(json!({"KV": {"Verb": "set", "Key": key, "Value": value}}));
+    loop {
+        let read = async { Ok::<_, ClientError>((releases::wanted(cluster).await?, cluster.snapshot().await?)) };
+        let (wanted, snapshot) = match read.await {
+            Ok(both) => both,
+            Err(error) if orders::is_final(&error) => return Err(format!("Error reading the catalog: {error}").into()),
+            Err(error) => {
+                if !std::mem::replace(&mut is_failing, true) {
+                    context.complain(&format!("Warning: {error}. Trying again until the servers answer"));
                 }
-            }
-        }
-        for pieces in missing.chunks(TOGETHER) {
-            self.remote.put("/v1/txn", &[], Value::from(pieces).to_string()).await?;
-        }
-        Ok(())
-    }
-
-    /// What the catalog says about the boards of this kind, and whether they can be updated.
-    async fn look(&self) -> Result<BTreeMap<String, (Seen, bool)>, ClientError> {
-        let nodes: Vec<Node> = self.get("/v1/catalog/nodes", &[]).await?;
-        let checks: Vec<Check> = self.get("/v1/health/state/any", &[]).await?;
-        let mut boards = BTreeMap::new();
-        for Node { node, meta } in nodes {
-            let meta = meta.unwrap_or_default();
-            if meta.get(BOARD).is_some_and(|board| board == self.release.ticket.board()) {
-                let release = meta.get(RELEASE).and_then(|number| number.parse().ok());
-                let update = meta.get(UPDATE).cloned().unwrap_or_default();
-                let seen = Seen { release: release.unwrap_or_default(), update, ..Seen::default() };
-                boards.insert(node, (seen, release.is_some()));
-            }
-        }
-        for Check { node, id, status } in checks {
-            let Some((seen, _)) = boards.get_mut(&node) else { continue };
-            match (id.as_str(), status.as_str()) {
-                ("serfHealth", status) => seen.is_member = status == "passing",
-                (_, "warning") => drop(seen.bad_checks.insert(id, 1)),
-                (_, "critical") => drop(seen.bad_checks.insert(id, 2)),
-                _ => {}
-            }
-        }
-        Ok(boards)
-    }
-
-    /// The boards that need the release, and the others that lack it, with the reason why they do not get it.
-    async fn plan(
-        &self,
-        wanted: &BTreeSet<String>,
-    ) -> Result<(BTreeSet<String>, BTreeMap<String, String>), ClientError> {
-        let (mut boards, mut others) = (BTreeSet::new(), BTreeMap::new());
-        let seen = self.look().await?;
-        let unknown = wanted.iter().filter(|name| !seen.contains_key(*name));
-        others.extend(unknown.map(|name| (name.clone(), format!("it is no {}", self.release.ticket.board()))));
-        for (name, (seen, can_update)) in seen {
-            if !wanted.is_empty() && !wanted.contains(&name) {
+                sleep(FOLLOW_INTERVAL).await;
                 continue;
             }
-            match need(&seen, can_update, self.release.ticket.release(), wanted.contains(&name)) {
-                Ok(true) => drop(boards.insert(name)),
-                Ok(false) => {}
-                Err(why) => drop(others.insert(name, why.to_owned())),
+        };
+        if std::mem::take(&mut is_failing) {
+            context.say("The servers answer again");
+        }
+        fleet::check_rights(&snapshot)?;
+        if only.is_none() {
+            followed.retain(|kind, _| wanted.contains_key(kind));
+        }
+        for (kind, wanted) in wanted.iter().filter(|(kind, _)| only.as_ref().is_none_or(|only| only == *kind)) {
+            let bytes = wanted.manifest();
+            let manifest = bytes.as_ref().and_then(|bytes| Manifest::read(bytes));
+            let manifest =
+                manifest.ok_or_else(|| format!("The key {}{kind} is damaged: delete it", Wanted::prefix()))?;
+            let is_next = |own: u32| if only.is_some() { wanted.release > own } else { wanted.release != own };
+            if followed.get(kind).is_none_or(|(update, _)| is_next(update.manifest().release())) {
+                let mut update = Update::new(manifest, selection, plan);
+                update.plan.ignored.extend(wanted.ignored.iter().cloned());
+                context.say(&format!("Waiting for boards of the kind {kind} that lack {}", update.plan.goal));
+                let rollout = Rollout::new(update.plan.clone());
+                followed.insert(kind.clone(), (update, rollout));
             }
         }
-        Ok((boards, others))
-    }
-
-    async fn roll_out(&self, context: &mut Context<'_>, mut rollout: Rollout) -> Result<Rollout, Failure> {
-        let start = Instant::now();
-        let (mut answered, mut attempts) = (start, BTreeMap::new());
-        // What is still to be written.
-        let mut actions = VecDeque::new();
-        while !rollout.is_over() || !actions.is_empty() {
-            let step = async {
-                if !self.is_locked().await? {
-                    return Ok(false);
-                }
-                let seen = self.look().await?.into_iter().map(|(name, (seen, _))| (name, seen)).collect();
-                if actions.is_empty() {
-                    actions.extend(rollout.step(start.elapsed(), &seen));
-                    actions.iter().for_each(|action| number(action, &mut attempts));
-                }
-                while let Some(action) = actions.front() {
-                    self.carry_out(context, action, &seen, &mut attempts).await?;
-                    actions.pop_front();
-                }
-                Ok::<_, ClientError>(true)
-            };
-            match step.await {
-                Ok(true) => answered = Instant::now(),
-                Ok(false) => {
-                    return Err(format!("Lost the lock {LOCK}: boards on trial return by themselves").into());
-                }
-                Err(error)
-                    if answered.elapsed() > PATIENCE
-                        || matches!(error, ClientError::Status { status: 400..500, .. }) =>
-                {
-                    return Err(format!("Error updating boards: {error}. Boards on trial return by themselves").into());
-                }
-                // The servers may be electing a leader.
-                Err(_) => {}
-            }
-            tokio::time::sleep(LOOK).await;
+        if followed.is_empty() {
+            return Err(format!(
+                "No release is wanted: run `device update FILE` for all boards of a kind first. The token must be able to read {}",
+                Wanted::prefix()
+            )
+            .into());
         }
-        Ok(rollout)
-    }
-
-    async fn carry_out(
-        &self,
-        context: &mut Context<'_>,
-        action: &Action,
-        seen: &BTreeMap<String, Seen>,
-        attempts: &mut BTreeMap<String, u32>,
-    ) -> Result<(), ClientError> {
-        let ticket = self.release.ticket;
-        let release = ticket.release();
-        match action {
-            Action::Try(name) => {
-                let key = Self::order_key(name);
-                // An earlier command may have begun, and the board only listens to that order now.
-                if seen.get(name).is_some_and(|seen| seen.release == release) {
-                    let pairs: Vec<Pair> = self.get(&key, &[]).await?;
-                    let value =
-                        pairs.into_iter().find_map(|pair| STANDARD.decode(pair.value?).ok()).unwrap_or_default();
-                    if let Some(order) = Order::read(&value).filter(|order| order.ticket == ticket) {
-                        attempts.insert(name.clone(), order.attempt);
-                        return Ok(());
-                    }
+        for (update, rollout) in followed.values_mut() {
+            if rollout.has_work(&update.boards(&snapshot)) && cluster.lock(context, update.title()).await?.is_none() {
+                // The command that had the lock may have brought another release.
+                if releases::wanted(cluster).await.is_ok_and(|now| now == wanted) {
+                    let summary = update.round(context, cluster, rollout).await?;
+                    report_round(context, &summary, rollout)?;
                 }
-                let attempt = attempts.get(name).copied().unwrap_or_default();
-                self.remote.put(&key, &[], Order { keep: false, attempt, ticket }.encode().to_vec()).await?;
-                context.say(&format!("{name}: trying release {release}"));
+                cluster.unlock().await;
             }
-            Action::Keep(name) => {
-                let attempt = attempts.get(name).copied().unwrap_or_default();
-                self.remote
-                    .put(&Self::order_key(name), &[], Order { keep: true, attempt, ticket }.encode().to_vec())
-                    .await?;
-                context.say(&format!("{name}: is well and keeps it"));
-            }
-            Action::Forget(name) => drop(self.remote.delete(&Self::order_key(name), &[]).await?),
         }
-        Ok(())
-    }
-
-    /// Deletes the pieces of all older releases for this kind of board.
-    async fn forget_older(&self) -> Result<(), ClientError> {
-        let all = format!("lictor/firmware/{}/", self.release.ticket.board());
-        let folders: Vec<String> = self.get(&format!("/v1/kv/{all}"), &[("keys", ""), ("separator", "/")]).await?;
-        let numbers = folders.iter().filter_map(|folder| folder.strip_prefix(&all)?.strip_suffix('/')?.parse().ok());
-        for number in numbers.filter(|number| *number < self.release.ticket.release()) {
-            self.remote.delete(&format!("/v1/kv/{}", self.folder(number)), &[("recurse", "")]).await?;
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Whoever has stolen the everyday key can give boards the highest number.
-    #[test]
-    fn a_board_that_is_named_is_offered_a_lower_number() {
-        let seen = Seen { release: u32::MAX, is_member: true, ..Seen::default() };
-        assert!(need(&seen, true, 18, false).unwrap_err().starts_with("it has a newer release"));
-        assert_eq!((need(&seen, true, 18, true), need(&seen, true, u32::MAX, true)), (Ok(true), Ok(false)));
-    }
-
-    #[test]
-    fn a_share_of_the_boards_is_at_least_one() {
-        assert_eq!([1, 10, 11, 250].map(|boards| most_at_once("10%", boards)), [Ok(1), Ok(1), Ok(2), Ok(25)]);
-        assert_eq!((most_at_once("7", 3), most_at_once("x%", 3).is_err()), (Ok(7), true));
+        sleep(FOLLOW_INTERVAL).await;
     }
 }
