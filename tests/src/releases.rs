@@ -8,7 +8,54 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use tempfile::TempDir;
 
-use crate::{Result, subject::Program, wait};
+use crate::{Result, firmware, pico, subject::Program, wait};
+
+/// What `boards/w5500-evb-pico/src/faults.rs` looks at: this text, and then a byte for the fault.
+const FAULT: &[u8] = b"lictor's fault:";
+
+/// What is wrong with a release of the [`faulty_firmware`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Fault {
+    /// Nothing.
+    None = b'0',
+    /// It hangs at its start.
+    Hangs = b'h',
+    /// It panics at its start.
+    Panics = b'p',
+    /// The same, but not on trial.
+    PanicsAfterTrial = b'l',
+    /// It belongs to another datacenter.
+    NeverJoins = b'd',
+    /// It has a new check, which is critical.
+    FailsCheck = b'c',
+}
+
+/// Firmware of the W5500-EVB-Pico into which a [`Fault`] can be written.
+///
+/// # Panics
+/// When it cannot be built.
+pub fn faulty_firmware() -> &'static Path {
+    firmware::built(pico::NAME, &["--faulty"])
+}
+
+/// Writes that firmware for both slots into `folder`, with a fault.
+///
+/// # Errors
+/// The system's error.
+pub fn write_firmware(fault: Fault, folder: &Path) -> Result<()> {
+    std::fs::create_dir_all(folder)?;
+    for (from, to) in [("elf", "default.elf"), ("second.elf", "default.second.elf")] {
+        let mut program = std::fs::read(faulty_firmware().with_extension(from))?;
+        let mut places = program.windows(FAULT.len()).enumerate().filter(|(_, bytes)| *bytes == FAULT);
+        let (Some((at, _)), None) = (places.next(), places.next()) else {
+            return Err(format!("{} has no place for a fault, or several", faulty_firmware().display()).into());
+        };
+        program[at + FAULT.len()] = fault as u8;
+        std::fs::write(folder.join(to), program)?;
+    }
+    Ok(())
+}
 
 /// Somebody with a new private key, and a folder for it and for releases.
 pub struct Owner {
@@ -38,6 +85,16 @@ impl Owner {
     /// The path of a file in the owner's folder.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    /// Signs the [`faulty_firmware`] with a fault, and returns the path of the release.
+    ///
+    /// # Errors
+    /// When the program fails.
+    pub fn sign_with(&self, fault: Fault, number: u32) -> Result<PathBuf> {
+        let folder = self.path(&number.to_string());
+        write_firmware(fault, &folder)?;
+        self.sign(pico::NAME, number, &folder)
     }
 
     /// Signs the firmware in `folder` with `lictor device sign`, and returns the path of the release.

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, Command, Output, Stdio},
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -14,12 +14,11 @@ use agent_tests::{
     Result,
     cluster::{Agent, Role, Status},
     ether::Switch,
-    firmware,
     gateway::Gateway,
     http::text,
     pico::{self, Pico},
     ports,
-    releases::Owner,
+    releases::{Fault, Owner, faulty_firmware},
     scenario::{KEY, KEY_BYTES},
     subject::Program,
     wait,
@@ -32,8 +31,6 @@ const NUMBERS: [u8; 3] = [5, 6, 7];
 const PATIENCE: Duration = Duration::from_secs(900);
 /// How long a board waits for its confirmation, and a bit.
 const TRIAL: Duration = Duration::from_secs(11 * 60);
-/// What `boards/w5500-evb-pico/src/faults.rs` looks at: this text, and then a byte for the fault.
-const FAULT: &[u8] = b"lictor's fault:";
 
 fn name(number: u8) -> String {
     format!("pico-{number}")
@@ -68,28 +65,12 @@ impl Fleet {
             let mut settings = Settings { node_name: &name, ..Settings::default() };
             settings.seeds.extend(seeds.iter().map(String::as_str));
             settings.keys.push(&KEY_BYTES).map_err(|_| "one of four")?;
-            Pico::start_built(built(), number, switch.plug()?.1, &settings, &more)
+            Pico::start_built(faulty_firmware(), number, switch.plug()?.1, &settings, &more)
         };
         let boards = NUMBERS.into_iter().map(board).collect::<Result<_>>()?;
         let fleet = Fleet { servers, boards, owner, _gateway: gateway, _switch: switch };
         fleet.is_well()?;
         Ok(fleet)
-    }
-
-    /// Signs the firmware with a fault, or with none if it is `0`. Returns the path of the release.
-    fn sign(&self, number: u32, fault: char) -> Result<PathBuf> {
-        let folder = self.owner.path(&number.to_string());
-        std::fs::create_dir(&folder)?;
-        for (from, to) in [("elf", "default.elf"), ("second.elf", "default.second.elf")] {
-            let mut program = std::fs::read(built().with_extension(from))?;
-            let mut places = program.windows(FAULT.len()).enumerate().filter(|(_, bytes)| *bytes == FAULT);
-            let (Some((at, _)), None) = (places.next(), places.next()) else {
-                return Err(format!("{} has no place for a fault, or several", built().display()).into());
-            };
-            program[at + FAULT.len()] = fault as u8;
-            std::fs::write(folder.join(to), program)?;
-        }
-        self.owner.sign(pico::NAME, number, &folder)
     }
 
     /// Starts `lictor device update` at one of the servers.
@@ -127,11 +108,6 @@ impl Fleet {
     }
 }
 
-/// The firmware, which also runs before the first update.
-fn built() -> &'static Path {
-    firmware::built(pico::NAME, &["--faulty"])
-}
-
 fn ended(update: Child) -> Result<Output> {
     let output = update.wait_with_output()?;
     println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -146,19 +122,20 @@ fn succeeds(fleet: &Fleet, update: Child, release: u32) -> Result<()> {
 }
 
 /// The first board tries a release that is bad, and all boards stay at `old`.
-fn fails(fleet: &mut Fleet, fault: char, old: u32, release: u32) -> Result<()> {
-    println!("release {release} has the fault {fault}");
+fn fails(fleet: &mut Fleet, fault: Fault, old: u32, release: u32) -> Result<()> {
+    println!("release {release} has the fault {fault:?}");
     fleet.is_well()?;
-    let file = fleet.sign(release, fault)?;
+    let file = fleet.owner.sign_with(fault, release)?;
     let update = fleet.update(0, &file)?;
+    if fault == Fault::NeverJoins {
+        // It waits for a confirmation that it cannot read.
+        wait::until("the trial", PATIENCE, || fleet.servers[0].sees(&name(NUMBERS[0]), Status::Failed))?;
+        fleet.boards[0].skip(TRIAL)?;
+    }
     let output = ended(update)?;
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     let has_all = NUMBERS.iter().all(|number| errors.lines().any(|line| line.starts_with(&name(*number))));
     wait::check(output.status.code() == Some(1) && has_all, || format!("{output:?}"))?;
-    // It waits for a confirmation if it runs at all.
-    if fleet.tells(NUMBERS[0])?.1 != format!("{release} returned") {
-        fleet.boards[0].skip(TRIAL)?;
-    }
     fleet.runs(NUMBERS[0], old, &format!("{release} returned"))?;
     NUMBERS[1..].iter().try_for_each(|number| fleet.runs(*number, old, ""))
 }
@@ -166,15 +143,16 @@ fn fails(fleet: &mut Fleet, fault: char, old: u32, release: u32) -> Result<()> {
 /// Bad releases return, whatever is wrong with them.
 fn lose_bad_releases() -> Result<()> {
     let mut fleet = Fleet::start()?;
-    let good = fleet.sign(1, '0')?;
+    let good = fleet.owner.sign_with(Fault::None, 1)?;
     succeeds(&fleet, fleet.update(0, &good)?, 1)?;
-    (2..).zip(['h', 'p', 'd', 'c']).try_for_each(|(release, fault)| fails(&mut fleet, fault, 1, release))
+    let faults = [Fault::Hangs, Fault::Panics, Fault::NeverJoins, Fault::FailsCheck];
+    (2..).zip(faults).try_for_each(|(release, fault)| fails(&mut fleet, fault, 1, release))
 }
 
 /// The command is killed while a board is on trial, and started again. Later, the leader fails at such a moment.
 fn survive_failures() -> Result<()> {
     let mut fleet = Fleet::start()?;
-    let good = fleet.sign(1, '0')?;
+    let good = fleet.owner.sign_with(Fault::None, 1)?;
     let mut update = fleet.update(0, &good)?;
     fleet.runs(NUMBERS[0], 1, "1 trial")?;
     update.kill()?;
@@ -182,7 +160,7 @@ fn survive_failures() -> Result<()> {
     succeeds(&fleet, fleet.update(0, &good)?, 1)?;
 
     fleet.is_well()?;
-    let good = fleet.sign(2, '0')?;
+    let good = fleet.owner.sign_with(Fault::None, 2)?;
     let leader = fleet.servers[0].http.get("/v1/status/leader")?;
     let is_leader = |server: &Agent| leader.as_str().is_some_and(|leader| leader.starts_with(&address(server)));
     let leader = fleet.servers.iter().position(is_leader).ok_or("there is a leader")?;

@@ -327,7 +327,7 @@ fn is_updated() -> Result<()> {
     board.skip(Duration::from_secs(11 * 60))?;
     tells("17", "18 returned")?;
 
-    // The command does all that, and then deletes what nobody needs. It only begins with healthy boards.
+    // The command does all that, and then deletes what nobody needs.
     site.is_well(NUMBER)?;
     let next = Release::sign(19, &key)?;
     let mut update = Command::new(Program::Lictor.program()?);

@@ -28,6 +28,7 @@ Usage: cargo xtask <task>
   test [AREA…] [--long]
                    run everything that CI does, or only some areas: lints, core, servers, cli, boards, peers, simulations
                    --long: run every check at full length
+  demo --ota       start a server and an emulated Pico, which keeps a good release and rolls back a bad one; needs Node.js
   demo [--once]    start three servers and an emulated board that joins them; runs until Ctrl-C, with --once only until
                    the board's service is found
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
@@ -39,6 +40,8 @@ Usage: cargo xtask <task>
                    simulate clusters with N seeds (default 20), starting with SEED (default 1)
   sim --scenario NAME [--short]
                    one bad network or one large cluster; `sim --help` lists them
+  sim --rollouts [--seeds N] [--seed SEED]
+                   simulate OTA updates of 200 boards, with bad releases, power cuts and killed commands; 1,000 seeds
   sim --raft [--seeds N] [--seed SEED]
                    simulate servers: raft, log, store and clients, with faults of disks, networks and clocks; N seeds
                    (default 1000) from SEED (default 1); --seed alone replays one

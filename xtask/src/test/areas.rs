@@ -103,6 +103,10 @@ pub const PROGRAMS: &[Program] = &[
     // Building its firmware takes longer than the test itself.
     Program { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
     Program { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
+    // They build firmware, also that of an earlier release, and update it in the emulator.
+    Program { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
+    Program { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
+    program("rollouts", Boards, 50),
     program("qemu_boot", Boards, 30),
     program("qemu_cluster", Boards, 60),
     program("qemu_crowd", Boards, 60),

@@ -1,6 +1,8 @@
 //! Demonstrates the main use: three servers with TLS and ACLs, an emulated board that joins them, and the board's
 //! service, which is found by name. Run it as `cargo xtask demo`.
 
+mod ota;
+
 use std::{
     io::{IsTerminal, Read},
     net::SocketAddr,
@@ -30,8 +32,8 @@ const OVEN: i32 = 999;
 fn main() -> ExitCode {
     agent_tests::process::keep_quiet();
     agent_tests::board_log::ignore();
-    let once = std::env::args().skip(1).any(|arg| arg == "--once");
-    match run(once) {
+    let [once, is_ota] = ["--once", "--ota"].map(|flag| std::env::args().skip(1).any(|arg| arg == flag));
+    match if is_ota { ota::run(once) } else { run(once) } {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
@@ -91,29 +93,35 @@ fn run(once: bool) -> Result<()> {
         println!("  curl http://{}{health}?pretty", server.http.address());
         println!("The web UI is at http://{}/ui/. Log in with the token in this file:", server.http.address());
         println!("  {}", cluster.path("cluster/management-token").display());
-        let mut rest = Vec::new();
-        if std::io::stdin().is_terminal() {
-            // Ctrl-C ends the process, and with it everything that it started.
-            std::io::stdin().read_to_end(&mut rest)?;
-        } else {
-            loop {
-                std::thread::park();
-            }
-        }
+        stay()?;
     }
     Ok(())
+}
+
+/// Waits for Ctrl-C, which ends the process, and with it everything that it started.
+fn stay() -> Result<()> {
+    while !std::io::stdin().is_terminal() {
+        std::thread::park();
+    }
+    Ok(std::io::stdin().read_to_end(&mut Vec::new()).map(drop)?)
 }
 
 fn say(what: &str) {
     println!("\n==> {what}");
 }
 
-/// Runs a command and shows its output.
-fn show(command: &mut Command) -> Result<()> {
+/// Shows a command, and returns the name of its program.
+fn announce(command: &Command) -> String {
     let words: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let program =
         std::path::Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     println!("\n$ {program} {}", words.join(" "));
+    program
+}
+
+/// Runs a command and shows its output.
+fn show(command: &mut Command) -> Result<()> {
+    let program = announce(command);
     let output = command.output()?;
     print!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if output.status.success() { Ok(()) } else { Err(format!("{program} ended with {}", output.status).into()) }
