@@ -50,6 +50,8 @@ pub mod discover;
 mod driver;
 #[cfg(feature = "net")]
 mod event_queue;
+#[cfg(feature = "net")]
+mod find;
 #[cfg(all(test, any(feature = "persist", feature = "update")))]
 mod flash_model;
 mod flash_page;
@@ -107,6 +109,8 @@ struct Readme;
 
 /// The core, for firmware that needs exactly the version that the driver uses.
 pub use agent_core as core;
+#[cfg(feature = "net")]
+pub use agent_core::agent::{Endpoint, FindError};
 #[cfg(feature = "net")]
 pub use clock::now;
 #[cfg(feature = "net")]

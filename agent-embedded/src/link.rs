@@ -7,11 +7,11 @@ use core::task::Poll;
 #[cfg(feature = "channel")]
 use agent_core::agent::ChannelMode;
 use agent_core::{
-    agent::{Agent, Command, CommandError, StreamId, StreamInput, Ticket},
+    agent::{Agent, Command, CommandError, Finder, StreamId, StreamInput, Ticket},
     checks::Health,
     time::{Duration, Instant},
 };
-use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
+use embassy_sync::{blocking_mutex::raw::NoopRawMutex, mutex::Mutex, signal::Signal};
 use heapless::Vec;
 
 use crate::{clock::now, names::Names, place::Guards, provision::Ports};
@@ -56,6 +56,8 @@ pub struct Link<'m> {
     #[cfg(feature = "tls")]
     pub(crate) secure: Cell<Option<&'m crate::Secure>>,
     pub(crate) counters: Cell<Counters>,
+    /// One search at a time, because the agent may have memory for only one look-up.
+    pub(crate) finder: Mutex<NoopRawMutex, Finder>,
 }
 
 /// Counters of the driver. The agent's own counters are in its `stats`.
@@ -125,6 +127,7 @@ impl<'m> Link<'m> {
             jobs: RefCell::new(Vec::new()),
             names: Names::new(),
             counters: Cell::default(),
+            finder: Mutex::new(Finder::new()),
             #[cfg(feature = "persist")]
             state_changed: Signal::new(),
             #[cfg(feature = "usage")]

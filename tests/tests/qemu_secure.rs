@@ -229,3 +229,39 @@ fn keeps_dead_boards() -> Result<()> {
 fn boards_that_are_off_during_a_restart_are_missing_until_they_are_removed() {
     keeps_dead_boards().unwrap();
 }
+
+/// The firmware of the 64 KB board finds a service, another instance after a failure, and the last one without a server.
+fn find_broker() -> Result<()> {
+    let mut site = Site::new(SecureCluster::start(1)?)?;
+    let board = site.start(&LM3S6965EVB, 1, &site.cluster.provision("oven", &[])?)?;
+    site.shows_check("oven", "passing")?;
+    let finds = |wanted: &str| {
+        wait::until(wanted, RETRY_TIMEOUT, || {
+            let lines = board.lines();
+            board.say("find");
+            let line = board.wait_for_new(lines, "mqtt is ", SETTLE_TIMEOUT);
+            wait::check(line.contains(wanted), || line.clone())
+        })
+    };
+    finds("not found: the service has no healthy instance")?;
+    for (first, second, wanted) in
+        [("passing", "critical", "at 10.1.1.1:1883"), ("critical", "passing", "at 10.1.1.2:1883")]
+    {
+        for (number, status) in [(1, first), (2, second)] {
+            let node = json!({"Node": format!("broker-{number}"), "Address": format!("10.1.1.{number}"),
+                "Service": {"Service": "mqtt", "Port": 1883}, "Check": {"Name": "up", "ServiceID": "mqtt", "Status": status}});
+            site.cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
+        }
+        finds(&format!("{wanted}, stale: false"))?;
+    }
+    // The board has memory for one look-up, which this query takes.
+    dns::ask((site.gateway.address_of(1), 8600).into(), "consul.service.consul", RecordType::A)?;
+    site.cluster.servers[0].process.kill()?;
+    finds("at 10.1.1.2:1883, stale: true")?;
+    board.note_stack()
+}
+
+#[test]
+fn firmware_finds_a_service_also_without_a_server() {
+    find_broker().unwrap();
+}

@@ -11,6 +11,7 @@
 //! an error, and what was stored for this name is deleted.
 
 mod directory;
+mod finder;
 
 use core::{cell::Cell, ops::ControlFlow};
 
@@ -24,6 +25,8 @@ use crate::{
     time::{Duration, Instant},
     wire::rpc::{Instance as Record, Item, Method, mix_texts, request},
 };
+
+pub use finder::{Endpoint, FindError, Finder};
 
 use directory::{AgentDirectory, is_in, own_instances};
 

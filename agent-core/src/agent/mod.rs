@@ -42,7 +42,7 @@ pub use crate::api::{
 pub use crate::rpc::ChannelMode;
 #[cfg(feature = "channel")]
 pub use channel::ChannelSlot;
-pub use dns::{LookUpSlot, QuerySlot};
+pub use dns::{Endpoint, FindError, Finder, LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};
 #[doc(hidden)]
 pub use memory::{at_least, given};

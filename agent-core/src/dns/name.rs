@@ -77,6 +77,16 @@ impl Lookup {
     pub(super) const SERVERS: Self =
         Lookup { text: [0; MAX_TEXT], kind: Kind::Servers, name: NONE, tag: NONE, datacenter: NONE, address: None };
 
+    /// The instances of a service in this datacenter. `None`: no DNS label is like its name.
+    pub(crate) fn of_service(name: &str) -> Option<Self> {
+        let is_label =
+            (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'.');
+        let mut lookup =
+            Lookup { kind: Kind::Service, name: Span { start: 0, end: name.len() as u8 }, ..Self::SERVERS };
+        lookup.text.iter_mut().zip(name.bytes()).for_each(|(place, byte)| *place = byte.to_ascii_lowercase());
+        is_label.then_some(lookup)
+    }
+
     /// What is looked up.
     pub fn kind(&self) -> Kind {
         self.kind

@@ -1,7 +1,7 @@
 //! Commands for a board, from its buttons or as words on its serial line.
 
 use agent_core::{agent::Command, config::Traffic, wire::serf::Filters};
-use agent_embedded::{Handle, Usage};
+use agent_embedded::{Endpoint, Handle, Usage};
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
 
 use crate::{log, watchdog};
@@ -17,6 +17,8 @@ pub enum BoardCommand {
     Ask,
     /// `who`: log the members that the agent knows.
     Who,
+    /// `find`: log an instance of the service `mqtt`.
+    Find,
     /// `leave`: leave the cluster.
     Leave,
 }
@@ -32,6 +34,7 @@ pub(crate) fn take(line: &str) -> bool {
         "event" => BoardCommand::Event,
         "ask" => BoardCommand::Ask,
         "who" => BoardCommand::Who,
+        "find" => BoardCommand::Find,
         "leave" => BoardCommand::Leave,
         "hang" => return hang(),
         "panic" => panic!("as the serial port asked"),
@@ -72,6 +75,25 @@ pub(crate) async fn obey(lictor: Handle) {
                 let Usage { traffic: Traffic { sent, received }, wakes } = lictor.usage();
                 log!(info, "so far {=u32} bytes sent, {=u32} received, {=u32} wake-ups", sent, received, wakes);
                 log!(info, "{=u32} datagrams were lost because too many came at once", lictor.lost());
+                continue;
+            }
+            BoardCommand::Find => {
+                match lictor.find("mqtt").await {
+                    Ok(Endpoint { address, is_stale, .. }) => {
+                        let ([a, b, c, d], port) = (address.ip().octets(), address.port());
+                        log!(
+                            info,
+                            "mqtt is at {=u8}.{=u8}.{=u8}.{=u8}:{=u16}, stale: {=bool}",
+                            a,
+                            b,
+                            c,
+                            d,
+                            port,
+                            is_stale
+                        );
+                    }
+                    Err(why) => log!(warn, "mqtt is not found: {=str}", why.as_str()),
+                }
                 continue;
             }
             BoardCommand::Leave => {

@@ -267,3 +267,54 @@ fn while_a_server_is_silent_queries_about_the_board_itself_are_answered() {
     world.run(secs(6));
     assert_eq!(world.answers.pop().unwrap().1[3] & 15, 2);
 }
+
+/// Finds a service as a driver does. Returns the last byte of its address, and whether that is stale.
+fn find(world: &mut World, finder: &mut Finder, service: &str) -> Result<(u8, bool), FindError> {
+    let since = world.now;
+    loop {
+        if let core::task::Poll::Ready(found) = finder.poll(&mut world.agent, world.now, service, since) {
+            return found.map(|found| (found.address.ip().octets()[3], found.is_stale));
+        }
+        assert!(world.now.saturating_since(since) <= secs(5));
+        world.run(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn the_application_finds_healthy_instances_in_turn() {
+    let (mut world, mut finder) = (World::new(true), Finder::new());
+    assert_eq!(find(&mut world, &mut finder, "mqtt"), Err(FindError::NoServer));
+    assert_eq!(["", "a.b", "a b"].map(|name| find(&mut world, &mut finder, name)), [Err(FindError::InvalidName); 3]);
+    world.meet_server();
+    let mut serve = |world: &mut World, name: &str, instances: &[(&str, &str)]| {
+        let instance = |(address, status): &(&str, &str)| {
+            json!({"Node": {"Node": "x", "Address": "10.0.0.4"}, "Service": {"Address": address, "Port": 1883},
+                "Checks": [{"Status": status}]})
+        };
+        world
+            .server
+            .canned
+            .insert("ExecuteRemote", json!({"Nodes": instances.iter().map(instance).collect::<Vec<_>>()}));
+        world.run(secs(5));
+        find(world, &mut finder, name)
+    };
+    let both = [("10.0.0.6", "passing"), ("", "warning"), ("10.0.0.7", "critical")];
+    assert_eq!([(); 3].map(|()| serve(&mut world, "MQTT", &both)), [Ok((6, false)), Ok((4, false)), Ok((6, false))]);
+    assert_eq!(serve(&mut world, "db", &[("db.example.com", "passing")]), Err(FindError::NoAddress));
+    assert_eq!(serve(&mut world, "ntp", &both[..1]), Ok((6, false)));
+    assert_eq!(serve(&mut world, "ntp", &both[2..]), Err(FindError::NotFound));
+
+    // The agent has forgotten the first service, and the server stops answering.
+    world.run(secs(5));
+    world.open.clear();
+    world.server_up = false;
+    assert_eq!([(); 2].map(|()| find(&mut world, &mut finder, "mqtt")), [Ok((4, true)), Ok((6, true))]);
+    assert_eq!(find(&mut world, &mut finder, "ntp"), Err(FindError::NoServer));
+    world.server_up = true;
+    world.run(secs(90));
+    world.server.errors.insert("ExecuteRemote", "ACL not found".into());
+    assert_eq!(find(&mut world, &mut finder, "mqtt"), Err(FindError::Refused));
+    world.lose("s1");
+    world.run(secs(60));
+    assert_eq!(find(&mut world, &mut finder, "mqtt"), Err(FindError::NoServer), "a refused token keeps no answer");
+}
