@@ -4,6 +4,8 @@ use agent_embedded::update::{Layout, Record};
 
 use crate::reg;
 
+#[path = "../../nucleo-h743zi/src/startup.rs"]
+mod startup;
 #[path = "../../nucleo-h743zi/src/token.rs"]
 mod token;
 #[path = "../../nucleo-h743zi/src/word.rs"]

@@ -43,6 +43,7 @@ use static_cell::{ConstStaticCell, StaticCell};
 
 mod flash;
 mod own;
+mod startup;
 mod token;
 mod updates;
 mod word;

@@ -50,6 +50,13 @@ async fn main(spawner: Spawner) {
     static RESOURCES: StaticCell<StackResources<{ SOCKETS + 2 }>> = StaticCell::new();
     static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
 
+    // SAFETY: these are registers of the STM32H743. Before its revision V, reads from the AXI SRAM may be wrong unless only one is
+    // issued at a time (erratum 2.2.9). Remove these lines for other chips.
+    unsafe {
+        if (0x5C00_1000 as *const u32).read_volatile() < 0x2000_0000 {
+            (0x5100_8108 as *mut u32).write_volatile(1);
+        }
+    }
     // The random number generator needs one of these clocks, and the Ethernet pins the other.
     let mut config = embassy_stm32::Config::default();
     (config.rcc.hsi48, config.rcc.csi) = (Some(Default::default()), true);
