@@ -41,5 +41,6 @@ pub fn start_watchdog() {
     // One tick for each 12 cycles of the reference clock.
     TICK.write(1 << 9 | 12);
     LOAD.write(0xff_ffff);
-    CTRL.write(1 << 30);
+    // The other bits pause it while a debugger has stopped the chip.
+    CTRL.write(1 << 30 | 0b111 << 24);
 }
