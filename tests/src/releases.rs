@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::{Result, firmware, pico, subject::Program, wait};
 
-/// What `boards/w5500-evb-pico/src/faults.rs` looks at: this text, and then a byte for the fault.
+/// What `boards/shared/src/faults.rs` looks at: this text, and then a byte for the fault.
 const FAULT: &[u8] = b"lictor's fault:";
 
 /// What is wrong with a release of the [`faulty_firmware`].

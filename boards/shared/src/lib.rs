@@ -14,6 +14,8 @@ pub mod entropy;
 #[cfg(feature = "bare")]
 pub mod eth;
 pub mod events;
+#[cfg(feature = "faulty")]
+mod faults;
 #[cfg(feature = "bare")]
 pub mod idle;
 #[cfg(all(feature = "bare", target_arch = "arm"))]

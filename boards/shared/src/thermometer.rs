@@ -37,8 +37,7 @@ pub const SERVICE: &str = "thermo";
 /// The board's service. Its checks say how warm it is, and whether the firmware's own loop runs.
 const THERMOMETER: ServiceDef<'static> =
     ServiceDef { tags: &["celsius"], checks: &[TEMPERATURE, LOOP], ..ServiceDef::new(SERVICE, 8301) };
-const TEMPERATURE: CheckDef<'static> =
-    CheckDef { notes: "passes below 30 °C, critical from 40 °C", ..CheckDef::host("temperature", 0, SENSOR) };
+const TEMPERATURE: CheckDef<'static> = CheckDef { notes: LIMITS_TEXT, ..CheckDef::host("temperature", 0, SENSOR) };
 /// Critical if the firmware's own loop has not reported for a while. Its output describes the state of the board.
 const LOOP: CheckDef<'static> =
     CheckDef { notes: "its main loop reports every 10 s", ..CheckDef::ttl(report::CHECK, Duration::from_secs(30)) };
@@ -52,8 +51,16 @@ const SOON: embassy_time::Duration = embassy_time::Duration::from_secs(1);
 const PATIENCE: u64 = 15 * 60;
 /// The same if the last restart had the same reason, or another one that has nothing to do with the power.
 const LONG_PATIENCE: u64 = 60 * 60;
+/// Whether the sensor is in a chip that heats itself. An ESP32 whose radio never sleeps reaches 70 °C in a room.
+const IS_HOT: bool = cfg!(feature = "hot");
 /// In tenths of a degree.
-const LIMITS: Limits = Limits { passing: (i32::MIN, 299), warning: (i32::MIN, 399), hysteresis: 5 };
+const LIMITS: Limits = Limits {
+    passing: (i32::MIN, if IS_HOT { 849 } else { 299 }),
+    warning: (i32::MIN, if IS_HOT { 999 } else { 399 }),
+    hysteresis: 5,
+};
+const LIMITS_TEXT: &str =
+    if IS_HOT { "passes below 85 °C, critical from 100 °C" } else { "passes below 30 °C, critical from 40 °C" };
 /// The key in the key-value store that the board watches.
 const KEY: &str = "thermo/message";
 
@@ -261,6 +268,8 @@ fn celsius(tenths: i32) -> rpc::Text<24> {
 async fn work(lictor: Handle, stack: Stack, why: metered::Why, low_bandwidth: bool) {
     let mut pulse = if cfg!(feature = "radio") { Pulse::of_radio() } else { Pulse::default() };
     while lictor.healthy() {
+        #[cfg(feature = "faulty")]
+        crate::faults::obey();
         if pulse.beats(lictor, stack.is_link_up()) {
             watchdog::feed();
         }

@@ -23,6 +23,12 @@ pub async fn run<M: Memory, C: Chip>(
     mut ota: Ota<C>,
     own: impl FnOnce(Handle),
 ) {
+    #[cfg(feature = "faulty")]
+    let start = {
+        static SPOILT: static_cell::StaticCell<agent_embedded::provision::Settings<'static>> =
+            static_cell::StaticCell::new();
+        Start { settings: SPOILT.init(crate::faults::spoil(start.settings.clone(), ota.is_on_trial())), ..start }
+    };
     let started = Signal::<NoopRawMutex, Handle>::new();
     let application = thermometer::run(spawner, stack, place, start, |lictor| {
         own(lictor);
@@ -45,6 +51,8 @@ impl Ears {
     }
 
     pub fn hear(self, event: &Event<'_>) {
+        #[cfg(feature = "faulty")]
+        crate::faults::hear(event);
         match event {
             Event::Watched { key, .. } if key.starts_with(KEYS) => self.0.hear(event),
             _ => events::log(event),

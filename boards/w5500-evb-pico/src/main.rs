@@ -19,7 +19,7 @@ use agent_embedded::{
     persist::StateStore,
     report::{self, BOARD, FIRMWARE, Report, Reset},
 };
-use agent_rp2040::{Flash, Rp2040, random};
+use agent_rp2040::{Flash, PolledPin, Rp2040, random};
 use static_cell::ConstStaticCell;
 // end
 // Updates
@@ -57,11 +57,10 @@ use static_cell::StaticCell;
 
 mod again;
 #[cfg(feature = "faulty")]
+#[path = "../../shared/src/faults.rs"]
 mod faults;
-mod pin;
 
 use again::Shared;
-use pin::Impatient;
 
 bind_interrupts!(struct Irqs {
     DMA_IRQ_0 => dma::InterruptHandler<DMA_CH0>, dma::InterruptHandler<DMA_CH1>;
@@ -71,7 +70,7 @@ bind_interrupts!(struct Irqs {
 });
 
 type Bus = ExclusiveDevice<Spi<'static, SPI0, Async>, Output<'static>, Delay>;
-type Chip = embassy_net_wiznet::Runner<'static, W5500, Shared<Bus>, Impatient, Output<'static>>;
+type Chip = embassy_net_wiznet::Runner<'static, W5500, Shared<Bus>, PolledPin, Output<'static>>;
 
 // Lictor: memory for the agent, and the board's service. Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -153,7 +152,7 @@ async fn main(spawner: Spawner) {
     config.frequency = 33_000_000;
     let bus = Spi::new(chip.SPI0, chip.PIN_18, chip.PIN_19, chip.PIN_16, chip.DMA_CH0, chip.DMA_CH1, Irqs, config);
     let chosen = Output::new(chip.PIN_17, Level::High);
-    let (interrupt, reset) = (Impatient(Input::new(chip.PIN_21, Pull::Up)), Output::new(chip.PIN_20, Level::High));
+    let (interrupt, reset) = (PolledPin(Input::new(chip.PIN_21, Pull::Up)), Output::new(chip.PIN_20, Level::High));
     let Ok(bus) = ExclusiveDevice::new(bus, chosen, Delay);
     // Lictor: the chip can be started anew while its driver runs.
     let bus = &*BUS.init(Mutex::new(bus));
@@ -204,6 +203,11 @@ async fn main(spawner: Spawner) {
     // end
     // Updates
     let inbox = ota.inbox();
+    #[cfg(feature = "faulty")]
+    let inbox = &|event: &agent_core::agent::Event<'_>| {
+        faults::hear(event);
+        agent_embedded::Listen::hear(inbox, event);
+    };
     spawner.spawn(updates(ota, lictor).expect("started once"));
     // end
     // Thermometer: the sensor in the chip.
@@ -242,6 +246,8 @@ async fn guard(
     let mut pulse = Pulse::default();
     while pulse.beats(lictor, stack.is_link_up()) {
         watchdog.feed(LONGEST);
+        #[cfg(feature = "faulty")]
+        faults::obey();
         SIGN.look(lictor, stack.is_config_up());
         let (uptime, mut output) = (agent_embedded::now().saturating_since(Instant::ZERO), Text::new());
         let report = Report { reset, uptime, writes: Some(lictor.counters().kept), rssi: None, hour: None };

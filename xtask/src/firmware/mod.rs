@@ -33,7 +33,7 @@ Usage: cargo xtask firmware <action>
                    `--weighed`: the same without log lines, as `cargo xtask size` measures it;
                    `--door`: with the example of boards/README.md;
                    `--sleeper`: the example of docs/sleeping-devices.md;
-                   `--faulty`: for w5500-evb-pico, firmware that the tests of updates can spoil;
+                   `--faulty`: for boards with OTA updates, firmware that tests can spoil;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
   packages         install what building and running need
@@ -52,7 +52,7 @@ pub const BUILT: &str = "LICTOR_XTASK";
 
 /// The default features with the example in `boards/lm3s6965evb/src/door.rs`.
 const DOOR: &str = "default,door";
-/// The default features with `boards/w5500-evb-pico/src/faults.rs`.
+/// The default features with `boards/shared/src/faults.rs`.
 const FAULTY: &str = "default,faulty";
 /// Stands for the program `boards/lm3s6965evb/examples/sleeper.rs` in place of a set of features.
 const SLEEPER: &str = "sleeper";

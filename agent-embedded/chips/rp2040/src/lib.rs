@@ -8,6 +8,8 @@
 //! It uses the watchdog's scratch registers 0 to 2. The flash must only be used by the first core.
 #![no_std]
 
+mod polled_pin;
+
 use core::ops::Range;
 
 use agent_embedded::{
@@ -22,6 +24,8 @@ use embassy_rp::{
     peripherals::{FLASH, WATCHDOG},
     watchdog::{ResetReason, Watchdog},
 };
+
+pub use polled_pin::PolledPin;
 
 /// The driver of the flash.
 pub type Flash = embassy_rp::flash::Flash<'static, FLASH, Blocking, { 2 << 20 }>;

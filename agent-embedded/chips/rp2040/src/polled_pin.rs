@@ -14,15 +14,16 @@ use embedded_hal_async::digital::Wait;
 /// The longest time that a frame waits in the W5500.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// The pin at the W5500's interrupt line.
-pub struct Impatient(pub Input<'static>);
+/// The pin at the interrupt line of a W5500. Its driver only reads one frame for each interrupt, so this pin also wakes it every
+/// 10 ms.
+pub struct PolledPin(pub Input<'static>);
 
-impl ErrorType for Impatient {
+impl ErrorType for PolledPin {
     type Error = Infallible;
 }
 
-impl Wait for Impatient {
-    /// Returns when the line is low, but also after [`LOOK`].
+impl Wait for PolledPin {
+    /// Returns when the line is low, but also after 10 ms.
     async fn wait_for_low(&mut self) -> Result<(), Infallible> {
         let _ = with_timeout(LOOK, self.0.wait_for_low()).await;
         Ok(())
