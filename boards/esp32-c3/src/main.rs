@@ -22,9 +22,8 @@ use esp_hal::{
     interrupt::software::SoftwareInterruptControl,
     ram,
     rng::{Trng, TrngSource},
-    rtc_cntl::{Rtc, Rwdt, RwdtStage},
+    rtc_cntl::{Rtc, Rwdt},
     system,
-    time::Duration,
     timer::timg::TimerGroup,
     tsens::{self, TemperatureSensor},
     uart::{self, Uart},
@@ -82,8 +81,7 @@ async fn main(spawner: Spawner) {
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, interrupts.software_interrupt0);
     // The start of the radio may hang, so the watchdog runs before.
     let mut watchdog = Rtc::new(chip.LPWR).rwdt;
-    watchdog.set_timeout(RwdtStage::Stage0, Duration::from_secs(watchdog::SECONDS.into()));
-    watchdog.enable();
+    agent_esp32::start_watchdog(&mut watchdog, watchdog::SECONDS.into());
     spawner.spawn(guard(watchdog).expect("started once"));
     spawner.spawn(led::show(chip.RMT, chip.GPIO8).expect("started once"));
 
@@ -95,6 +93,7 @@ async fn main(spawner: Spawner) {
     let [seed, secret] = [(); 2].map(|()| entropy::draw(|out| generator.read(out)));
     drop((generator, noise));
 
+    agent_esp32::reset_radio();
     let Ok((controller, interfaces)) = wifi::new(chip.WIFI, Default::default()) else {
         defmt::error!("no agent: the radio does not start; starting again");
         Timer::after_secs(PAUSE).await;
@@ -177,5 +176,6 @@ async fn guard(mut watchdog: Rwdt) -> ! {
 fn panic(info: &PanicInfo<'_>) -> ! {
     LAST_WORDS.keep(info);
     defmt::error!("{}", defmt::Display2Format(info));
-    esp_hal::system::software_reset()
+    agent_esp32::reset_radio();
+    system::software_reset()
 }

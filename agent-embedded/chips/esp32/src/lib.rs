@@ -3,7 +3,10 @@
 //! ```ignore
 //! let esp = Esp32::start(); // the first line of `main`
 //! let chip = esp_hal::init(Default::default());
+//! let mut watchdog = Rtc::new(chip.LPWR).rwdt;
+//! agent_esp32::start_watchdog(&mut watchdog, 30);
 //! let mut ota = Ota::start(esp, &PRODUCT, OTA.take());
+//! agent_esp32::reset_radio(); // before `esp_radio::wifi::new`
 //! ```
 //!
 //! The board must be flashed with Lictor's partition table. Get drivers for the flash from `Ota::flash`, and not from
@@ -17,7 +20,12 @@ use agent_embedded::{
     update::{Chip, Layout, OTADATA, Register, SettingsArea, SettingsPages, end_otadata_trial},
 };
 use esp_bootloader_esp_idf::partitions::{self, DataPartitionSubType, PARTITION_TABLE_MAX_LEN, PartitionType};
-use esp_hal::{peripherals::FLASH, rtc_cntl::SocResetReason, system};
+use esp_hal::{
+    peripherals::FLASH,
+    rtc_cntl::{Rwdt, RwdtStage, RwdtStageAction, SocResetReason},
+    system,
+    time::Duration,
+};
 
 /// The driver of the flash.
 pub type Flash = esp_storage::FlashStorage<'static>;
@@ -55,6 +63,37 @@ impl Esp32 {
         let mut chip = Esp32 { slot: None };
         chip.slot = end_trial(&mut chip.flash());
         chip
+    }
+}
+
+/// Starts the watchdog, which resets the chip unless it is fed within `seconds`.
+pub fn start_watchdog(rwdt: &mut Rwdt, seconds: u64) {
+    let timeout = Duration::from_secs(seconds);
+    rwdt.set_timeout(RwdtStage::Stage0, timeout);
+    // This sets the actions of all stages: the first one resets the system, and the others are off.
+    rwdt.enable();
+    // After a system reset by this watchdog, an ESP32-C6 or its USB port may be gone until the power is cycled ("Troubleshooting"
+    // in the documentation of esptool). So that reset is only the fallback for a core reset that has not helped.
+    if cfg!(feature = "esp32c6") {
+        rwdt.set_timeout(RwdtStage::Stage1, timeout);
+        rwdt.set_stage_action(RwdtStage::Stage0, RwdtStageAction::ResetCore);
+        rwdt.set_stage_action(RwdtStage::Stage1, RwdtStageAction::ResetSystem);
+    }
+}
+
+/// Resets the radio of an ESP32-C6, which keeps running through a software reset or a core reset. It does nothing on an ESP32-C3.
+///
+/// Call it before `esp_radio::wifi::new`, and before `software_reset` in a panic handler. A radio that is in use stops working.
+pub fn reset_radio() {
+    #[cfg(feature = "esp32c6")]
+    for is_held in [true, false] {
+        esp_hal::peripherals::MODEM_SYSCON::regs().modem_rst_conf().modify(|_, w| {
+            w.rst_fe().bit(is_held);
+            w.rst_wifibb().bit(is_held).rst_wifimac().bit(is_held);
+            w.rst_btbb().bit(is_held).rst_btbb_apb().bit(is_held);
+            w.rst_btmac().bit(is_held).rst_btmac_apb().bit(is_held);
+            w.rst_zbmac().bit(is_held)
+        });
     }
 }
 
@@ -113,6 +152,8 @@ impl Chip for Esp32 {
     }
 
     fn reset() -> ! {
+        // As in ESP-IDF. The radio's buffers may be in the RAM that the boot loader is about to use.
+        reset_radio();
         system::software_reset()
     }
 }
