@@ -39,8 +39,8 @@ async fn main(spawner: Spawner) {
     esp_alloc::heap_allocator!(size: 100 * 1024);
     let interrupts = SoftwareInterruptControl::new(chip.SW_INTERRUPT);
     esp_rtos::start(TimerGroup::new(chip.TIMG0).timer0, interrupts.software_interrupt0);
-    // The door connects this pin with ground, as the button BOOT does.
-    let door = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
+    // The door connects this pin with ground. GPIO9 would not do: if that is low at a reset, the chip waits for a download.
+    let door = Input::new(chip.GPIO3, InputConfig::default().with_pull(Pull::Up));
     let (status, text) = if door.is_low() { (Status::Passing, "door=shut") } else { (Status::Critical, "door=open") };
 
     let mut page = [0; MAX_IMAGE];
