@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use agent_embedded::update::Product;
 use sha2::{Digest, Sha256};
 
 use crate::cli::input::bounded;
@@ -34,9 +35,13 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
     }
     let board =
         board.ok_or("A folder has firmware for lictor's own boards: give one by -board, or the path of a file")?;
+    // Cargo has built a product into this folder.
+    if given.join(board).is_file() {
+        return Ok(given.join(board));
+    }
     let path = given.join(format!("{board}.elf"));
     if !given.join(SUMS).is_file() {
-        return Err(format!("{} has no file {SUMS}: it is no folder of prebuilt firmware", given.display()));
+        return Err(format!("{} has no file {SUMS} of prebuilt firmware, and no program {board}", given.display()));
     }
     if !path.is_file() {
         return Err(format!("{} has no firmware for {board}", given.display()));
@@ -45,6 +50,35 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
         Some(_) => Ok(path),
         None => Err(format!("{SUMS} in {} has no checksum for {board}.elf", given.display())),
     }
+}
+
+/// Checks the name of a kind of board.
+///
+/// # Errors
+/// No firmware can have it.
+pub fn check_name(board: &str) -> Result<(), String> {
+    match Product::is_valid_name(board) {
+        true => Ok(()),
+        false => Err(format!(
+            "{board:?} is no name of a board or product: that has 1 to 20 letters, digits, hyphens and underscores"
+        )),
+    }
+}
+
+/// Returns the name of a chip in small letters and without hyphens.
+pub fn plain_chip(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['-', '_'], "")
+}
+
+/// Writes our partition table beside the firmware of a product, and returns its path.
+///
+/// # Errors
+/// The text names the file.
+pub fn write_partitions(firmware: &Path) -> Result<PathBuf, String> {
+    let path = firmware.with_extension("partitions.csv");
+    let table = include_str!("../../../../boards/esp32-c3/partitions.csv");
+    std::fs::write(&path, table).map_err(|error| format!("Error writing {}: {error}", path.display()))?;
+    Ok(path)
 }
 
 /// Reads a file, and verifies its checksum if there is one beside it.

@@ -33,7 +33,7 @@ pub(crate) const SPEC: Spec = Spec {
                     "A service that the board registers. May be given several times. Without -service and -key the rules are \
                      for the firmware in boards/: service thermo, key thermo/message. With -gateway: a service of a device."
                 }),
-                flags::text("updates", "board", "Also print what NODE, a board of this kind, needs for device update."),
+                flags::text("updates", "board", "Also print what NODE, a board or product of this name, needs for device update."),
                 flags::switch("gateway", "Print the rules of a gateway for devices that sleep."),
                 flags::text("prefix", "prefix", {
                     "With -gateway: how the names of all devices begin. Without it, the gateway may write every node."
@@ -97,6 +97,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if services.is_empty() && keys.is_empty() {
         (services, keys) = (vec![STOCK_SERVICE.to_owned()], vec![STOCK_KEY.to_owned()]);
     }
+    flags::value(matches, "updates").map_or(Ok(()), super::firmware::check_name)?;
     let firmware = flags::value(matches, "updates").map(|board| StoreKey::Releases(board).to_string());
     for (comment, rules) in board_rules(&node, Needs { services, keys, firmware }) {
         if !rules.is_empty() {

@@ -25,12 +25,16 @@ pub(crate) const SPEC: Spec = Spec {
     usage: "[options] FOLDER",
     about: "Signs the firmware that `cargo xtask firmware build` has written into FOLDER, for both slots of a board, and writes it \
             into one file.\n\n\
+            For a product of your own, -board is the name in its firmware, -chip names its chip, and FOLDER is the one into \
+            which cargo has built it.\n\n\
             Numbers of releases must grow. To go back, sign the old firmware with a new number.\n\n\
-            $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update target/firmware/pico-w",
+            $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update target/firmware/pico-w\n\
+            $ {cmd} device sign -board=door -chip=rp2040 -release=2 -key=release.key -out=2.update target/thumbv6m-none-eabi/release",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
-                flags::text("board", "name", "The kind of board."),
+                flags::text("board", "name", "The kind of board: one of Lictor's own, or with -chip your product."),
+                flags::text("chip", "name", "The chip of your product: rp2040, esp32c3, esp32c6 or stm32h743."),
                 flags::text("release", "number", "The number of the release, from 1."),
                 flags::text("key", "file", "The private key, which `device key` has made."),
                 flags::text("next-key", "file", {
@@ -45,13 +49,20 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
-/// The boards that have two slots.
-const BOARDS: [(&str, Slots); 5] = [
-    ("esp32-c3", Slots::Mapped(esp_image::C3)),
-    ("esp32-c6", Slots::Mapped(esp_image::C6)),
-    ("nucleo-h743zi", Slots::Fixed(Layout::STM32H743, 0x0800_0000)),
-    ("pico-w", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
-    ("w5500-evb-pico", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
+/// The chips that have two slots.
+const CHIPS: [(&str, Slots); 4] = [
+    ("esp32c3", Slots::Mapped(esp_image::C3)),
+    ("esp32c6", Slots::Mapped(esp_image::C6)),
+    ("rp2040", Slots::Fixed(Layout::RP2040, 0x1000_0000)),
+    ("stm32h743", Slots::Fixed(Layout::STM32H743, 0x0800_0000)),
+];
+/// Our boards with such chips.
+const BOARDS: [(&str, &str); 5] = [
+    ("esp32-c3", "esp32c3"),
+    ("esp32-c6", "esp32c6"),
+    ("nucleo-h743zi", "stm32h743"),
+    ("pico-w", "rp2040"),
+    ("w5500-evb-pico", "rp2040"),
 ];
 
 /// How a processor sees its slots.
@@ -68,10 +79,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (board, release, key, out) = (needed("board")?, needed("release")?, needed("key")?, needed("out")?);
-    let Some(&(board, slots)) = BOARDS.iter().find(|(name, ..)| *name == board) else {
-        let names = BOARDS.map(|(name, ..)| name).join(", ");
-        return Err(format!("{board:?} has no two slots for firmware: these boards have them: {names}").into());
-    };
+    let slots = slots(board, flags::value(matches, "chip"))?;
     let release = release.parse().ok().filter(|release| *release > 0);
     let release = release.ok_or("-release: a number from 1 to 4294967295 is needed")?;
     let mut files = Files::new(context.input);
@@ -79,8 +87,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let next_key = next_key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default();
     let key = key::read(key, &mut files)?;
     let images = images(Path::new(&folder), board, slots)?;
-    if let Some(other) = images.iter().find_map(|image| other_product(image, board)) {
-        return Err(format!("The firmware in {folder} is that of the {other}, not of the {board}").into());
+    for image in &images {
+        check_product(image, board).map_err(|why| format!("Error in {folder}: {why}"))?;
     }
     let file = file(&key, board, release, &next_key, &images);
     std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
@@ -88,12 +96,38 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Returns the kind of board that an image was built for, if that is known and not `board`.
-fn other_product<'a>(image: &'a [u8], board: &str) -> Option<&'a str> {
-    // Older firmware has no mark, but ours has its name among its texts.
+/// Returns the slots of a kind of board.
+fn slots(board: &str, chip: Option<&str>) -> Result<Slots, String> {
+    firmware::check_name(board)?;
+    let own = BOARDS.iter().find(|(name, _)| *name == board).map(|(_, chip)| *chip);
+    let Some(given) = chip.or(own) else {
+        let names = BOARDS.map(|(name, _)| name).join(", ");
+        return Err(format!(
+            "{board:?} is none of our boards with two slots, which are {names}. For your product, add -chip"
+        ));
+    };
+    // Tools add the package to the name of an STM32.
+    let plain = firmware::plain_chip(given);
+    let found = CHIPS.iter().find(|(name, _)| plain == *name || name.starts_with("stm32") && plain.starts_with(name));
+    let known = || format!("-chip={given}: OTA updates need one of {}", CHIPS.map(|(name, _)| name).join(", "));
+    match (found.ok_or_else(known)?, own) {
+        ((name, _), Some(own)) if *name != own => Err(format!("-chip={given}: the {board} has the chip {own}")),
+        ((_, slots), _) => Ok(*slots),
+    }
+}
+
+/// Checks that an image is the firmware of `board`, as far as it shows.
+fn check_product(image: &[u8], board: &str) -> Result<(), String> {
+    // Firmware without a mark still has its name among its texts.
     let has = |name: &str| image.windows(name.len()).any(|bytes| bytes == name.as_bytes());
     let named = || BOARDS.iter().map(|(name, _)| *name).find(|name| has(name)).filter(|_| !has(board));
-    Product::find(image).or_else(named).filter(|name| *name != board)
+    match Product::find(image).or_else(named) {
+        Some(other) if other != board => Err(format!("this is the firmware of {other}, and not of {board}")),
+        None if !has(board) && BOARDS.iter().all(|(name, _)| *name != board) => {
+            Err(format!("this firmware does not have the name {board}: give it a `Product`, and `Ota`"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A release, as [`run`] writes it.
@@ -142,30 +176,40 @@ fn images(folder: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, Stri
     }
     match slots {
         Slots::Fixed(layout, flash) => {
-            let paths = paths(folder, board, ["elf", "second.elf"])?.into_iter().zip(layout.slots);
+            let by_cargo = [folder.join(board), folder.join(format!("{board}-second"))];
+            let paths = paths(folder, board, ["elf", "second.elf"], Some(by_cargo))?.into_iter().zip(layout.slots);
             paths.map(|(path, slot)| convert(&path, |program| image(program, flash + slot, layout.slot_len))).collect()
         }
         Slots::Mapped(chip) => {
-            let [path, table] = paths(folder, board, ["elf", "partitions.csv"])?;
-            // Firmware for one slot would never give way to the old release, nor load another one.
-            if !firmware::has_slots(&table)? {
-                return Err(format!("Error in {}: this firmware was not built for two slots", table.display()));
-            }
+            let by_cargo = folder.join(board);
+            let path = if by_cargo.is_file() {
+                by_cargo
+            } else {
+                let [path, table] = paths(folder, board, ["elf", "partitions.csv"], None)?;
+                // Firmware for one slot would never give way to the old release, nor load another one.
+                if !firmware::has_slots(&table)? {
+                    return Err(format!("Error in {}: this firmware was not built for two slots", table.display()));
+                }
+                path
+            };
             Ok(vec![convert(&path, |program| fitting(esp_image::image(program, chip)?, Layout::ESP32.slot_len))?])
         }
     }
 }
 
-/// The files of a firmware, whose names have these `ends`. A folder is that of one board, or has prebuilt firmware for all.
-fn paths(folder: &Path, board: &str, ends: [&str; 2]) -> Result<[PathBuf; 2], String> {
+/// The files of a firmware, whose names have these `ends`. A folder is that of one board, or has prebuilt firmware for all, or
+/// the files that cargo builds for a product.
+fn paths(folder: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf; 2]>) -> Result<[PathBuf; 2], String> {
     let named = |name: &str| ends.map(|end| folder.join(format!("{name}.{end}")));
-    let found = [named("default"), named(board)].into_iter().find(|paths| paths.iter().all(|path| path.is_file()));
-    found.ok_or_else(|| {
-        format!(
-            "{} has no firmware for both slots of the {board}: `cargo xtask firmware build {board}` prints the path of a file in \
-             the right folder",
-            folder.display()
-        )
+    let mut all = [named("default"), named(board)].into_iter().chain(by_cargo);
+    all.find(|paths| paths.iter().all(|path| path.is_file())).ok_or_else(|| {
+        let advice = match BOARDS.iter().any(|(name, _)| *name == board) {
+            true => format!("`cargo xtask firmware build {board}` prints the path of a file in the right folder"),
+            false => format!(
+                "name the folder target/TARGET/release, in which `cargo build --release` writes the program {board}"
+            ),
+        };
+        format!("{} has no firmware for both slots of the {board}: {advice}", folder.display())
     })
 }
 
@@ -204,7 +248,7 @@ fn file(key: &Ed25519KeyPair, board: &str, release: u32, next_key: &[u8; 32], im
     let described: Vec<Image> = images.iter().map(|image| describe(image)).collect();
     let format = images.iter().map(|image| format_read_by(image)).min().unwrap_or(BASE_FORMAT);
     let ticket = Ticket::encode_with_format(board, release, next_key, &described, format);
-    let ticket = ticket.expect("a board of the list has a short name, and one or two images");
+    let ticket = ticket.expect("the name was checked, and there are one or two images");
     [&ticket[..], key.sign(&ticket).as_ref(), &images.concat()].concat()
 }
 
@@ -243,15 +287,30 @@ mod tests {
 
     #[test]
     fn firmware_is_only_signed_for_its_own_product() {
-        let marked = b"pico-w, lictor product: w5500-evb-pico\0\0\0\0\0\0";
+        // Other tests take this program for firmware, so it must not have a mark itself.
+        let marked = &[&b"pico-w, lictor pro"[..], b"duct: w5500-evb-pico", &[0; 6]].concat()[..];
+        let is_signed = |image: &[u8], board| check_product(image, board).is_ok();
+        assert_eq!(["pico-w", "door", "w5500-evb-pico"].map(|board| is_signed(marked, board)), [false, false, true]);
         assert_eq!(
-            ["pico-w", "w5500-evb-pico"].map(|board| other_product(marked, board)),
-            [Some("w5500-evb-pico"), None]
+            [&b"a w5500-evb-pico"[..], b"a pico-w", b"abc"].map(|old| is_signed(old, "pico-w")),
+            [false, true, true]
         );
-        assert_eq!(
-            [&b"a w5500-evb-pico"[..], b"a pico-w", b"abc"].map(|old| other_product(old, "pico-w").is_some()),
-            [true, false, false]
-        );
+        assert_eq!([&b"a door"[..], b"abc"].map(|old| is_signed(old, "door")), [true, false]);
+    }
+
+    #[test]
+    fn a_product_needs_a_valid_name_and_a_chip_with_slots() {
+        for chip in ["RP2040", "esp32-c3", "ESP32C6", "STM32H743ZITx"] {
+            assert_eq!(slots("door", Some(chip)).err(), None);
+        }
+        for (board, chip, why) in [
+            ("door", None, "add -chip"),
+            ("door", Some("esp32"), "need one of"),
+            ("pico-w", Some("esp32c3"), "has the chip rp2040"),
+            ("a/b", Some("rp2040"), "1 to 20"),
+        ] {
+            assert!(slots(board, chip).err().unwrap().contains(why), "{board} {chip:?}");
+        }
     }
 
     #[test]
