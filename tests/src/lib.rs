@@ -60,6 +60,7 @@ mod entry_points;
 pub mod ether;
 pub mod firmware;
 pub mod gateway;
+pub mod hardware;
 pub mod hostile;
 pub mod hosts;
 pub mod http;

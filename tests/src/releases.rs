@@ -44,15 +44,26 @@ pub fn faulty_firmware() -> &'static Path {
 /// # Errors
 /// The system's error.
 pub fn write_firmware(fault: Fault, folder: &Path) -> Result<()> {
+    spoil(faulty_firmware(), fault, folder)
+}
+
+/// The same for the `firmware` of any board that was built with `--faulty`.
+///
+/// # Errors
+/// The system's error.
+pub fn spoil(firmware: &Path, fault: Fault, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    for (from, to) in [("elf", "default.elf"), ("second.elf", "default.second.elf")] {
-        let mut program = std::fs::read(faulty_firmware().with_extension(from))?;
-        let mut places = program.windows(FAULT.len()).enumerate().filter(|(_, bytes)| *bytes == FAULT);
-        let (Some((at, _)), None) = (places.next(), places.next()) else {
-            return Err(format!("{} has no place for a fault, or several", faulty_firmware().display()).into());
-        };
-        program[at + FAULT.len()] = fault as u8;
-        std::fs::write(folder.join(to), program)?;
+    // An ESP32 has one program for both slots, and a partition table.
+    for end in ["elf", "second.elf", "partitions.csv"].into_iter().filter(|end| firmware.with_extension(end).exists()) {
+        let mut bytes = std::fs::read(firmware.with_extension(end))?;
+        if end.ends_with("elf") {
+            let mut places = bytes.windows(FAULT.len()).enumerate().filter(|(_, part)| *part == FAULT);
+            let (Some((at, _)), None) = (places.next(), places.next()) else {
+                return Err(format!("{} has no place for a fault, or several", firmware.display()).into());
+            };
+            bytes[at + FAULT.len()] = fault as u8;
+        }
+        std::fs::write(folder.join("default").with_extension(end), bytes)?;
     }
     Ok(())
 }

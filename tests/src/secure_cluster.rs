@@ -3,7 +3,7 @@
 
 use std::{
     fs,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -65,15 +65,30 @@ impl SecureCluster {
         Ok(cluster)
     }
 
+    /// Like [`SecureCluster::start`], with one server that real boards reach at `address`. Its HTTP and DNS stay on loopback.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn start_at(address: Ipv4Addr) -> Result<Self> {
+        let mut cluster = SecureCluster::create_at(Some(address), 1, &[], &json!({}))?;
+        cluster.enable_acls()?;
+        Ok(cluster)
+    }
+
     /// Runs `cluster create` with more `flags`, and starts the servers with more `settings`. Their tokens are not valid yet.
     ///
     /// # Errors
     /// The command fails, or a server cannot be started.
     pub fn create(servers: u8, flags: &[&str], settings: &Value) -> Result<Self> {
+        SecureCluster::create_at(None, servers, flags, settings)
+    }
+
+    fn create_at(address: Option<Ipv4Addr>, servers: u8, flags: &[&str], settings: &Value) -> Result<Self> {
         let (network, folder) = (Network::free(servers)?, tempfile::Builder::new().prefix("lictor-test-").tempdir()?);
         let mut cluster =
             SecureCluster { network, servers: Vec::new(), clients: Vec::new(), token: String::new(), folder };
-        let addresses: Vec<String> = (1..=servers).map(|host| format!("-server={}", network.address(host))).collect();
+        let addresses: Vec<String> =
+            (1..=servers).map(|host| format!("-server={}", address.map_or(network.address(host), Into::into))).collect();
         // Each server runs in its own folder.
         let mut args = vec!["cluster", "create", "-config-dir=.", "-data-dir=data"];
         args.extend(addresses.iter().map(String::as_str).chain(flags.iter().copied()));

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
     Result,
     cluster::Status,
@@ -119,7 +120,7 @@ fn rotate_during_trial() -> Result<()> {
     let mut site = Site::start()?;
     let keyring = |change: String| site.cluster.manage(&["keyring", &change]);
     let image = site.cluster.provision(NAME, &[&key_flag(&site.owner)])?;
-    let settings = agent_embedded::provision::Settings::decode(&image)?;
+    let settings = Settings::decode(&image)?;
     let (old, new) = (BASE64_STANDARD.encode(settings.keys[0]), site.cluster.run(&["keygen"])?.trim().to_owned());
     let configure = site.configure("-watch=30s")?;
     site.says("update", "settings trial")?;
@@ -133,9 +134,9 @@ fn rotate_during_trial() -> Result<()> {
     site.power_cycle()?;
 
     // The servers still know the board and contact it, so it is a member even with a wrong seed.
-    let mut settings = agent_embedded::provision::Settings::decode(&image)?;
-    let (more, key) = (agent_embedded::provision::MoreSettings::decode(&image)?, BASE64_STANDARD.decode(new)?);
+    let (more, key) = (MoreSettings::decode(&image)?, BASE64_STANDARD.decode(new)?);
     let nobody = format!("{}:9", site.cluster.network.address(1));
+    let mut settings = Settings::decode(&image)?;
     settings.seeds = [nobody.as_str()].into_iter().collect();
     settings.keys = [key.as_slice()].into_iter().collect();
     let mut page = [0; 1024];

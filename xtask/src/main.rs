@@ -28,6 +28,8 @@ Usage: cargo xtask <task>
   test [AREA…] [--long]
                    run everything that CI does, or only some areas: lints, core, servers, cli, boards, peers, simulations
                    --long: run every check at full length
+  hardware-test --board NAME
+                   test a real board in a quarter of an hour, and print a report; `--help` lists the options
   demo --ota       start a server and an emulated Pico, which keeps a good release and rolls back a bad one; needs Node.js
   demo [--once]    start three servers and an emulated board that joins them; runs until Ctrl-C, with --once only until
                    the board's service is found
@@ -75,6 +77,7 @@ fn run() -> Result<()> {
     };
     match task.as_str() {
         "test" => test::run(&mut args),
+        "hardware-test" => firmware::test_hardware(&mut args),
         "demo" => demo::run(&mut args),
         "firmware" => firmware::run(&mut args),
         "size" => firmware::size(&mut args),

@@ -135,6 +135,18 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     }
 }
 
+/// Runs `cargo xtask hardware-test`.
+///
+/// # Errors
+/// When something does not build, an argument is wrong, or a step fails.
+pub fn test_hardware(args: &mut lexopt::Parser) -> Result<()> {
+    let both = ["--package", "agent-std", "--package", "agent-tests", "--bin", "lictor", "--bin", "hardware"];
+    step("the agent, and the test", cargo(&["build", "--locked"]).args(both))?;
+    let programs = root().join("target/debug");
+    let mut test = Command::new(programs.join("hardware"));
+    step("hardware test", test.current_dir(root()).env("LICTOR_PROGRAMS", &programs).args(args.raw_args()?))
+}
+
 /// The features of the board's smallest product, and `log`. With `log`, the firmware also gets what emulated boards
 /// need from the host: entropy, and a file in place of the flash.
 fn runnable_product(board: &Board) -> Result<String> {
@@ -369,13 +381,17 @@ mod tests {
             let folder = root().join("agent-embedded/examples").join(name);
             let text = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
             let source = r#"git = "https://github.com/lictor-agent/lictor""#;
+            let paths =
+                ["../../../agent-core", "../..", "../../chips/esp32", "../../chips/rp2040", "../../chips/rp2040-build"];
             let template = text("Cargo.toml")
                 .replace(&format!("lictor-{name}"), "{{project-name}}")
-                .replace(r#"path = "../../../agent-core""#, source)
-                .replace(r#"path = "../..""#, source)
                 .replace("esp32c3", "{{chip}}");
+            let template =
+                paths.iter().fold(template, |text, path| text.replace(&format!(r#"path = "{path}""#), source));
             assert_eq!(text("Cargo.toml.liquid"), template, "{name}");
         }
+        let table = |folder: &str| fs::read_to_string(root().join(folder).join(PARTITIONS)).unwrap();
+        assert_eq!(table("agent-embedded/examples/esp32"), table("boards/esp32-c3"));
         let folder = root().join("agent-embedded/examples/esp32/.cargo");
         let text = |file: &str| fs::read_to_string(folder.join(file)).unwrap();
         let target = r#"{% if chip == "esp32c6" %}riscv32imac{% else %}riscv32imc{% endif %}"#;

@@ -106,6 +106,8 @@ pub const PROGRAMS: &[Program] = &[
     // They build firmware, also that of an earlier release, and update it in the emulator.
     Program { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
     Program { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
+    Program { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
+    Program { name: "templates", area: Boards, seconds: 1200, alone: false, long: true },
     program("rollouts", Boards, 50),
     program("qemu_boot", Boards, 30),
     program("qemu_cluster", Boards, 60),
