@@ -25,7 +25,6 @@ use esp_hal::{
     rtc_cntl::{Rtc, Rwdt},
     system,
     timer::timg::TimerGroup,
-    tsens::{self, TemperatureSensor},
     uart::{self, Uart},
 };
 use esp_println as _; // carries the log lines
@@ -43,6 +42,7 @@ use static_cell::ConstStaticCell;
 mod led;
 mod own;
 mod station;
+mod temperature;
 
 use station::Station;
 
@@ -127,12 +127,12 @@ async fn main(spawner: Spawner) {
     spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
 
-    let Ok(sensor) = TemperatureSensor::new(chip.TSENS, tsens::Config::default()) else {
+    let Ok(mut sensor) = temperature::Sensor::new(chip.TSENS) else {
         return defmt::error!("the temperature sensor does not start");
     };
     loop {
         Timer::after_secs(1).await;
-        serial::measured((sensor.get_temperature().to_celsius() * 10.0) as i32);
+        serial::measured(i32::from(sensor.celsius()) * 10);
     }
 }
 
