@@ -37,6 +37,9 @@ const PAGE: usize = 0x1_0000;
 const SEGMENT_HEADER: usize = 8;
 /// The boot loader refuses an image with more.
 const MOST_SEGMENTS: usize = 16;
+/// The boot loader maps one segment for constants and one for code (`unpack_load_app` in ESP-IDF). It accepts an image with
+/// more, which then crashes before `main` at every start, so that it is never rolled back.
+const FLASH_SEGMENTS: usize = 2;
 /// How the description of the application begins. It must be the first content of the image, and is there at [`DESCRIBED`].
 const DESCRIPTION: [u8; 4] = 0xABCD_5432_u32.to_le_bytes();
 const DESCRIBED: u32 = 32;
@@ -63,6 +66,15 @@ pub fn image(program: &[u8], chip: Chip) -> Result<Vec<u8>, String> {
         first.filter(|first| first.bytes.starts_with(&DESCRIPTION)).and_then(|first| first.bytes.get_mut(ELF_HASH));
     hash.ok_or("it was not built for this chip, or it lacks `esp_app_desc!`")?
         .copy_from_slice(&Sha256::digest(program));
+    if flash.len() != FLASH_SEGMENTS {
+        let addresses: Vec<_> = flash.iter().map(|segment| format!("{:#x}", segment.address)).collect();
+        return Err(format!(
+            "the boot loader needs exactly {FLASH_SEGMENTS} segments in the flash, for constants and for code, and it has {} (at {}): \
+             look for a `link_section` that the linker script does not name",
+            flash.len(),
+            addresses.join(", ")
+        ));
+    }
 
     let segments = arrange(flash, ram.into());
     if segments.len() > MOST_SEGMENTS {
@@ -200,9 +212,23 @@ pub(super) mod tests {
         assert!(why(&[(0x4200_0020, 256)], C3).contains("not built for this chip"));
         assert!(why(&[(0x4200_0020, 100)], C6).contains("esp_app_desc"));
         assert!(why(&[(0x4200_0020, 256), (0x4200_0100, 4)], C6).contains("overlap at 0x42000100"));
-        let many: Vec<_> = (0..17).map(|number| (0x4200_0020 + number * 512, 256)).collect();
+        let ram = (0..15).map(|number| (0x4080_0000 + number * 512, 256));
+        let many: Vec<_> = [(0x4200_0020, 256), (0x4201_0020, 4)].into_iter().chain(ram).collect();
         assert!(why(&many, C6).contains("the boot loader takes 16"));
         assert!(image(b"text", C3).unwrap_err().starts_with("no ELF file"));
+    }
+
+    #[test]
+    fn the_flash_has_exactly_two_segments() {
+        for chip in [C3, C6] {
+            let (constants, code) = ((chip.constants + DESCRIBED, 256), (0x4201_0020, 8));
+            let behind_constants = |gap: u32| (constants.0 + 256 + gap, 64);
+            let image = |sections: &[(u32, usize)]| image(&elf(sections), chip);
+            assert!(image(&[constants, behind_constants(0), code]).is_ok());
+            assert!(image(&[constants]).unwrap_err().contains("it has 1 "));
+            let why = image(&[constants, behind_constants(20), code]).unwrap_err();
+            assert!(why.contains("it has 3 ") && why.contains("000134, 0x42010020"), "{why}");
+        }
     }
 
     proptest! {
