@@ -1,0 +1,127 @@
+"""Stand-ins for the peripherals. A register that has no handler here keeps the value that was written."""
+
+import random
+
+from spi import Spi
+
+BASE = 0x6000_0000
+SIZE = 0x10_0000
+
+UART_FIFO = 0x6000_0000
+# The MMU maps the flash in pages of this size.
+MMU_PAGE = 0x1_0000
+# The bit of an MMU entry that makes it invalid on the C3, and the one that makes it valid on the C6.
+C3_INVALID = 1 << 8
+C6_VALID = 1 << 9
+
+# Offsets in a timer group, which measures slow clocks against the crystal.
+CALIBRATION_CONFIG = 0x68
+CALIBRATION_RESULT = 0x6C
+CALIBRATION_READY = 1 << 15
+CRYSTAL_HZ = 40_000_000
+SLOW_CLOCK_HZ = 136_000
+# The clocks that it can measure: the slow RC oscillator, the fast one divided by 256, and those with 32 kHz.
+MEASURED_HZ = [SLOW_CLOCK_HZ, 68_359, 32_768, SLOW_CLOCK_HZ]
+
+# Offsets in the system timer.
+TIMER_UPDATE = (0x04, 0x08)
+TIMER_VALID = 1 << 29
+TIMER_LOW = 0x44
+
+# An offset in the USB serial port.
+USB_STATUS = 0x04
+USB_HAS_ROOM = 1 << 1
+
+
+class Peripherals:
+    """The registers of a chip.
+
+    `map_page(offset, data)` must show a page of the flash to the processor, and `reset()` must end the emulation.
+    """
+
+    def __init__(self, chip, flash, reset_cause, map_page, reset):
+        self.chip = chip
+        self.flash = flash
+        self.map_page = map_page
+        self.registers = {**chip.initial, chip.reset_cause: reset_cause}
+        # The registers behind the internal I2C bus, by block and number.
+        self.analog = {}
+        self.serial = bytearray()
+        # The values that were written to the register that resets the radio.
+        self.modem_resets = []
+        self.ticks = 0
+        self.noise = random.Random(0)
+        self.mmu = {}
+        self.always_set = {
+            **chip.always_set,
+            **{chip.system_timer + offset: TIMER_VALID for offset in TIMER_UPDATE},
+            chip.timer_group + CALIBRATION_CONFIG: CALIBRATION_READY,
+            chip.usb_serial + USB_STATUS: USB_HAS_ROOM,
+        }
+        self.readers = {
+            chip.timer_group + CALIBRATION_RESULT: self._calibration,
+            chip.system_timer + TIMER_LOW: lambda: self.ticks,
+            chip.random: lambda: self.noise.getrandbits(32),
+            chip.cache_spi: lambda: 0,  # its commands are complete at once
+            chip.mmu_entry: lambda: self.mmu.get(self.registers.get(chip.mmu_index), 0),
+        }
+        self.writers = {
+            UART_FIFO: self.print,
+            chip.system_timer + TIMER_UPDATE[0]: lambda _: self.advance(160),
+            chip.flash_spi: Spi(self.registers, chip.flash_spi, flash).execute,
+            chip.software_reset: lambda value: reset() if value >> 31 else None,
+            chip.mmu_entry: self._write_mmu_entry,
+            chip.modem_reset: self.modem_resets.append,
+        }
+
+    def read(self, _uc, offset, size, _data):
+        """Unicorn's callback for a load."""
+        address = BASE + offset & ~3
+        reader = self.readers.get(address)
+        value = reader() if reader else self.registers.get(address, 0)
+        value = (value | self.always_set.get(address, 0)) & ~self.chip.always_clear.get(address, 0)
+        return value >> 8 * (offset & 3) & (1 << 8 * size) - 1
+
+    def write(self, _uc, offset, size, value, _data):
+        """Unicorn's callback for a store."""
+        address, shift = BASE + offset & ~3, 8 * (offset & 3)
+        value = self.registers.get(address, 0) & ~((1 << 8 * size) - 1 << shift) | value << shift
+        self.registers[address] = value
+        if address in self.writers:
+            self.writers[address](value)
+        elif address in self.chip.mmu_table and not value & C3_INVALID:
+            self._map((address - self.chip.mmu_table.start) // 4, value & 0xFF)
+
+    def print(self, byte):
+        """Sends a byte to the serial port."""
+        self.serial.append(byte & 0xFF)
+
+    def advance(self, ticks):
+        """Advances the time, and returns it. Time only passes when the processor asks for it, so that every busy wait ends."""
+        self.ticks = self.ticks + ticks & 0xFFFF_FFFF
+        return self.ticks
+
+    def watchdog(self):
+        """Returns the actions of the first two stages of the RTC watchdog, and the seconds of the first. None: it is off."""
+        config, timeout = (self.registers.get(self.chip.watchdog_config + offset, 0) for offset in (0, 4))
+        names = ["off", "interrupt", "reset CPU", "reset core", "reset system"]
+        # The hardware doubles the timeout of the first stage.
+        return (
+            (names[config >> 28 & 7], names[config >> 25 & 7], round(2 * timeout / SLOW_CLOCK_HZ))
+            if config >> 31
+            else None
+        )
+
+    def _calibration(self):
+        config = self.registers.get(self.chip.timer_group + CALIBRATION_CONFIG, 0)
+        cycles, clock = config >> 16 & 0x7FFF, config >> 13 & 3
+        return cycles * CRYSTAL_HZ // MEASURED_HZ[clock] << 7
+
+    def _write_mmu_entry(self, entry):
+        index = self.registers[self.chip.mmu_index]
+        self.mmu[index] = entry
+        if entry & C6_VALID:
+            self._map(index, entry & 0x1FF)
+
+    def _map(self, index, page):
+        self.map_page(index * MMU_PAGE, self.flash.read(page * MMU_PAGE, MMU_PAGE))
