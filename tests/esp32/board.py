@@ -1,7 +1,8 @@
 """A board that is flashed, started, updated and crashed.
 
-There is no network, so no order reaches the firmware. `begin_trial` and `confirm` stand in for that part of the updater: they
-write the image and the record, and call the firmware's own function to write `otadata`.
+There is no network, so no order reaches the firmware. `begin_trial` and `confirm` stand in for that part of the
+updater: they write the image and the record, and call the firmware's own function to write `otadata`. That call relies
+on how the compiler passes its three arguments. If this changes, the tests of trials fail.
 """
 
 import ctypes

@@ -12,7 +12,7 @@ class Chip:
 
     name: str
     rom_file: str
-    # Each block of memory has a size, and the addresses at which the processor sees it, each with an offset into the block.
+    # Blocks of memory: the size, and the addresses at which the processor sees it, each with an offset into it.
     memory: list
     # The size of the memory that a reset leaves as it is.
     rtc_size: int

@@ -147,7 +147,7 @@ class Machine:
             self.replace(symbols[name], replacements[name])
 
     def _on_exception(self, uc, cause, _data):
-        """Executes an access to one of Espressif's control registers, which Unicorn does not know. It is already behind it."""
+        """Emulates an access to a control register that only Espressif's cores have. The PC is already behind it."""
         instruction = int.from_bytes(self.read(uc.reg_read(UC_RISCV_REG_PC) - 4, 4), "little")
         if cause != ILLEGAL_INSTRUCTION or instruction & 0x7F != SYSTEM_OPCODE or not instruction >> 12 & 7:
             raise self._stuck(f"exception {cause}")

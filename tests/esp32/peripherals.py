@@ -97,12 +97,12 @@ class Peripherals:
         self.serial.append(byte & 0xFF)
 
     def advance(self, ticks):
-        """Advances the time, and returns it. Time only passes when the processor asks for it, so that every busy wait ends."""
+        """Advances the time, and returns it. This happens whenever a clock is read, so that every busy wait ends."""
         self.ticks = self.ticks + ticks & 0xFFFF_FFFF
         return self.ticks
 
     def watchdog(self):
-        """Returns the actions of the first two stages of the RTC watchdog, and the seconds of the first. None: it is off."""
+        """Returns the actions of the RTC watchdog's first two stages and its seconds, or None if it is off."""
         config, timeout = (self.registers.get(self.chip.watchdog_config + offset, 0) for offset in (0, 4))
         names = ["off", "interrupt", "reset CPU", "reset core", "reset system"]
         # The hardware doubles the timeout of the first stage.
