@@ -17,6 +17,8 @@ use std::{
     process::Command,
 };
 
+use object::{LittleEndian, Object as _, ObjectSection, SectionKind, read::elf::ElfFile32};
+
 /// The flash and the RAM of an RP2040 with 2 MB of flash.
 const LAYOUT: &str = include_str!("../../../../boards/w5500-evb-pico/layout.x");
 const TARGET: &str = "thumbv6m-none-eabi";
@@ -44,8 +46,7 @@ pub fn link_slots(first: &str, second: &str) {
 fn boot_loader(folder: &Path) -> Vec<u8> {
     let mut cargo = Command::new(env::var_os("CARGO").expect("a build script calls this"));
     cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../boards/boot"));
-    cargo.args(["rustc", "--locked", "--release", "--bin", "boot", "--target", TARGET, "--target-dir"]).arg(folder);
-    cargo.args(["--", "-C", "link-arg=--oformat=binary"]);
+    cargo.args(["build", "--locked", "--release", "--bin", "boot", "--target", TARGET, "--target-dir"]).arg(folder);
     // These are the firmware's own flags, its features, and clippy.
     let is_inherited = |name: &str| {
         ["RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "RUSTC_WORKSPACE_WRAPPER"].contains(&name)
@@ -56,5 +57,21 @@ fn boot_loader(folder: &Path) -> Vec<u8> {
     }
     let output = cargo.output().expect("cargo starts");
     assert!(output.status.success(), "the boot loader does not build: {}", String::from_utf8_lossy(&output.stderr));
-    fs::read(folder.join(TARGET).join("release/boot")).expect("the boot loader was built")
+    let elf = fs::read(folder.join(TARGET).join("release/boot")).expect("the boot loader was built");
+    flash_content(&elf).expect("the linker writes valid ELF files")
+}
+
+/// The code and the constants of a program without initialised statics, from its first address on.
+fn flash_content(elf: &[u8]) -> object::Result<Vec<u8>> {
+    let elf = ElfFile32::<LittleEndian>::parse(elf)?;
+    let mut sections: Vec<_> = elf.sections().collect();
+    // The empty `.data` counts as read-only, and is in RAM.
+    sections.retain(|it| it.size() > 0 && matches!(it.kind(), SectionKind::Text | SectionKind::ReadOnlyData));
+    sections.sort_by_key(ObjectSection::address);
+    let (start, mut content) = (sections.first().map_or(0, ObjectSection::address), Vec::new());
+    for section in sections {
+        content.resize((section.address() - start) as usize, 0xff);
+        content.extend_from_slice(section.data()?);
+    }
+    Ok(content)
 }
