@@ -233,7 +233,7 @@ fn boards_that_are_off_during_a_restart_are_missing_until_they_are_removed() {
 /// The firmware of the 64 KB board finds a service, another instance after a failure, and the last one without a server.
 fn find_broker() -> Result<()> {
     let mut site = Site::new(SecureCluster::start(1)?)?;
-    let board = site.start(&LM3S6965EVB, 1, &site.cluster.provision("oven", &[])?)?;
+    let board = site.start(&qemu::WITH_DOOR, 1, &site.cluster.provision("oven", &[])?)?;
     site.shows_check("oven", "passing")?;
     let finds = |wanted: &str| {
         wait::until(wanted, RETRY_TIMEOUT, || {
@@ -258,7 +258,8 @@ fn find_broker() -> Result<()> {
     dns::ask((site.gateway.address_of(1), 8600).into(), "consul.service.consul", RecordType::A)?;
     site.cluster.servers[0].process.kill()?;
     finds("at 10.1.1.2:1883, stale: true")?;
-    board.note_stack()
+    let (used, room) = (board.stack_high_water(), board.stack_room());
+    wait::check(used < room, || format!("the stack has {room} bytes, and {used} were used"))
 }
 
 #[test]

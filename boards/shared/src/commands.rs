@@ -1,7 +1,7 @@
 //! Commands for a board, from its buttons or as words on its serial line.
 
 use agent_core::{agent::Command, config::Traffic, wire::serf::Filters};
-use agent_embedded::{Endpoint, Handle, Usage};
+use agent_embedded::{Handle, Usage};
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
 
 use crate::{log, watchdog};
@@ -18,6 +18,7 @@ pub enum BoardCommand {
     /// `who`: log the members that the agent knows.
     Who,
     /// `find`: log an instance of the service `mqtt`.
+    #[cfg(feature = "find")]
     Find,
     /// `leave`: leave the cluster.
     Leave,
@@ -34,6 +35,7 @@ pub(crate) fn take(line: &str) -> bool {
         "event" => BoardCommand::Event,
         "ask" => BoardCommand::Ask,
         "who" => BoardCommand::Who,
+        #[cfg(feature = "find")]
         "find" => BoardCommand::Find,
         "leave" => BoardCommand::Leave,
         "hang" => return hang(),
@@ -77,9 +79,10 @@ pub(crate) async fn obey(lictor: Handle) {
                 log!(info, "{=u32} datagrams were lost because too many came at once", lictor.lost());
                 continue;
             }
+            #[cfg(feature = "find")]
             BoardCommand::Find => {
                 match lictor.find("mqtt").await {
-                    Ok(Endpoint { address, is_stale, .. }) => {
+                    Ok(agent_embedded::Endpoint { address, is_stale, .. }) => {
                         let ([a, b, c, d], port) = (address.ip().octets(), address.port());
                         log!(
                             info,
