@@ -1,5 +1,7 @@
 //! The rollout as a whole: groups, pauses, and when it stops.
 
+mod states;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
@@ -8,11 +10,9 @@ use std::{
 
 use agent_embedded::update::{KeyId, Metadata, Status};
 
-use crate::{
-    Baseline, Board, Boards, Goal, Plan,
-    trial::{ROLLBACK, Trial, Verdict},
-    watch::{Condition, SETTLE, Watch},
-};
+use self::states::Note;
+pub(crate) use self::states::State;
+use crate::{Baseline, Board, Boards, Plan, trial::Trial, watch::Watch};
 
 /// The most time that counts between two looks at the catalog. A board that nobody has seen was not watched.
 const MAX_GAP: Duration = Duration::from_secs(10);
@@ -30,35 +30,6 @@ pub enum Action {
     Remember(String, Option<Baseline>),
     /// Print this line.
     Say(String),
-}
-
-/// What has become of a board. One without a state has not had its turn.
-#[derive(Debug)]
-pub(crate) enum State {
-    /// It has been on the trial of another command for so long.
-    Busy(Duration),
-    Ordered(Trial),
-    /// Its order was withdrawn. Times so far: in all, and since it is back.
-    RollingBack {
-        failure: Option<String>,
-        waited: Duration,
-        back: Duration,
-    },
-    /// It has kept what it got.
-    Watched(Watch),
-    /// The same in an earlier round.
-    Done,
-    /// It is left out, and that says nothing about the release.
-    Skipped(String),
-    Failed(String),
-    /// It has failed after it had kept what it got.
-    FailedLater(String),
-}
-
-impl State {
-    pub fn is_failure(&self) -> bool {
-        matches!(self, State::Failed(_) | State::FailedLater(_) | State::RollingBack { failure: Some(_), .. })
-    }
 }
 
 /// A rollout. It consists of rounds: each begins with [`Rollout::begin`], and ends when [`Rollout::is_over`] says so. Only
@@ -163,7 +134,16 @@ impl Rollout {
     /// Whether another round would give an order. A board that was left out gets another turn after it has been away.
     pub fn has_work(&mut self, boards: &Boards) -> bool {
         let is_there = |name: &str| boards.get(name).is_some_and(|board| board.is_member);
-        self.states.retain(|name, state| !matches!(state, State::Skipped(_)) || is_there(name));
+        // It was flashed by cable, or reports a crash loop. Older firmware would get a release that crashes again and again.
+        let has_lost = |name: &str| {
+            let metadata = boards.get(name).and_then(|board| board.metadata);
+            metadata.is_some_and(|it| it.attempt.is_some() && !self.plan.goal.is_reached(&it))
+        };
+        self.states.retain(|name, state| match state {
+            State::Skipped(_) => is_there(name),
+            State::Done => !has_lost(name),
+            _ => true,
+        });
         !self.candidates(boards).is_empty()
     }
 
@@ -264,106 +244,6 @@ impl Rollout {
         take(&mut self.actions)
     }
 
-    fn advance(&mut self, name: &str, state: &mut State, elapsed: Duration, board: &Board) -> Note {
-        let is_on_trial = board.metadata.is_some_and(|metadata| metadata.status.is_trial());
-        match state {
-            State::Busy(_) if !is_on_trial || !board.is_member => return Note::Free,
-            State::Busy(waited) if *waited > ROLLBACK => {
-                *state = State::Skipped("it is still on the trial of another command".to_owned());
-            }
-            State::Busy(waited) => *waited += elapsed,
-            State::Ordered(_) => return self.advance_trial(name, state, elapsed, board),
-            State::RollingBack { failure, waited, back } => {
-                let before = self.baselines.get(name);
-                let is_back =
-                    board.is_member && !is_on_trial && before.is_none_or(|it| it.new_problem(board).is_none());
-                let is_healthy = before.is_none_or(|it| it.regression(board, &self.plan.ignored).is_none());
-                *waited += elapsed;
-                *back = if is_back { *back + elapsed } else { Duration::ZERO };
-                if is_back && (is_healthy || *back > SETTLE) {
-                    *state = self.withdrawn(failure.take(), &format!(". It has {}", self.old(board)));
-                } else if *waited > ROLLBACK {
-                    *state = self.withdrawn(failure.take(), ". It has not rolled back in time: somebody must go there");
-                }
-            }
-            State::Watched(watch) => {
-                let Some(before) = self.baselines.get_mut(name) else { return Note::Nothing };
-                let why = match watch.judge(elapsed, board, before, &self.plan) {
-                    Condition::Healthy => {
-                        if watch.concern.take().is_some() {
-                            self.say(name, "healthy again");
-                        }
-                        return Note::Nothing;
-                    }
-                    Condition::Suspect(why) => {
-                        if watch.concern.as_ref() != Some(&why) {
-                            self.say(name, &format!("{why}: waiting up to 3 minutes for it to recover"));
-                        }
-                        watch.concern = Some(why);
-                        return Note::Suspect;
-                    }
-                    Condition::Failed(why) => why,
-                    Condition::Crashed => {
-                        before.has_crashed = true;
-                        self.actions.push(Action::Remember(name.to_owned(), Some(before.clone())));
-                        "it has crashed".to_owned()
-                    }
-                };
-                let why = format!("it has kept {}, but {why}", self.plan.goal);
-                self.say(name, &format!("failed: {why}"));
-                *state = State::FailedLater(why);
-            }
-            State::Done | State::Skipped(_) | State::Failed(_) | State::FailedLater(_) => {}
-        }
-        Note::Nothing
-    }
-
-    fn advance_trial(&mut self, name: &str, state: &mut State, elapsed: Duration, board: &Board) -> Note {
-        let (State::Ordered(trial), Some(before)) = (&mut *state, self.baselines.get_mut(name)) else {
-            return Note::Free;
-        };
-        let (text, note) = match trial.judge(elapsed, board, before, &self.plan) {
-            Verdict::Wait(text) => (text.to_owned(), Note::Nothing),
-            Verdict::Suspect(why) => (format!("{why}: waiting up to a minute for it to recover"), Note::Suspect),
-            Verdict::Ready => return Note::Ready,
-            Verdict::Again(why) => {
-                self.say(name, why);
-                *state = self.order(name, board, trial.orders + 1);
-                return Note::Nothing;
-            }
-            Verdict::Kept => {
-                self.actions.push(Action::Withdraw(name.to_owned()));
-                self.say(name, &format!("has kept {}", self.plan.goal));
-                self.has_succeeded = true;
-                *state = State::Watched(Watch::default());
-                // The rollout may end with this step.
-                return self.advance(name, state, Duration::ZERO, board);
-            }
-            Verdict::Off => {
-                self.actions.push(Action::Withdraw(name.to_owned()));
-                self.say(name, "skipped");
-                *state = State::Skipped("it went off before it had read its order".to_owned());
-                return Note::Nothing;
-            }
-            Verdict::OtherKeys => {
-                self.actions.push(Action::Withdraw(name.to_owned()));
-                self.say(name, "refuses the signature: skipping all boards with its keys");
-                self.other_keys.extend(board.metadata.as_ref().map(keys_of));
-                return Note::Free;
-            }
-            Verdict::Failed(why) => {
-                self.say(name, &format!("failed: {why}"));
-                *state = self.withdraw(name, board, Some(why));
-                return Note::Nothing;
-            }
-        };
-        if !text.is_empty() && text != trial.said {
-            self.say(name, &text);
-            trial.said = text;
-        }
-        note
-    }
-
     /// Confirms a board that is ready, unless the rollout `is_held`.
     fn confirm(&mut self, name: &str, is_held: bool) {
         let (Some(State::Ordered(trial)), Some(before)) = (self.states.get_mut(name), self.baselines.get(name)) else {
@@ -390,43 +270,6 @@ impl Rollout {
             }
         }
         self.states = states;
-    }
-
-    /// Deletes the order of a board, because of its `failure` or of those of others.
-    fn withdraw(&mut self, name: &str, board: &Board, failure: Option<String>) -> State {
-        self.actions.push(Action::Withdraw(name.to_owned()));
-        let metadata = board.metadata.unwrap_or_default();
-        if !board.is_member {
-            return self.withdrawn(failure, "");
-        }
-        let may_be_on_trial = metadata.status.is_trial() || board.problem.is_some();
-        if metadata.attempt.is_none() {
-            let end = if may_be_on_trial {
-                ". It rolls back within 10 minutes"
-            } else {
-                &format!(". It has {}", self.old(board))
-            };
-            return self.withdrawn(failure, end);
-        }
-        if may_be_on_trial {
-            self.say(name, "rolling back: waiting up to 13 minutes");
-        }
-        State::RollingBack { failure, waited: Duration::ZERO, back: Duration::ZERO }
-    }
-
-    fn withdrawn(&self, failure: Option<String>, end: &str) -> State {
-        match failure {
-            Some(why) => State::Failed(why + end),
-            None => State::Skipped(format!("its order was withdrawn, because others have failed{end}")),
-        }
-    }
-
-    /// What a board has that has rolled back.
-    fn old(&self, board: &Board) -> String {
-        match self.plan.goal {
-            Goal::Release(_) => format!("release {} again", board.metadata.unwrap_or_default().release),
-            Goal::Settings => "its old settings again".to_owned(),
-        }
     }
 
     /// Lets the pause after a group pass. Returns whether it is over.
@@ -475,28 +318,6 @@ impl Rollout {
         }
     }
 
-    /// Gives a board an order, which is the one with the number `orders` in this round.
-    fn order(&mut self, name: &str, board: &Board, orders: u8) -> State {
-        let metadata = board.metadata.unwrap_or_default();
-        let earlier = self.baselines.remove(name);
-        // The clock alone is not enough: it may have been wrong when the last order was given.
-        let known = [metadata.attempt, metadata.settings_attempt, earlier.as_ref().map(|before| before.attempt)];
-        let clock = self.clock.saturating_add(self.now.as_secs() as u32);
-        let attempt = known.into_iter().flatten().fold(clock, |highest, last| highest.max(last.saturating_add(1)));
-        let (from, to, health) = (metadata.release, self.plan.goal.release(), board.health.clone());
-        let mut before =
-            Baseline { from, to, attempt, health, had_problem: board.problem.is_some(), has_crashed: false };
-        // After a rollback, the catalog may still show the harm of the trial.
-        if let Some(earlier) = earlier.filter(|earlier| earlier.from == from) {
-            before.health.raise(&earlier.health);
-            before.had_problem &= earlier.had_problem;
-        }
-        self.actions.push(Action::Order(name.to_owned(), attempt, before.clone()));
-        self.baselines.insert(name.to_owned(), before);
-        self.say(name, &format!("trying {}", self.plan.goal));
-        State::Ordered(Trial::new(orders, Some(metadata.status)))
-    }
-
     /// Ends the round, and deletes the baselines that the next command does not need.
     fn end(&mut self, boards: &Boards) {
         self.is_over = true;
@@ -523,15 +344,6 @@ impl Rollout {
     fn say(&mut self, name: &str, text: &str) {
         self.actions.push(Action::Say(format!("{name}: {text}")));
     }
-}
-
-/// What a step has found about a board.
-enum Note {
-    Nothing,
-    Ready,
-    Suspect,
-    /// It has no state any more.
-    Free,
 }
 
 fn keys_of(metadata: &Metadata) -> [Option<KeyId>; 2] {

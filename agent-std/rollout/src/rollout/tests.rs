@@ -3,7 +3,7 @@
 use agent_embedded::report::Reset;
 
 use super::*;
-use crate::{Limits, Most, Severity, Summary, board::tests::health};
+use crate::{Goal, Limits, Most, Severity, Summary, board::tests::health};
 
 const LIMITS: Limits =
     Limits { canary: 1, most: Most::Boards(4), watch: Duration::from_secs(60), pause: Duration::ZERO, tolerate: 0 };
@@ -228,6 +228,9 @@ fn boards_that_are_off_are_left_out_and_catch_up() {
     fleet.next_round();
     assert_eq!(fleet.finish().failed, 0);
     assert_eq!(fleet.confirmed, ["b0", "b2", "b3", "b1"]);
+    fleet.metadata("b2").attempt = Some(1);
+    fleet.says("b2", 0, Status::Idle);
+    assert!(fleet.rollout.has_work(&fleet.boards), "it was flashed by cable");
 }
 
 #[test]
