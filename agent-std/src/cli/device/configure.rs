@@ -88,7 +88,7 @@ impl Job for Configure {
     }
 
     fn boards(&mut self, snapshot: &Snapshot) -> Boards {
-        let nodes: BTreeMap<&str, &NodeInfo> = snapshot.nodes.iter().map(|node| (node.node.as_str(), node)).collect();
+        let nodes = by_name(snapshot);
         let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &snapshot.findings)).unwrap_or_default();
         let board = |(name, image): (&String, &Image)| {
             let old = find(name);
@@ -215,6 +215,10 @@ fn each(files: &mut Files<'_>, table: &str, folder: &str) -> Result<BTreeMap<Str
     }
 }
 
+fn by_name(snapshot: &Snapshot) -> BTreeMap<&str, &NodeInfo> {
+    snapshot.nodes.iter().map(|node| (node.node.as_str(), node)).collect()
+}
+
 fn update_keys(image: &[u8]) -> &[[u8; 32]] {
     MoreSettings::decode(image).unwrap_or_default().update_keys
 }
@@ -229,8 +233,8 @@ impl Configure {
         has_acls: bool,
     ) -> Result<(), String> {
         let signer = self.key.public_key().as_ref().first_chunk().and_then(KeyId::of);
-        let find =
-            |name: &str| snapshot.nodes.iter().find(|node| node.node == name).map(|node| fleet::board(node, &[]));
+        let nodes = by_name(snapshot);
+        let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &[]));
         for (node, Image { path, bytes, next_name }) in &self.images {
             if let Some(next) = next_name.as_ref().filter(|next| find(next).is_some_and(|board| board.is_member)) {
                 return Err(format!("{node} cannot take {path}: another member has the name {next}"));
