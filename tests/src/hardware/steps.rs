@@ -209,8 +209,10 @@ fn join(run: &mut Run<'_>) -> Result<Outcome> {
 }
 
 fn panic(run: &mut Run<'_>) -> Result<Outcome> {
+    // espflash may have reset the chip by its watchdog.
+    let before = run.meta("crashes")?.parse::<u8>().unwrap_or(0);
     run.cluster.manage(&["event", "-name=test-panic"])?;
-    run.says("crashes", "1")?;
+    run.says("crashes", &(before + 1).to_string())?;
     // The w5500-evb-pico does not keep the place of a panic.
     run.is_healthy(if run.bench.kind() == crate::pico::NAME { "reset=software" } else { "reset=panic faults.rs:" })
         .map(Outcome::Passed)
