@@ -204,6 +204,7 @@ fn a_fleet_is_updated_in_stages_and_boards_catch_up() {
     fleet.play();
     fleet.run("status -check", 1, &["b3", "it runs release 1, and 2 is wanted"]);
     fleet.run("device list", 0, &["warning", "b3: it runs release 1, and 2 is wanted"]);
+    fleet.run("device update -follow -node=b9", 1, &["select no board"]);
     let mut follow = fleet.spawn("device update -watch=0s -follow");
     fleet.play_until("the board to catch up", |_| follow.log().contains("All boards have release 2: 3 of 3"));
     assert!(!fleet.keys().contains_key("lictor/updates/.lock"), "it only holds the lock while it gives orders");
@@ -218,7 +219,7 @@ fn nothing_is_sent_that_cannot_be_judged() {
     let file = fleet.sign("w5500-evb-pico", 2, b"abc");
     fleet.run(&format!("device update {file}"), 1, &["No board is a w5500-evb-pico"]);
     let file = fleet.sign("pico-w", 1, b"abc");
-    fleet.run(&format!("device update -node=b9 {file}"), 1, &["b9: it is no pico-w"]);
+    fleet.run(&format!("device update -node=b9 {file}"), 1, &["b9: no pico-w has this name"]);
     fleet.run(&format!("device update {file}"), 0, &["All boards have release 1: 3 of 3"]);
     let (before, file) = (fleet.keys(), fleet.sign("pico-w", 1, b"xyz"));
     fleet.run(&format!("device update {file}"), 1, &["b1 runs other firmware as release 1"]);
@@ -258,6 +259,22 @@ fn orders_end_with_their_command_and_the_baseline_stays() {
         fleet.play();
     }
     fleet.run(&format!("device update -watch=0s -most=2 -ignore=thermo {file}"), 0, &["3 of 3"]);
+}
+
+#[test]
+fn a_selection_does_not_hide_a_board_that_the_release_has_harmed() {
+    let mut fleet = Fleet::start();
+    let file = fleet.sign("pico-w", 2, b"abc");
+    let mut update = fleet.spawn(&format!("device update -watch=0s -pause=1h {file}"));
+    fleet.play_until("the pause", |_| update.log().contains("Watching the finished boards"));
+    update.signal(Signal::INT).unwrap();
+    fleet.ends(update, 1, &["Interrupted"]);
+    fleet.boards.get_mut("b1").unwrap().is_off = true;
+    fleet.play();
+    for selection in ["-node-meta=release=1", "-node=b2"] {
+        let line = format!("device update -dry-run {selection} {file}");
+        fleet.run(&line, 0, &["b1: it has kept release 2, but it does not answer"]);
+    }
 }
 
 #[test]

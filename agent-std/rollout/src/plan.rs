@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, fmt, time::Duration};
 
 use agent_embedded::update::{Metadata, Status};
 
+use crate::{Baseline, Board};
+
 /// What boards get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
@@ -79,4 +81,14 @@ pub struct Plan {
     pub is_by_name: bool,
     /// Whether the boards are only a selection of their kind.
     pub is_selection: bool,
+}
+
+impl Plan {
+    /// Whether a board belongs to the rollout even if it is not selected: it has got the release in one that has not ended
+    /// well, and may show that the release is bad. It gets no order.
+    pub fn must_watch(&self, board: &Board, before: Option<&Baseline>) -> bool {
+        let Some((metadata, release)) = board.metadata.zip(self.goal.release()) else { return false };
+        let has_got_it = before.and_then(Baseline::release_part).is_some_and(|it| it.to == Some(release));
+        has_got_it && self.goal.is_reached(&metadata) || metadata.crash_loop == Some(release) && !self.is_by_name
+    }
 }

@@ -23,12 +23,20 @@ pub struct Baseline {
     pub(crate) had_problem: bool,
     /// Whether it has crashed after it had kept the release. The board itself forgets that.
     pub(crate) has_crashed: bool,
+    /// With settings: the baseline of the release that it has kept, if the rollout of that has not ended well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) of_release: Option<Box<Baseline>>,
 }
 
 impl Baseline {
     /// The prefix of the keys. The name of the node follows.
     pub fn prefix() -> String {
         format!("{}.before/", StoreKey::Orders)
+    }
+
+    /// Returns what it says about a release. Settings do not make a bad release good.
+    pub(crate) fn release_part(&self) -> Option<&Baseline> {
+        if self.to.is_some() { Some(self) } else { self.of_release.as_deref() }
     }
 
     /// Returns the first thing that is worse on `board`.
@@ -93,7 +101,15 @@ mod tests {
     fn stored_records_are_read() {
         let text = r#"{"from":16,"to":17,"attempt":5,"health":{"services":["thermo"],"checks":{"temperature":{"severity":"warning","service":"thermo"}}},"had_problem":false,"has_crashed":true}"#;
         let health = health(&[("temperature", Severity::Warning)]);
-        let baseline = Baseline { from: 16, to: Some(17), attempt: 5, health, had_problem: false, has_crashed: true };
+        let baseline = Baseline {
+            from: 16,
+            to: Some(17),
+            attempt: 5,
+            health,
+            had_problem: false,
+            has_crashed: true,
+            of_release: None,
+        };
         assert_eq!(serde_json::from_str::<Baseline>(text).unwrap(), baseline);
 
         let manifest = format!("bGN1cAEBAAARAAAAcGljby13{}=", "A".repeat(243));

@@ -38,7 +38,7 @@ pub enum Action {
 pub struct Rollout {
     pub(crate) plan: Plan,
     pub(crate) states: BTreeMap<String, State>,
-    baselines: BTreeMap<String, Baseline>,
+    pub(crate) baselines: BTreeMap<String, Baseline>,
     /// The keys of boards that have refused the signature.
     other_keys: Vec<[Option<KeyId>; 2]>,
     /// The time of day at the start of the round, in seconds since 1970.
@@ -80,6 +80,11 @@ impl Rollout {
     /// no order for any of the boards. The times of [`step`](Self::step) count from now.
     pub fn begin(&mut self, clock: u32, mut baselines: BTreeMap<String, Baseline>, boards: &Boards) {
         baselines.retain(|name, _| boards.contains_key(name));
+        for before in baselines.values_mut().filter(|_| self.plan.goal.release().is_some()) {
+            if let Some(of_release) = before.of_release.take() {
+                *before = Baseline { attempt: before.attempt, ..*of_release };
+            }
+        }
         self.baselines = baselines;
         self.clock = clock;
         self.now = Duration::ZERO;
@@ -332,7 +337,7 @@ impl Rollout {
                 _ => is_healthy && is_unchanged,
             };
             if is_obsolete {
-                self.actions.push(Action::Remember(name, None));
+                self.actions.push(Action::Remember(name, before.of_release.map(|it| *it)));
             }
         }
         self.states

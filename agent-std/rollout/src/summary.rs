@@ -1,6 +1,12 @@
 //! What a rollout has achieved, or would do.
 
-use crate::{Board, Boards, Goal, Rollout, rollout::State};
+use std::time::Duration;
+
+use crate::{
+    Board, Boards, Goal, Rollout,
+    rollout::State,
+    watch::{Condition, Watch},
+};
 
 /// The result of a round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +75,16 @@ impl Rollout {
         }
     }
 
+    /// What is wrong with a board that has kept the release in an earlier command.
+    fn harm(&self, name: &str, board: &Board) -> Option<String> {
+        let before = self.baselines.get(name).filter(|_| matches!(self.states.get(name), Some(State::Watched(_))))?;
+        match Watch::default().judge(Duration::ZERO, board, before, &self.plan) {
+            Condition::Healthy => None,
+            Condition::Suspect(why) | Condition::Failed(why) => Some(why),
+            Condition::Crashed => Some("it has crashed".to_owned()),
+        }
+    }
+
     /// Describes what a round that has just begun would do if no board failed.
     pub fn preview(&self, boards: &Boards) -> Vec<String> {
         let waiting: Vec<&str> = self.candidates(boards).into_iter().map(|(name, _)| name.as_str()).collect();
@@ -83,6 +99,10 @@ impl Rollout {
         }
         let mut done = 0;
         for (name, board) in boards {
+            if let Some(why) = self.harm(name, board) {
+                lines.push(format!("{name}: it has kept {}, but {why}. That would count as a failure", self.plan.goal));
+                continue;
+            }
             match (self.needs_order(board), self.states.get(name)) {
                 (_, Some(State::Failed(why))) => lines.push(format!("{name}: {why}")),
                 (Err(why), _) => lines.push(format!("{name}: {why}")),

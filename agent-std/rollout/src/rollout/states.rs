@@ -82,7 +82,9 @@ impl Rollout {
                     }
                     Condition::Suspect(why) => {
                         if watch.concern.as_ref() != Some(&why) {
-                            self.say(name, &format!("{why}: waiting up to 3 minutes for it to recover"));
+                            let time =
+                                if board.is_member && board.metadata.is_some() { "a minute" } else { "3 minutes" };
+                            self.say(name, &format!("{why}: waiting up to {time} for it to recover"));
                         }
                         watch.concern = Some(why);
                         return Note::Suspect;
@@ -158,8 +160,10 @@ impl Rollout {
         let clock = self.clock.saturating_add(self.now.as_secs() as u32);
         let attempt = known.into_iter().flatten().fold(clock, |highest, last| highest.max(last.saturating_add(1)));
         let (from, to, health) = (metadata.release, self.plan.goal.release(), board.health.clone());
-        let mut before =
-            Baseline { from, to, attempt, health, had_problem: board.problem.is_some(), has_crashed: false };
+        let of_release =
+            earlier.as_ref().and_then(Baseline::release_part).filter(|it| to.is_none() && it.to == Some(from));
+        let (had_problem, of_release) = (board.problem.is_some(), of_release.cloned().map(Box::new));
+        let mut before = Baseline { from, to, attempt, health, had_problem, has_crashed: false, of_release };
         // After a rollback, the catalog may still show the harm of the trial.
         if let Some(earlier) = earlier.filter(|earlier| earlier.from == from) {
             before.health.raise(&earlier.health);

@@ -8,6 +8,8 @@ use crate::{Goal, Limits, Most, Severity, Summary, board::tests::health};
 const LIMITS: Limits =
     Limits { canary: 1, most: Most::Boards(4), watch: Duration::from_secs(60), pause: Duration::ZERO, tolerate: 0 };
 
+type Change = fn(&mut Fleet);
+
 /// Boards with older firmware that obey at once.
 struct Fleet {
     boards: Boards,
@@ -128,7 +130,7 @@ fn a_pause_is_kept_also_by_the_next_command() {
 
 #[test]
 fn a_finished_board_that_gets_worse_stops_this_command_and_the_next() {
-    let harms: [(fn(&mut Fleet), &str); 4] = [
+    let harms: [(Change, &str); 4] = [
         (|fleet| fleet.board("b0").is_member = false, "it does not answer"),
         (|fleet| fleet.warm("b0", Severity::Warning), "its check temperature is worse than before: warning"),
         (|fleet| fleet.metadata("b0").crashes = 1, "it has crashed"),
@@ -195,7 +197,7 @@ fn only_a_power_cut_gets_another_order() {
 
 #[test]
 fn every_wait_has_a_limit() {
-    let states: [(fn(&mut Fleet), &str); 4] = [
+    let states: [(Change, &str); 4] = [
         (|_| {}, "it has not read its order within 3 minutes"),
         (|fleet| fleet.says("b0", 16, Status::Loading(17)), "its download has not ended"),
         (|fleet| fleet.says("b0", 17, Status::Trial(17)), "it has not read its confirmation"),
@@ -249,4 +251,29 @@ fn only_a_board_that_is_named_gets_a_lower_number_or_a_release_that_has_crashed_
 #[test]
 fn without_boards_there_is_no_success() {
     assert!(!Fleet::new(0, LIMITS).finish().is_success());
+}
+
+#[test]
+fn neither_settings_nor_a_selection_hide_a_board_that_a_release_has_harmed() {
+    let mut fleet = Fleet::new(2, LIMITS);
+    fleet.until_orders(2);
+    fleet.warm("b0", Severity::Critical);
+    assert_eq!(fleet.finish().failed, 1);
+    let (plan, record) = (fleet.rollout.plan.clone(), fleet.baselines["b0"].clone());
+    fleet.says("b1", 16, Status::Idle);
+
+    let mut settings = Rollout::new(Plan { goal: Goal::Settings, ..plan.clone() });
+    settings.begin(2000, fleet.baselines.clone(), &fleet.boards);
+    settings.order("b0", &fleet.boards["b0"], 1);
+    // The command may be killed here.
+    fleet.baselines.insert("b0".to_owned(), settings.baselines["b0"].clone());
+    settings.states.insert("b0".to_owned(), State::Watched(Watch::default()));
+    settings.end(&fleet.boards);
+    assert!(settings.actions.contains(&Action::Remember("b0".to_owned(), Some(record))));
+
+    assert_eq!(["b0", "b1"].map(|name| plan.must_watch(&fleet.boards[name], fleet.baselines.get(name))), [true, false]);
+    fleet.restart();
+    assert!(fleet.rollout.preview(&fleet.boards)[1].starts_with("b0: it has kept release 17, but its check"));
+    assert_eq!(fleet.finish().failed, 1);
+    assert_eq!(fleet.confirmed, ["b0"]);
 }

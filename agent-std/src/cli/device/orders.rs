@@ -41,6 +41,8 @@ pub trait Job {
     fn title(&self) -> String;
     /// Its boards.
     fn boards(&mut self, snapshot: &Snapshot) -> Boards;
+    /// Adds the boards that the `baselines` of earlier commands make a part of it.
+    fn resume(&mut self, _snapshot: &Snapshot, _baselines: &BTreeMap<String, Baseline>) {}
     /// The order to try, or with `keep` the confirmation.
     fn order(&self, board: &str, attempt: u32, keep: bool) -> Vec<u8>;
     /// The name that a board has once it has obeyed, if that is another one.
@@ -71,6 +73,25 @@ struct Lock {
     title: String,
     /// The number of writes that have succeeded.
     writes: u64,
+}
+
+/// Why a command has not got the lock.
+pub enum NoLock {
+    /// Another try may succeed.
+    NotNow(String),
+    /// The servers refuse the token.
+    Refused(String),
+}
+
+impl NoLock {
+    fn of(doing: &str, right: &str, error: &ClientError) -> Self {
+        match is_final(error) {
+            true => {
+                NoLock::Refused(format!("Error {doing}, which needs {right} (see -cluster and -token-file): {error}"))
+            }
+            false => NoLock::NotNow(format!("Error {doing}: {error}")),
+        }
+    }
 }
 
 /// The servers.
@@ -176,35 +197,38 @@ impl Cluster {
         fleet::check_rights(&snapshot).map(|()| snapshot)
     }
 
-    /// Makes sure that no other command gives orders. Returns the title of one that has not ended in time.
+    /// Makes sure that no other command gives orders.
     ///
     /// # Errors
-    /// The servers do not answer, or refuse the token.
-    pub async fn lock(&mut self, context: &mut Context<'_>, title: String) -> Result<Option<String>, String> {
+    /// Another one has not ended in time, or the servers do not answer, or refuse the token.
+    pub async fn lock(&mut self, context: &mut Context<'_>, title: String) -> Result<(), NoLock> {
         let key = StoreKey::Lock;
         let session = json!({"Name": title, "TTL": TTL, "Behavior": "delete", "LockDelay": "1ms"});
         let session = limited(Session::create(&self.remote, session)).await;
-        let session =
-            session.map_err(|error| format!("Error creating a session, which needs session:write: {error}"))?;
+        let session = session.map_err(|error| NoLock::of("creating a session", "session:write", &error))?;
         let (end, mut has_said) = (Instant::now() + LOCK_TIMEOUT, false);
-        let holder = loop {
+        let why = loop {
             let (path, query) = (format!("/v1/kv/{key}"), [("acquire", session.id())]);
-            let failed =
-                |error| format!("Error locking {key}, which needs write access to {}: {error}", StoreKey::Orders);
             match limited(self.remote.put(&path, &query, title.clone())).await {
                 Ok(answer) if answer.trim_ascii() == b"true" => {
                     self.lock = Some(Lock { session, title, writes: 0 });
-                    return Ok(None);
+                    return Ok(());
                 }
                 Ok(_) => {}
-                Err(error) => break Err(failed(error)),
+                Err(error) => {
+                    break NoLock::of(
+                        &format!("locking {key}"),
+                        &format!("write access to {}", StoreKey::Orders),
+                        &error,
+                    );
+                }
             }
             let held =
                 self.tree(&key.to_string()).await.unwrap_or_default().first().map(Pair::bytes).unwrap_or_default();
             let held = String::from_utf8_lossy(&held).replace(char::is_control, " ");
             let holder = if held.is_empty() { "device update".to_owned() } else { held };
             if Instant::now() > end {
-                break Ok(Some(holder));
+                break NoLock::NotNow(format!("Another update is running, and holds {key}: {holder}"));
             }
             if !std::mem::replace(&mut has_said, true) {
                 context
@@ -214,7 +238,7 @@ impl Cluster {
         };
         // If there is no answer, the session expires.
         let _ = limited(session.destroy()).await;
-        holder
+        Err(why)
     }
 
     /// The same for a command that does not wait any longer.
@@ -222,8 +246,7 @@ impl Cluster {
     /// # Errors
     /// It does not have the lock.
     pub async fn lock_or_fail(&mut self, context: &mut Context<'_>, job: &impl Job) -> Result<(), String> {
-        let holder = self.lock(context, job.title()).await?;
-        holder.map_or(Ok(()), |title| Err(format!("Another update is running, and holds {}: {title}", StoreKey::Lock)))
+        self.lock(context, job.title()).await.map_err(|(NoLock::NotNow(why) | NoLock::Refused(why))| why)
     }
 
     /// Deletes the lock and all orders.
@@ -256,11 +279,13 @@ impl Cluster {
 
     /// Begins a round without writing anything, and returns its boards.
     pub async fn begin(&self, job: &mut impl Job, rollout: &mut Rollout) -> Result<Boards, ClientError> {
-        let (prefix, boards) = (Baseline::prefix(), job.boards(&self.snapshot().await?));
+        let (prefix, snapshot) = (Baseline::prefix(), self.snapshot().await?);
         let read = |pair: &Pair| {
             Some((pair.key.strip_prefix(&prefix)?.to_owned(), serde_json::from_slice(&pair.bytes()).ok()?))
         };
         let baselines: BTreeMap<String, Baseline> = self.tree(&prefix).await?.iter().filter_map(read).collect();
+        job.resume(&snapshot, &baselines);
+        let boards = job.boards(&snapshot);
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         rollout.begin(clock as u32, baselines, &boards);
         Ok(boards)

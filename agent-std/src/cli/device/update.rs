@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     time::Duration,
 };
 
@@ -10,21 +11,22 @@ use agent_embedded::{
     report::BOARD,
     update::{Manifest, Order},
 };
-use agent_rollout::{Boards, Goal, Plan, Rollout, Summary, Wanted};
+use agent_rollout::{Baseline, Boards, Goal, Plan, Rollout, Summary, Wanted};
 use clap::ArgMatches;
 use tokio::time::sleep;
 
 use super::{
+    admin::Admin,
     files::Files,
     fleet,
-    orders::{self, Cluster, Job},
+    orders::{self, Cluster, Job, NoLock},
     releases::{self, Upload},
     sign::Release,
     stages,
 };
 use crate::cli::{
     CommandKind, Spec,
-    client::{Client, ClientError},
+    client::ClientError,
     context::{Context, Failure, Outcome, single},
     flags,
     health::Snapshot,
@@ -48,6 +50,7 @@ pub(crate) const SPEC: Spec = Spec {
     kind: CommandKind::Leaf {
         flags: |command| {
             stages::add(command, "How long a board must be healthy before it keeps the release. The default is 60s.").args([
+                flags::text("cluster", "folder", "Use the management token in this folder of `cluster create`."),
                 flags::list("node", "name", {
                     "Only update this board, even if its release has a higher number. May be given several times."
                 }),
@@ -127,7 +130,7 @@ impl Update {
         let kind = self.manifest().board();
         let is_known = |name: &&String| all.keys().any(|known| known.eq_ignore_ascii_case(name));
         if let Some(name) = self.selection.names.iter().find(|name| !is_known(name)) {
-            return Err(format!("{name}: it is no {kind}. `device list` shows all boards"));
+            return Err(format!("{name}: no {kind} has this name. `device list` shows all boards"));
         }
         match (all.len(), selected.len()) {
             (0, _) => Err(format!("No board is a {kind}, which this release is for. `device list` shows all boards")),
@@ -168,6 +171,12 @@ impl Job for Update {
         Self::of_kind(&kind, snapshot, |node| self.selection.has(node))
     }
 
+    fn resume(&mut self, snapshot: &Snapshot, baselines: &BTreeMap<String, Baseline>) {
+        let boards = self.all_boards(snapshot).into_iter();
+        let watched = boards.filter(|(name, board)| self.plan.must_watch(board, baselines.get(name)));
+        self.selection.matched.extend(watched.map(|(name, _)| name));
+    }
+
     fn order(&self, _: &str, attempt: u32, keep: bool) -> Vec<u8> {
         Order { keep, attempt, ticket: self.manifest() }.encode().to_vec()
     }
@@ -187,7 +196,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let bytes = path.as_ref().map(|path| Files::new(context.input).up_to(path, MOST)).transpose()?;
     let release = bytes.as_deref().map(Release::read).transpose();
     let release = release.map_err(|why| format!("Error in {}: {why}", path.unwrap_or_default()))?;
-    let client = Client::connect(context, matches)?;
+    let client = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?.client;
     let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
     orders::with_cluster(&client, interrupted, async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;
@@ -256,7 +265,7 @@ async fn follow(
     selection: &Selection,
     plan: &Plan,
 ) -> Outcome {
-    let (only, mut is_failing) = (followed.keys().next().cloned(), false);
+    let (only, mut is_failing, mut is_first) = (followed.keys().next().cloned(), false, true);
     if only.is_some() {
         context.say("Waiting for boards that lag");
     }
@@ -301,14 +310,25 @@ async fn follow(
             )
             .into());
         }
+        let mut selects_none = || followed.values_mut().all(|(update, _)| update.boards(&snapshot).is_empty());
+        if std::mem::take(&mut is_first) && !selection.is_all() && selects_none() {
+            return Err(
+                "-node and -node-meta select no board with a wanted release. `device list` shows all boards".into()
+            );
+        }
         for (update, rollout) in followed.values_mut() {
-            if rollout.has_work(&update.boards(&snapshot)) && cluster.lock(context, update.title()).await?.is_none() {
+            if !rollout.has_work(&update.boards(&snapshot)) {
+                continue;
+            }
+            match cluster.lock(context, update.title()).await {
+                Err(NoLock::Refused(why)) => return Err(why.into()),
+                Err(NoLock::NotNow(why)) => context.complain(&format!("Warning: {why}. Trying again")),
                 // The command that had the lock may have brought another release.
-                if releases::wanted(cluster).await.is_ok_and(|now| now == wanted) {
+                Ok(()) if releases::wanted(cluster).await.is_ok_and(|now| now == wanted) => {
                     let summary = update.round(context, cluster, rollout).await?;
                     report_round(context, &summary, rollout)?;
                 }
-                cluster.unlock().await;
+                Ok(()) => cluster.unlock().await,
             }
         }
         sleep(FOLLOW_INTERVAL).await;
