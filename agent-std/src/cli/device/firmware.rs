@@ -33,15 +33,17 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
     if !given.is_dir() {
         return Ok(given.to_owned());
     }
-    let board =
-        board.ok_or("A folder has firmware for lictor's own boards: give one by -board, or the path of a file")?;
+    let board = board.ok_or("With a folder, name the board or your product by -board. Or give the path of a file")?;
     // Cargo has built a product into this folder.
     if given.join(board).is_file() {
         return Ok(given.join(board));
     }
     let path = given.join(format!("{board}.elf"));
     if !given.join(SUMS).is_file() {
-        return Err(format!("{} has no file {SUMS} of prebuilt firmware, and no program {board}", given.display()));
+        return Err(format!(
+            "{} has no file {SUMS} of prebuilt firmware, and no program {board}. Cargo builds into target/TARGET/release",
+            given.display()
+        ));
     }
     if !path.is_file() {
         return Err(format!("{} has no firmware for {board}", given.display()));
@@ -68,6 +70,34 @@ pub fn check_name(board: &str) -> Result<(), String> {
 /// Returns the name of a chip in small letters and without hyphens.
 pub fn plain_chip(name: &str) -> String {
     name.to_ascii_lowercase().replace(['-', '_'], "")
+}
+
+/// Checks that no source has changed between the builds of the `programs` for the two slots. `cargo run` only builds the first.
+/// Cargo lists the sources beside each program. Without that list, nothing is known.
+///
+/// # Errors
+/// Names the older program.
+pub fn check_same_build(programs: &[PathBuf; 2]) -> Result<(), String> {
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let mut programs = programs.each_ref().map(|path| (modified(path), path));
+    programs.sort();
+    let [(first, older), (last, newer)] = programs;
+    // The form is `PROGRAM: SOURCE SOURCE`, with a backslash before each space in a name.
+    let list = std::fs::read_to_string(newer.with_extension("d")).unwrap_or_default().replace("\\ ", "\0");
+    let sources = list.split_whitespace().skip(1).map(|name| PathBuf::from(name.replace('\0', " ")));
+    let with_manifest = |path: PathBuf| {
+        let beside =
+            ["Cargo.toml", "Cargo.lock"].map(|name| path.ends_with("build.rs").then(|| path.with_file_name(name)));
+        beside.into_iter().flatten().chain([path])
+    };
+    match sources.flat_map(with_manifest).find(|path| modified(path) > first && modified(path) <= last) {
+        Some(source) => Err(format!(
+            "{} was built before {} changed. Run `cargo build --release`, which builds the programs for both slots",
+            older.display(),
+            source.display()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Writes our partition table beside the firmware of a product, and returns its path.

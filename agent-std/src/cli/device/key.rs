@@ -3,11 +3,12 @@
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
 use agent_base::os::open_private;
+use agent_embedded::provision::Settings;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
-use super::files::Files;
+use super::files::{self, Files};
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Failure, Outcome, none},
@@ -62,12 +63,35 @@ pub(super) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, 
 /// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
 ///
 /// # Errors
-/// It is neither.
+/// It is neither, or the file is not private.
 pub(super) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], String> {
     if !Path::new(text).is_file() {
         return decode(text).map_err(|why| format!("there is no such file, and {why}"));
     }
+    // Both keys of a pair look alike. Boards that got the wrong one would need a cable.
+    #[cfg(unix)]
+    if std::fs::metadata(text).is_ok_and(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o044 != 0) {
+        return Err(format!(
+            "others may read {text}, so it may have the public key: give that as text. If it is the private key, run `chmod 600`"
+        ));
+    }
     Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+}
+
+/// Checks that firmware may be written to `path`.
+///
+/// # Errors
+/// The file has a key, or settings with their secrets.
+pub(super) fn check_replaceable(path: &str) -> Result<(), String> {
+    match files::previous(path) {
+        Some(old) if str::from_utf8(&old).is_ok_and(|text| decode(text).is_ok()) => {
+            Err(format!("{path} has a key, which would be lost: name another file"))
+        }
+        Some(old) if Settings::decode(&old).is_ok() => {
+            Err(format!("{path} has the settings of a board, which would be lost: name another file"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Decodes a key of 32 bytes.
@@ -103,6 +127,18 @@ mod tests {
         let wrong = key();
         assert!(wrong.code == 1 && wrong.err.contains("44 characters") && !wrong.err.contains("hens"), "{wrong:?}");
         assert!(run_with(Product::Lictor, &["device", "key"], &[], "").err.starts_with("The flag -out is needed"));
+    }
+
+    #[test]
+    fn a_file_with_the_public_key_is_not_taken_for_the_private_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let [private, shared] = ["next.key", "next.pub"].map(|name| folder.path().join(name).display().to_string());
+        let text = run_with(Product::Lictor, &["device", "key", &format!("-out={private}")], &[], "").out;
+        std::fs::write(&shared, &text).unwrap();
+        std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o644)).unwrap();
+        let public = |text: &str| super::public(text, &mut super::Files::new(&mut std::io::empty()));
+        assert_eq!(public(&private).unwrap(), public(&text).unwrap());
+        assert!(public(&shared).unwrap_err().contains("may have the public key"));
     }
 
     /// The tests of `agent-embedded` have the same pair.

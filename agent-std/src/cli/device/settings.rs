@@ -243,7 +243,11 @@ fn country(letters: &str) -> Result<[u8; 2], String> {
 fn read_update_keys(texts: &[String]) -> Result<Vec<[u8; 32]>, String> {
     let key = |text: &String| {
         let key = STANDARD.decode(text.trim()).ok().and_then(|key| key.try_into().ok());
-        key.ok_or_else(|| format!("the update key {text:?} is no public key: 32 bytes in base64"))
+        key.ok_or_else(|| {
+            format!(
+                "the update key {text:?} is no public key: 32 bytes in base64. `device key -out=FILE` prints it again"
+            )
+        })
     };
     let keys = texts.iter().map(key).collect::<Result<Vec<_>, _>>()?;
     match keys.as_slice() {

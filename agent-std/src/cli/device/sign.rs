@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use agent_embedded::update::{BASE_FORMAT, Image, Layout, Product, Ticket, format_read_by};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ArgMatches;
 use object::{
     elf::{FileHeader32, PT_LOAD},
@@ -39,7 +40,7 @@ pub(crate) const SPEC: Spec = Spec {
                 flags::text("key", "file", "The private key, which `device key` has made."),
                 flags::text("next-key", "file", {
                     "The key that replaces the everyday key of boards that keep the release: the file of its private key, or \
-                     the public key."
+                     the text of the public key."
                 }),
                 flags::text("out", "file", "Write the release into this file."),
             ])
@@ -90,9 +91,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     for image in &images {
         check_product(image, board).map_err(|why| format!("Error in {folder}: {why}"))?;
     }
+    key::check_replaceable(out)?;
     let file = file(&key, board, release, &next_key, &images);
     std::fs::write(out, &file).map_err(|error| format!("Error writing {out}: {error}"))?;
     context.say(&format!("Wrote release {release} for {board}, {} bytes, to {out}", file.len()));
+    if next_key != [0; 32] {
+        context.say(&format!("Boards that keep it get the public key {}", STANDARD.encode(next_key)));
+    }
     Ok(())
 }
 
@@ -177,7 +182,9 @@ fn images(folder: &Path, board: &str, slots: Slots) -> Result<Vec<Vec<u8>>, Stri
     match slots {
         Slots::Fixed(layout, flash) => {
             let by_cargo = [folder.join(board), folder.join(format!("{board}-second"))];
-            let paths = paths(folder, board, ["elf", "second.elf"], Some(by_cargo))?.into_iter().zip(layout.slots);
+            let paths = paths(folder, board, ["elf", "second.elf"], Some(by_cargo))?;
+            firmware::check_same_build(&paths)?;
+            let paths = paths.into_iter().zip(layout.slots);
             paths.map(|(path, slot)| convert(&path, |program| image(program, flash + slot, layout.slot_len))).collect()
         }
         Slots::Mapped(chip) => {
@@ -350,6 +357,29 @@ mod tests {
     }
 
     #[test]
+    fn the_programs_of_two_builds_are_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let write = |name: &str, bytes: &[u8], time: u64| {
+            std::fs::write(path(name), bytes).unwrap();
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(time);
+            std::fs::File::options().write(true).open(path(name)).unwrap().set_modified(time).unwrap();
+        };
+        write("door", &elf(&[(0x1000_4000, b"a")]), 400);
+        write("door-second", &elf(&[(0x100f_f000, b"b")]), 200);
+        write("door.d", format!("door: {0}/build.rs {0}/my\\ main.rs\n", folder.path().display()).as_bytes(), 400);
+        let images = || images(folder.path(), "door", slots("door", Some("rp2040")).unwrap());
+        for source in ["my main.rs", "Cargo.lock"] {
+            write(source, b"", 300);
+            assert!(images().unwrap_err().contains("door-second was built before"));
+            for time in [100, 500] {
+                write(source, b"", time);
+                assert_eq!(images(), Ok(vec![b"a".to_vec(), b"b".to_vec()]));
+            }
+        }
+    }
+
+    #[test]
     fn both_slots_are_signed() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name).display().to_string();
@@ -362,6 +392,9 @@ mod tests {
         std::fs::write(path("pico-w.elf"), elf(&[(0x1000_4000, b"a")])).unwrap();
         assert!(sign("pico-w", "17").err.contains("no firmware for both slots"));
         std::fs::write(path("pico-w.second.elf"), elf(&[(0x100f_f000, b"bc")])).unwrap();
+        std::fs::copy(path("key"), path("update")).unwrap();
+        assert!(sign("pico-w", "17").err.contains("has a key, which would be lost"));
+        std::fs::write(path("update"), "an older release").unwrap();
         let ran = sign("pico-w", "17");
         assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{ran:?}");
         assert!(std::fs::read(path("update")).unwrap().ends_with(b"abc"));
@@ -383,13 +416,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, bytes: &[u8]| std::fs::write(folder.path().join(name), bytes).unwrap();
         let images = || images(folder.path(), "esp32-c3", Slots::Mapped(esp_image::C3));
-        let program = esp_image::tests::elf(&[(0x3C00_0020, 256)]);
+        let program = esp_image::tests::elf(&[(0x3C00_0020, 256), (0x4201_0020, 8)]);
         write("default.elf", &program);
         write("default.partitions.csv", b"factory, app, factory, 0x10000, 0x3e0000\n");
         assert!(images().unwrap_err().contains("not built for two slots"));
         write("default.partitions.csv", TABLES[0].as_bytes());
         assert_eq!(images(), Ok(vec![esp_image::image(&program, esp_image::C3).unwrap()]));
-        write("default.elf", &esp_image::tests::elf(&[(0x3C00_0020, 256), (0x3C00_0120, 1984 << 10)]));
+        write(
+            "default.elf",
+            &esp_image::tests::elf(&[(0x3C00_0020, 256), (0x3C00_0120, 1984 << 10), (0x4201_0020, 8)]),
+        );
         assert!(images().unwrap_err().contains("a slot has 2031616"));
     }
 
