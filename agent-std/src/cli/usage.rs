@@ -35,7 +35,7 @@ pub fn of(product: Product, spec: &Spec) -> String {
         let paragraph = product.fill(paragraph);
         // Examples stay as they are, and other text is wrapped.
         match paragraph.strip_prefix('$') {
-            Some(_) => drop(writeln!(text, "      {paragraph}")),
+            Some(_) => paragraph.lines().for_each(|line| text.push_str(&format!("      {line}\n"))),
             None => wrap(&mut text, &paragraph, 2),
         }
     }
