@@ -87,8 +87,9 @@ impl SecureCluster {
         let (network, folder) = (Network::free(servers)?, tempfile::Builder::new().prefix("lictor-test-").tempdir()?);
         let mut cluster =
             SecureCluster { network, servers: Vec::new(), clients: Vec::new(), token: String::new(), folder };
-        let addresses: Vec<String> =
-            (1..=servers).map(|host| format!("-server={}", address.map_or(network.address(host), Into::into))).collect();
+        let addresses: Vec<String> = (1..=servers)
+            .map(|host| format!("-server={}", address.map_or(network.address(host), Into::into)))
+            .collect();
         // Each server runs in its own folder.
         let mut args = vec!["cluster", "create", "-config-dir=.", "-data-dir=data"];
         args.extend(addresses.iter().map(String::as_str).chain(flags.iter().copied()));

@@ -19,7 +19,10 @@ const BOARD: &str = "pico-1";
 pub fn run(once: bool) -> Result<()> {
     agent_tests::npm::package("rp2040js")?.ok_or("the emulator of the Pico needs Node.js and npm: install them")?;
     say("a secure cluster of one server runs");
-    let cluster = SecureCluster::start(1)?;
+    // An emulated board may answer late if the machine is busy.
+    let gossip = serde_json::json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});
+    let mut cluster = SecureCluster::create(1, &[], &gossip)?;
+    cluster.enable_acls()?;
     let lictor = |line: &str| -> Result<Command> {
         let mut command = cluster.command(&line.split(' ').collect::<Vec<_>>())?;
         command.env("CONSUL_HTTP_TOKEN", &cluster.token);
