@@ -26,7 +26,7 @@ const PROCESSORS: &str = "the test `processors` runs this client";
 const UNITS: &str = "the test `systemd_unit` uses this unit";
 const RESOLVED: &str = "it needs systemd as the first process";
 const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
-const UPDATES: &str = "the test `pico` does this with an emulated board";
+const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
 const ITSELF: &str = "it runs this test";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
 const RULES: &str = "these are the rules of a policy, which the test `acls` uses";
@@ -321,6 +321,8 @@ const PARTS: &[Part] = &[
         heading: "",
         machines: ONE,
         steps: &[
+            ("cargo xtask demo --ota", Skips(UPDATES)),
+            ("$ lictor device update", Skips("it is the output of the demo")),
             ("lictor device key", Shows("server-1", "=")),
             ("lictor device provision", Skips(UPDATES)),
             ("cargo xtask firmware build", Skips(UPDATES)),
@@ -328,6 +330,9 @@ const PARTS: &[Part] = &[
             ("cargo xtask firmware build", Skips(UPDATES)),
             ("lictor device sign", Skips(UPDATES)),
             ("lictor device update", Skips(UPDATES)),
+            ("lictor device update -follow", Skips(UPDATES)),
+            ("lictor device provision", Skips(UPDATES)),
+            ("lictor device configure", Skips(UPDATES)),
             ("lictor device provision", Skips(UPDATES)),
             ("lictor device configure", Skips(UPDATES)),
         ],
