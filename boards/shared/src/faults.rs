@@ -32,7 +32,8 @@ static DUE: [AtomicU32; 2] = [const { AtomicU32::new(0) }; 2];
 /// Notes a user event that asks for a fault.
 pub fn hear(event: &Event<'_>) {
     if let Event::User { name, .. } = event
-        && let Some(fault) = ["test-panic", "test-hang"].iter().position(|known| known == name)
+        && let Some(fault) =
+            ["consul:event:test-panic", "consul:event:test-hang"].iter().position(|known| known == name)
     {
         // The agent must first save the event's time, or it would get the event again after the restart.
         DUE[fault].store(Instant::now().as_secs() as u32 + 3, Ordering::Relaxed);
