@@ -314,7 +314,8 @@ fn the_application_finds_healthy_instances_in_turn() {
     world.run(secs(90));
     world.server.errors.insert("ExecuteRemote", "ACL not found".into());
     assert_eq!(find(&mut world, &mut finder, "mqtt"), Err(FindError::Refused));
-    world.lose("s1");
-    world.run(secs(60));
+    world.run(secs(5));
+    world.open.clear();
+    world.server_up = false;
     assert_eq!(find(&mut world, &mut finder, "mqtt"), Err(FindError::NoServer), "a refused token keeps no answer");
 }
