@@ -59,7 +59,7 @@ impl Job {
     fn fault_on(&self, world: &World, board: usize) -> Fault {
         match self.flaw(world).on(board) {
             Fault::CheckFails(_) if world.devices[board].severity == Severity::Critical => Fault::None,
-            fault => fault,
+            fault => world.devices[board].gets(fault),
         }
     }
 

@@ -89,6 +89,11 @@ impl Device {
         }
     }
 
+    /// The fault that it gets in place of this one. Older firmware does not report a dead seed, so no rollout can notice it.
+    pub fn gets(&self, fault: Fault) -> Fault {
+        if self.is_old && fault == Fault::DeadSeed { Fault::None } else { fault }
+    }
+
     /// The release that it has confirmed.
     pub fn confirmed(&self) -> u32 {
         let [first, second] = LAYOUT.records.map(|page| self.flash.get(page));

@@ -76,8 +76,9 @@ impl Operator {
         // The operator may forget the emergency key.
         let keys = [signer, EMERGENCY_KEY].map(|number| *firmware::key(number).pk);
         let keys = &keys[..self.pick(&[2, 2, 2, 1])];
-        let image =
-            |device: &device::Device| firmware::settings(&device.name, version, fault, keys, &self.world.gossip);
+        let image = |device: &device::Device| {
+            firmware::settings(&device.name, version, device.gets(fault), keys, &self.world.gossip)
+        };
         let images = self.world.devices[..CONFIGURED].iter().map(image).collect();
         let limits = Limits { watch: Duration::from_secs(30), most: Most::Boards(4), ..LIMITS };
         self.run(Payload::Settings { images, version, fault, signer }, limits, 1);
@@ -100,13 +101,14 @@ impl Operator {
         }
         // Boards that have missed a key get it by a release that their own key has signed.
         let limits = Limits { canary: 20, most: Most::Boards(BOARDS), ..LIMITS };
-        let ids: Vec<_> =
-            self.world.servers.catalog.values().map(|board| board.metadata.unwrap().everyday_key).collect();
+        let ids = |world: &World| -> Vec<_> {
+            world.servers.catalog.values().map(|board| board.metadata.unwrap().everyday_key).collect()
+        };
+        let before = ids(&self.world);
         for key in self.keys.clone() {
-            let id = KeyId::of(&firmware::key(key).pk);
-            if key == FIRST_KEY && ids.contains(&None) || ids.contains(&id) {
+            // Older firmware does not say which keys it has. So each is tried, and its refusals are failures.
+            if before.contains(&KeyId::of(&firmware::key(key).pk)) || ids(&self.world).contains(&None) {
                 let payload = self.release(good, key, Some(newest));
-                // Older firmware does not say which keys it has, so its refusals are failures.
                 self.run(payload, Limits { tolerate: BOARDS, ..limits }, 1);
             }
         }
