@@ -30,6 +30,9 @@ pub(crate) const SPEC: Spec = Spec {
     ours: true,
 };
 
+/// Marks a private key. Without it, both keys of a pair would look alike.
+const PRIVATE: &str = "private:";
+
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let path = flags::value(matches, "out").ok_or_else(|| Failure::Usage("The flag -out is needed.".to_owned()))?;
@@ -41,7 +44,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         getrandom::fill(&mut seed).map_err(|error| format!("Error reading random data: {error}"))?;
         let file = open_private(OpenOptions::new().write(true).create_new(true), Path::new(path));
         file.and_then(|mut file| {
-            writeln!(file, "{}", STANDARD.encode(seed))?;
+            writeln!(file, "{PRIVATE}{}", STANDARD.encode(seed))?;
             file.sync_all()
         })
         .map_err(|error| format!("Error writing {path}: {error}"))?;
@@ -56,26 +59,37 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 /// # Errors
 /// The text names the file and what is wrong.
 pub(super) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, String> {
-    let seed = decode(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))?;
+    let seed = seed(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))?;
     Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is no private key"))
 }
 
 /// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
 ///
 /// # Errors
-/// It is neither, or the file is not private.
+/// It is neither, or it cannot be told which of the two.
 pub(super) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], String> {
+    check_not_private(text)?;
     if !Path::new(text).is_file() {
         return decode(text).map_err(|why| format!("there is no such file, and {why}"));
     }
-    // Both keys of a pair look alike. Boards that got the wrong one would need a cable.
-    #[cfg(unix)]
-    if std::fs::metadata(text).is_ok_and(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o044 != 0) {
+    // Boards that got the wrong key of a pair would need a cable.
+    if !files.text(Some(text))?.starts_with(PRIVATE) {
         return Err(format!(
-            "others may read {text}, so it may have the public key: give that as text. If it is the private key, run `chmod 600`"
+            "{text} may have a public key, because it lacks the mark {PRIVATE} Give the public key as text"
         ));
     }
     Ok(*read(text, files)?.public_key().as_ref().first_chunk().expect("such a key has 32 bytes"))
+}
+
+/// Checks that writing to `path` destroys no key.
+///
+/// # Errors
+/// The file has one.
+pub(super) fn check_no_key(path: &str) -> Result<(), String> {
+    match files::previous(path).is_some_and(|old| str::from_utf8(&old).is_ok_and(|text| seed(text).is_ok())) {
+        true => Err(format!("{path} has a key, which would be lost: name another file")),
+        false => Ok(()),
+    }
 }
 
 /// Checks that firmware may be written to `path`.
@@ -83,15 +97,26 @@ pub(super) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], Stri
 /// # Errors
 /// The file has a key, or settings with their secrets.
 pub(super) fn check_replaceable(path: &str) -> Result<(), String> {
-    match files::previous(path) {
-        Some(old) if str::from_utf8(&old).is_ok_and(|text| decode(text).is_ok()) => {
-            Err(format!("{path} has a key, which would be lost: name another file"))
-        }
-        Some(old) if Settings::decode(&old).is_ok() => {
-            Err(format!("{path} has the settings of a board, which would be lost: name another file"))
-        }
-        _ => Ok(()),
+    if files::previous(path).is_some_and(|old| Settings::decode(&old).is_ok()) {
+        return Err(format!("{path} has the settings of a board, which would be lost: name another file"));
     }
+    check_no_key(path)
+}
+
+/// Checks that a text which should be a public key is no private one.
+///
+/// # Errors
+/// It is one. The text does not contain it.
+pub(super) fn check_not_private(text: &str) -> Result<(), String> {
+    match text.trim().starts_with(PRIVATE) {
+        true => Err("that is a private key. `device key -out=FILE` prints its public one".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Decodes the content of a file with a private key. Older files lack the mark.
+fn seed(text: &str) -> Result<[u8; 32], &'static str> {
+    decode(text.trim().trim_start_matches(PRIVATE))
 }
 
 /// Decodes a key of 32 bytes.
@@ -120,7 +145,7 @@ mod tests {
         let first = key();
         assert_eq!((first.code, first.out.len(), first.err.as_str()), (0, 45, ""), "{first:?}");
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(!first.out.contains(std::fs::read_to_string(&path).unwrap().trim()), "the private key is shown");
+        assert!(!first.out.contains(std::fs::read_to_string(&path).unwrap()[8..].trim()), "the private key is shown");
         assert_eq!(key().out, first.out, "it has replaced a key");
 
         std::fs::write(&path, "hens").unwrap();
@@ -135,10 +160,18 @@ mod tests {
         let [private, shared] = ["next.key", "next.pub"].map(|name| folder.path().join(name).display().to_string());
         let text = run_with(Product::Lictor, &["device", "key", &format!("-out={private}")], &[], "").out;
         std::fs::write(&shared, &text).unwrap();
-        std::fs::set_permissions(&shared, std::fs::Permissions::from_mode(0o644)).unwrap();
         let public = |text: &str| super::public(text, &mut super::Files::new(&mut std::io::empty()));
         assert_eq!(public(&private).unwrap(), public(&text).unwrap());
-        assert!(public(&shared).unwrap_err().contains("may have the public key"));
+        assert!(public(&shared).unwrap_err().contains("may have a public key"));
+        let secret = std::fs::read_to_string(&private).unwrap();
+        assert!(public(&secret).unwrap_err().starts_with("that is a private key"));
+        let provision = |out: &str, key: &str| {
+            let (out, key) = (format!("-out={out}"), format!("-update-key={key}"));
+            run_with(Product::Lictor, &["device", "provision", &out, &key, "-"], &[], "{}").err
+        };
+        let err = provision(&format!("{shared}.img"), &secret);
+        assert!(err.contains("that is a private key") && !err.contains(&secret[8..52]), "{err}");
+        assert!(provision(&private, &text).contains("has a key, which would be lost"));
     }
 
     /// The tests of `agent-embedded` have the same pair.
@@ -148,8 +181,11 @@ mod tests {
         assert!(ran.code == 1 && ran.err.contains("needs a file"), "{ran:?}");
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
-        std::fs::write(&path, "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=").unwrap();
-        let ran = run_with(Product::Lictor, &["device", "key", &format!("-out={}", path.display())], &[], "");
-        assert_eq!(ran.out, "A6EHv/POEL4dcN0Y50vAmWfk1jCbpQ1fHdyGZBJVMbg=\n");
+        // Users keep files in both forms.
+        for mark in ["", "private:"] {
+            std::fs::write(&path, format!("{mark}AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=")).unwrap();
+            let ran = run_with(Product::Lictor, &["device", "key", &format!("-out={}", path.display())], &[], "");
+            assert_eq!(ran.out, "A6EHv/POEL4dcN0Y50vAmWfk1jCbpQ1fHdyGZBJVMbg=\n");
+        }
     }
 }

@@ -242,6 +242,7 @@ fn country(letters: &str) -> Result<[u8; 2], String> {
 
 fn read_update_keys(texts: &[String]) -> Result<Vec<[u8; 32]>, String> {
     let key = |text: &String| {
+        super::key::check_not_private(text).map_err(|why| format!("the update key: {why}"))?;
         let key = STANDARD.decode(text.trim()).ok().and_then(|key| key.try_into().ok());
         key.ok_or_else(|| {
             format!(
