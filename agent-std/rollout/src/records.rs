@@ -111,6 +111,9 @@ mod tests {
             of_release: None,
         };
         assert_eq!(serde_json::from_str::<Baseline>(text).unwrap(), baseline);
+        let settings = r#"{"from":17,"to":null,"attempt":6,"health":{"services":[],"checks":{}},"had_problem":false,"has_crashed":false,"of_release":"#;
+        let settings: Baseline = serde_json::from_str(&format!("{settings}{text}}}")).unwrap();
+        assert_eq!((settings.to, settings.release_part()), (None, Some(&baseline)));
 
         let manifest = format!("bGN1cAEBAAARAAAAcGljby13{}=", "A".repeat(243));
         let wanted =
