@@ -36,13 +36,29 @@ impl Serf {
     ///
     /// When it cannot be started or ends at once.
     pub fn start(network: Network, host: u8, program: &'static str, key: Option<&str>) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("lictor-test-").tempdir()?;
         let name = format!("{}-{host}", program.replace('.', "-"));
+        Serf::start_as(name, &["kind=real"], network, host, program, key)
+    }
+
+    /// Like [`Serf::start`], with this name and these tags, each as `KEY=VALUE`.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub fn start_as(
+        name: String,
+        tags: &[&str],
+        network: Network,
+        host: u8,
+        program: &'static str,
+        key: Option<&str>,
+    ) -> Result<Self> {
+        let folder = tempfile::Builder::new().prefix("lictor-test-").tempdir()?;
         let gossip: SocketAddr = (network.address(host), network.ports.serf_lan).into();
         let rpc: SocketAddr = (network.address(host), network.ports.http).into();
         let mut command = Command::new(crate::peers::program(program)?);
         command.args(["agent", "-node", &name, "-bind", &gossip.to_string(), "-rpc-addr", &rpc.to_string()]);
-        command.args(["-log-level", "debug", "-profile", "lan", "-tag", "kind=real"]);
+        command.args(["-log-level", "debug", "-profile", "lan"]).args(tags.iter().flat_map(|tag| ["-tag", tag]));
         if let Some(key) = key {
             command.args(["-encrypt", key]);
         }

@@ -1,5 +1,6 @@
-//! `device update` and `device configure` in the secure cluster. The boards are entries in the catalog that obey at once. The
-//! simulator of `agent-rollout` has the boards' own logic, and the test `secure_updates` an emulated board.
+//! `device update` and `device configure` in the secure cluster. The boards are entries in the catalog that obey at once. A Serf
+//! agent is the member of each, or the leader would mark them as dead. The simulator of `agent-rollout` has the boards' own
+//! logic, and the test `secure_updates` an emulated board.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -12,6 +13,7 @@ use agent_tests::{
     process::Process,
     releases::Owner,
     secure_cluster::SecureCluster,
+    serf::Serf,
     wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -26,12 +28,14 @@ const RULES: &str = r#"
     key_prefix "lictor/firmware/" { policy = "write" }
     key_prefix "lictor/updates/" { policy = "write" }"#;
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Board {
+    host: u8,
+    /// `None` while it is off.
+    member: Option<Serf>,
     site: &'static str,
     release: u32,
     update: String,
-    is_off: bool,
     /// It loses its service on trial.
     is_harmed: bool,
     /// The attempts of the settings that it has kept.
@@ -49,12 +53,29 @@ struct Fleet {
 impl Fleet {
     fn start() -> Self {
         let cluster = SecureCluster::start(1).unwrap();
-        let board = |(name, site)| (name, Board { site, release: 1, ..Board::default() });
-        let boards = [("b1", "shop"), ("b2", "lab"), ("b3", "shop")].map(board).into();
+        let board = |(name, host, site)| (name, Board { host, site, release: 1, ..Board::default() });
+        let boards = [("b1", 2, "shop"), ("b2", 3, "lab"), ("b3", 4, "shop")].map(board).into();
         let mut fleet = Fleet { boards, token: String::new(), owner: Owner::new().unwrap(), cluster };
         fleet.use_rules("operator", RULES);
-        fleet.play();
+        ["b1", "b2", "b3"].into_iter().for_each(|name| fleet.switch(name, true));
         fleet
+    }
+
+    /// Switches a board on or off, and waits until the leader has noticed.
+    fn switch(&mut self, name: &str, is_on: bool) {
+        let (board, network) = (self.boards.get_mut(name).unwrap(), self.cluster.network);
+        if is_on {
+            let key = fs::read_to_string(self.cluster.path("cluster/gossip-key")).unwrap();
+            let tags = ["role=node", "dc=dc1"];
+            let member = Serf::start_as(name.into(), &tags, network, board.host, "serf", Some(key.trim())).unwrap();
+            member.call(&["join", &format!("{}:{}", network.address(1), network.ports.serf_lan)]).unwrap();
+            board.member = Some(member);
+        } else {
+            board.member.take().unwrap().kill().unwrap();
+        }
+        let status = if is_on { "passing" } else { "critical" };
+        wait::until("its health", SETTLE_TIMEOUT, || self.cluster.shows_check(name, "serfHealth", status)).unwrap();
+        self.play();
     }
 
     fn use_rules(&mut self, name: &str, rules: &str) {
@@ -107,9 +128,8 @@ impl Fleet {
     /// Lets each board obey its order, and register.
     fn play(&mut self) {
         let keys = self.keys();
-        for (name, board) in &mut self.boards {
-            let order =
-                keys.get(&format!("lictor/updates/{name}")).filter(|_| !board.is_off).map_or(&[][..], Vec::as_slice);
+        for (name, board) in self.boards.iter_mut().filter(|(_, board)| board.member.is_some()) {
+            let order = keys.get(&format!("lictor/updates/{name}")).map_or(&[][..], Vec::as_slice);
             let mut release = board.release;
             board.update = match (Order::read(order), SettingsOrder::read(order)) {
                 (Some(Order { keep: true, ticket, .. }), _) => {
@@ -133,8 +153,7 @@ impl Fleet {
             };
             let meta = json!({"board": "pico-w", "release": release.to_string(), "update": board.update, "site": board.site,
                               "settings_format": "7"});
-            let check = json!({"CheckID": "serfHealth", "Name": "s", "Status": if board.is_off { "critical" } else { "passing" }});
-            let mut node = json!({"Node": name, "Address": "127.0.0.9", "NodeMeta": meta, "Check": check});
+            let mut node = json!({"Node": name, "Address": self.cluster.network.address(board.host), "NodeMeta": meta});
             if board.is_harmed && !board.update.is_empty() {
                 let service = json!({"Node": name, "ServiceID": "thermo"}).to_string();
                 self.cluster.request("PUT", "/v1/catalog/deregister", &service).unwrap();
@@ -194,14 +213,12 @@ fn a_fleet_is_updated_in_stages_and_boards_catch_up() {
     assert_eq!(fleet.releases(), [1, 2, 1]);
     assert!(!fleet.run("status", 0, &[]).contains("is wanted"));
 
-    fleet.boards.get_mut("b3").unwrap().is_off = true;
-    fleet.play();
+    fleet.switch("b3", false);
     fleet.run(&update(""), 1, &["b3: it is no member now\n2 of 3 boards have release 2; failed: 0, left out: 1"]);
     let stored = ["firmware/pico-w/2/a/0000", "firmware/pico-w/2/b/0000", "updates/.wanted/pico-w"];
     assert_eq!(Vec::from_iter(fleet.keys().into_keys()), stored.map(|key| format!("lictor/{key}")));
 
-    fleet.boards.get_mut("b3").unwrap().is_off = false;
-    fleet.play();
+    fleet.switch("b3", true);
     fleet.run("status -check", 1, &["b3", "it runs release 1, and 2 is wanted"]);
     fleet.run("device list", 0, &["warning", "b3: it runs release 1, and 2 is wanted"]);
     fleet.run("device update -follow -node=b9", 1, &["select no board"]);
@@ -269,8 +286,7 @@ fn a_selection_does_not_hide_a_board_that_the_release_has_harmed() {
     fleet.play_until("the pause", |_| update.log().contains("Watching the finished boards"));
     update.signal(Signal::INT).unwrap();
     fleet.ends(update, 1, &["Interrupted"]);
-    fleet.boards.get_mut("b1").unwrap().is_off = true;
-    fleet.play();
+    fleet.switch("b1", false);
     for selection in ["-node-meta=release=1", "-node=b2"] {
         let line = format!("device update -dry-run {selection} {file}");
         fleet.run(&line, 0, &["b1: it has kept release 2, but it does not answer"]);
