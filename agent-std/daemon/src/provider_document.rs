@@ -27,7 +27,8 @@ pub async fn fetch(url: &str, authorities: &str) -> Result<Vec<u8>, String> {
     let path = url.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::get(path)
         .header(header::HOST, url.port().map_or(host.to_owned(), |port| format!("{host}:{port}")))
-        .header(header::ACCEPT, "application/json")
+        // Send no `Accept`. Kubernetes has its keys only as `application/jwk-set+json`, and others only as JSON.
+        .header(header::USER_AGENT, concat!("Lictor/", env!("CARGO_PKG_VERSION")))
         .header(header::CONNECTION, "close")
         .body(Full::new(Bytes::new()))
         .map_err(|error| error.to_string())?;
@@ -45,4 +46,29 @@ pub async fn fetch(url: &str, authorities: &str) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("reading the document of at most {MAX_DOCUMENT} bytes: {error}"))?
         .to_bytes()
         .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::TcpListener,
+    };
+
+    /// Kubernetes answers with 406 if a request only accepts `application/json`.
+    #[tokio::test]
+    async fn a_request_accepts_any_type_and_names_its_sender() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/openid/v1/jwks", listener.local_addr().unwrap());
+        let serve = async {
+            let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+            let answer = "HTTP/1.1 200 OK\r\nContent-Type: application/jwk-set+json\r\nContent-Length: 2\r\n\r\n{}";
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            head.to_lowercase()
+        };
+        let (document, head) = tokio::join!(super::fetch(&url, ""), serve);
+        assert_eq!(document.unwrap(), b"{}");
+        assert!(!head.contains("accept:") && head.contains("user-agent: lictor/"), "{head}");
+    }
 }

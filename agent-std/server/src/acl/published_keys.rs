@@ -12,12 +12,13 @@ use std::{
 use agent_base::{BoxFuture, log_seldom};
 use agent_config::Rate;
 use agent_rpc::rate::Bucket;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{
     DecodingKey,
     jwk::{AlgorithmParameters, Jwk},
 };
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
 /// Time for fetching the keys of a provider, which takes one or two requests.
@@ -33,6 +34,9 @@ const MAX_PROVIDERS: usize = 256;
 
 /// The error of a token that no key has signed, as in Consul.
 const UNSIGNED: &str = "failed to verify id token signature";
+/// The error for any token if a provider has no keys.
+const NO_KEYS: &str =
+    "failed to verify id token signature: the provider publishes no usable key of RSA, ECDSA or EdDSA";
 
 /// Fetches the document at a URL. The second argument is a PEM text with the authorities to trust. If it is empty,
 /// these are the authorities of the machine. The function limits the size of the document.
@@ -115,6 +119,7 @@ impl PublishedKeys {
             known => known.and_then(|(found, _)| found),
         };
         match provider.renew(&self.fetch, asked).await {
+            Ok(()) if provider.known().is_some_and(|known| known.keys.is_empty()) => Err(NO_KEYS.to_owned()),
             Ok(()) => look().and_then(|(found, _)| found).ok_or_else(|| UNSIGNED.to_owned()),
             Err(why) => outdated.ok_or(why),
         }
@@ -165,6 +170,9 @@ impl Provider {
     }
 
     fn learn(&self, keys: Vec<PublicKey>) {
+        if keys.is_empty() {
+            log_seldom!(warn, "acl: {} publishes no usable key, so all logins with it fail", self.source.host());
+        }
         let known = KnownKeys { keys: keys.into(), until: Instant::now() + MAX_AGE };
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(known);
     }
@@ -202,7 +210,7 @@ impl KeySource {
             issuer: String,
             jwks_uri: String,
         }
-        let read: Configuration = serde_json::from_slice(document)
+        let read: Configuration = serde_json::from_slice(without_mark(document))
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
         let Configuration { issuer, jwks_uri } = read;
         if issuer != self.url {
@@ -222,8 +230,9 @@ fn read(document: &[u8]) -> Result<Vec<PublicKey>, serde_json::Error> {
     struct KeySet {
         keys: Vec<Value>,
     }
-    let set: KeySet = serde_json::from_slice(document)?;
-    let usable = |key: Value| {
+    let set: KeySet = serde_json::from_slice(without_mark(document))?;
+    let usable = |mut key: Value| {
+        normalize(key.as_object_mut()?)?;
         let key: Jwk = serde_json::from_value(key).ok()?;
         // Everybody who reads a published secret can sign with it.
         let is_secret = matches!(key.algorithm, AlgorithmParameters::OctetKey(_));
@@ -231,6 +240,24 @@ fn read(document: &[u8]) -> Result<Vec<PublicKey>, serde_json::Error> {
         Some(PublicKey { id: key.common.key_id, key: decoding_key })
     };
     Ok(set.keys.into_iter().filter_map(usable).collect())
+}
+
+/// Removes the byte order mark that some providers on Windows send.
+fn without_mark(document: &[u8]) -> &[u8] {
+    document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document)
+}
+
+/// Rewrites a key in the standard's form. Providers also use padding, the other alphabet of base64, and a leading zero
+/// in the numbers of RSA. What is not needed to verify a signature is removed, because its reader is strict, too.
+fn normalize(key: &mut Map<String, Value>) -> Option<()> {
+    key.retain(|name, _| matches!(name.as_str(), "kty" | "kid" | "crv" | "n" | "e" | "x" | "y"));
+    for (name, value) in key.iter_mut().filter(|(name, _)| name.len() == 1) {
+        let text = value.as_str()?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let zeros = bytes.iter().take_while(|byte| **byte == 0 && matches!(name.as_str(), "n" | "e")).count();
+        *value = URL_SAFE_NO_PAD.encode(&bytes[zeros..]).into();
+    }
+    Some(())
 }
 
 #[cfg(test)]

@@ -224,3 +224,17 @@ fn a_set_may_have_keys_that_cannot_be_used() {
     assert!(read(b"{\"keys\":[]}").unwrap().is_empty());
     assert!(read(b"{}").is_err() && read(b"<html>").is_err());
 }
+
+#[test]
+fn keys_are_read_as_providers_write_them() {
+    use base64::engine::general_purpose::STANDARD;
+    let modulus = [0xfb; 256];
+    let clean = json!({"kty": "RSA", "n": URL_SAFE_NO_PAD.encode(modulus), "e": "AQAB"});
+    let odd = json!({"kty": "RSA", "n": STANDARD.encode([&[0], &modulus[..]].concat()), "e": "AAEAAQ==", "x5t": 1});
+    let mut normal = odd.as_object().unwrap().clone();
+    assert_eq!((normalize(&mut normal), Value::Object(normal)), (Some(()), clean));
+    let mut padded = Signer::new("a").published();
+    padded["x"] = format!("{}=", padded["x"].as_str().unwrap()).into();
+    let document = format!("\u{feff}{}", json!({"keys": [odd, padded, {"kty": "oct", "k": "YQ"}, {"kty": "RSA"}]}));
+    assert_eq!(read(document.as_bytes()).unwrap().len(), 2);
+}
