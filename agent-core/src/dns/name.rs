@@ -161,7 +161,8 @@ impl Lookup {
 
     /// Reads a name in our zone, of which the first `end` bytes stand before the zone. Returns `None` if it is not a
     /// valid name.
-    fn inside(&mut self, end: usize, rtype: u16) -> Option<Scope> {
+    fn inside(&mut self, whole: usize, rtype: u16) -> Option<Scope> {
+        let (end, datacenter) = without_pairs(&self.text[..whole])?;
         let text = &self.text[..end];
         // The keyword is the last label, or the last but one if a datacenter follows it.
         let mut after = end;
@@ -175,7 +176,7 @@ impl Lookup {
             if rtype == rtype::SRV && label.starts_with(b"_") {
                 break (Some(Kind::Service), after);
             }
-            if after != end {
+            if after != whole {
                 return None;
             }
             after = dot;
@@ -184,7 +185,7 @@ impl Lookup {
         let Some(kind) = kind else {
             // 8 digits are an IPv4 address, and 32 an IPv6 address. With one digit more, the name is invalid. Names of
             // other lengths are valid, but have no address.
-            self.name = Span::of(1, end);
+            self.name = Span::of(1, whole);
             return match len {
                 _ if last != 0 => None,
                 9 | 10 | 33 | 34 => {
@@ -195,9 +196,13 @@ impl Lookup {
             };
         };
         self.kind = kind;
-        self.datacenter = Span::of(after + 1, end);
+        self.datacenter = if end == whole { Span::of(after + 1, end) } else { datacenter };
         self.name = Span::of(last + 1, len);
         match kind {
+            // `_name._protocol`, as in Consul since 1.14.
+            Kind::Query if last > 0 && text.starts_with(b"._") && text[last..len].starts_with(b"._") => {
+                self.name = Span::of(2, last);
+            }
             Kind::Node | Kind::Query => self.name = Span::of(1, len),
             // `_name._tag`, where the tag `tcp` means none.
             Kind::Service
@@ -239,6 +244,27 @@ impl core::fmt::Debug for Lookup {
             .field("address", &self.address)
             .finish()
     }
+}
+
+/// Reads the pairs of labels at the end of a name, which Consul has since 1.14: `NAME.dc`, `default.ns` and `default.ap`.
+/// Returns the length of the rest, and the datacenter. `None`: it has another namespace or partition, or two datacenters.
+fn without_pairs(mut name: &[u8]) -> Option<(usize, Span)> {
+    let mut datacenter = NONE;
+    while let [before @ .., b'.', first, second] = name
+        && matches!(&[*first, *second], b"dc" | b"ns" | b"ap")
+        && let Some((rest, [_, value @ ..])) = last_dot(before).and_then(|dot| before.split_at_checked(dot))
+        // In `web.service.dc`, the last label is the datacenter.
+        && !value.starts_with(b"_")
+        && WORDS.iter().all(|(word, _)| word.as_bytes() != value)
+    {
+        if *first == b'd' && datacenter.end == 0 {
+            datacenter = Span::of(rest.len() + 1, before.len());
+        } else if *first == b'd' || value != b"default" {
+            return None;
+        }
+        name = rest;
+    }
+    Some((name.len(), datacenter))
 }
 
 /// Offset of the dot before the last label.
@@ -317,6 +343,13 @@ mod tests {
     }
 
     #[test]
+    fn other_tenants_and_peers_do_not_exist() {
+        for more in ["team.ns", "team.ap", "a.peer", "a.dc.b.dc", "a.b.dc", "default.ns.dc1"] {
+            assert_eq!(lookup(&std::format!("web.service.{more}.consul"), rtype::A), None, "{more}");
+        }
+    }
+
+    #[test]
     fn every_form_of_the_spec() {
         use Kind::*;
         for (name, kind, wanted, tag, dc) in [
@@ -328,6 +361,14 @@ mod tests {
             ("v1.2.web.service.dc2.consul", Service, "web", "v1.2", "dc2"),
             ("_web._tcp.service.consul", Service, "web", "", ""),
             ("_web._udp.service.consul", Service, "web", "udp", ""),
+            ("v1.web.service.dc2.dc.consul", Service, "web", "v1", "dc2"),
+            ("web.service.default.ns.default.ap.dc2.dc.consul", Service, "web", "", "dc2"),
+            ("web.service.default.ns.consul", Service, "web", "", ""),
+            ("n1.node.dc2.dc.consul", Node, "n1", "", "dc2"),
+            ("web.service.dc.consul", Service, "web", "", "dc"),
+            ("web.service.dc.dc.consul", Service, "web", "", "dc"),
+            ("_near.web._tcp.query.dc2.dc.consul", Query, "near.web", "", "dc2"),
+            ("_web.query.consul", Query, "_web", "", ""),
             ("_a._b._c.service.consul", Service, "_c", "_a._b", ""),
             ("q.with.dots.query.consul", Query, "q.with.dots", "", ""),
             ("web.connect.consul", Connect, "web", "", ""),
