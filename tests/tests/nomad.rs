@@ -24,6 +24,14 @@ use serde_json::{Value, json};
 
 /// The secret of the token with all rights. Any UUID is valid.
 const ROOT: &str = "7c0e2f4a-53b1-4d0c-9a57-2f8b6e1d9c30";
+/// The token of Nomad's agent, and the rules that Nomad's manual prints for an agent that is a server and a client.
+const AGENT_TOKEN: &str = "8c0e2f4a-53b1-4d0c-9a57-2f8b6e1d9c31";
+const AGENT_RULES: &str = r#"
+    agent_prefix "" { policy = "read" }
+    node_prefix "" { policy = "write" }
+    service_prefix "" { policy = "write" }
+    acl = "write"
+    mesh = "write""#;
 /// Nomad starts within 5 s, and a job runs after 2 s. The limit is higher, because the machine may also be compiling.
 const START: Duration = Duration::from_secs(90);
 
@@ -59,7 +67,7 @@ impl Nomad {
                 },
             },
             "plugin": [{ "raw_exec": [{ "config": [{ "enabled": true }] }] }],
-            "consul": [{ "address": consul, "token": ROOT, "service_identity": identity, "task_identity": identity }],
+            "consul": [{ "address": consul, "token": AGENT_TOKEN, "service_identity": identity, "task_identity": identity }],
         });
         let file = folder.join("nomad.json");
         fs::write(&file, settings.to_string())?;
@@ -186,6 +194,10 @@ fn start(programs: &Path, own: &Path) -> Result<(Agent, Nomad)> {
     let mut agent = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings)?;
     agent.ready()?;
     wait::until("the first token", SETTLE_TIMEOUT, || agent.http.get(&format!("/v1/acl/token/self?token={ROOT}")))?;
+    let policy = json!({ "Name": "nomad-agents", "Rules": AGENT_RULES });
+    agent.http.put(&format!("/v1/acl/policy?token={ROOT}"), &policy.to_string())?;
+    let token = json!({ "SecretID": AGENT_TOKEN, "Policies": [{ "Name": "nomad-agents" }] });
+    agent.http.put(&format!("/v1/acl/token?token={ROOT}"), &token.to_string())?;
     let nomad = Nomad::start(&programs.join("nomad"), network, &agent.http, own)?;
     nomad.run(&["setup", "consul", "-y", &format!("-jwks-url={}/.well-known/jwks.json", nomad.url())])?;
     Ok((agent, nomad))

@@ -406,6 +406,15 @@ impl<'m> Agent<'m> {
         }
     }
 
+    /// Makes the check called `name` a warning after this many failed runs in a row, until there are enough of them for
+    /// its `failures_before_critical`. 0 turns that off, and so does a new registration of the check. An unknown name
+    /// has no effect.
+    pub fn set_failures_before_warning(&mut self, name: &str, failures: u8) {
+        if let Some(check) = self.local.check_index(name).and_then(|index| self.local.live_check(index)) {
+            check.failures_before_warning = failures;
+        }
+    }
+
     /// Counters.
     pub fn stats(&self) -> Stats {
         Stats { pool: self.pool.stats(), queries_dropped: self.dns.dropped, ..self.stats }

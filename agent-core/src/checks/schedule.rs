@@ -93,8 +93,8 @@ impl CheckRun<'_, '_> {
         };
         (*runs, *others) = (runs.saturating_add(1), 0);
         let counts = *runs >= enough;
-        if counts {
-            self.report(health, output);
+        if counts || (1..=slot.bad).contains(&slot.failures_before_warning) {
+            self.report(if counts { health } else { Health::Warning }, output);
         }
         self.local.schedule(self.index, due);
     }

@@ -74,6 +74,8 @@ pub struct CheckSlot {
     pub(crate) bad: u8,
     pub(crate) success_before_passing: u8,
     pub(crate) failures_before_critical: u8,
+    /// How many bad runs make the state a warning, while they are too few for more. 0: they never do.
+    pub(crate) failures_before_warning: u8,
     /// Changes with every registration in this slot: a late result of an older one is dropped.
     pub(crate) generation: u8,
     /// Number of redirects that this run has followed (HTTP only), plus the flag [`AS_GET`]. If it is not 0, the
@@ -106,6 +108,7 @@ impl CheckSlot {
         bad: 0,
         success_before_passing: 0,
         failures_before_critical: 0,
+        failures_before_warning: 0,
         generation: 0,
         hops: 0,
     };

@@ -1,5 +1,5 @@
-//! The fields that only services in the service mesh have in their record. The core stores them, sends them and
-//! compares them, but does not read them.
+//! The fields that only services in the service mesh, or of Consul after 1.8, have in their record. The core stores
+//! them, sends them and compares them, but does not read them.
 
 #[cfg(feature = "mesh")]
 use crate::{api::CommandError, wire::msgpack::Reader};
@@ -20,7 +20,8 @@ impl<'a> MeshFields<'a> {
 
     /// Takes the entries of `map`. Other keys are refused, because they could be in the record twice.
     pub(crate) fn of(map: &'a [u8]) -> Result<Self, CommandError> {
-        const KEYS: [&str; 4] = ["Kind", "Proxy", "Connect", "LocallyRegisteredAsSidecar"];
+        const KEYS: [&str; 8] =
+            ["Kind", "Proxy", "Connect", "LocallyRegisteredAsSidecar", "AI", "Locality", "Ports", "SocketPath"];
         let read = || {
             let mut reader = Reader::new(map);
             let entries = (reader.map().ok()?, reader.rest());

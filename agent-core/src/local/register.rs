@@ -213,7 +213,7 @@ impl Local<'_> {
         check.deregister_s = u32::try_from(def.deregister_critical_after.as_secs()).unwrap_or(u32::MAX);
         (check.good, check.bad, check.hops) = (0, 0, 0);
         check.success_before_passing = def.success_before_passing;
-        check.failures_before_critical = def.failures_before_critical;
+        (check.failures_before_critical, check.failures_before_warning) = (def.failures_before_critical, 0);
         check.generation = check.generation.wrapping_add(1);
         check.seal(self.arena.get_mut(slot.at));
         slot.service = owner;

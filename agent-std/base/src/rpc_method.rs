@@ -58,7 +58,8 @@ impl RpcMethod {
             | "Internal.KeyringOperation"
             | "Operator.AutopilotSetConfiguration"
             | "Operator.RaftRemovePeerByAddress"
-            | "Operator.RaftRemovePeerByID" => Self::WRITE,
+            | "Operator.RaftRemovePeerByID"
+            | "Operator.RaftTransferLeader" => Self::WRITE,
             _ => Self::READ,
         }
     }

@@ -12,7 +12,8 @@ mod sidecar;
 pub(crate) mod url;
 
 pub use check::{
-    Check, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, SCRIPT_TIMEOUT, UnsupportedKind, remote_scripts_off,
+    Check, CheckKind, CheckTls, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, Protocol, SCRIPT_TIMEOUT, UnsupportedKind,
+    remote_scripts_off,
 };
 pub use mesh::{Mesh, proxy_number, proxy_port};
 pub use raw_check::{CheckError, RawCheck};

@@ -8,3 +8,4 @@ pub(crate) mod http;
 #[cfg(test)]
 mod https_tests;
 pub(crate) mod last_results;
+pub(crate) mod probe;

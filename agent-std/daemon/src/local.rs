@@ -308,6 +308,16 @@ impl LocalAgent for Local {
         })
     }
 
+    fn servers(&self, wan: bool) -> BoxFuture<'_, Vec<Member>> {
+        match wan {
+            true => self.members(wan),
+            false => {
+                let servers = self.members.servers(&self.config.datacenter);
+                Box::pin(std::future::ready(servers.into_iter().map(member).collect()))
+            }
+        }
+    }
+
     fn services(&self) -> BoxFuture<'_, Map<NodeService>> {
         Box::pin(async move {
             let list = self.handle.with(|agent, _| agent.local().services().map(|s| service(&s)).collect::<Vec<_>>());
@@ -507,6 +517,18 @@ impl LocalAgent for Local {
             } else {
                 Err(LocalError::Unknown(format!("agent: No node found with name '{node}'")))
             }
+        })
+    }
+
+    fn force_leave_wan(&self, node: String, prune: bool) -> BoxFuture<'_, Result<(), LocalError>> {
+        Box::pin(async move {
+            let wan = self.wan.as_ref().ok_or_else(|| LocalError::Failed("wan: this agent has no WAN pool".into()))?;
+            let own = &self.config.node_name;
+            let is_own = node == *own || node == format!("{own}.{}", self.config.datacenter);
+            if is_own || wan.force_leave(&node, prune).await.map_err(|error| LocalError::Failed(error.to_string()))? {
+                return Ok(());
+            }
+            Err(LocalError::Unknown(format!("agent: No node found with name '{node}' in the wan pool")))
         })
     }
 

@@ -33,6 +33,7 @@ use super::{
         alias::{self, Alias},
         docker, grpc, http,
         last_results::LastResult,
+        probe,
     },
     core_types::{HostCheck, with_check, with_service},
     local::{Local, ServiceChange, refused},
@@ -249,6 +250,7 @@ impl Local {
             with_service(&service, &jobs, |def| agent.register_in_mesh(now, def, &mesh))?;
             for ((check, job), state) in service.checks.iter().zip(&jobs).zip(&states) {
                 begin_with(agent, now, check, job, state.as_ref())?;
+                agent.set_failures_before_warning(&check.id, check.failures_before_warning);
             }
             changed.iter().for_each(|id| agent.run_check_by(now, id, now));
             if replace {
@@ -280,7 +282,9 @@ impl Local {
                 if is_changed {
                     agent.run_check_by(now, &check.id, now);
                 }
-                begin_with(agent, now, &check, &job, state.as_ref())
+                begin_with(agent, now, &check, &job, state.as_ref())?;
+                agent.set_failures_before_warning(&check.id, check.failures_before_warning);
+                Ok::<_, CommandError>(())
             })
             .await;
         self.settle_jobs(vec![(id, key)], matches!(result, Ok(Ok(()))));
@@ -366,6 +370,7 @@ impl Local {
             CheckKind::Alias { node, service } => Some(self.alias(check, node, service)),
             CheckKind::Http { .. } => http::job(&check.kind, check.output_max_size, &self.security),
             CheckKind::Grpc { .. } => grpc::job(&check.kind, &self.security),
+            CheckKind::Probe { .. } => probe::job(&check.kind, &self.security),
             CheckKind::Docker { .. } => docker::job(&check.kind, check.output_max_size),
             _ => None,
         };

@@ -21,7 +21,7 @@ pub fn lan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         tags.push((agent_core::wire::channel::SERVER_TAG, "1".to_owned()));
     }
     if config.mesh.enabled {
-        tags.push((agent_server::mesh_support::TAG, "1".to_owned()));
+        tags.push((agent_server::support::MESH_TAG, "1".to_owned()));
     }
     tags
 }
@@ -44,6 +44,7 @@ pub fn wan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         tags.push(("raft_vsn", "3".to_owned()));
         tags.push(("port", port.to_string()));
         tags.push(("ft_fs", "1".to_owned()));
+        tags.push((agent_base::feature::TAG, "1".to_owned()));
         let own = &config.tls.internal_rpc;
         if own.cert_file.is_some() && own.key_file.is_some() {
             tags.push(("use_tls", "1".to_owned()));

@@ -32,6 +32,10 @@ pub enum Resource<'a> {
     Keyring,
     /// The servers: their Raft configuration, autopilot, and settings that affect the whole cluster.
     Operator,
+    /// The settings of all proxies, and gateways. Without a rule for it, that for the operator counts.
+    Mesh,
+    /// Cluster peering, which does not exist here. Without a rule for it, that for the operator counts.
+    Peering,
     /// An agent, by its node's name.
     Agent(&'a str),
     /// An archive of the whole state. To save one is a read, and to restore one is a write.

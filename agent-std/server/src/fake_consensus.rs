@@ -278,7 +278,7 @@ impl Authorizer for May {
             | Resource::Agent(name)
             | Resource::Event(name)
             | Resource::Query(name) => name,
-            Resource::Keyring | Resource::Operator | Resource::Snapshot | Resource::Everything => "",
+            _ => "",
         };
         self.0 && name.starts_with("mine")
     }

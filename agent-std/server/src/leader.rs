@@ -22,7 +22,9 @@ use std::{
     time::Duration,
 };
 
+use crate::endpoint::intention_entry_command;
 use agent_base::{
+    config_entry::SERVICE_INTENTIONS,
     member::MemberInfo,
     metrics::{Level, Time},
     model::{
@@ -258,8 +260,14 @@ impl Leader {
             if self.server.store().state().config_entry(kind, name).is_some() {
                 continue;
             }
-            let change = ConfigEntryChange { op: "upsert-cas".into(), entry: entry.clone().at(0, 0) };
-            match self.propose_of_any_size(Command::ConfigEntry(change)).await {
+            let command = match kind {
+                SERVICE_INTENTIONS => intention_entry_command(&self.server.shared.config, entry, Some(0)),
+                _ => Ok(Command::ConfigEntry(ConfigEntryChange {
+                    op: "upsert-cas".into(),
+                    entry: entry.clone().at(0, 0),
+                })),
+            };
+            match async { self.propose_of_any_size(command.map_err(RpcError::endpoint)?).await }.await {
                 // The entry contradicts others or is too large, and waiting would not change that.
                 Err(RpcError::Endpoint(why)) => {
                     log::error!("config_entries.bootstrap: {kind}/{name} is left out: {why}")

@@ -8,13 +8,13 @@ pub mod endpoint;
 pub mod fake_consensus;
 pub mod leader;
 pub mod listener;
-pub mod mesh_support;
 pub mod primary_tokens;
 pub mod server;
 pub mod session_expiry;
 mod signing;
 pub mod snapshot;
 mod subscribe;
+pub mod support;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

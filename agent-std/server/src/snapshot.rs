@@ -11,6 +11,7 @@ use std::{
 
 use agent_base::{
     archive_limits::MAX_ARCHIVE,
+    feature::Feature,
     model::{QueryMeta, SnapshotReply, SnapshotRequest},
     msgpack,
     spool::Spool,
@@ -40,6 +41,7 @@ use tokio::{
 use super::{
     endpoint::default_verdict,
     server::{CallError, Freshness, Server, Unanswered, outcome},
+    support,
 };
 
 /// How long a restore may still be completed by the next leader after leadership has changed.
@@ -161,7 +163,7 @@ impl Server {
             index,
             last_contact: view.last_contact(self.consensus().heartbeat(), <_>::default()),
             known_leader: view.leader.is_some() || view.is_leader,
-            consistency_level: String::new(),
+            ..QueryMeta::default()
         };
         // Agents replace their own certificates by themselves. Only for the mesh is the key worth the risk.
         let state = if self.shared.config.mesh.enabled { state } else { state.without_authorities().into() };
@@ -184,11 +186,15 @@ impl Server {
         let refused = |error: String| Unanswered::from(CallError::refused(error));
         let read = tokio::task::spawn_blocking(move || packed(&archive));
         let read = read.await.map_err(|error| refused(format!("failed to read snapshot: {error}")))?;
-        let (meta, packed, idle) = read.map_err(refused)?;
+        let Packed { meta, bytes: packed, idle, features } = read.map_err(refused)?;
+        for feature in features {
+            let supported = support::feature(&self.shared.config, feature);
+            supported.map_err(|why| refused(format!("failed to restore: {why}; nothing was changed")))?;
+        }
         let is_open = self.shared.config.mesh.enabled && default_verdict(&self.shared).allowed;
         if is_open && !ignore_intentions && idle.kept.contains_key(Idle::NEWER_INTENTIONS) {
             return Err(refused(format!(
-                "failed to restore: the archive has {}, which have no effect here, so the calls that they deny would \
+                "failed to restore: the archive has {} that cannot be decoded, so the calls that they deny would \
                  be allowed. Set default_intention_policy = \"deny\" on the servers, or restore with \
                  -ignore-intentions (over HTTP: ?ignore-intentions); nothing was changed",
                 Idle::NEWER_INTENTIONS
@@ -207,10 +213,10 @@ impl Server {
             return Err(refused(format!("failed to restore: {text}; nothing was changed")));
         }
         for (name, count) in &idle.not_held {
-            log::warn!("restore: {count} x {name} of the archive are not supported by lictor and left out");
+            log::warn!("restore: not supported by lictor and left out: {name} ({count})");
         }
         for (name, count) in &idle.kept {
-            log::warn!("restore: {count} x {name} of the archive are kept and have no effect");
+            log::warn!("restore: kept, but without effect: {name} ({count})");
         }
         let id = uuid();
         let piece = |(number, bytes): (usize, &[u8]), last| {
@@ -259,8 +265,17 @@ impl Server {
     }
 }
 
-/// Converts an archive to the format that goes to the log: our own form of the state, compressed with gzip.
-fn packed(archive: &[u8]) -> Result<(Meta, Bytes, Idle), String> {
+/// An archive in the format that goes to the log.
+struct Packed {
+    meta: Meta,
+    /// Our own form of the state, compressed with gzip.
+    bytes: Bytes,
+    idle: Idle,
+    /// What all servers must support.
+    features: Vec<Feature>,
+}
+
+fn packed(archive: &[u8]) -> Result<Packed, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let (meta, (state, idle)) =
@@ -276,8 +291,8 @@ fn packed(archive: &[u8]) -> Result<(Meta, Bytes, Idle), String> {
         };
         spool.into_inner().map_err(IntoInnerError::into_error)?.finish()
     };
-    let packed = pack().map_err(|error| format!("failed to pack snapshot: {error}"))?;
-    Ok((meta, packed, idle))
+    let bytes = pack().map_err(|error| format!("failed to pack snapshot: {error}"))?;
+    Ok(Packed { meta, bytes, idle, features: state.features() })
 }
 
 fn write_state<W: Write>(state: &State, out: W) -> std::io::Result<W> {

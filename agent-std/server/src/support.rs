@@ -1,14 +1,15 @@
-//! Keeps intentions and the authority's configuration out of the raft log while a server has no service mesh.
+//! Keeps out of the raft log what one of the servers does not support.
 //!
-//! A server of a release without the mesh stops at such an entry. During an upgrade, that would cost the quorum.
+//! A server of a release without the service mesh stops at an intention or at the authority's configuration. During an
+//! upgrade, that would cost the quorum. For other features, see [`agent_base::feature`].
 
-use agent_base::member::MemberInfo;
+use agent_base::{feature::Feature, member::MemberInfo};
 use agent_store::raft;
 
 use crate::{leader::autopilot::member_of, server::ServerConfig};
 
 /// The tag of servers that have the mesh.
-pub const TAG: &str = "ft_mesh";
+pub const MESH_TAG: &str = "ft_mesh";
 
 /// What to assume of a server that gossip does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,15 +24,29 @@ pub(crate) enum Unknown {
 ///
 /// # Errors
 /// The first server that does not, and what to do about it.
-pub(crate) fn everywhere(config: &ServerConfig, unknown: Unknown) -> Result<(), String> {
+pub(crate) fn mesh(config: &ServerConfig, unknown: Unknown) -> Result<(), String> {
+    check(&others(config), &(config.members)(), unknown)
+}
+
+/// Checks on the leader that all other servers that gossip knows have a feature.
+///
+/// # Errors
+/// The first server that does not, and what to do about it.
+pub(crate) fn feature(config: &ServerConfig, feature: Feature) -> Result<(), String> {
+    let (servers, members) = (others(config), (config.members)());
+    let mut known = servers.iter().filter_map(|server| member_of(server, &members));
+    known.try_for_each(|member| feature.require(&member.name, |name| member.tag(name)))
+}
+
+fn others(config: &ServerConfig) -> Vec<raft::Server> {
     let (mut servers, leader) = (config.consensus.configuration().0, config.consensus.view().leader);
     servers.retain(|server| Some(server.address) != leader);
-    check(&servers, &(config.members)(), unknown)
+    servers
 }
 
 fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> Result<(), String> {
     servers.iter().try_for_each(|server| match member_of(server, members) {
-        Some(member) if member.tag(TAG).is_none() => Err(format!(
+        Some(member) if member.tag(MESH_TAG).is_none() => Err(format!(
             "the server {:?} has no service mesh yet: upgrade it and set connect.enabled there, or remove it. \
              If it has both, `lictor status` names the setting that turns its mesh off",
             member.name
@@ -54,7 +69,7 @@ mod tests {
         let address = ([127, 0, 0, 1], 8300).into();
         let servers = [raft::Server { id: "a".into(), name: "s".into(), address, suffrage: raft::Suffrage::Voter }];
         let member = |name: &str, id: &str, status, has_mesh: bool| {
-            let tags = [("id", id)].into_iter().chain(has_mesh.then_some((TAG, "1")));
+            let tags = [("id", id)].into_iter().chain(has_mesh.then_some((MESH_TAG, "1")));
             let tags = tags.map(|(tag, value)| (tag.to_owned(), value.to_owned())).collect();
             MemberInfo { name: name.into(), address, status, tags, vsn: [0; 6] }
         };

@@ -197,7 +197,7 @@ mod tests {
             let ran = run_with(Product::Lictor, &["lictor", word, ""], &[("COMP_LINE", line)], "");
             ran.out
         };
-        assert_eq!(ask("lictor members -f", "-f"), "-format\n");
+        assert_eq!(ask("lictor members -fo", "-fo"), "-format\n");
         assert_eq!(ask("lictor members -format ", ""), "pretty\njson\n");
         assert_eq!(ask("lictor members -format=j", "j"), "json\n", "as in bash");
         assert_eq!(ask("lictor members --format=j", "--format=j"), "--format=json\n", "as in zsh");

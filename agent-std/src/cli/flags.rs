@@ -271,7 +271,6 @@ mod tests {
         let objects = ["auth-method", "binding-rule", "policy", "role", "token"];
         let acl = objects.map(|object| ["create", "update", "delete"].map(|verb| format!("acl {object} {verb}")));
         let others = [
-            "acl bootstrap",
             "acl token clone",
             "config delete",
             "configtest",

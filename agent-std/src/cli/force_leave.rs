@@ -17,7 +17,12 @@ pub(super) const SPEC: Spec = Spec {
     about: "Makes a failed member count as left, so that nobody tries to reach it again. A member that still lives will \
             come back by itself. A dead board is also removed from the catalog.",
     kind: CommandKind::Leaf {
-        flags: |command| flags::http(command).arg(flags::switch("prune", "Also erase it from the list of members.")),
+        flags: |command| {
+            flags::http(command).args([
+                flags::switch("prune", "Also erase it from the list of members."),
+                flags::ours(flags::switch("wan", "Only in the WAN pool, where its name is NODE.DATACENTER.")),
+            ])
+        },
         run,
     },
     ours: false,
@@ -28,9 +33,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(Failure::Usage("A single node name must be specified to force leave.".to_owned()));
     };
     let client = Client::connect(context, matches)?;
-    let query: &[(&str, &str)] = if flags::is_on(matches, "prune") { &[("prune", "1")] } else { &[] };
+    let query: Vec<_> =
+        ["prune", "wan"].into_iter().filter(|flag| flags::is_on(matches, flag)).map(|flag| (flag, "1")).collect();
     client
-        .put(&format!("/v1/agent/force-leave/{}", url::escape_path(name)), query, "")
+        .put(&format!("/v1/agent/force-leave/{}", url::escape_path(name)), &query, "")
         .map_err(|error| format!("Error force leaving: {error}"))?;
     Ok(())
 }

@@ -27,6 +27,11 @@ pub(super) const SPEC: Spec = Spec {
         flags: |command| {
             flags::http(command).args([
                 flags::switch("detailed", "Show every tag of the members."),
+                flags::ours(flags::text(
+                    "filter",
+                    "string",
+                    "Only members that match this filter, such as 'Tags.role == consul'.",
+                )),
                 flags::text("segment", "string", "Only members of this network segment (Consul Enterprise)."),
                 flags::text("status", "string", "Only members whose status matches this regular expression."),
                 flags::switch("wan", "Show the servers of the WAN pool instead; asks a server."),
@@ -99,14 +104,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         .map_err(|error| format!("Failed to compile status regexp: error parsing regexp: {}", first_words(&error)))?;
     let client = Client::connect(context, matches)?;
     let segment = flags::value(matches, "segment").unwrap_or("_all");
-    let query = if flags::is_on(matches, "wan") { [("wan", "1")] } else { [("segment", segment)] };
+    let mut query = vec![if flags::is_on(matches, "wan") { ("wan", "1") } else { ("segment", segment) }];
+    query.extend(flags::value(matches, "filter").map(|filter| ("filter", filter)));
     // The answer is `null` if a client is asked for its WAN pool, because it has none.
     let members: Option<Vec<Member>> =
         client.get("/v1/agent/members", &query).map_err(|error| format!("Error retrieving members: {error}"))?;
     let mut members = members.unwrap_or_default();
     members.retain(|member| status.is_match(member.status()));
     if members.is_empty() {
-        if flags::value(matches, "status").is_none() && !flags::is_on(matches, "wan") {
+        if flags::value(matches, "status").is_none() && !flags::is_on(matches, "wan") && query.len() == 1 {
             context.hint("your token may not see any members: it needs node:read, see -token and CONSUL_HTTP_TOKEN. An agent that \
                  has found no server knows no token: see its log");
         }

@@ -1,5 +1,5 @@
-//! The objects that every cluster with ACLs has: the policy that allows everything, and the anonymous token, which
-//! applies to requests without a token.
+//! The objects that every cluster with ACLs has: the policies that allow everything and all reads, and the anonymous
+//! token, which applies to requests without a token.
 
 use agent_base::{
     model::{AclLink, AclPolicy, AclToken, GoTime},
@@ -10,6 +10,8 @@ use crate::acl_hash;
 
 /// ID of the policy that allows everything.
 pub const GLOBAL_MANAGEMENT: &str = "00000000-0000-0000-0000-000000000001";
+/// ID of the policy that allows all reads. Consul has it since 1.16.
+pub const GLOBAL_READ_ONLY: &str = "00000000-0000-0000-0000-000000000002";
 /// Accessor ID of the anonymous token.
 pub const ANONYMOUS: &str = "00000000-0000-0000-0000-000000000002";
 /// Secret of the anonymous token.
@@ -24,10 +26,29 @@ pub const CLIENT: &str = "client";
 /// Returns the policy that allows everything. Its rules must be identical to Consul's, because datacenters compare
 /// policies by their hashes.
 pub fn global_management() -> AclPolicy {
+    let description = "Builtin Policy that grants unlimited access";
+    policy(GLOBAL_MANAGEMENT, "global-management", description, all_rules("write"))
+}
+
+/// Returns the policy that allows all reads.
+pub fn global_read_only() -> AclPolicy {
+    let description = "Builtin Policy that grants unlimited read-only access to all components";
+    let rules = all_rules("read") + "\nmesh = \"read\"\npeering = \"read\"";
+    policy(GLOBAL_READ_ONLY, "builtin/global-read-only", description, rules)
+}
+
+fn policy(id: &str, name: &str, description: &str, rules: String) -> AclPolicy {
+    let policy =
+        AclPolicy { id: id.into(), name: name.into(), description: description.into(), rules, ..<_>::default() };
+    AclPolicy { hash: acl_hash::policy(&policy), ..policy }
+}
+
+/// Returns rules that give this access to all resources of Consul 1.8.7.
+fn all_rules(access: &str) -> String {
     let rule = |kind: &str| match kind {
-        "acl" | "keyring" | "operator" => format!("\n{kind} = \"write\""),
-        "service_prefix" => format!("\n{kind} \"\" {{\n\tpolicy = \"write\"\n\tintentions = \"write\"\n}}"),
-        _ => format!("\n{kind} \"\" {{\n\tpolicy = \"write\"\n}}"),
+        "acl" | "keyring" | "operator" => format!("\n{kind} = \"{access}\""),
+        "service_prefix" => format!("\n{kind} \"\" {{\n\tpolicy = \"{access}\"\n\tintentions = \"{access}\"\n}}"),
+        _ => format!("\n{kind} \"\" {{\n\tpolicy = \"{access}\"\n}}"),
     };
     let kinds = [
         "acl",
@@ -41,15 +62,7 @@ pub fn global_management() -> AclPolicy {
         "service_prefix",
         "session_prefix",
     ];
-    let mut policy = AclPolicy {
-        id: GLOBAL_MANAGEMENT.into(),
-        name: "global-management".into(),
-        description: "Builtin Policy that grants unlimited access".into(),
-        rules: kinds.map(rule).concat(),
-        ..AclPolicy::default()
-    };
-    policy.hash = acl_hash::policy(&policy);
-    policy
+    kinds.map(rule).concat()
 }
 
 /// Returns the anonymous token. It has no policies until an operator adds some.

@@ -1,7 +1,12 @@
 //! The hashes by which datacenters detect changes. They are BLAKE2b hashes of 32 bytes, over all fields that can
 //! change.
 
-use agent_base::model::{AclLink, AclNodeIdentity, AclPolicy, AclRole, AclServiceIdentity, AclToken, ByteString};
+use agent_base::{
+    acl_template::Template,
+    model::{
+        AclLink, AclNodeIdentity, AclPolicy, AclRole, AclServiceIdentity, AclTemplatedPolicy, AclToken, ByteString,
+    },
+};
 use blake2::{Blake2b, Digest as _, digest::consts::U32};
 
 /// Returns the hash of a policy.
@@ -13,7 +18,8 @@ pub fn policy(policy: &AclPolicy) -> ByteString {
 /// Returns the hash of a role.
 pub fn role(role: &AclRole) -> ByteString {
     let head = [&*role.name, &role.description].into_iter();
-    of(head.chain(links(&role.policies)).chain(services(&role.service_identities)).chain(nodes(&role.node_identities)))
+    let identities = services(&role.service_identities).chain(nodes(&role.node_identities));
+    of(head.chain(links(&role.policies)).chain(identities).chain(templates(&role.templated_policies)))
 }
 
 /// Returns the hash of a token.
@@ -21,7 +27,8 @@ pub fn token(token: &AclToken) -> ByteString {
     let scope = if token.local { "local" } else { "global" };
     let head = [&*token.description, &token.kind, &token.rules, scope].into_iter();
     let links = links(&token.policies).chain(links(&token.roles));
-    of(head.chain(links).chain(services(&token.service_identities)).chain(nodes(&token.node_identities)))
+    let identities = services(&token.service_identities).chain(nodes(&token.node_identities));
+    of(head.chain(links).chain(identities).chain(templates(&token.templated_policies)))
 }
 
 /// Returns the hash of several texts, one after the other.
@@ -44,4 +51,11 @@ fn services(services: &Option<Vec<AclServiceIdentity>>) -> impl Iterator<Item = 
 
 fn nodes(nodes: &Option<Vec<AclNodeIdentity>>) -> impl Iterator<Item = &str> {
     nodes.iter().flatten().flat_map(|node| [&*node.node_name, &*node.datacenter])
+}
+
+fn templates(templates: &Option<Vec<AclTemplatedPolicy>>) -> impl Iterator<Item = &str> {
+    templates.iter().flatten().flat_map(|one| {
+        let id = Template::named(&one.template_name).map_or("", |template| template.id);
+        [id, &one.template_name, one.variable()].into_iter().chain(one.datacenters.iter().flatten().map(String::as_str))
+    })
 }

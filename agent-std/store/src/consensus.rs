@@ -82,6 +82,11 @@ pub trait Consensus: Send + Sync + 'static {
     /// itself, it first hands over leadership and returns [`ConsensusError::NotLeader`]. Then the caller has to ask the
     /// new leader.
     fn remove_server(&self, id: &str) -> BoxFuture<'_, Result<(), ConsensusError>>;
+    /// Hands leadership to the server with this node id, or else to the one with the newest log. Returns when this
+    /// server no longer leads.
+    fn transfer_leadership<'a>(&'a self, _id: Option<&'a str>) -> BoxFuture<'a, Result<(), ConsensusError>> {
+        Box::pin(async { Err(ConsensusError::Refused("there is no other voter to hand leadership to".into())) })
+    }
     /// Takes over a connection from another server. Its first byte was 1 and has already been read.
     fn accept(&self, stream: TcpStream, peer: SocketAddr);
     /// Like [`Consensus::accept`], for a connection over TLS. The default implementation closes it.
@@ -174,6 +179,15 @@ impl Consensus for Raft {
                 return Err(ConsensusError::NotLeader);
             }
             Ok(Raft::remove_server(self, &id).await?)
+        })
+    }
+
+    fn transfer_leadership<'a>(&'a self, id: Option<&'a str>) -> BoxFuture<'a, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            Raft::transfer_leadership(self, id).await.map_err(|error| match error {
+                ProposeError::Timeout => ConsensusError::Refused("the other server has not taken over in time".into()),
+                error => error.into(),
+            })
         })
     }
 

@@ -72,6 +72,8 @@ pub const PROGRAMS: &[Program] = &[
     Program { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
     program("clients", Cli, 90),
     program("consul_command", Cli, 20),
+    program("current_client", Servers, 10),
+    program("current_consul", Servers, 30),
     Program { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
     program("fleet", Boards, 150),
     program("interop_join", Peers, 100),

@@ -1,7 +1,7 @@
 //! Decodes JSON bodies like Go: names match in any case, unknown names are refused if the endpoint is strict, and
 //! everything after the first value is ignored (http.md §1).
 
-use agent_base::go_json;
+use agent_base::{go_json, model::is_empty_value};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -13,6 +13,18 @@ pub const ANY: &str = "*";
 /// If an object in the `known` names of [`decode`] contains this name, unknown names at this place are ignored instead
 /// of refused.
 pub const OTHERS: &str = "…";
+
+/// Fields of Consul's current client that Lictor does not support, each with the reason. Wherever they are unknown, they
+/// are accepted if they are empty, and otherwise refused, even by endpoints that ignore other unknown names.
+const UNSUPPORTED: [(&[&str], &str); 7] = [
+    (&["AuthMethodNamespace", "Namespace", "NamespaceRules"], "namespaces are a Consul Enterprise feature"),
+    (&["DestinationPartition", "Partition", "SourcePartition"], "partitions are a Consul Enterprise feature"),
+    (&["Peer", "PeerName", "SamenessGroup", "SourcePeer", "SourceSamenessGroup"], "lictor has no cluster peering"),
+    (&["ExposedPort", "JWT", "Permissions"], "it needs Envoy, which lictor does not configure"),
+    (&["Locality"], "lictor stores it only for services"),
+    (&["SessionName"], "lictor has no checks of sessions"),
+    (&["TokenNameFormat"], "tokens have no names in lictor"),
+];
 
 /// Returns the first JSON value of a body.
 ///
@@ -76,11 +88,11 @@ pub fn decode_bare<T: DeserializeOwned>(bytes: &[u8], known: &Value, strict: boo
     if value.is_null() && known.is_object() {
         value = Value::Object(Map::new());
     }
-    respell(&mut value, known, strict).map_err(|name| format!("json: unknown field {name:?}"))?;
+    respell(&mut value, known, strict)?;
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
-/// Corrects the spelling of names and removes nulls, which mean "not given" in Go. The error is an unknown name.
+/// Corrects the spelling of names and removes nulls, which mean "not given" in Go. The error names a field.
 fn respell(value: &mut Value, known: &Value, strict: bool) -> Result<(), String> {
     match (value, known) {
         (Value::Object(map), Value::Object(names)) if names.contains_key(ANY) => {
@@ -107,8 +119,7 @@ fn respell(value: &mut Value, known: &Value, strict: bool) -> Result<(), String>
                         respell(&mut inner, below, strict)?;
                         renamed.insert(right.clone(), inner);
                     }
-                    None if strict && !names.contains_key(OTHERS) => return Err(name),
-                    None => {}
+                    None => unknown(&name, &inner, strict && !names.contains_key(OTHERS))?,
                 }
             }
             *map = renamed;
@@ -117,6 +128,16 @@ fn respell(value: &mut Value, known: &Value, strict: bool) -> Result<(), String>
         (Value::Array(items), Value::Array(known)) if !known.is_empty() => {
             items.iter_mut().try_for_each(|item| respell(item, &known[0], strict))
         }
+        _ => Ok(()),
+    }
+}
+
+/// Decides whether a field with an unknown name can be left out.
+fn unknown(name: &str, value: &Value, strict: bool) -> Result<(), String> {
+    let is_it = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    match UNSUPPORTED.iter().find(|(names, _)| is_it(names)) {
+        Some((_, why)) if !is_empty_value(name, value) => Err(format!("json: unknown field {name:?}: {why}")),
+        None if strict => Err(format!("json: unknown field {name:?}")),
         _ => Ok(()),
     }
 }

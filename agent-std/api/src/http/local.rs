@@ -132,6 +132,14 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn itself(&self) -> BoxFuture<'_, Itself>;
     /// Members of the LAN pool, or of the WAN pool (none on a client).
     fn members(&self, wan: bool) -> BoxFuture<'_, Vec<Member>>;
+    /// Like [`LocalAgent::members`], but only servers. Those that are not alive may be missing.
+    fn servers(&self, wan: bool) -> BoxFuture<'_, Vec<Member>> {
+        Box::pin(async move {
+            let mut members = self.members(wan).await;
+            members.retain(|member| member.tags.get("role").is_some_and(|role| role == "consul"));
+            members
+        })
+    }
     /// Registered services by id, without indexes. A sidecar is a service of its own.
     fn services(&self) -> BoxFuture<'_, Map<NodeService>>;
     /// Registered checks by id, with their latest state.
@@ -165,6 +173,10 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn leave(&self) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Marks a member as left. If it is unknown, the error is `agent: No node found with name 'x'`.
     fn force_leave(&self, node: String, prune: bool) -> BoxFuture<'_, Result<(), LocalError>>;
+    /// Like [`LocalAgent::force_leave`], but only in the WAN pool.
+    fn force_leave_wan(&self, _node: String, _prune: bool) -> BoxFuture<'_, Result<(), LocalError>> {
+        Box::pin(std::future::ready(Err(LocalError::Failed("wan: this agent has no WAN pool".to_owned()))))
+    }
     /// Reads the configuration again. If a service or check in a file cannot be used, everything else is applied, and
     /// the error names it.
     fn reload(&self) -> BoxFuture<'_, Result<(), LocalError>>;

@@ -9,11 +9,14 @@ use bytes::Bytes;
 use memchr::{memchr, memchr3};
 use serde::Serialize;
 
-use super::log_stream::Wanted;
+use super::{log_stream::Wanted, server::ApiRequest};
 use crate::http::local::LocalError;
 
 /// The answer about a key with a short value fits into so many bytes.
 const SHORT: usize = 512;
+
+/// The header of an answer from which ACLs have removed something.
+pub(super) const PARTIAL: &str = "X-Consul-Results-Filtered-By-ACLs";
 
 /// The answer of a handler.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -76,6 +79,12 @@ impl Reply {
     pub fn with_status(mut self, status: u16) -> Self {
         self.status = status;
         self
+    }
+
+    /// Says so if the token of the request may not see all results. Requests without a token must not learn that.
+    pub fn partial(self, ask: &ApiRequest, is_partial: bool) -> Self {
+        let has_token = !matches!(ask.token.as_str(), "" | "anonymous");
+        if is_partial && has_token { self.with_header(PARTIAL, "true") } else { self }
     }
 
     /// Adds a header.

@@ -46,6 +46,7 @@ const SUBJECT: HeaderName = HeaderName::from_static("x-lictor-subject-token");
 /// Headers of requests. If they were given as text, each request would parse them.
 const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-consul-namespace");
+const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 
 /// Header of a refusal with the right that the token lacks, such as `key:write on a/b`. It is percent-encoded. The text
 /// of the answer is Consul's, and mostly does not say it.
@@ -252,6 +253,10 @@ async fn receive(
             return answered(Reply::text(400, text));
         }
     }
+    if parts.headers.get(PARTITION).is_some_and(|name| !matches!(name.as_bytes(), b"" | b"default")) {
+        let text = "Bad request: Invalid header: \"X-Consul-Partition\" - Partitions are a Consul Enterprise feature";
+        return answered(Reply::text(400, text));
+    }
     let body = body_limits::read(endpoint, &parts.headers, body, settings, &options).await;
     let body = match body {
         Ok(body) => body,
@@ -359,6 +364,9 @@ fn finish(settings: &Settings, reply: Reply, style: Style) -> Response<Bytes> {
         headers.insert(INDEX, meta.index.max(1).into());
         headers.insert(KNOWN_LEADER, known);
         headers.insert(LAST_CONTACT, age);
+        if meta.is_partial {
+            put(headers, super::reply::PARTIAL, "true");
+        }
     }
     if let Some(word) = reply.consistency {
         headers.insert(CONSISTENCY, HeaderValue::from_static(word));

@@ -8,6 +8,7 @@ import { KINDS, displayName, kinds } from './acls.js';
 
 /** IDs of the built-in policy `global-management` and of the anonymous token. They cannot be deleted. */
 const MANAGEMENT = '00000000-0000-0000-0000-000000000001';
+const READ_ONLY = '00000000-0000-0000-0000-000000000002';
 const ANONYMOUS = '00000000-0000-0000-0000-000000000002';
 
 /** @typedef {import('../main.js').View} View */
@@ -68,7 +69,7 @@ export default function editor(view, kind, id) {
   /** @param {View} view @param {string} kind @param {string} id @param {any} more */
   function form(view, kind, id, more) {
     const { draft } = local;
-    const fixed = agent.readOnly || (isPolicy && id === MANAGEMENT);
+    const fixed = agent.readOnly || (isPolicy && [MANAGEMENT, READ_ONLY].includes(id));
     const change = (/** @type {string} */ name, /** @type {any} */ value) => {
       draft[name] = value;
       if (!local.changed) {
@@ -101,7 +102,7 @@ export default function editor(view, kind, id) {
     return h(
       'form',
       { key: `form ${local.form}`, onsubmit: save },
-      kind !== 'tokens' && field('Name', 'Name', { required: true, pattern: '[A-Za-z0-9_\\-]{1,128}', title: say.nameRule }),
+      kind !== 'tokens' && field('Name', 'Name', { required: true, pattern: isPolicy ? '[A-Za-z0-9_\\-\\/]{1,128}' : '[A-Za-z0-9_\\-]{1,128}', title: say.nameRule }),
       field('Description', 'Description'),
       isPolicy
         ? [

@@ -22,6 +22,7 @@ const granted = (row) => [
   ...[row.Policies, row.Roles].flatMap((all) => (all ?? []).map((/** @type {any} */ one) => one.Name)),
   ...(row.ServiceIdentities ?? []).map((/** @type {any} */ one) => `service ${one.ServiceName}`),
   ...(row.NodeIdentities ?? []).map((/** @type {any} */ one) => `node ${one.NodeName}`),
+  ...(row.TemplatedPolicies ?? []).map((/** @type {any} */ one) => `${one.TemplateName} ${one.TemplateVariables?.Name ?? ''}`.trim()),
 ];
 
 /** The name of an entry. Tokens have none, so their description is used. @param {any} row */

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ConfigEntry, PROXY_DEFAULTS, text};
+use super::{ConfigEntry, PROXY_DEFAULTS, SERVICE_INTENTIONS, text};
 use crate::text::several;
 
 /// The only name that the settings for all proxies can have.
@@ -42,6 +42,7 @@ impl ConfigEntry {
             "service-router" => self.correct_routes(),
             "service-splitter" => self.correct_splits(),
             "ingress-gateway" => self.correct_listeners(),
+            SERVICE_INTENTIONS => self.check_intentions()?,
             _ => {}
         }
         Ok(self)

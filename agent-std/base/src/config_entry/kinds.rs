@@ -1,4 +1,4 @@
-//! The kinds of entries in Consul 1.8.7, and their fields in the order in which Consul's JSON shows them.
+//! The kinds of entries in Consul 1.8.7 and that for intentions, and their fields in the order in which Consul's JSON shows them.
 
 use Shape::{Block, Blocks, Bool, Count, Float, Free, Int, List, Pointer, Span, Text, Texts};
 
@@ -151,7 +151,36 @@ const TERMINATING_GATEWAY: &[Field] =
 const LINKED_SERVICE: &[Field] =
     &[field("Name", Text), field("CAFile", Text), field("CertFile", Text), field("KeyFile", Text), field("SNI", Text)];
 
-/// Returns the fields of a kind, or `None` if Consul 1.8.7 does not have that kind.
+const PARTITION: Field = field("Partition", Text);
+const SERVICE_INTENTIONS: &[Field] = &[
+    KIND,
+    NAME,
+    PARTITION,
+    NAMESPACE,
+    shown("Sources", List(&Block(SOURCE))),
+    field("JWT", Free),
+    META,
+    CREATE_INDEX,
+    MODIFY_INDEX,
+];
+const SOURCE: &[Field] = &[
+    NAME,
+    field("Peer", Text),
+    PARTITION,
+    NAMESPACE,
+    field("SamenessGroup", Text),
+    field("Action", Text),
+    field("Permissions", List(&Free)),
+    field("Precedence", Int),
+    field("Type", Text),
+    field("Description", Text),
+    field("LegacyID", Text),
+    field("LegacyMeta", Texts),
+    field("LegacyCreateTime", Text),
+    field("LegacyUpdateTime", Text),
+];
+
+/// Returns the fields of a kind, or `None` if that kind is unknown.
 pub fn fields(kind: &str) -> Option<&'static [Field]> {
     Some(match kind {
         "service-defaults" => SERVICE_DEFAULTS,
@@ -161,6 +190,7 @@ pub fn fields(kind: &str) -> Option<&'static [Field]> {
         "service-resolver" => SERVICE_RESOLVER,
         "ingress-gateway" => INGRESS_GATEWAY,
         "terminating-gateway" => TERMINATING_GATEWAY,
+        "service-intentions" => SERVICE_INTENTIONS,
         _ => return None,
     })
 }

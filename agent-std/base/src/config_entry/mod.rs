@@ -7,6 +7,7 @@
 //! `read` reads what users write, and [`ConfigEntry::checked`] corrects it as Consul does.
 
 mod check;
+mod intentions;
 mod kinds;
 mod read;
 
@@ -19,10 +20,13 @@ use serde::{
 use serde_json::{Map, Value};
 
 use crate::{go_duration::format_duration, model::Nanos, text::several};
+pub use intentions::Converted;
 pub use read::MAX_DEPTH;
 
 /// The kind for the settings of all proxies. There is only one entry of this kind.
 pub const PROXY_DEFAULTS: &str = "proxy-defaults";
+/// The kind for all intentions of one destination.
+pub const SERVICE_INTENTIONS: &str = "service-intentions";
 
 /// An entry: `Kind`, `Name`, `CreateIndex`, `ModifyIndex`, and the fields of its kind.
 ///
@@ -31,12 +35,12 @@ pub const PROXY_DEFAULTS: &str = "proxy-defaults";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConfigEntry(Map<String, Value>);
 
-/// Consul 1.8.7 does not have this kind.
+/// Lictor does not have this kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid config entry kind: {0}")]
 pub struct UnknownKind(pub String);
 
-/// Refuses kinds that Consul 1.8.7 does not have.
+/// Refuses unknown kinds.
 ///
 /// # Errors
 /// Contains the name of the kind.
@@ -71,6 +75,11 @@ impl ConfigEntry {
     /// The same as for [`ConfigEntry::from_user`], except for unknown fields.
     pub fn from_peer(value: Value) -> Result<Self, String> {
         Self::read(value).map(|(entry, _)| entry)
+    }
+
+    /// Returns the names of the fields that [`ConfigEntry::from_peer`] leaves out, unless they are empty.
+    pub fn left_out(value: Value) -> Vec<String> {
+        Self::read(value).map(|(_, problems)| problems.left_out).unwrap_or_default()
     }
 
     fn read(value: Value) -> Result<(Self, read::Problems), String> {

@@ -5,7 +5,7 @@
 use serde_json::{Map, Number, Value};
 
 use super::kinds::{Field, Shape};
-use crate::{go_duration::parse_duration, merge::merge};
+use crate::{go_duration::parse_duration, merge::merge, model::is_empty_value};
 
 /// Maximum depth of containers in settings that are stored as they were written. Messages and snapshots add further
 /// levels around them.
@@ -16,6 +16,8 @@ pub const MAX_DEPTH: u32 = 32;
 pub(super) struct Problems {
     /// Paths of fields that the kind does not have.
     pub unknown: Vec<String>,
+    /// The names of those that are not empty.
+    pub left_out: Vec<String>,
     /// Messages about values of the wrong type.
     pub types: Vec<String>,
 }
@@ -33,6 +35,7 @@ pub(super) fn block(fields: &[Field], path: &str, value: Value, problems: &mut P
         let at = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
         let Some(field) = fields.iter().find(|field| is_name(field.name, &name)) else {
             problems.unknown.push(at);
+            problems.left_out.extend((!is_empty_value(&name, &inner)).then_some(name));
             continue;
         };
         let at = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };

@@ -135,6 +135,21 @@ pub const SERVICE_NODE: Shape = Fields(&[
     ("ModifyIndex", Number),
 ]);
 
+/// A member of a gossip pool.
+pub const MEMBER: Shape = Fields(&[
+    ("Name", Text),
+    ("Addr", Text),
+    ("Port", Number),
+    ("Tags", TEXT_MAP),
+    ("Status", Number),
+    ("ProtocolMin", Number),
+    ("ProtocolMax", Number),
+    ("ProtocolCur", Number),
+    ("DelegateMin", Number),
+    ("DelegateMax", Number),
+    ("DelegateCur", Number),
+]);
+
 impl Shape {
     /// Returns the shape of the value at `path`. A path has no indexes: the part after the name of a list is a field of
     /// the list's elements.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{ByteString, GoTime, Map, Nanos, is_zero};
+use crate::acl_template::Template;
 
 /// A token. Requests carry its secret. Its accessor id is not secret.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub struct AclToken {
     /// Node identities. Each gives the rights that an agent usually needs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_identities: Option<Vec<AclNodeIdentity>>,
+    /// Templated policies. Each gives the rights of a built-in template.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub templated_policies: Option<Vec<AclTemplatedPolicy>>,
     /// `client` or `management` if the API from before Consul 1.4 created the token. The HTTP API does not show this
     /// field.
     #[serde(rename = "Type", skip_serializing_if = "is_zero")]
@@ -98,6 +102,55 @@ pub struct AclNodeIdentity {
     pub datacenter: String,
 }
 
+/// The rights of a built-in [`Template`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AclTemplatedPolicy {
+    /// Name of the template.
+    pub template_name: String,
+    /// Its variables, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub template_variables: Option<AclTemplateVariables>,
+    /// Datacenters where the rights are valid. `None` means all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datacenters: Option<Vec<String>>,
+}
+
+/// The variables of a templated policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AclTemplateVariables {
+    /// Name of a service or node.
+    #[serde(alias = "name")]
+    pub name: String,
+}
+
+impl AclTemplatedPolicy {
+    /// Returns the variable `Name`, or an empty text.
+    pub fn variable(&self) -> &str {
+        self.template_variables.as_ref().map_or("", |variables| &variables.name)
+    }
+
+    /// Returns its rules.
+    ///
+    /// # Errors
+    /// The template is unknown, or the variables do not fit it.
+    pub fn rules(&self) -> Result<String, String> {
+        let unknown = || format!("no such ACL templated policy with Name {:?}", self.template_name);
+        Template::named(&self.template_name).ok_or_else(unknown)?.rules(self.variable())
+    }
+}
+
+/// For example `builtin/service "web"`.
+impl std::fmt::Display for AclTemplatedPolicy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.variable() {
+            "" => f.write_str(&self.template_name),
+            name => write!(f, "{} {name:?}", self.template_name),
+        }
+    }
+}
+
 /// A policy: a named set of rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -146,6 +199,9 @@ pub struct AclRole {
     /// Node identities. Each gives the rights that an agent usually needs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_identities: Option<Vec<AclNodeIdentity>>,
+    /// Templated policies. Each gives the rights of a built-in template.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub templated_policies: Option<Vec<AclTemplatedPolicy>>,
     /// Hash of all fields that can be changed.
     pub hash: ByteString,
     /// Raft index of its creation.
@@ -198,12 +254,22 @@ pub struct AclBindingRule {
     /// Boolean expression over the facts that the method has verified. The rule applies if it is true. An empty
     /// selector matches every caller.
     pub selector: String,
-    /// What the caller gets: `service`, `node` or `role`.
+    /// What the caller gets: `service`, `node`, `role`, `policy` or `templated-policy`.
     pub bind_type: String,
-    /// Name of that service, node or role. `${…}` is replaced with a fact that the method has verified.
+    /// The name of it. `${…}` is replaced with a fact that the method has verified.
     pub bind_name: String,
+    /// The variables of a templated policy. `${…}` is replaced in them, too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind_vars: Option<AclTemplateVariables>,
     /// Raft index of its creation.
     pub create_index: u64,
     /// Raft index of its last change.
     pub modify_index: u64,
+}
+
+impl AclBindingRule {
+    /// Whether it has a type that Consul 1.8.7 does not have.
+    pub fn has_later_type(&self) -> bool {
+        matches!(self.bind_type.as_str(), "policy" | "templated-policy")
+    }
 }

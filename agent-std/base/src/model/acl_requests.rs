@@ -51,6 +51,16 @@ pub struct AclTokenRequest {
     pub token: String,
 }
 
+/// `ACL.BootstrapTokens`; the reply is the [`AclToken`].
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AclBootstrapRequest {
+    /// Datacenter.
+    pub datacenter: String,
+    /// The secret that the token gets. If it is empty, the servers choose one.
+    pub bootstrap_secret: String,
+}
+
 /// `ACL.TokenList`
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -272,6 +282,9 @@ pub struct AclTokenStub {
     /// Node identities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_identities: Option<Vec<AclNodeIdentity>>,
+    /// Templated policies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub templated_policies: Option<Vec<AclTemplatedPolicy>>,
     /// Whether the token is only known in its own datacenter.
     pub local: bool,
     /// Auth method.

@@ -112,9 +112,29 @@ pub struct CheckDefinition {
     pub alias_service: String,
     #[serde(skip_serializing_if = "is_zero", rename = "TTL", deserialize_with = "duration_text::deserialize")]
     pub ttl: Nanos,
+    #[serde(skip_serializing_if = "is_zero", rename = "TLSServerName")]
+    pub tls_server_name: String,
+    #[serde(skip_serializing_if = "is_zero", rename = "TCPUseTLS")]
+    pub tcp_use_tls: bool,
+    #[serde(skip_serializing_if = "is_zero", rename = "UDP")]
+    pub udp: String,
+    #[serde(skip_serializing_if = "is_zero", rename = "H2PING")]
+    pub h2ping: String,
+    #[serde(skip_serializing_if = "is_zero", rename = "H2PingUseTLS")]
+    pub h2ping_use_tls: bool,
+    #[serde(skip_serializing_if = "is_zero", rename = "OSService")]
+    pub os_service: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub disable_redirects: bool,
 }
 
 impl CheckDefinition {
+    /// Whether it has fields that Consul 1.8.7 does not have.
+    pub fn has_later_fields(&self) -> bool {
+        [&self.tls_server_name, &self.udp, &self.h2ping, &self.os_service].iter().any(|text| !text.is_empty())
+            || [self.tcp_use_tls, self.h2ping_use_tls, self.disable_redirects].contains(&true)
+    }
+
     /// Returns the `Type` of a check with this definition, such as `http`. It is empty if nothing would run.
     pub fn kind(&self) -> &'static str {
         let runs = self.interval > Nanos(0);
@@ -125,6 +145,9 @@ impl CheckDefinition {
             ("http", runs && !self.http.is_empty()),
             ("ttl", self.ttl > Nanos(0)),
             ("tcp", runs && !self.tcp.is_empty()),
+            ("udp", runs && !self.udp.is_empty()),
+            ("h2ping", runs && !self.h2ping.is_empty()),
+            ("os_service", runs && !self.os_service.is_empty()),
             ("alias", !self.alias_node.is_empty() || !self.alias_service.is_empty()),
             ("docker", runs && has_script && !self.docker_container_id.is_empty()),
             ("script", has_script),

@@ -264,6 +264,13 @@ pub struct QueryOptions {
     pub filter: String,
 }
 
+impl QueryOptions {
+    /// Whether the request has a token. Others must not learn that something is hidden from them.
+    pub fn has_token(&self) -> bool {
+        !matches!(self.token.as_str(), "" | "anonymous")
+    }
+}
+
 /// Reads nil as zero. Our decoder usually does this, but flattened fields go through serde's own buffer, which does
 /// not.
 pub(super) fn nil_is_zero<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
@@ -288,6 +295,9 @@ pub struct QueryMeta {
     /// Empty on the wire. The HTTP API fills it in.
     #[serde(deserialize_with = "nil_is_zero")]
     pub consistency_level: String,
+    /// Whether the token may not see some of the results. It is never set for requests without a token.
+    #[serde(rename = "ResultsFilteredByACLs", skip_serializing_if = "is_zero", deserialize_with = "nil_is_zero")]
+    pub is_partial: bool,
 }
 
 /// Where a request comes from. The reply is sorted by distance from there, unless all fields are empty.

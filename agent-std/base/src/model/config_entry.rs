@@ -66,16 +66,17 @@ impl Serialize for ConfigEntryRequest {
 impl<'de> Deserialize<'de> for ConfigEntryRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         unpack(deserializer, |values| {
-            let kind: String = values.next()?;
-            let RequestBody { datacenter, entry, op, token } = match kind.as_str() {
-                PROXY_DEFAULTS => {
-                    let RequestBody { datacenter, entry: ByteString(entry), op, token } = values.next()?;
-                    RequestBody { datacenter, entry: msgpack::from_request(&entry)?, op, token }
-                }
-                _ => values.next::<RequestBody<Value>>()?,
-            };
+            let (kind, RequestBody { datacenter, entry, op, token }) = values.request()?;
             Ok(ConfigEntryRequest { datacenter, op, entry: checked(&kind, entry)?, token })
         })
+    }
+}
+
+impl ConfigEntryRequest {
+    /// Returns the names of the fields of the entry that are lost if this msgpack is decoded.
+    pub fn left_out(encoded: &[u8]) -> Vec<String> {
+        let request = msgpack::from_record(encoded).and_then(|ByteString(bytes)| Values(Reader::new(&bytes)).request());
+        request.map(|(kind, body)| ConfigEntry::left_out(with_kind(&kind, body.entry))).unwrap_or_default()
     }
 }
 
@@ -317,6 +318,19 @@ impl Values<'_> {
         msgpack::from_request(self.0.skip()?)
     }
 
+    /// Reads a kind, and a request with an entry of that kind.
+    fn request(&mut self) -> Result<(String, RequestBody<Value>), msgpack::Error> {
+        let kind: String = self.next()?;
+        let body = match kind.as_str() {
+            PROXY_DEFAULTS => {
+                let RequestBody { datacenter, entry: ByteString(entry), op, token } = self.next()?;
+                RequestBody { datacenter, entry: msgpack::from_request(&entry)?, op, token }
+            }
+            _ => self.next()?,
+        };
+        Ok((kind, body))
+    }
+
     fn entry(&mut self, kind: &str) -> Result<ConfigEntry, msgpack::Error> {
         let entry = match kind {
             PROXY_DEFAULTS => msgpack::from_request(&self.next::<ByteString>()?.0)?,
@@ -326,10 +340,14 @@ impl Values<'_> {
     }
 }
 
+fn checked(kind: &str, entry: Value) -> Result<ConfigEntry, msgpack::Error> {
+    ConfigEntry::from_peer(with_kind(kind, entry)).map_err(msgpack::Error::Shape)
+}
+
 /// Uses the kind in front of the entry, because Consul's agents leave the kind inside the entry empty for a deletion.
-fn checked(kind: &str, mut entry: Value) -> Result<ConfigEntry, msgpack::Error> {
+fn with_kind(kind: &str, mut entry: Value) -> Value {
     if let Value::Object(fields) = &mut entry {
         fields.insert("Kind".into(), kind.into());
     }
-    ConfigEntry::from_peer(entry).map_err(msgpack::Error::Shape)
+    entry
 }

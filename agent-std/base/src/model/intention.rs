@@ -170,12 +170,31 @@ impl fmt::Display for Intention {
 pub struct IntentionRequest {
     /// Datacenter.
     pub datacenter: String,
-    /// `create`, `update` or `delete`.
+    /// `create`, `update` or `delete`. The raft log also has `replace`.
     pub op: String,
     /// The intention. For `delete`, only its ID is needed.
     pub intention: Option<Intention>,
     /// Secret of the ACL token.
     pub token: String,
+    /// Only in the raft log: what `replace` stores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<IntentionSet>,
+    /// Only in the raft log: whether another intention of a destination gets a new index if it loses this one. Their
+    /// highest index is that of the destination's configuration entry.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub renews_entry: bool,
+}
+
+/// All intentions of one destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct IntentionSet {
+    /// The destination.
+    pub destination: IntentionName,
+    /// Its intentions. Each of them replaces the one with the same source, but keeps its ID.
+    pub intentions: Vec<Intention>,
+    /// The highest index that the present intentions must have. It is 0 if there must be none.
+    pub cas: Option<u64>,
 }
 
 /// `Intention.Get`, `.Match` and `.Check`.

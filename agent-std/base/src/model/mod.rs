@@ -48,6 +48,7 @@ pub use kv::*;
 pub use listing::*;
 pub use operator::*;
 pub use query::*;
+use serde_json::Value;
 pub use session::*;
 pub use status::*;
 pub use transitions::*;
@@ -61,6 +62,21 @@ pub type Map<T> = BTreeMap<String, T>;
 /// Returns whether a field has its zero value, which Consul's JSON leaves out.
 pub fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+/// Whether the value of an unknown field says nothing. For namespaces and partitions, that includes `default`.
+pub fn is_empty_value(field: &str, value: &Value) -> bool {
+    let ends_with = |end: &str| field.to_ascii_lowercase().ends_with(end);
+    match value {
+        Value::Null => true,
+        Value::Bool(is_on) => !is_on,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => {
+            text.is_empty() || text == "default" && (ends_with("namespace") || ends_with("partition"))
+        }
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.iter().all(|(field, value)| is_empty_value(field, value)),
+    }
 }
 
 #[cfg(test)]

@@ -120,6 +120,24 @@ pub struct QueryFailover {
     pub nearest_n: i64,
     /// Ask these datacenters, in this order.
     pub datacenters: Option<Vec<String>>,
+    /// The form of `datacenters` in Consul since 1.14.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub targets: Option<Vec<FailoverTarget>>,
+}
+
+impl QueryFailover {
+    /// Whether it has `targets`.
+    pub fn has_targets(&self) -> bool {
+        self.targets.as_ref().is_some_and(|targets| !targets.is_empty())
+    }
+}
+
+/// A datacenter to ask. In Consul, this can also be a peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FailoverTarget {
+    /// Its name.
+    pub datacenter: String,
 }
 
 /// How DNS answers a query.

@@ -17,11 +17,15 @@ pub(super) struct Deserializer<'de> {
     depth: u32,
     /// How many more list elements and map entries are allowed.
     items: usize,
+    /// The name of the field that was read last.
+    field: &'de str,
+    /// If this is set, it collects the fields that the type does not have, with their encoded values.
+    pub(super) ignored: Option<Vec<(&'de str, &'de [u8])>>,
 }
 
 impl<'de> Deserializer<'de> {
     pub(super) fn new(bytes: &'de [u8], items: usize, depth: u32) -> Self {
-        Deserializer { reader: Reader::new(bytes), depth, items }
+        Deserializer { reader: Reader::new(bytes), depth, items, field: "", ignored: None }
     }
 
     fn enter(&mut self, len: usize) -> Result<(), Error> {
@@ -261,11 +265,21 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.deserialize_str(visitor)
+        match self.text()? {
+            Cow::Borrowed(name) => {
+                self.field = name;
+                visitor.visit_borrowed_str(name)
+            }
+            Cow::Owned(name) => visitor.visit_string(name),
+        }
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.deserialize_unit(visitor)
+        let value = self.reader.skip()?;
+        if let Some(ignored) = &mut self.ignored {
+            ignored.push((self.field, value));
+        }
+        visitor.visit_unit()
     }
 }
 

@@ -116,6 +116,18 @@ pub fn from_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     T::deserialize(&mut de::Deserializer::new(bytes, usize::MAX, MAX_DEPTH))
 }
 
+/// Like [`from_record`]. `ignored` gets the name and the encoded value of each field that the type does not have.
+///
+/// # Errors
+/// As [`from_record`].
+pub fn from_record_noting<T: DeserializeOwned>(bytes: &[u8], mut ignored: impl FnMut(&str, &[u8])) -> Result<T, Error> {
+    let mut deserializer = de::Deserializer::new(bytes, usize::MAX, MAX_DEPTH);
+    deserializer.ignored = Some(Vec::new());
+    let value = T::deserialize(&mut deserializer)?;
+    deserializer.ignored.into_iter().flatten().for_each(|(name, value)| ignored(name, value));
+    Ok(value)
+}
+
 /// Like [`from_slice`], for requests, which any client may send. This also limits how much memory the value takes.
 ///
 /// # Errors

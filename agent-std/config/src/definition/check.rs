@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use agent_base::model::is_zero;
 use agent_core::checks::Health;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,9 @@ pub struct Check {
     pub deregister_critical_after: Duration,
     /// Number of successful runs in a row after which the check is passing.
     pub success_before_passing: u8,
+    /// Number of failed runs in a row after which the check is a warning. 0 means that it never is.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub failures_before_warning: u8,
     /// Number of failed runs in a row after which the check is critical.
     pub failures_before_critical: u8,
     /// Maximum length of the stored output in bytes.
@@ -131,6 +135,19 @@ pub enum CheckKind {
         /// Timeout for a run.
         timeout: Duration,
     },
+    /// The check is passing if a server answers in a protocol.
+    Probe {
+        /// The protocol.
+        protocol: Protocol,
+        /// `host:port`.
+        target: String,
+        /// How the server is verified. `None` means no TLS.
+        tls: Option<CheckTls>,
+        /// Time between runs.
+        interval: Duration,
+        /// Timeout for a run.
+        timeout: Duration,
+    },
     /// The check has a type that only newer versions of Consul have. It never runs here.
     Unsupported {
         /// Its type.
@@ -144,12 +161,32 @@ pub enum CheckKind {
     },
 }
 
+/// What a [`CheckKind::Probe`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Protocol {
+    /// It connects with TLS.
+    Tcp,
+    /// It sends a ping in HTTP/2.
+    H2Ping,
+    /// It sends an empty datagram.
+    Udp,
+}
+
+/// How a check verifies its server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckTls {
+    /// The name that the certificate must have. If it is empty, the agent's settings decide.
+    pub server_name: String,
+    /// Accept any certificate.
+    pub skip_verify: bool,
+}
+
 /// A type of check that never runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnsupportedKind {
-    /// An HTTP/2 ping.
+    /// An HTTP/2 ping, which an earlier release has stored without its settings for TLS.
     H2Ping,
-    /// A UDP datagram.
+    /// A UDP datagram. Only the files of earlier releases have this.
     Udp,
     /// The state of a Windows service.
     OsService,
@@ -161,7 +198,9 @@ impl CheckKind {
         match self {
             CheckKind::Maintenance => "maintenance",
             CheckKind::Ttl(_) => "ttl",
-            CheckKind::Tcp { .. } => "tcp",
+            CheckKind::Tcp { .. } | CheckKind::Probe { protocol: Protocol::Tcp, .. } => "tcp",
+            CheckKind::Probe { protocol: Protocol::H2Ping, .. } => "h2ping",
+            CheckKind::Probe { protocol: Protocol::Udp, .. } => "udp",
             CheckKind::Http { .. } => "http",
             CheckKind::Grpc { .. } => "grpc",
             CheckKind::Alias { .. } => "alias",
@@ -187,6 +226,7 @@ impl CheckKind {
             | CheckKind::Grpc { interval, timeout, .. }
             | CheckKind::Script { interval, timeout, .. }
             | CheckKind::Docker { interval, timeout, .. }
+            | CheckKind::Probe { interval, timeout, .. }
             | CheckKind::Unsupported { interval, timeout, .. } => Some((*interval, *timeout)),
             CheckKind::Maintenance | CheckKind::Ttl(_) | CheckKind::Alias { .. } => None,
         }
@@ -241,13 +281,16 @@ impl Check {
             },
             CheckKind::Grpc { target, .. } if target.split('/').next().is_some_and(is_address) => return None,
             CheckKind::Grpc { target, .. } => format!("its address {target:?} does not begin with host:port"),
-            CheckKind::Tcp { target, .. } if is_address(target) => return None,
-            CheckKind::Tcp { target, .. } => format!("its address {target:?} is not of the form host:port"),
+            CheckKind::Tcp { target, .. } | CheckKind::Probe { target, .. } if is_address(target) => return None,
+            CheckKind::Tcp { target, .. } | CheckKind::Probe { target, .. } => {
+                format!("its address {target:?} is not of the form host:port")
+            }
             // An early version, which could not run such checks, has stored this one without its program.
             CheckKind::Docker { args, .. } if args.is_empty() => "its program is unknown: register it anew".to_owned(),
             CheckKind::Unsupported { kind, .. } => match kind {
-                UnsupportedKind::H2Ping => "HTTP/2 ping checks are not implemented by lictor".to_owned(),
-                UnsupportedKind::Udp => "UDP checks are not implemented by lictor".to_owned(),
+                UnsupportedKind::H2Ping | UnsupportedKind::Udp => {
+                    "an earlier release has stored it without all of its settings: register it again".to_owned()
+                }
                 UnsupportedKind::OsService => "checks of Windows services run on Windows alone".to_owned(),
             },
             CheckKind::Maintenance

@@ -4,7 +4,10 @@ use std::net::SocketAddr;
 
 use agent_base::{
     merge::merge,
-    model::{CONNECT_PROXY, Connect, Expose, GATEWAY_KINDS, Map, MeshGateway, NodeService, Proxy, is_zero},
+    model::{
+        CONNECT_PROXY, Connect, Expose, GATEWAY_KINDS, LaterFields, Map, MeshGateway, NodeService, Proxy,
+        is_empty_value, is_zero,
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -27,13 +30,32 @@ pub struct Mesh {
     /// Whether the service was made from the `sidecar_service` of another one, and is removed with it.
     #[serde(skip_serializing_if = "is_zero", rename = "LocallyRegisteredAsSidecar")]
     pub is_sidecar: bool,
+    /// The path of its Unix socket. This and the next fields are [`NodeService::later`]: they are only stored.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub socket_path: Value,
+    /// Its named ports.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub ports: Value,
+    /// Its region and zone.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub locality: Value,
+    /// The block `ai`, as it was written.
+    #[serde(skip_serializing_if = "Value::is_null", rename = "AI")]
+    pub ai: Value,
+}
+
+/// Returns the fields that are not empty.
+fn given<const N: usize>(fields: [(&str, Value); N]) -> LaterFields {
+    let fields = fields.into_iter().filter(|(name, value)| !is_empty_value(name, value));
+    fields.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 impl Mesh {
     /// Returns a service that has only these fields.
     pub fn into_service(self) -> NodeService {
-        let Mesh { kind, proxy, connect, is_sidecar } = self;
-        NodeService { kind, proxy, connect, locally_registered_as_sidecar: is_sidecar, ..NodeService::default() }
+        let Mesh { kind, proxy, connect, is_sidecar, socket_path, ports, locality, ai } = self;
+        let later = given([("SocketPath", socket_path), ("Ports", ports), ("Locality", locality), ("AI", ai)]);
+        NodeService { kind, proxy, connect, locally_registered_as_sidecar: is_sidecar, later, ..NodeService::default() }
     }
 }
 
@@ -62,6 +84,14 @@ pub(super) struct RawProxy {
     local_service_ports: Value,
     local_service_socket_path: String,
     mode: String,
+    transparent_proxy: RawTransparent,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all(serialize = "PascalCase"))]
+struct RawTransparent {
+    outbound_listener_port: i64,
+    dialed_directly: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -80,6 +110,7 @@ struct RawUpstream {
     destination_peer: String,
     destination_port: String,
     local_bind_socket_path: String,
+    local_bind_socket_mode: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -160,7 +191,7 @@ impl RawProxy {
         let given = |(name, is_given): (&'static str, bool)| is_given.then_some(name);
         let for_envoy = for_envoy.into_iter().filter_map(given);
         let left_out = self.upstreams.iter().filter_map(|upstream| {
-            let key = upstream.obstacle(self.is_transparent())?;
+            let (key, _) = upstream.obstacle(self.is_transparent())?;
             Some(format!("the upstream {:?} is left out: lictor has no {key}", upstream.destination_name))
         });
         let own = ["handshake_timeout_ms", "local_connect_timeout_ms"].map(|name| (&self.config, name));
@@ -173,6 +204,16 @@ impl RawProxy {
             .chain(left_out)
             .chain(unusable.map(|why| format!("{why}, so its default applies")))
             .collect()
+    }
+
+    /// Refuses the first upstream that would be left out.
+    pub(super) fn check_upstreams(&self) -> Result<(), String> {
+        self.upstreams.iter().try_for_each(|upstream| match upstream.obstacle(self.is_transparent()) {
+            Some((key, field)) => {
+                Err(format!("Invalid upstream {:?} with {field}: lictor has no {key}", upstream.destination_name))
+            }
+            None => Ok(()),
+        })
     }
 
     /// Whether it says where connections go, which only has a meaning for a proxy.
@@ -201,23 +242,30 @@ impl RawProxy {
             upstreams: Some(upstreams).filter(|upstreams| !upstreams.is_empty()),
             mesh_gateway: MeshGateway { mode: self.mesh_gateway.mode },
             expose: Expose { checks: self.expose.checks, paths: Some(paths).filter(|paths| !paths.is_empty()) },
-            ..Proxy::default()
+            later: given([
+                ("EnvoyExtensions", self.envoy_extensions),
+                ("LocalServicePorts", self.local_service_ports),
+                ("LocalServiceSocketPath", self.local_service_socket_path.into()),
+                ("Mode", self.mode.into()),
+                ("TransparentProxy", json!(self.transparent_proxy)),
+            ]),
         })
     }
 }
 
 impl RawUpstream {
-    /// Names the feature of a later Consul that this upstream needs. Without it, calls would reach another service.
-    fn obstacle(&self, is_transparent: bool) -> Option<&'static str> {
+    /// Names the feature of a later Consul that this upstream needs, as in files and as in requests. Without it, calls
+    /// would reach another service.
+    fn obstacle(&self, is_transparent: bool) -> Option<(&'static str, &'static str)> {
         let has_port = self.local_bind_port != 0;
         let needed = [
-            ("destination_peer", !self.destination_peer.is_empty()),
-            ("destination_partition", !matches!(self.destination_partition.as_str(), "" | "default")),
-            ("destination_port", !self.destination_port.is_empty()),
-            ("local_bind_socket_path", !has_port && !self.local_bind_socket_path.is_empty()),
-            ("transparent proxy", !has_port && is_transparent),
+            ("destination_peer", "DestinationPeer", !self.destination_peer.is_empty()),
+            ("destination_partition", "DestinationPartition", !matches!(&*self.destination_partition, "" | "default")),
+            ("destination_port", "DestinationPort", !self.destination_port.is_empty()),
+            ("local_bind_socket_path", "LocalBindSocketPath", !has_port && !self.local_bind_socket_path.is_empty()),
+            ("transparent proxy", "Mode transparent and no LocalBindPort", !has_port && is_transparent),
         ];
-        needed.into_iter().find_map(|(name, is_needed)| is_needed.then_some(name))
+        needed.into_iter().find_map(|(key, field, is_needed)| is_needed.then_some((key, field)))
     }
 
     fn resolve(self) -> Result<Value, String> {
@@ -238,6 +286,8 @@ impl RawUpstream {
         });
         add(&mut upstream, "DestinationNamespace", self.destination_namespace);
         add(&mut upstream, "LocalBindAddress", self.local_bind_address);
+        add(&mut upstream, "LocalBindSocketPath", self.local_bind_socket_path);
+        add(&mut upstream, "LocalBindSocketMode", self.local_bind_socket_mode);
         Ok(upstream)
     }
 }

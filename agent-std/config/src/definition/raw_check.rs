@@ -6,7 +6,7 @@ use agent_core::checks::Health;
 use serde::Deserialize;
 
 use super::{
-    check::{Check, CheckKind, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, SCRIPT_TIMEOUT, UnsupportedKind},
+    check::{Check, CheckKind, CheckTls, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Protocol, SCRIPT_TIMEOUT, UnsupportedKind},
     url::{self, Address},
 };
 use crate::{duration::RawDuration, secret::Secret};
@@ -45,6 +45,7 @@ pub struct RawCheck {
     grpc: Option<String>,
     grpc_use_tls: Option<bool>,
     h2ping: Option<String>,
+    h2ping_use_tls: Option<bool>,
     udp: Option<String>,
     os_service: Option<String>,
     tcp_use_tls: Option<bool>,
@@ -105,8 +106,6 @@ impl RawCheck {
 
     /// Returns warnings for the user about settings that Lictor accepts but does not apply.
     pub fn warnings(&self) -> Vec<String> {
-        let (warning, critical) =
-            (self.failures_before_warning.unwrap_or(0), self.failures_before_critical.unwrap_or(0));
         let mut warnings = Vec::new();
         if let Ok(interval) = self.interval.resolve("interval")
             && !interval.is_zero()
@@ -114,10 +113,9 @@ impl RawCheck {
         {
             warnings.push(format!("interval is {interval:?}; the minimum, 1s, is used instead"));
         }
-        if warning != 0 && warning != critical {
-            warnings.push(
-                "failures_before_warning has no effect in lictor: failures_before_critical alone counts".to_owned(),
-            );
+        if self.failures_before_warning.unwrap_or(0) > self.failures_before_critical.unwrap_or(0).max(1) {
+            warnings
+                .push("failures_before_warning has no effect: it is higher than failures_before_critical".to_owned());
         }
         warnings
     }
@@ -140,9 +138,6 @@ impl RawCheck {
             Some("passing") => Health::Passing,
             Some(_) => return Err(CheckError::Status),
         };
-        if self.tcp_use_tls.unwrap_or(false) {
-            return Err(CheckError::Invalid("tcp_use_tls is not implemented yet by lictor: leave it out"));
-        }
         let interval = self.interval.resolve("interval").map_err(CheckError::Duration)?;
         let timeout = self.timeout.resolve("timeout").map_err(CheckError::Duration)?;
         // Some clients write a small number and mean seconds, but it is read as nanoseconds. The core counts in
@@ -158,16 +153,12 @@ impl RawCheck {
         };
         // If there are several targets, only the first one in Consul's order is used.
         let (http, tcp, grpc) = (text(self.http), local(self.tcp), local(self.grpc));
-        let newer = [
-            (UnsupportedKind::H2Ping, text(self.h2ping)),
-            (UnsupportedKind::Udp, text(self.udp)),
-            (UnsupportedKind::OsService, text(self.os_service)),
-        ];
-        let newer = newer.into_iter().find(|(_, target)| !target.is_empty());
+        let (h2ping, udp, os_service) = (local(self.h2ping), local(self.udp), text(self.os_service));
         let (args, container) = (self.args.unwrap_or_default(), text(self.docker_container_id));
         let (node, service) = (text(self.alias_node), text(self.alias_service));
         let is_alias = !node.is_empty() || !service.is_empty();
-        let runs = [&http, &tcp, &grpc].iter().any(|target| !target.is_empty()) || newer.is_some() || !args.is_empty();
+        let runs = [&http, &tcp, &grpc, &h2ping, &udp, &os_service].iter().any(|target| !target.is_empty())
+            || !args.is_empty();
         // As in Consul, an interval and all other fields of checks that run have no effect on an alias check.
         if is_alias && (runs || !ttl.is_zero()) {
             return Err(CheckError::Invalid("an alias check has nothing to run: leave ttl and targets out"));
@@ -185,6 +176,14 @@ impl RawCheck {
         let or = |timeout: Duration, default: Duration| if timeout.is_zero() { default } else { timeout };
         let network_timeout = or(timeout, NETWORK_TIMEOUT);
         let (tls_skip_verify, tls_server_name) = (self.tls_skip_verify.unwrap_or(false), text(self.tls_server_name));
+        let tls = CheckTls { server_name: tls_server_name.clone(), skip_verify: tls_skip_verify };
+        let probe = |protocol, target, has_tls: bool| CheckKind::Probe {
+            protocol,
+            target,
+            tls: has_tls.then_some(tls),
+            interval,
+            timeout: network_timeout,
+        };
         let kind = if !http.is_empty() {
             let Address { url, authorization } = url::read(&http);
             let headers = self.header.unwrap_or_default().into_iter();
@@ -206,6 +205,8 @@ impl RawCheck {
                 interval,
                 timeout: network_timeout,
             }
+        } else if !tcp.is_empty() && self.tcp_use_tls == Some(true) {
+            probe(Protocol::Tcp, tcp, true)
         } else if !tcp.is_empty() {
             CheckKind::Tcp { target: tcp, interval, timeout: network_timeout }
         } else if !grpc.is_empty() {
@@ -217,8 +218,13 @@ impl RawCheck {
                 interval,
                 timeout: network_timeout,
             }
-        } else if let Some((kind, target)) = newer {
-            CheckKind::Unsupported { kind, target, interval, timeout: network_timeout }
+        } else if !h2ping.is_empty() {
+            probe(Protocol::H2Ping, h2ping, self.h2ping_use_tls.unwrap_or(true))
+        } else if !udp.is_empty() {
+            probe(Protocol::Udp, udp, false)
+        } else if !os_service.is_empty() {
+            let kind = UnsupportedKind::OsService;
+            CheckKind::Unsupported { kind, target: os_service, interval, timeout: network_timeout }
         } else if !args.is_empty() && !container.is_empty() {
             CheckKind::Docker { container, args, interval, timeout: or(timeout, DOCKER_TIMEOUT) }
         } else if !args.is_empty() {
@@ -253,6 +259,7 @@ impl RawCheck {
                 .resolve("deregister_critical_service_after")
                 .map_err(CheckError::Duration)?,
             success_before_passing: count(self.success_before_passing),
+            failures_before_warning: count(self.failures_before_warning),
             failures_before_critical: count(self.failures_before_critical),
             output_max_size,
         };

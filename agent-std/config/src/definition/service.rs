@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use agent_base::model::{NodeService, is_zero};
+use agent_base::model::{NodeService, is_empty_value, is_zero};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -128,6 +128,15 @@ impl RawService {
         warnings
     }
 
+    /// Refuses upstreams that [`RawService::resolve`] would leave out.
+    ///
+    /// # Errors
+    /// The first of them, with the field that is not supported.
+    pub fn check_upstreams(&self) -> Result<(), String> {
+        self.proxy.check_upstreams()?;
+        self.connect.sidecar_service.as_ref().map_or(Ok(()), |sidecar| sidecar.check_upstreams())
+    }
+
     /// The warnings that also apply to a sidecar, which need not say its kind.
     fn warnings_of_any_kind(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -144,7 +153,7 @@ impl RawService {
         let others: Vec<String> =
             others.map(|port| format!("{} {}", port.name.as_deref().unwrap_or_default(), port.port)).collect();
         if !others.is_empty() {
-            warnings.push(format!("lictor gives a service one port: {} cannot be found", others.join(", ")));
+            warnings.push(format!("lictor gives a service one port: {} cannot be found over DNS", others.join(", ")));
         }
         let checks = self.check.iter().chain(self.checks.iter().flatten());
         warnings.extend(checks.flat_map(RawCheck::warnings));
@@ -216,6 +225,12 @@ impl RawService {
         let mut mesh =
             Mesh { kind: self.kind.unwrap_or_default(), proxy: self.proxy.resolve()?, is_sidecar, ..Mesh::default() };
         mesh.connect.native = self.connect.native;
+        let named = |it: &RawPort| json!({"Name": it.name.clone().unwrap_or_default(), "Port": it.port, "Default": it.default == Some(true)});
+        let said = |value: Value| if is_empty_value("", &value) { Value::Null } else { value };
+        let place = |name| self.locality.as_ref().and_then(|locality| locality[name].as_str()).unwrap_or_default();
+        mesh.ports = said(self.ports.iter().flatten().map(named).collect());
+        mesh.locality = said(json!({"Region": place("region"), "Zone": place("zone")}));
+        (mesh.socket_path, mesh.ai) = (said(self.socket_path.into()), said(self.ai.into()));
         check_mesh(&mesh, port, self.connect.sidecar_service.as_deref())?;
         let mut service = Service {
             checks: checks?,
@@ -304,12 +319,12 @@ mod tests {
     fn unsupported_settings_cause_warnings() {
         let raw = |text: &str| serde_json::from_str::<RawService>(text).unwrap();
         let ports = r#"{"name":"a","ports":[{"name":"admin","port":1},{"name":"http","port":80,"default":true}]}"#;
-        assert_eq!(raw(ports).warnings(), ["lictor gives a service one port: admin 1 cannot be found"]);
+        assert_eq!(raw(ports).warnings(), ["lictor gives a service one port: admin 1 cannot be found over DNS"]);
         assert_eq!(raw(ports).resolve().unwrap().port, 80);
         let one = raw(r#"{"name":"a","ports":[{"name":"http","port":80}],"checks":[{"ttl":"1s"}]}"#);
         assert!(one.warnings().is_empty());
         assert_eq!(one.resolve().unwrap().port, 80);
-        let check = r#"{"ttl":"1s","failures_before_warning":2,"failures_before_critical":3}"#;
+        let check = r#"{"ttl":"1s","failures_before_warning":3,"failures_before_critical":2}"#;
         assert_eq!(raw(&format!(r#"{{"name":"a","socket_path":"/x","check":{check}}}"#)).warnings().len(), 2);
     }
 

@@ -76,9 +76,11 @@ const UPSTREAM: &[Key] = &[
     key("local_bind_socket_mode", Text),
     key("local_bind_socket_path", Text),
     key("mesh_gateway", Block(MESH_GATEWAY)),
+    not_yet("centrally_configured", "false"),
 ];
 
 const PROXY: &[Key] = &[
+    not_yet("access_logs", "{}"),
     key("config", Anything),
     key("destination_service_id", Text),
     key("destination_service_name", Text),

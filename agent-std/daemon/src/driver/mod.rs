@@ -34,6 +34,7 @@ use std::{
     time::Duration,
 };
 
+use agent_base::bind;
 use agent_base::{log_seldom, metrics::Count, number::AtomicU64};
 use agent_core::{
     agent::{CheckId, Event, HostCheck, JoinError, Output, Port, Purpose, StreamId, StreamInput, Target, Ticket},
@@ -120,6 +121,7 @@ pub async fn run<K: MachineKind>(
     let (sender, mut inputs) = mpsc::channel(INPUTS);
     let mut io = Io {
         clock,
+        is_dual_stack: sockets.udp.local_addr().is_ok_and(bind::is_dual_stack),
         udp: sockets.udp,
         host,
         streams: HashMap::new(),
@@ -171,6 +173,7 @@ pub async fn run<K: MachineKind>(
 struct Io {
     clock: Clock,
     udp: UdpSocket,
+    is_dual_stack: bool,
     host: Host,
     streams: HashMap<StreamId, Stream>,
     waiters: HashMap<Ticket, Waiter>,
@@ -219,6 +222,7 @@ fn drain<M: Machine>(machine: &mut M, io: &mut Io, out: &mut [u8]) -> Option<tim
             Output::Transmit { to, len, .. } => {
                 // Gossip tolerates lost datagrams, so errors such as an unreachable network or a full buffer are only
                 // counted.
+                let to = if io.is_dual_stack { bind::mapped(to) } else { to };
                 match out.get(..len).map(|data| io.udp.try_send_to(data, to)) {
                     Some(Ok(sent)) => Count::GossipUdpSent.add(sent as u64),
                     _ => {

@@ -2,9 +2,9 @@
 
 use std::{io, sync::Arc};
 
-use agent_base::{connect::accept_failed, os::NEEDS_REUSE, text::io_error_text};
+use agent_base::{connect::accept_failed, text::io_error_text};
 use tokio::{
-    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
+    net::{TcpListener, TcpStream, lookup_host},
     sync::watch,
     task::JoinSet,
 };
@@ -113,11 +113,9 @@ async fn bind(address: &Address) -> io::Result<TcpListener> {
     let mut candidates: Vec<_> = lookup_host((address.host.as_str(), address.port)).await?.collect();
     candidates.sort_by_key(|candidate| candidate.is_ipv6());
     for candidate in candidates {
-        let socket = if candidate.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.set_reuseaddr(NEEDS_REUSE)?;
-        match socket.bind(candidate) {
+        match agent_base::bind::tcp(candidate, BACKLOG) {
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
-            bound => return bound.and_then(|()| socket.listen(BACKLOG)),
+            bound => return bound,
         }
     }
     Err(io::ErrorKind::AddrNotAvailable.into())

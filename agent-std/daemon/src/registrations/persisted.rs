@@ -16,7 +16,7 @@ use agent_api::http::local::LocalError;
 use agent_base::{os::DirBuilderExt as _, whole_file};
 use agent_config::{
     Settings,
-    definition::{Check, Service},
+    definition::{Check, CheckKind, Protocol, Service, UnsupportedKind},
 };
 use agent_core::checks::Health;
 use serde::{Deserialize, Serialize};
@@ -308,10 +308,13 @@ fn read(path: &Path) -> Result<Entry, Unreadable> {
         // The parser's own message could quote a token.
         Unreadable::Damaged(format!("damaged at line {} column {}", error.line(), error.column()))
     })?;
-    Ok(match entry {
-        Entry::Check(check) if format < FORMAT => Entry::Check(format_1::upgrade(check)),
-        entry => entry,
-    })
+    let Entry::Check(check) = entry else { return Ok(entry) };
+    let mut check = if format < FORMAT { format_1::upgrade(check) } else { check };
+    // Releases that could not run UDP checks have stored all that they need.
+    if let CheckKind::Unsupported { kind: UnsupportedKind::Udp, target, interval, timeout } = check.kind {
+        check.kind = CheckKind::Probe { protocol: Protocol::Udp, target, tls: None, interval, timeout };
+    }
+    Ok(Entry::Check(check))
 }
 
 #[cfg(test)]
@@ -393,11 +396,32 @@ mod tests {
             ]
             .map(|text| Entry::Check(check(text))),
         );
+        // These releases did not store whether a ping uses TLS.
+        let Entry::Check(Check { kind, .. }) = &mut wanted[5] else { panic!("no check") };
+        let (target, (interval, timeout)) = ("127.0.0.1:1".to_owned(), kind.interval_and_timeout().unwrap());
+        *kind = CheckKind::Unsupported { kind: UnsupportedKind::H2Ping, target, interval, timeout };
         for format in 1..=FORMAT {
             let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/registered-{format}"));
             let mut persisted = PersistedRegistrations::in_folder(Some(folder));
             assert_eq!(persisted.load(), wanted, "format {format}");
         }
+    }
+
+    /// A released version has written this folder, so it is never changed.
+    #[test]
+    fn the_fields_of_later_consul_versions_are_read() {
+        let wanted = [
+            Entry::Service(service(
+                r#"{"name":"web","socket_path":"/run/web","ports":[{"name":"http","port":80}],"locality":{"zone":"a"}}"#,
+            )),
+            Entry::Check(check(r#"{"name":"h2","h2ping":"127.0.0.1:1","h2ping_use_tls":false,"interval":"1h"}"#)),
+            Entry::Check(check(
+                r#"{"name":"tls","tcp":"127.0.0.1:1","tcp_use_tls":true,"tls_server_name":"web","interval":"1h",
+                    "failures_before_warning":2,"failures_before_critical":3}"#,
+            )),
+        ];
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/registered-2-probes");
+        assert_eq!(PersistedRegistrations::in_folder(Some(folder)).load(), wanted);
     }
 
     /// A service returns to use at once only if its check is still passing.

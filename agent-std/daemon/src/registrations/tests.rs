@@ -349,12 +349,15 @@ async fn a_check_that_cannot_run_is_critical_and_says_why() {
     let folder = tempfile::tempdir().unwrap();
     let none = config(folder.path(), json!({}));
     let local = start(&none, &none).await;
-    let udp = json!({ "id": "a", "name": "a", "udp": "127.0.0.1:1", "interval": "1h", "status": "passing" });
+    let udp = json!({ "id": "a", "name": "a", "udp": "nowhere", "interval": "1h", "status": "passing" });
     local.register_service(service(json!({ "name": "web", "check": udp })), false).await.unwrap();
     local.register_check(check(json!({ "name": "b", "http": "nowhere", "interval": "1h" }))).await.unwrap();
     let checks = local.checks().await;
     let seen = |id: &str| (checks[id].status.as_str(), checks[id].kind.as_str(), checks[id].output.as_str());
-    assert_eq!(seen("a"), ("critical", "udp", "This check cannot run: UDP checks are not implemented by lictor"));
+    assert_eq!(
+        seen("a"),
+        ("critical", "udp", "This check cannot run: its address \"nowhere\" is not of the form host:port")
+    );
     assert_eq!(seen("b"), {
         ("critical", "http", "This check cannot run: its URL \"nowhere\" has no scheme: begin it with http://")
     });

@@ -383,13 +383,7 @@ impl LookUp<'_> {
         policy_ids.extend(roles.iter().flat_map(|role| ids(&role.policies)));
         policy_ids.sort_unstable();
         policy_ids.dedup();
-        let services = [&token.service_identities].into_iter().chain(roles.iter().map(|role| &role.service_identities));
-        let nodes = [&token.node_identities].into_iter().chain(roles.iter().map(|role| &role.node_identities));
-        let mut parts = TokenRules {
-            policies: Vec::new(),
-            services: services.flatten().flatten().cloned().collect(),
-            nodes: nodes.flatten().flatten().cloned().collect(),
-        };
+        let mut parts = TokenRules::without_policies(token, &roles);
         if policy_ids.is_empty() {
             parts.policies.extend(of_old(token)?.map(Arc::new));
             return Ok(parts);

@@ -10,31 +10,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use agent_base::{
-    model::{AclNodeIdentity, AclServiceIdentity},
-    name_case::fold,
-};
+use agent_base::name_case::fold;
 use agent_config::AclDefault;
 
 use super::{
-    Question, Rules, TRANSITION_POLICY, Verdict,
+    Question, Rules, TRANSITION_POLICY, TokenRules, Verdict,
     folded::FoldedTable,
-    identity,
     rules::RuleKind,
     table::{Found, Pair, Table},
 };
 use crate::authorizer::{ALERTS_KEY, Access, Authorizer, Resource};
-
-/// The policies and identities of a token.
-#[derive(Clone, Debug, Default)]
-pub struct TokenRules {
-    /// The rules of the policies that the token and its roles have, as far as they are valid in this datacenter.
-    pub policies: Vec<Arc<Rules>>,
-    /// The service identities of the token and its roles.
-    pub services: Vec<AclServiceIdentity>,
-    /// The node identities of the token and its roles.
-    pub nodes: Vec<AclNodeIdentity>,
-}
 
 /// Decides what one token allows.
 #[derive(Clone, Debug)]
@@ -49,6 +34,8 @@ pub struct RuleAuthorizer {
     acl: Option<PolicyVerdict>,
     keyring: Option<PolicyVerdict>,
     operator: Option<PolicyVerdict>,
+    mesh: Option<PolicyVerdict>,
+    peering: Option<PolicyVerdict>,
     snapshot: Option<PolicyVerdict>,
     may_all: bool,
     /// The same token once the default policy is `deny`, if it has the [`TRANSITION_POLICY`].
@@ -79,7 +66,7 @@ struct PolicyVerdict {
 enum By<'a> {
     /// There was no rule, so the default policy has decided.
     Default,
-    /// The rule for `acl`, `keyring`, `operator` or `snapshot`.
+    /// A rule without a name, such as `operator`.
     Single(&'static str, PolicyVerdict),
     /// A rule for names.
     Named(RuleKind, Found<'a, PolicyVerdict>),
@@ -88,12 +75,8 @@ enum By<'a> {
 impl RuleAuthorizer {
     /// Creates the judge for a token in `datacenter`. `default` decides if there is no rule.
     pub fn new(parts: &TokenRules, datacenter: &str, default: AclDefault) -> RuleAuthorizer {
-        let is_here = |identity: &&AclServiceIdentity| {
-            identity.datacenters.as_ref().is_none_or(|all| all.is_empty() || all.iter().any(|one| one == datacenter))
-        };
-        let services = parts.services.iter().filter(is_here).map(identity::service);
-        let nodes = parts.nodes.iter().filter(|identity| identity.datacenter == datacenter).map(identity::node);
-        let mut policies: Vec<_> = parts.policies.iter().cloned().chain(services.chain(nodes).map(Arc::new)).collect();
+        let implied = parts.implied(datacenter).into_iter().map(Arc::new);
+        let mut policies: Vec<_> = parts.policies.iter().cloned().chain(implied).collect();
         let is_transition = |rules: &Arc<Rules>| rules.name.as_deref() == Some(TRANSITION_POLICY);
         if default == AclDefault::Deny {
             policies.retain(|rules| !is_transition(rules));
@@ -116,7 +99,8 @@ impl RuleAuthorizer {
         };
         let (acl, keyring, operator) =
             (single(|rules| rules.acl), single(|rules| rules.keyring), single(|rules| rules.operator));
-        let snapshot = single(|rules| rules.snapshot);
+        let (mesh, peering, snapshot) =
+            (single(|rules| rules.mesh), single(|rules| rules.peering), single(|rules| rules.snapshot));
         let mut judge = RuleAuthorizer {
             default,
             policies,
@@ -125,13 +109,18 @@ impl RuleAuthorizer {
             acl,
             keyring,
             operator,
+            mesh,
+            peering,
             snapshot,
             may_all: false,
             after_transition,
         };
         judge.may_all = [Question::Acl(Access::Write)]
             .into_iter()
-            .chain([Resource::Keyring, Resource::Operator].map(|resource| Question::Touch(Access::Write, resource)))
+            .chain(
+                [Resource::Keyring, Resource::Operator, Resource::Mesh]
+                    .map(|resource| Question::Touch(Access::Write, resource)),
+            )
             .all(|question| judge.decide(question).0)
             && RuleKind::ALL.into_iter().all(|kind| judge.writes_below(kind, "").0);
         judge
@@ -209,7 +198,9 @@ impl RuleAuthorizer {
             Resource::Query(name) => self.named(RuleKind::Query, name, needed),
             Resource::Agent(name) => self.named(RuleKind::Agent, name, needed),
             Resource::Keyring => self.single("keyring", self.keyring, needed),
-            Resource::Operator => self.single("operator", self.operator, needed),
+            Resource::Mesh if self.mesh.is_some() => self.single("mesh", self.mesh, needed),
+            Resource::Peering if self.peering.is_some() => self.single("peering", self.peering, needed),
+            Resource::Operator | Resource::Mesh | Resource::Peering => self.single("operator", self.operator, needed),
             Resource::Snapshot if access == Access::Read && self.snapshot.is_some() => {
                 self.single("snapshot", self.snapshot, needed)
             }

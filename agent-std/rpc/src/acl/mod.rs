@@ -42,7 +42,8 @@ pub fn has_ended(at: Option<GoTime>) -> bool {
 mod tests;
 mod translate;
 
-pub use judge::{RuleAuthorizer, TokenRules};
+pub use identity::TokenRules;
+pub use judge::RuleAuthorizer;
 pub use question::Question;
 pub use rules::{Rule, RuleKind, Rules, RulesError, Verdict};
 pub use translate::translate;

@@ -29,6 +29,8 @@ pub enum Purpose {
     Recovery,
     /// For the data that servers copy from the primary datacenter.
     Replication,
+    /// For DNS requests.
+    Dns,
 }
 
 impl Purpose {
@@ -39,6 +41,7 @@ impl Purpose {
             "agent" | "acl_agent_token" => Purpose::Agent,
             "agent_master" | "agent_recovery" | "acl_agent_master_token" => Purpose::Recovery,
             "replication" | "acl_replication_token" => Purpose::Replication,
+            "dns" => Purpose::Dns,
             _ => return None,
         })
     }
@@ -57,6 +60,8 @@ struct Given {
     default: Option<Secret>,
     #[serde(skip_serializing_if = "is_none", serialize_with = "write")]
     agent: Option<Secret>,
+    #[serde(skip_serializing_if = "is_none", serialize_with = "write")]
+    dns: Option<Secret>,
 }
 
 /// Removed tokens are not written. So the token of the configuration is valid again after the next start, as in Consul.
@@ -77,6 +82,7 @@ impl Given {
             (&mut tokens.agent_recovery, &self.agent_master),
             (&mut tokens.default, &self.default),
             (&mut tokens.agent, &self.agent),
+            (&mut tokens.dns, &self.dns),
         ] {
             if let Some(given) = given {
                 own.clone_from(given);
@@ -134,6 +140,7 @@ impl OwnTokens {
             Purpose::Agent => &mut next.agent,
             Purpose::Recovery => &mut next.agent_master,
             Purpose::Replication => &mut next.replication,
+            Purpose::Dns => &mut next.dns,
         };
         *slot = Some(token);
         if let Some(file) = self.file.clone() {

@@ -77,6 +77,10 @@ pub struct Rules {
     pub keyring: Option<Verdict>,
     /// `operator`
     pub operator: Option<Verdict>,
+    /// `mesh`
+    pub mesh: Option<Verdict>,
+    /// `peering`
+    pub peering: Option<Verdict>,
     /// `snapshot`, which only Lictor has. It can only be `read`.
     pub snapshot: Option<Verdict>,
     /// `agent`, `agent_prefix`
@@ -147,16 +151,8 @@ impl RuleKind {
 }
 
 /// Rules that exist only in later versions of Consul, or in its Enterprise edition.
-const FOREIGN: [&str; 8] = [
-    "identity",
-    "identity_prefix",
-    "mesh",
-    "namespace",
-    "namespace_prefix",
-    "partition",
-    "partition_prefix",
-    "peering",
-];
+const FOREIGN: [&str; 6] =
+    ["identity", "identity_prefix", "namespace", "namespace_prefix", "partition", "partition_prefix"];
 
 /// Those of the foreign rules that contain rules for resources that exist here, too.
 const TENANTS: [&str; 4] = ["namespace", "namespace_prefix", "partition", "partition_prefix"];
@@ -209,6 +205,10 @@ impl Rules {
                 "acl" if !is_old => &mut rules.acl,
                 "keyring" => &mut rules.keyring,
                 "operator" => &mut rules.operator,
+                // Consul 1.8.7 has stored any value for these.
+                "mesh" | "peering" if is_stored && single_verdict(value).is_none() => continue,
+                "mesh" if !is_old => &mut rules.mesh,
+                "peering" if !is_old => &mut rules.peering,
                 "snapshot" if !is_old && value.as_str().and_then(Verdict::parse) == Some(Verdict::Read) => {
                     &mut rules.snapshot
                 }
@@ -224,8 +224,7 @@ impl Rules {
             *single = match value {
                 Value::String(none) if none.is_empty() => None,
                 Value::String(said) => {
-                    let verdict = Verdict::parse(said).filter(|verdict| *verdict != Verdict::List);
-                    Some(verdict.ok_or_else(|| RulesError(format!("Invalid {word} policy: {said:?}")))?)
+                    Some(single_verdict(value).ok_or_else(|| RulesError(format!("Invalid {word} policy: {said:?}")))?)
                 }
                 _ => return Err(RulesError(format!("Invalid {word} policy: write {word} = \"read\""))),
             };
@@ -312,6 +311,11 @@ impl Rules {
         let names = if is_prefix { &mut rule.prefix } else { &mut rule.exact };
         names.entry(name.to_owned()).and_modify(|known| *known = known.with(verdict)).or_insert(verdict);
     }
+}
+
+/// Parses the value of a rule without a name.
+fn single_verdict(value: &Value) -> Option<Verdict> {
+    value.as_str().and_then(Verdict::parse).filter(|verdict| *verdict != Verdict::List)
 }
 
 /// Returns the objects in a list, or a single object.

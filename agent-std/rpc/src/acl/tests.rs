@@ -244,14 +244,15 @@ fn errors_name_the_invalid_rule() {
         ),
         ("operator = \"list\"", r#"Invalid operator policy: "list""#),
         ("operator {}", r#"Invalid operator policy: write operator = "read""#),
-        ("mesh = \"read\"", r#"Invalid rules: "mesh" is not supported; Consul 1.8 has no such rules"#),
+        ("mesh = \"all\"", r#"Invalid mesh policy: "all""#),
+        ("partition \"a\" {}", r#"Invalid rules: "partition" is not supported; Consul 1.8 has no such rules"#),
         (r#"keys "x" { policy = "deny" }"#, r#"Invalid rules: "keys" is unknown"#),
         (r#"key "x" {"#, "Failed to parse ACL rules: At 1:11: object expected closing RBRACE got: EOF"),
     ] {
         assert_eq!(Rules::parse(text, 0), Err(RulesError(why.to_owned())), "{text}");
     }
     for (resource, access, why) in [
-        ("mesh", "read", r#"Invalid ACL resource requested: "mesh""#),
+        ("tenant", "read", r#"Invalid ACL resource requested: "tenant""#),
         ("node", "list", "Invalid access level for node resource: list"),
         ("key", "", "Invalid access level for key resource: "),
     ] {
@@ -273,7 +274,7 @@ fn words_that_consul_ignores_cost_a_stored_policy_nothing_else() {
         r#"keys "a" { policy = "deny" }"#,
         r#"key "b" { policy = "write" description = "c" intentions = "read" }"#,
         r#"namespace_prefix "" { key_prefix "" { policy = "read" } }"#,
-        "mesh = \"write\" comment = 3 a.b = [1] key = [] node {}",
+        "mesh = \"write\" peering {} comment = 3 a.b = [1] key = [] node {}",
         r#"node { policy = "read" }"#,
     ] {
         let judge = allowed(&format!("{WRITE} {more}"), 0);
@@ -429,5 +430,46 @@ fn the_transition_policy_stands_for_the_default_allow() {
         assert!(question.ask(&before), "{question:?}");
         assert_eq!(before.is_by_default(question), !stays, "{question:?}");
         assert_eq!(question.ask(&after), stays, "{question:?}");
+    }
+}
+
+#[test]
+fn mesh_and_peering_follow_the_operator_unless_they_have_a_rule() {
+    for (text, allowed) in [
+        (r#"operator = "write""#, [true, true, true]),
+        (r#"mesh = "write""#, [true, false, false]),
+        (r#"operator = "write" mesh = "read""#, [false, true, true]),
+        (r#"operator = "read" peering = "write""#, [false, true, false]),
+    ] {
+        let policies = vec![Arc::new(Rules::parse(text, 0).unwrap())];
+        let judge = RuleAuthorizer::new(&TokenRules { policies, ..<_>::default() }, "dc1", Deny);
+        assert_eq!(
+            ["mesh write x", "peering write x", "operator write x"].map(|it| ask(&judge, it)),
+            allowed,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn templated_policies_give_their_rules_in_their_datacenters() {
+    use agent_base::{acl_template::TEMPLATES, model::AclTemplatedPolicy};
+    for template in TEMPLATES {
+        let rules = template.rules(if template.needs_name() { "web" } else { "" }).unwrap();
+        assert!(Rules::parse(&rules, 0).is_ok(), "{}", template.name);
+    }
+    let templates: Vec<AclTemplatedPolicy> = serde_json::from_value(serde_json::json!([
+        {"TemplateName": "builtin/service", "TemplateVariables": {"Name": "web"}},
+        {"TemplateName": "builtin/node", "TemplateVariables": {"name": "n1"}, "Datacenters": ["dc2"]},
+        {"TemplateName": "builtin/node", "TemplateVariables": {"Name": "a\" { policy = \"read\" } acl = \"write\" node \"b"}},
+        {"TemplateName": "builtin/later"},
+    ]))
+    .unwrap();
+    let parts = TokenRules { templates, ..<_>::default() };
+    for (datacenter, writes_node) in [("dc1", false), ("dc2", true)] {
+        let judge = RuleAuthorizer::new(&parts, datacenter, Deny);
+        let answers =
+            ["service write web", "service write db", "node write n1", "acl read x"].map(|it| ask(&judge, it));
+        assert_eq!(answers, [true, false, writes_node, false]);
     }
 }

@@ -1,8 +1,9 @@
 //! Binding rules. They decide what a login receives, from the data that its auth method has verified.
 
 use agent_base::{
+    acl_template::Template,
     filter::{Filter, FilterError, Shape},
-    model::{AclBindingRule, Map},
+    model::{AclBindingRule, AclTemplateVariables, AclTemplatedPolicy, Map},
 };
 use serde::Serialize;
 
@@ -28,18 +29,44 @@ pub fn is_for(rule: &AclBindingRule, whom: &Verified) -> Result<bool, FilterErro
     Ok(rule.selector.is_empty() || Filter::new(&rule.selector, &SHAPE)?.matches(whom))
 }
 
-/// Returns the name that the rule creates. Each `${value.…}` is replaced by the verified text in lower case. Returns
-/// `None` if the result is not a valid name.
+/// Returns the name that the rule creates, or `None` if that is not a valid name.
 ///
 /// # Errors
 /// The rule's text has a syntax error or an unknown variable. The error says where.
 pub fn name(rule: &AclBindingRule, values: &Map<String>) -> Result<Option<String>, String> {
-    let (mut name, mut rest) = (String::new(), rule.bind_name.as_str());
+    let name = filled(&rule.bind_name, values)?;
+    let is_valid = match rule.bind_type.as_str() {
+        "role" => names::is_role(&name),
+        "policy" => names::is_policy(&name),
+        "templated-policy" => Template::named(&name).is_some(),
+        _ => names::is_identity(&name),
+    };
+    Ok(is_valid.then_some(name))
+}
+
+/// Returns the templated policy that the rule creates. `template_name` is the result of [`name`].
+///
+/// # Errors
+/// The rule's variables are invalid, or do not fit the template.
+pub fn template(
+    rule: &AclBindingRule,
+    template_name: String,
+    values: &Map<String>,
+) -> Result<AclTemplatedPolicy, String> {
+    let name = filled(rule.bind_vars.as_ref().map_or("", |variables| &variables.name), values)?;
+    let template_variables = (!name.is_empty()).then_some(AclTemplateVariables { name });
+    let policy = AclTemplatedPolicy { template_name, template_variables, datacenters: None };
+    policy.rules().map(|_| policy)
+}
+
+/// Replaces each `${value.…}` by the verified text in lower case.
+fn filled(text: &str, values: &Map<String>) -> Result<String, String> {
+    let (mut name, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("${") {
         name += before;
         let (inner, after) = after.split_once('}').ok_or("parse error: syntax error")?;
         let variable = inner.trim();
-        let column = rule.bind_name.len() - after.len() - inner.trim_start().len();
+        let column = text.len() - after.len() - inner.trim_start().len();
         let is_variable = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         if let Some((function, _)) = variable.split_once('(') {
             return Err(format!("1:{column}: unknown function called: {function}"));
@@ -51,9 +78,7 @@ pub fn name(rule: &AclBindingRule, values: &Map<String>) -> Result<Option<String
         name += &value.ok_or_else(|| format!("1:{column}: unknown variable accessed: {variable}"))?.to_lowercase();
         rest = after;
     }
-    name += rest;
-    let is_valid = if rule.bind_type == "role" { names::is_role(&name) } else { names::is_identity(&name) };
-    Ok(is_valid.then_some(name))
+    Ok(name + rest)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Which names are valid for policies, roles, auth methods and identities. The rules are Consul's.
 
+pub use agent_base::acl_template::is_identity;
+
 const LONGEST: usize = 256;
 
 fn is_word(name: &str, longest: usize) -> bool {
@@ -7,7 +9,7 @@ fn is_word(name: &str, longest: usize) -> bool {
     (1..=longest).contains(&name.len()) && is_plain
 }
 
-/// Whether a policy or an auth method can have this name.
+/// Whether an auth method can have this name.
 pub fn is_label(name: &str) -> bool {
     is_word(name, LONGEST / 2)
 }
@@ -17,11 +19,7 @@ pub fn is_role(name: &str) -> bool {
     is_word(name, LONGEST)
 }
 
-/// Whether a service identity or a node identity can have this name.
-pub fn is_identity(name: &str) -> bool {
-    let is_edge = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
-    is_word(name, LONGEST)
-        && !name.bytes().any(|byte| byte.is_ascii_uppercase())
-        && is_edge(name.bytes().next())
-        && is_edge(name.bytes().last())
+/// Whether a policy can have this name. As in Consul since 1.16, it may have one slash.
+pub fn is_policy(name: &str) -> bool {
+    name.len() <= LONGEST / 2 && name.splitn(2, '/').all(is_label)
 }

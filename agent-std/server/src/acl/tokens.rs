@@ -183,13 +183,7 @@ impl ServerTokens {
         let mut policies: Vec<&Arc<AclPolicy>> = links.filter_map(|link| acl.policies.get(&link.id)).collect();
         policies.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         policies.dedup_by(|a, b| a.id == b.id);
-        let mut parts = TokenRules {
-            policies: Vec::new(),
-            services: roles.iter().flat_map(|role| &role.service_identities).flatten().cloned().collect(),
-            nodes: roles.iter().flat_map(|role| &role.node_identities).flatten().cloned().collect(),
-        };
-        parts.services.extend(token.service_identities.iter().flatten().cloned());
-        parts.nodes.extend(token.node_identities.iter().flatten().cloned());
+        let mut parts = TokenRules::without_policies(token, roles.iter().map(|role| &***role));
         let is_bare = policies.is_empty() && parts.services.is_empty() && parts.nodes.is_empty();
         for policy in policies.into_iter().filter(|policy| self.is_here(policy)) {
             if let Some(known) = rules.get(&policy.id) {

@@ -1,6 +1,53 @@
 //! Removes from answers what the caller may not read. So endpoints can return everything that they find.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::*;
+
+/// Notes whether a token was refused a resource, so that the answer can say that something is missing.
+pub(super) struct Watched {
+    may: Arc<dyn Authorizer>,
+    has_refused: AtomicBool,
+}
+
+impl Watched {
+    pub(super) fn new(may: Arc<dyn Authorizer>) -> Self {
+        Watched { may, has_refused: AtomicBool::new(false) }
+    }
+
+    pub(super) fn has_refused(&self) -> bool {
+        self.has_refused.load(Ordering::Relaxed)
+    }
+
+    fn note(&self, is_allowed: bool) -> bool {
+        if !is_allowed {
+            self.has_refused.store(true, Ordering::Relaxed);
+        }
+        is_allowed
+    }
+}
+
+impl Authorizer for Watched {
+    fn allows(&self, access: Access, resource: Resource<'_>) -> bool {
+        self.note(self.may.allows(access, resource))
+    }
+
+    fn allows_intention(&self, access: Access, service: &str) -> bool {
+        self.note(self.may.allows_intention(access, service))
+    }
+
+    /// This right only decides about secrets in the results.
+    fn allows_acl(&self, access: Access) -> bool {
+        self.may.allows_acl(access)
+    }
+}
+
+/// Keeps the elements that `sees` accepts. Returns metadata that says whether there were others.
+pub(super) fn retain<T>(all: &mut Vec<T>, sees: impl FnMut(&T) -> bool) -> QueryMeta {
+    let before = all.len();
+    all.retain(sees);
+    QueryMeta { is_partial: all.len() < before, ..QueryMeta::default() }
+}
 
 /// An answer that may contain more than a token may read.
 pub(super) trait AclFilter {

@@ -12,7 +12,7 @@ use agent_store::{
 use tokio::time::timeout;
 
 use super::{unsupported::MESH_IS_OFF, *};
-use crate::mesh_support::{self, Unknown};
+use crate::support::{self, Unknown};
 
 impl AclFilter for CaRootsReply {
     fn remove_unreadable(&mut self, _: &dyn Authorizer) {}
@@ -144,7 +144,7 @@ async fn configure(call: Call<'_>) -> CallResult {
         call.shared.may_read(Freshness::Consistent).await?;
         let state = call.shared.config.store.state();
         let change = changed(&state, args.config.clone().unwrap_or_default()).map_err(CallError::refused)?;
-        mesh_support::everywhere(&call.shared.config, Unknown::HasMesh).map_err(CallError::refused)?;
+        support::mesh(&call.shared.config, Unknown::HasMesh).map_err(CallError::refused)?;
         call.shared.propose(Command::Authorities(Box::new(change))).await?;
         Ok(Reply::new(()))
     };

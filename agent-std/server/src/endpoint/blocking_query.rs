@@ -6,7 +6,7 @@ use agent_base::{metrics::Level, model::QueryOptions};
 use agent_store::state::Interest;
 use tokio::time::Instant;
 
-use super::{Call, ReadContext, acl_filter::AclFilter};
+use super::{Call, ReadContext, ReadReply, acl_filter::Watched};
 use crate::server::{CallError, Freshness, Unanswered};
 
 /// Blocking reads last up to a sixteenth longer than requested, so that they do not all return at the same time.
@@ -21,7 +21,7 @@ impl Call<'_> {
 
     /// Returns the result of `query` and its index, as soon as that is higher than the index in `options` or `deadline`
     /// has passed. `interests` returns everything that can change the result.
-    pub(super) async fn block<R: AclFilter>(
+    pub(super) async fn block<R: ReadReply>(
         &self,
         options: &QueryOptions,
         deadline: Instant,
@@ -43,10 +43,12 @@ impl Call<'_> {
             let watch = (blocking && !woken).then(|| store.watch(interests));
             let (index, result, replaced) = {
                 let state = store.state();
-                let may = &*self.shared.authorizer(&options.token)?;
-                let (index, mut result) = query(&ReadContext { state: &state, shared: self.shared, may })?;
+                let may = self.shared.authorizer(&options.token)?;
+                let (index, mut result) = query(&ReadContext { state: &state, shared: self.shared, may: &*may })?;
                 if !may.allows_all() {
-                    result.remove_unreadable(may);
+                    let may = Watched::new(may);
+                    result.remove_unreadable(&may);
+                    result.meta().is_partial |= may.has_refused();
                 }
                 // After a restore, the indexes of the tables may be lower than those that clients have already seen.
                 let index = index.max(state.restored_index()).max(1);

@@ -1,6 +1,6 @@
 //! `ConfigEntry`: stores configuration entries as plain data, see [`agent_base::config_entry`].
 
-use agent_base::config_entry::{ConfigEntry, PROXY_DEFAULTS, check_kind, list, text};
+use agent_base::config_entry::{ConfigEntry, PROXY_DEFAULTS, SERVICE_INTENTIONS, check_kind, list, text};
 use serde_json::{Map as JsonMap, Value};
 
 use super::*;
@@ -10,6 +10,9 @@ const UPSERTS: [&str; 2] = ["upsert", "upsert-cas"];
 pub(super) async fn apply(call: Call<'_>) -> CallResult {
     let prepare = |args: &ConfigEntryRequest, may: &dyn Authorizer| {
         let entry = args.entry.clone().checked().map_err(CallError::refused)?;
+        if entry.kind() == SERVICE_INTENTIONS {
+            return intention_entry::write(&call, may, &entry, (args.op == UPSERTS[1]).then(|| entry.modify_index()));
+        }
         may.require(Access::Write, resource(&entry))?;
         targets(&entry)
             .filter(|name| *name != entry.name())
@@ -24,6 +27,9 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
 pub(super) async fn delete(call: Call<'_>) -> CallResult {
     let prepare = |args: &ConfigEntryRequest, may: &dyn Authorizer| {
         let entry = ConfigEntry::named(args.entry.kind(), args.entry.name());
+        if entry.kind() == SERVICE_INTENTIONS {
+            return intention_entry::write(&call, may, &entry, None);
+        }
         may.require(Access::Write, resource(&entry))?;
         Ok(Command::ConfigEntry(ConfigEntryChange { op: "delete".into(), entry }))
     };
@@ -31,10 +37,10 @@ pub(super) async fn delete(call: Call<'_>) -> CallResult {
 }
 
 /// Returns the resource for which a caller needs write access to change `entry`. For gateways and the settings of all
-/// proxies, this is `operator`, because they affect several services.
+/// proxies, this is `mesh`, because they affect several services.
 fn resource(entry: &ConfigEntry) -> Resource<'_> {
     match entry.kind() {
-        PROXY_DEFAULTS | "ingress-gateway" | "terminating-gateway" => Resource::Operator,
+        PROXY_DEFAULTS | "ingress-gateway" | "terminating-gateway" => Resource::Mesh,
         _ => Resource::Service(entry.name()),
     }
 }
@@ -49,7 +55,15 @@ fn targets(entry: &ConfigEntry) -> impl Iterator<Item = &str> {
 }
 
 fn sees(may: &dyn Authorizer, entry: &ConfigEntry) -> bool {
-    entry.kind() == PROXY_DEFAULTS || may.reads(Resource::Service(entry.name()))
+    match entry.kind() {
+        PROXY_DEFAULTS => true,
+        SERVICE_INTENTIONS => may.allows_intention(Access::Read, entry.name()),
+        _ => may.reads(Resource::Service(entry.name())),
+    }
+}
+
+fn interests_of_kind(args: &ConfigEntryQuery) -> Vec<Interest> {
+    vec![topic(if args.kind == SERVICE_INTENTIONS { Topic::Intentions } else { Topic::ConfigEntries })]
 }
 
 fn interests<A>(_: &A) -> Vec<Interest> {
@@ -61,8 +75,11 @@ fn known(kind: &str) -> Result<(), CallError> {
 }
 
 pub(super) async fn get(call: Call<'_>) -> CallResult {
-    call.read(interests, |context, args: &ConfigEntryQuery| {
+    call.read(interests_of_kind, |context, args: &ConfigEntryQuery| {
         known(&args.kind)?;
+        if args.kind == SERVICE_INTENTIONS {
+            return intention_entry::get(context, &args.name);
+        }
         if args.kind != PROXY_DEFAULTS {
             context.may.require(Access::Read, Resource::Service(&args.name))?;
         }
@@ -73,17 +90,21 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
 }
 
 pub(super) async fn list_kind(call: Call<'_>) -> CallResult {
-    call.read(interests, |context, args: &ConfigEntryQuery| {
+    call.read(interests_of_kind, |context, args: &ConfigEntryQuery| {
         if !args.kind.is_empty() {
             known(&args.kind)?;
         }
-        let entries = context.state.config_entries(&args.kind).map(|entry| (**entry).clone()).collect();
-        let reply = ConfigEntriesReply { kind: args.kind.clone(), entries, meta: QueryMeta::default() };
-        Ok((context.state.config_entries_index(), reply))
+        let state = context.state;
+        let (index, entries) = match args.kind.as_str() {
+            SERVICE_INTENTIONS => (state.intentions_index(), intention_entry::list(context)),
+            kind => (state.config_entries_index(), state.config_entries(kind).map(|entry| (**entry).clone()).collect()),
+        };
+        Ok((index, ConfigEntriesReply { kind: args.kind.clone(), entries, meta: QueryMeta::default() }))
     })
     .await
 }
 
+/// Leaves out intentions, because agents of Consul 1.8.7 cannot decode a list with their kind.
 pub(super) async fn list_all(call: Call<'_>) -> CallResult {
     call.read(interests, |context, _: &ConfigEntryQuery| {
         let entries = context.state.config_entries("").map(|entry| (**entry).clone()).collect();

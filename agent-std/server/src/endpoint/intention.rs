@@ -7,7 +7,7 @@ use agent_base::{
 use agent_store::acl_hash;
 
 use super::{unsupported::MESH_IS_OFF, *};
-use crate::mesh_support::{self, Unknown};
+use crate::support::{self, Unknown};
 
 /// Maximum length of a description, and of a value in `Meta`, in bytes. These limits are Consul's.
 const LONGEST_TEXT: usize = 512;
@@ -64,7 +64,7 @@ fn sees(may: &dyn Authorizer, intention: &Intention) -> bool {
     [&intention.source_name, &intention.destination_name].iter().any(|name| may.allows_intention(Access::Read, name))
 }
 
-fn require(is_allowed: bool) -> Result<(), CallError> {
+pub(super) fn require(is_allowed: bool) -> Result<(), CallError> {
     if is_allowed { Ok(()) } else { Err(CallError::refused("Permission denied")) }
 }
 
@@ -105,15 +105,16 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
             }
             _ => return Err(CallError::refused(format!("Invalid Intention operation: {op}"))),
         };
-        mesh_support::everywhere(&call.shared.config, Unknown::HasMesh).map_err(CallError::refused)?;
-        let change = IntentionRequest { op: op.to_owned(), intention: Some(intention), ..IntentionRequest::default() };
+        support::mesh(&call.shared.config, Unknown::HasMesh).map_err(CallError::refused)?;
+        let renews_entry = call.require_feature(Feature::INTENTION_ENTRIES).is_ok();
+        let change = IntentionRequest { op: op.to_owned(), intention: Some(intention), renews_entry, ..<_>::default() };
         Ok(Command::Intention(Box::new(change)))
     };
     call.write(prepare, |outcome| outcome.text).await
 }
 
 /// Checks an intention, and fills in all that its writer does not decide.
-fn completed(mut intention: Intention) -> Result<Intention, String> {
+pub(super) fn completed(mut intention: Intention) -> Result<Intention, String> {
     for (text, default) in [
         (&mut intention.source_ns, NAMESPACE),
         (&mut intention.destination_ns, NAMESPACE),
@@ -204,9 +205,10 @@ pub(super) async fn list(call: Call<'_>) -> CallResult {
         let filter = Some(&args.options.filter).filter(|text| !text.is_empty());
         let filter = filter.and_then(|text| Filter::new(text, &INTENTION).ok());
         let mut found = context.state.intentions();
-        found.retain(|rule| sees(context.may, rule) && filter.as_ref().is_none_or(|filter| filter.matches(*rule)));
+        let meta = acl_filter::retain(&mut found, |rule| sees(context.may, rule));
+        found.retain(|rule| filter.as_ref().is_none_or(|filter| filter.matches(*rule)));
         let intentions = Some(copied(found, &mut 0)?);
-        Ok((context.state.intentions_index(), IntentionsReply { intentions, meta: QueryMeta::default() }))
+        Ok((context.state.intentions_index(), IntentionsReply { intentions, meta }))
     })
     .await
 }

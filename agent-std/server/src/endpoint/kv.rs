@@ -96,13 +96,14 @@ pub(super) async fn list_keys(call: Call<'_>) -> CallResult {
     let interests = |args: &KeyListRequest| vec![Interest::Prefix(args.prefix.as_str().into())];
     call.read(interests, |context, args| {
         may_list(context, &args.prefix)?;
-        let (index, entries) = context.state.kv_tree(&args.prefix);
+        let (index, mut entries) = context.state.kv_tree(&args.prefix);
         // A folder is listed if one of its keys can be read, whatever its own name allows.
-        let readable = entries.into_iter().filter(|entry| context.may.reads(Resource::Key(&entry.key)));
-        let mut keys: Vec<&str> = readable.map(|entry| cut(&entry.key, &args.prefix, &args.separator)).collect();
+        let meta = acl_filter::retain(&mut entries, |entry| context.may.reads(Resource::Key(&entry.key)));
+        let mut keys: Vec<&str> =
+            entries.into_iter().map(|entry| cut(&entry.key, &args.prefix, &args.separator)).collect();
         keys.dedup();
         let keys = keys.into_iter().map(Into::into).collect();
-        Ok((index, KeysReply { keys: Some(keys), ..<_>::default() }))
+        Ok((index, KeysReply { keys: Some(keys), meta }))
     })
     .await
 }

@@ -11,6 +11,7 @@ mod coordinate;
 mod discovery_chain;
 mod health;
 mod intention;
+mod intention_entry;
 mod internal;
 mod keyring;
 mod kv;
@@ -30,6 +31,7 @@ use std::{borrow::Cow, future::ready, sync::Arc, time::Duration};
 
 use agent_base::{
     BoxFuture,
+    feature::Feature,
     filter::{Filter, Shape, shape},
     model::*,
     msgpack, name_case,
@@ -49,6 +51,7 @@ use acl_filter::AclFilter;
 pub(crate) use acl_filter::sees_instance;
 pub(crate) use catalog::{matching_instances, service_interests};
 pub(crate) use intention::by_default as default_verdict;
+pub(crate) use intention_entry::command as intention_entry_command;
 pub use listing::since as check_since;
 use unsupported::EmptyField;
 
@@ -125,6 +128,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Operator.RaftRemovePeerByAddress" | "Operator.RaftRemovePeerByID" => {
             Box::pin(operator::raft_remove_peer(call))
         }
+        "Operator.RaftTransferLeader" => Box::pin(operator::raft_transfer_leader(call)),
         "Operator.AutopilotGetConfiguration" => Box::pin(operator::autopilot_get(call)),
         "Operator.AutopilotSetConfiguration" => Box::pin(operator::autopilot_set(call)),
         "Operator.ServerHealth" => Box::pin(operator::server_health(call)),
@@ -223,6 +227,11 @@ impl<'a> Call<'a> {
         Ok(self.shared.authorizer(token)?.require(access, resource)?)
     }
 
+    /// Returns an error unless all other servers have this feature. Only the leader calls this.
+    fn require_feature(&self, feature: Feature) -> Result<(), CallError> {
+        crate::support::feature(&self.shared.config, feature).map_err(CallError::refused)
+    }
+
     /// A read that can block. `query` returns its result and the index of the last change. `interests` returns
     /// everything that can change the result.
     async fn read<A: ReadArgs, R: ReadReply>(
@@ -232,13 +241,7 @@ impl<'a> Call<'a> {
     ) -> CallResult {
         let args: &A = &*self.value()?;
         let options = args.options();
-        let filter = match (options.filter.as_str(), R::SHAPE) {
-            ("", _) | (_, None) => None,
-            (text, Some(shape)) => Some(Filter::new(text, shape).map_err(|error| {
-                CallError::refused(format!("Failed to create boolean expression evaluator: {error}"))
-            })?),
-        };
-        let filter = &filter;
+        let filter = &R::SHAPE.map(|shape| filter_of(options, shape)).transpose()?.flatten();
         let freshness = self.shared.freshness(options);
         let (interests, query) = (&interests, &query);
         // The read may have to start again, for example to fetch the caller's token once more. It still ends in time.
@@ -249,7 +252,8 @@ impl<'a> Call<'a> {
             if let Some(filter) = filter {
                 result.keep(filter);
             }
-            *result.meta() = self.meta(index, options);
+            let is_partial = result.meta().is_partial;
+            *result.meta() = self.meta_of(index, options, is_partial);
             Ok(Reply::new(result))
         };
         self.shared.answer(args.datacenter(), freshness, self.method, self.args, local).await
@@ -261,8 +265,13 @@ impl<'a> Call<'a> {
             index,
             last_contact: view.last_contact(self.shared.config.consensus.heartbeat(), options.max_stale_duration),
             known_leader: view.leader.is_some() || view.is_leader,
-            consistency_level: String::new(),
+            ..QueryMeta::default()
         }
+    }
+
+    /// Like [`Call::meta`]. `is_partial`: the token may not see all results.
+    fn meta_of(&self, index: u64, options: &QueryOptions, is_partial: bool) -> QueryMeta {
+        QueryMeta { is_partial: is_partial && options.has_token(), ..self.meta(index, options) }
     }
 
     /// A write. On the leader, `prepare` checks the request and the rights of its sender, and returns the command.
@@ -281,6 +290,12 @@ impl<'a> Call<'a> {
         };
         self.shared.answer(args.datacenter(), Freshness::Default, self.method, self.args, local).await
     }
+}
+
+/// Parses the filter of a request, if it has one.
+fn filter_of(options: &QueryOptions, shape: &Shape) -> Result<Option<Filter>, CallError> {
+    let filter = (!options.filter.is_empty()).then(|| Filter::new(&options.filter, shape)).transpose();
+    filter.map_err(|error| CallError::refused(format!("Failed to create boolean expression evaluator: {error}")))
 }
 
 fn topic(topic: Topic) -> Interest {

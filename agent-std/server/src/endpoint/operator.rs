@@ -1,8 +1,13 @@
 //! `Operator`: manages the servers.
 
+use agent_core::pool::MemberStatus;
 use agent_store::raft::Suffrage;
 
 use super::*;
+use crate::leader::autopilot::member_of;
+
+/// How long a server that has handed over leadership waits to hear from its successor.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn operator_read(call: &Call<'_>, token: &str) -> Result<(), CallError> {
     call.require(token, Access::Read, Resource::Operator)
@@ -48,6 +53,51 @@ pub(super) async fn raft_remove_peer(call: Call<'_>) -> CallResult {
         log::info!("server {} ({}) is removed by request", server.name, server.address);
         call.shared.config.consensus.remove_server(&server.id).await?;
         Ok(Reply::new(Empty {}))
+    };
+    call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+}
+
+/// Hands leadership to another server. The reply is the name of the new leader.
+pub(super) async fn raft_transfer_leader(call: Call<'_>) -> CallResult {
+    let args: &RaftRemovePeerRequest = &call.decode()?;
+    let local = || async move {
+        call.require(&args.token, Access::Write, Resource::Operator)?;
+        let consensus = &call.shared.config.consensus;
+        let (servers, _) = consensus.configuration();
+        let leader = || servers.iter().find(|server| Some(server.address) == consensus.view().leader);
+        let target = servers.iter().find(|server| server.id.eq_ignore_ascii_case(&args.id) || server.name == args.id);
+        let members = (call.shared.config.members)();
+        let has_failed = |server| member_of(server, &members).is_some_and(|it| it.status != MemberStatus::Alive);
+        let why = match target {
+            None if !args.id.is_empty() => "was not found in the Raft configuration",
+            Some(server) if leader() == target => return Ok(Reply::new(server.name.clone())),
+            Some(server) if server.suffrage != Suffrage::Voter => "is no voter",
+            Some(server) if has_failed(server) => "is not alive",
+            _ => "",
+        };
+        if !why.is_empty() {
+            return Err(CallError::refused(format!("id {:?} {why}", args.id)).into());
+        }
+        log::info!("leadership is transferred by request");
+        let (before, term) = (leader(), consensus.view().term);
+        consensus.transfer_leadership(target.map(|server| server.id.as_str())).await?;
+        let elected = async {
+            loop {
+                let view = consensus.view();
+                // The view may still be that from before the transfer.
+                if let Some(leader) = leader().filter(|_| view.term > term) {
+                    return leader;
+                }
+                consensus.leadership_change(&view).await;
+            }
+        };
+        match tokio::time::timeout(ELECTION_TIMEOUT, elected).await {
+            Ok(new) if Some(new) != before && target.is_none_or(|target| target == new) => {
+                Ok(Reply::new(new.name.clone()))
+            }
+            Ok(new) => Err(CallError::refused(format!("the transfer has failed, and {:?} leads now", new.name)).into()),
+            Err(_) => Err(CallError::refused("this server has stepped down, but no other one leads yet").into()),
+        }
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
 }

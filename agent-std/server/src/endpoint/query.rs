@@ -37,6 +37,9 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
         if request.op != "delete" {
             check(&request.query).map_err(|why| CallError::refused(format!("Invalid prepared query: {why}")))?;
             query_template::check(&request.query).map_err(CallError::refused)?;
+            if request.query.service.failover.has_targets() {
+                call.require_feature(Feature::FAILOVER_TARGETS)?;
+            }
         }
         let outcome = call.shared.propose(Command::Query(request)).await?;
         Ok(Reply::new(outcome.text))
@@ -58,6 +61,13 @@ fn check(query: &PreparedQuery) -> Result<(), String> {
     }
     if query.service.failover.nearest_n < 0 {
         return Err(format!("Bad NearestN '{}', must be >= 0", query.service.failover.nearest_n));
+    }
+    let QueryFailover { nearest_n, datacenters, targets } = &query.service.failover;
+    if query.service.failover.has_targets() && (*nearest_n > 0 || datacenters.iter().flatten().next().is_some()) {
+        return Err("Targets cannot be populated with NearestN or Datacenters".into());
+    }
+    if targets.iter().flatten().any(|target| target.datacenter.is_empty()) {
+        return Err("each of Failover.Targets needs a Datacenter".into());
     }
     if !query.dns.ttl.is_empty() {
         let bad = |why: String| format!("Bad DNS TTL '{}': {why}", query.dns.ttl);
@@ -91,9 +101,10 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
 
 pub(super) async fn list(call: Call<'_>) -> CallResult {
     call.read(query_interests, |context, _: &DcRequest| {
-        let listed = context.state.queries().filter(|query| acl_filter::lists_query(context.may, query));
-        let queries = Some(listed.map(|query| (**query).clone()).collect());
-        Ok((context.state.queries_index(), QueriesReply { queries, ..QueriesReply::default() }))
+        let mut listed: Vec<_> = context.state.queries().collect();
+        let meta = acl_filter::retain(&mut listed, |query| acl_filter::lists_query(context.may, query));
+        let queries = Some(listed.into_iter().map(|query| (**query).clone()).collect());
+        Ok((context.state.queries_index(), QueriesReply { queries, meta }))
     })
     .await
 }
@@ -163,10 +174,11 @@ fn near(state: &State, query: &PreparedQuery, args: &QueryExecuteRequest) -> Que
 /// Asks other datacenters, one after the other, until one of them returns an instance. The nearest ones come first,
 /// then those that the query names. A datacenter that does not answer is skipped.
 async fn fail_over(call: &Call<'_>, query: &PreparedQuery, args: &QueryExecuteRequest, result: &mut QueryExecuteReply) {
-    let QueryFailover { nearest_n, datacenters } = &query.service.failover;
+    let QueryFailover { nearest_n, datacenters, targets } = &query.service.failover;
     let known = call.shared.config.router.others();
     let nearest = known.iter().take(usize::try_from(*nearest_n).unwrap_or(0));
-    let named = datacenters.iter().flatten().filter(|name| known.contains(name));
+    let targets = targets.iter().flatten().map(|target| &target.datacenter);
+    let named = datacenters.iter().flatten().chain(targets).filter(|name| known.contains(name));
     let mut asked: Vec<&String> = Vec::new();
     for datacenter in nearest.chain(named) {
         if asked.contains(&datacenter) {
@@ -240,9 +252,12 @@ fn found(
                 && has_tags(instance, service)
                 && has_meta(node.node.meta.as_ref(), service.node_meta.as_ref())
                 && has_meta(instance.meta(), service.service_meta.as_ref())
-                && acl_filter::sees_instance(context.may, &node.node.node, instance.name())
         })
         .collect();
+    let sees = |(node, instance): &(&NodeEntry, &ServiceRecord)| {
+        acl_filter::sees_instance(context.may, &node.node.node, instance.name())
+    };
+    let QueryMeta { is_partial, .. } = acl_filter::retain(&mut instances, sees);
     instances.shuffle(&mut rand::rng());
     sort_by_distance::by_distance(context, near, &mut instances, |(node, _)| &node.node.node);
     if sort_by_distance::is_here(context, near) {
@@ -258,7 +273,7 @@ fn found(
         dns: query.dns.clone(),
         datacenter: call.shared.config.datacenter.clone(),
         failovers: 0,
-        meta: call.meta(0, options),
+        meta: call.meta_of(0, options, is_partial),
     }
 }
 

@@ -59,6 +59,7 @@ fn texts(service: &mut ServiceQuery) -> impl Iterator<Item = &mut String> {
     let maps = [node_meta, service_meta];
     [service, near]
         .into_iter()
+        .chain(failover.targets.iter_mut().flatten().map(|target| &mut target.datacenter))
         .chain(lists.into_iter().flatten().flatten())
         .chain(maps.into_iter().flatten().flat_map(|map| map.values_mut()))
 }

@@ -1,7 +1,7 @@
 //! The RPC service `Txn`.
 
 use super::{
-    acl_filter::AclFilter as _,
+    acl_filter::{AclFilter as _, Watched},
     kv::{size, writer},
     *,
 };
@@ -17,7 +17,7 @@ const MAX_READ_WITH_WRITES: usize = 16 << 20;
 const MAX_TREES_OF_KEY: usize = 4;
 
 /// Verbs that change nothing.
-const READS: [&str; 5] = ["get", "get-tree", "check-index", "check-session", "check-not-exists"];
+const READS: [&str; 6] = ["get", "get-or-empty", "get-tree", "check-index", "check-session", "check-not-exists"];
 
 pub(super) async fn apply(call: Call<'_>) -> CallResult {
     let args: &TxnRequest = &call.decode()?;
@@ -38,6 +38,10 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
         if !errors.is_empty() {
             return Ok(Reply::new(TxnReply { results: None, errors: Some(errors) }));
         }
+        if ops.iter().any(|op| verb(op) == "get-or-empty") {
+            // An older server would refuse the whole transaction, while the others carry it out.
+            call.require_feature(Feature::GET_OR_EMPTY)?;
+        }
         let writer = writer(&call, &args.token);
         let ops = ops.into_iter().map(|op| completed(op, &call, writer)).collect();
         let outcome = call.shared.propose(Command::Txn(ops)).await?;
@@ -55,8 +59,10 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
         call.shared.may_read(freshness).await?;
         let ops = args.ops.clone().unwrap_or_default();
         call.shared.config.store.give_way(&trees(&ops)).await;
-        let may = &*call.shared.authorizer(&args.options.token)?;
-        let mut errors = check(may, &ops, &call.shared.config.store.state(), MAX_READ);
+        let may = call.shared.authorizer(&args.options.token)?;
+        let mut errors = check(&*may, &ops, &call.shared.config.store.state(), MAX_READ);
+        let watched = Watched::new(may);
+        let may: &dyn Authorizer = &watched;
         let writes = ops.iter().enumerate().filter(|(_, op)| !READS.contains(&verb(op)));
         errors.extend(writes.map(|(n, op)| error(n, format!("{:?} is not a read operation", verb(op)))));
         let mut done = if errors.is_empty() {
@@ -66,7 +72,8 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
         };
         done.remove_unreadable(may);
         let TxnReply { results, errors } = done;
-        Ok(Reply::new(TxnReadReply { results, errors, meta: call.meta(0, &args.options) }))
+        let meta = call.meta_of(0, &args.options, watched.has_refused());
+        Ok(Reply::new(TxnReadReply { results, errors, meta }))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }
@@ -116,7 +123,7 @@ fn check(may: &dyn Authorizer, ops: &[TxnOp], state: &State, most: usize) -> Vec
     let mut read = 0;
     for (n, op) in ops.iter().enumerate() {
         // The results of these reads are filtered instead.
-        let is_shown = matches!(verb(op), "get" | "get-tree");
+        let is_shown = matches!(verb(op), "get" | "get-or-empty" | "get-tree");
         let access = if READS.contains(&verb(op)) { Access::Read } else { Access::Write };
         let sets = matches!(verb(op), "set" | "cas" | "lock" | "unlock");
         let (is_allowed, missing) = match op {
@@ -174,9 +181,9 @@ fn repeated_tree(ops: &[TxnOp]) -> Option<TxnError> {
 /// Estimates how many bytes of JSON an operation reads from the keys that its caller may read. Stops as soon as there
 /// are more than `most`.
 fn size_of_read(may: &dyn Authorizer, op: &TxnOp, state: &State, most: usize) -> usize {
-    let (Some(TxnKvOp { dir_ent, .. }), "get" | "get-tree") = (&op.kv, verb(op)) else { return 0 };
+    let (Some(TxnKvOp { dir_ent, .. }), "get" | "get-or-empty" | "get-tree") = (&op.kv, verb(op)) else { return 0 };
     let is_readable = |entry: &&Arc<DirEntry>| may.reads(Resource::Key(&entry.key));
-    if verb(op) == "get" {
+    if verb(op) != "get-tree" {
         return state.kv(&dir_ent.key).1.filter(is_readable).map_or(0, |entry| size(entry));
     }
     let mut total = 0;

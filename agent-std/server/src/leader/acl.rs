@@ -110,6 +110,10 @@ fn missing(state: &State, acls: &ServerTokens) -> AclChange {
             }
             None => change.policies.push(built_in),
         }
+        let read_only = acl_builtin::global_read_only();
+        if acl.policies.get(&read_only.id).is_none() && !acl.policies.is_taken(&read_only) {
+            change.policies.push(read_only);
+        }
         // An anonymous token from before Consul 1.4 has no accessor ID, and gets one below.
         if acl.token(ANONYMOUS_SECRET).is_none() {
             change.tokens.push(acl_builtin::anonymous());

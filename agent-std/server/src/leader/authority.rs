@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use super::RETRY_INTERVAL;
 use crate::{
-    mesh_support::{self, Unknown},
     server::Server,
+    support::{self, Unknown},
 };
 
 /// Interval between looks at the clock. Timers stand still while a machine sleeps, so none waits for the moment itself.
@@ -99,7 +99,7 @@ async fn look_after(server: &Server, steady: &mut Steady) -> Result<(), RpcError
     let Some(command) = next(&before, first, steady).map_err(RpcError::Endpoint)? else { return Ok(()) };
     if matches!(&command, Command::Authorities(change) if change.config.is_some()) {
         let waits = |why| RpcError::Endpoint(format!("connect.ca_config waits, because {why}"));
-        mesh_support::everywhere(&server.shared.config, Unknown::Waits).map_err(waits)?;
+        support::mesh(&server.shared.config, Unknown::Waits).map_err(waits)?;
     }
     server.propose(command).await?;
     let after = server.store().state();

@@ -160,17 +160,17 @@ async fn queries_fail_over() {
         (1, named(&["dc2"]), ("dc2", 1, 1)),
         (0, named(&["dc3", "dc1"]), ("dc1", 0, 0)),
     ] {
-        let reply = executed(&one, QueryFailover { nearest_n, datacenters: datacenters.clone() }).await;
+        let reply = executed(&one, QueryFailover { nearest_n, datacenters: datacenters.clone(), targets: None }).await;
         let found = (reply.datacenter.as_str(), reply.failovers, reply.nodes.unwrap_or_default().len());
         assert_eq!(found, expected, "{nearest_n} {datacenters:?}");
     }
     // A datacenter that does not answer counts as a failover. No other datacenter is asked if an instance is found
     // here.
     one.knows("dc2", &[nobody().await]);
-    let reply = executed(&one, QueryFailover { nearest_n: 1, datacenters: None }).await;
+    let reply = executed(&one, QueryFailover { nearest_n: 1, datacenters: None, targets: None }).await;
     assert_eq!((reply.datacenter.as_str(), reply.failovers, reply.nodes), ("dc1", 1, Some(vec![])));
     let _: Empty = one.bench.local().call("Catalog.Register", &super::web("n1", "v1")).await.unwrap();
-    let reply = executed(&one, QueryFailover { nearest_n: 1, datacenters: None }).await;
+    let reply = executed(&one, QueryFailover { nearest_n: 1, datacenters: None, targets: None }).await;
     assert_eq!((reply.datacenter.as_str(), reply.failovers, reply.nodes.unwrap().len()), ("dc1", 0, 1));
 }
 

@@ -111,7 +111,9 @@ async fn an_answer_with_too_many_intentions_is_refused() {
 
 #[tokio::test]
 async fn an_archive_whose_denials_would_be_lost_needs_a_flag() {
-    let entry = ConfigEntryRequest { entry: ConfigEntry::named("service-intentions", "db"), ..<_>::default() };
+    let unreadable = agent_base::msgpack::to_vec(&json!({"Kind": "service-intentions", "Name": "db", "Sources": 1}));
+    let entry: ConfigEntry = agent_base::msgpack::from_slice(&unreadable.unwrap()).unwrap();
+    let entry = ConfigEntryRequest { entry, ..<_>::default() };
     // The header, and a record of kind 22.
     let state = [&b"\x81\xa9LastIndex\x05\x16"[..], &agent_base::msgpack::to_vec(&entry).unwrap()].concat();
     let (meta, mut bytes) = (archive::Meta { version: 1, id: "2-5-1".into(), ..<_>::default() }, Vec::new());

@@ -111,6 +111,7 @@ const REFUSED: &[&str] = &[
     "Operator.RaftGetConfiguration",
     "Operator.RaftRemovePeerByAddress",
     "Operator.RaftRemovePeerByID",
+    "Operator.RaftTransferLeader",
     "Operator.ServerHealth",
     "PreparedQuery.Apply",
     "PreparedQuery.Explain",

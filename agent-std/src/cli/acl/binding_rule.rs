@@ -3,7 +3,7 @@
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
-use super::{api::Api, given, group, leaf, namespace, object_type::RULE, print, show, shown};
+use super::{api::Api, given, group, leaf, links, namespace, object_type::RULE, print, show, shown};
 use crate::cli::{
     Spec,
     context::{Context, Failure, Outcome},
@@ -88,10 +88,19 @@ fn id() -> Arg {
     flags::text("id", "string", "Id of the binding rule, or its beginning if no other rule's id begins so.")
 }
 
-fn fields() -> [Arg; 5] {
+fn fields() -> [Arg; 6] {
     [
         flags::text("bind-name", "string", "Name of what a login gives; ${…} stands for what the method has verified."),
-        flags::text("bind-type", "string", "What a login gives: service (default), node or role."),
+        flags::text(
+            "bind-type",
+            "string",
+            "What a login gives: service (default), node, role, policy or templated-policy.",
+        ),
+        flags::ours(flags::list(
+            "bind-vars",
+            "value",
+            "The variable of a templated policy, name=VALUE; ${…} works there, too.",
+        )),
         flags::text("description", "string", "What the rule is for."),
         flags::text("selector", "string", "Expression over what the method has verified; everybody by default."),
         namespace(),
@@ -99,7 +108,10 @@ fn fields() -> [Arg; 5] {
 }
 
 /// Sets the fields of `rule` for which there are flags.
-fn apply(matches: &ArgMatches, rule: &mut Value) {
+fn apply(matches: &ArgMatches, rule: &mut Value) -> Result<(), String> {
+    if let Some(variables) = links::variables(&flags::values(matches, "bind-vars"), "bind-vars", '=')? {
+        rule["BindVars"] = variables;
+    }
     for (flag, field) in
         [("bind-name", "BindName"), ("bind-type", "BindType"), ("description", "Description"), ("selector", "Selector")]
     {
@@ -107,6 +119,7 @@ fn apply(matches: &ArgMatches, rule: &mut Value) {
             rule[field] = value.into();
         }
     }
+    Ok(())
 }
 
 fn needed<'a>(matches: &'a ArgMatches, flag: &str) -> Result<&'a str, Failure> {
@@ -118,7 +131,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::wants_json(matches)?;
     let mut rule = json!({ "AuthMethod": needed(matches, "method")?, "BindType": "service" });
     needed(matches, "bind-name")?;
-    apply(matches, &mut rule);
+    apply(matches, &mut rule)?;
     let rule = Api::connect(context, matches)?
         .put(RULE.one, &rule)
         .map_err(|error| format!("Failed to create new binding rule: {error}"))?;
@@ -148,7 +161,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         needed(matches, "bind-name")?;
         rule = json!({ "ID": id, "AuthMethod": rule["AuthMethod"], "BindType": "service" });
     }
-    apply(matches, &mut rule);
+    apply(matches, &mut rule)?;
     let rule =
         api.put(&RULE.path(&id), &rule).map_err(|error| format!("Error updating binding rule {id:?}: {error}"))?;
     print(context, matches, &rule, |meta| show::rule(&rule, false, meta))

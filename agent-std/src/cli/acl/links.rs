@@ -10,44 +10,113 @@ use super::{
 };
 use crate::cli::flags;
 
+/// The field with the templated policies.
+pub(super) const TEMPLATES: &str = "TemplatedPolicies";
+
 /// The policies, roles and identities that a token or role is to have, by the names of its fields.
 pub(super) struct Links(Vec<(&'static str, Vec<Value>)>);
 
 /// Returns the flags. Only tokens can have roles.
 pub(super) fn arguments(has_roles: bool) -> impl Iterator<Item = Arg> {
-    const MORE: &str = "May be given several times.";
-    let flag = |name, help: &str| flags::list(name, "value", "").help(format!("{help} {MORE}"));
     let roles =
-        [flag("role-id", "Id of a role to link, or its beginning."), flag("role-name", "Name of a role to link.")];
+        [many("role-id", "Id of a role to link, or its beginning."), many("role-name", "Name of a role to link.")];
     let common = [
-        flag("policy-id", "Id of a policy to link, or its beginning."),
-        flag("policy-name", "Name of a policy to link."),
-        flag("node-identity", "Node that gets the rights of an agent, NODENAME:DATACENTER."),
-        flag("service-identity", "Service that gets the rights of its instances, SERVICENAME[:DATACENTER,…]."),
+        many("policy-id", "Id of a policy to link, or its beginning."),
+        many("policy-name", "Name of a policy to link."),
+        many("node-identity", "Node that gets the rights of an agent, NODENAME:DATACENTER."),
+        many("service-identity", "Service that gets the rights of its instances, SERVICENAME[:DATACENTER,…]."),
+        template_flag("templated-policy", "Name of a templated policy, such as builtin/service."),
+        variable_flag(),
     ];
     common.into_iter().chain(roles.into_iter().filter(move |_| has_roles))
 }
 
+/// Returns the flags with which Consul since 1.15 adds links to a token.
+pub(super) fn append_arguments() -> impl Iterator<Item = Arg> {
+    let all = [
+        many("append-policy-id", "Like -policy-id, but keeps the token's other policies."),
+        many("append-policy-name", "Like -policy-name, but keeps the token's other policies."),
+        many("append-role-id", "Like -role-id, but keeps the token's other roles."),
+        many("append-role-name", "Like -role-name, but keeps the token's other roles."),
+        many("append-node-identity", "Like -node-identity, but keeps the token's other node identities."),
+        many("append-service-identity", "Like -service-identity, but keeps the token's other service identities."),
+    ];
+    all.into_iter().map(flags::ours)
+}
+
+/// Returns the flags that change the templated policies of a token or role.
+pub(super) fn template_arguments() -> [Arg; 2] {
+    [
+        template_flag("append-templated-policy", "Name of a templated policy to add."),
+        template_flag("replace-templated-policy", "Name of a templated policy that replaces all others."),
+    ]
+}
+
+fn many(name: &'static str, help: &str) -> Arg {
+    flags::list(name, "value", "").help(format!("{help} May be given several times."))
+}
+
+/// A second template would need its own variables, so these flags may only be given once.
+fn template_flag(name: &'static str, help: &'static str) -> Arg {
+    flags::ours(flags::list(name, "string", help))
+}
+
+pub(super) fn variable_flag() -> Arg {
+    flags::ours(flags::list("var", "value", "The variable of the templated policy, name:VALUE."))
+}
+
+/// Returns the values of a flag that the command may not have.
+fn values(matches: &ArgMatches, flag: &str) -> Vec<String> {
+    if matches.try_contains_id(flag).is_ok() { flags::values(matches, flag) } else { Vec::new() }
+}
+
+/// Reads the variables of a templated policy from the values of `flag`, each as `name`, a `separator` and a value.
+pub(super) fn variables(given: &[String], flag: &str, separator: char) -> Result<Option<Value>, String> {
+    let [one] = given else {
+        return if given.is_empty() { Ok(None) } else { Err(format!("-{flag} can only be given once")) };
+    };
+    match one.split_once(separator) {
+        Some((key, name)) if key.eq_ignore_ascii_case("name") => Ok(Some(json!({ "Name": name }))),
+        _ => Err(format!("Malformed -{flag} argument {one:?}: write name{separator}VALUE")),
+    }
+}
+
+fn templates(matches: &ArgMatches) -> Result<Vec<Value>, String> {
+    let names = ["", "append-", "replace-"].map(|prefix| values(matches, &format!("{prefix}templated-policy")));
+    match (&names.concat()[..], variables(&values(matches, "var"), "var", ':')?) {
+        ([], None) => Ok(Vec::new()),
+        ([], Some(_)) => Err("-var needs a templated policy".to_owned()),
+        ([name], variables) => Ok(vec![json!({ "TemplateName": name, "TemplateVariables": variables })]),
+        _ => Err("Give one templated policy at a time, and add others with -append-templated-policy".to_owned()),
+    }
+}
+
 impl Links {
-    /// Reads the flags. The agent is asked to complete shortened IDs.
-    pub(super) fn read(api: &Api, matches: &ArgMatches) -> Result<Links, String> {
-        let values = |flag| match matches.try_contains_id(flag) {
-            Ok(_) => flags::values(matches, flag),
-            Err(_) => Vec::new(),
-        };
+    /// Reads the flags whose names begin with `prefix`, which is empty or `append-`. The agent is asked to complete
+    /// shortened IDs.
+    pub(super) fn read(api: &Api, matches: &ArgMatches, prefix: &str) -> Result<Links, String> {
+        let given = |flag| values(matches, &format!("{prefix}{flag}"));
         let linked = |object_type: &ObjectType, by_id, by_name| -> Result<Vec<Value>, String> {
-            let ids = values(by_id).into_iter().map(|begin| match object_type.resolve(api, &begin) {
+            let ids = given(by_id).into_iter().map(|begin| match object_type.resolve(api, &begin) {
                 Ok(id) => Ok(json!({ "ID": id })),
                 Err(why) => Err(format!("Error resolving {} ID {begin}: {why}", object_type.word)),
             });
-            ids.chain(values(by_name).into_iter().map(|name| Ok(json!({ "Name": name })))).collect()
+            ids.chain(given(by_name).into_iter().map(|name| Ok(json!({ "Name": name })))).collect()
         };
+        let appends_template = flags::is_given(matches, "append-templated-policy");
+        let has_templates = appends_template != prefix.is_empty();
         Ok(Links(vec![
             ("Policies", linked(&POLICY, "policy-id", "policy-name")?),
             ("Roles", linked(&ROLE, "role-id", "role-name")?),
-            ("ServiceIdentities", values("service-identity").iter().map(|one| service(one)).collect::<Result<_, _>>()?),
-            ("NodeIdentities", values("node-identity").iter().map(|one| node(one)).collect::<Result<_, _>>()?),
+            ("ServiceIdentities", given("service-identity").iter().map(|one| service(one)).collect::<Result<_, _>>()?),
+            ("NodeIdentities", given("node-identity").iter().map(|one| node(one)).collect::<Result<_, _>>()?),
+            (TEMPLATES, if has_templates { templates(matches)? } else { Vec::new() }),
         ]))
+    }
+
+    /// Whether there are no links for this field.
+    pub(super) fn lacks(&self, field: &str) -> bool {
+        self.0.iter().all(|(name, links)| *name != field || links.is_empty())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -55,8 +124,8 @@ impl Links {
     }
 
     /// Gives these links to a token or role. Its previous links stay in the fields for which `keeps` returns true.
-    pub(super) fn apply(self, to: &mut Value, keeps: impl Fn(&str) -> bool) {
-        for (field, links) in self.0 {
+    pub(super) fn apply(&self, to: &mut Value, keeps: impl Fn(&str) -> bool) {
+        for (field, links) in self.0.clone() {
             let mut all = match to[field].take() {
                 Value::Array(all) if keeps(field) => all,
                 _ => Vec::new(),

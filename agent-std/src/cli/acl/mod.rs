@@ -11,6 +11,7 @@ pub(super) mod enable;
 pub(super) mod login;
 pub(super) mod policy;
 pub(super) mod role;
+pub(super) mod template;
 pub(super) mod token;
 pub(super) mod translate;
 

@@ -78,11 +78,9 @@ impl ObjectType {
 
     /// Returns the ID of the object that `-id` or else `-name` selects. If neither is given, the error is `missing`.
     pub(super) fn chosen(&self, api: &Api, matches: &ArgMatches, missing: &str) -> Result<String, String> {
-        let name = match matches.try_contains_id("name") {
-            Ok(_) => given(matches, "name"),
-            Err(_) => None,
-        };
-        let id = match (given(matches, "id"), name) {
+        flags::excludes(matches, "accessor-id", &["id"])?;
+        let optional = |flag| matches.try_contains_id(flag).ok().and_then(|_| given(matches, flag));
+        let id = match (given(matches, "id").or(optional("accessor-id")), optional("name")) {
             (Some(begin), _) => self.resolve(api, begin),
             (None, Some(name)) => self.named(api, name),
             (None, None) => return Err(missing.to_owned()),

@@ -56,13 +56,17 @@ pub(crate) const UPDATE: Spec = leaf(
          $ {cmd} acl role update -id c630d4ef -policy-name db",
     ],
     |command| {
-        flags::http_and_server(command).args(shown()).args(links::arguments(false)).args([
-            id(),
-            flags::text("name", "string", "The new name."),
-            flags::text("description", "string", "What the role is for."),
-            flags::switch("no-merge", "Replace everything but the id."),
-            namespace(),
-        ])
+        flags::http_and_server(command)
+            .args(shown())
+            .args(links::arguments(false))
+            .args(links::template_arguments())
+            .args([
+                id(),
+                flags::text("name", "string", "The new name."),
+                flags::text("description", "string", "What the role is for."),
+                flags::switch("no-merge", "Replace everything but the id."),
+                namespace(),
+            ])
     },
     update,
 );
@@ -97,7 +101,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
     let api = Api::connect(context, matches)?;
-    let links = Links::read(&api, matches)?;
+    let links = Links::read(&api, matches, "")?;
     if links.is_empty() {
         return Err("Cannot create a role without specifying -policy-name, -policy-id, -service-identity, or \
                     -node-identity at least once"
@@ -136,7 +140,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err("Cannot update a role without specifying the -id parameter".into());
     };
     let id = ROLE.resolve(&api, begin).map_err(|why| format!("Error determining role ID: {why}"))?;
-    let links = Links::read(&api, matches)?;
+    let links = Links::read(&api, matches, "")?;
     let merges = !flags::is_on(matches, "no-merge");
     let mut role = match merges {
         true => api
@@ -150,7 +154,9 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             role[field] = value.into();
         }
     }
-    links.apply(&mut role, |_| merges);
+    let replaces = |field: &str| field == links::TEMPLATES && flags::is_given(matches, "replace-templated-policy");
+    links.apply(&mut role, |field| merges && !replaces(field));
+    Links::read(&api, matches, "append-")?.apply(&mut role, |_| true);
     let role = api.put(&ROLE.path(&id), &role).map_err(|error| format!("Error updating role {id:?}: {error}"))?;
     print(context, matches, &role, |meta| show::role(&role, meta))
 }

@@ -85,6 +85,11 @@ impl Sheet {
         self.list("Node Identities", &of["NodeIdentities"], |one| {
             format!("{} (Datacenter: {})", text(one, "NodeName"), text(one, "Datacenter"))
         });
+        self.list("Templated Policies", &of["TemplatedPolicies"], |one| {
+            let name = one["TemplateVariables"]["Name"].as_str().map(|name| format!("Name: {name}, "));
+            let datacenters = Some(datacenters(one)).filter(|all| !all.is_empty()).unwrap_or_else(|| "all".into());
+            format!("{} ({}Datacenters: {datacenters})", text(one, "TemplateName"), name.unwrap_or_default())
+        });
     }
 }
 
@@ -159,6 +164,23 @@ pub(super) fn token(token: &Value, is_entry: bool, with_meta: bool) -> String {
     }
 }
 
+/// Formats what `-expanded` adds to a token. It is empty without that flag.
+pub(super) fn expansion(token: &Value) -> String {
+    let Some(policies) = token["ExpandedPolicies"].as_array() else { return String::new() };
+    let roles = token["ExpandedRoles"].as_array().into_iter().flatten();
+    let mut shown: String = roles.map(|role| format!("\nRole {}", role_entry(role, false))).collect();
+    for policy in policies {
+        let only = Some(datacenters(policy)).filter(|all| !all.is_empty()).map(|all| format!(" (only in {all})"));
+        let _ = writeln!(shown, "\nRules of {}{}:", text(policy, "Name"), only.unwrap_or_default());
+        text(policy, "Rules").trim().lines().for_each(|line| shown.extend(["   ", line, "\n"]));
+    }
+    let mut sheet = Sheet::new(19, false);
+    sheet.optional(token, "Resolved By Agent", "ResolvedByAgent");
+    sheet.optional(token, "Default Policy", "AgentACLDefaultPolicy");
+    sheet.optional(token, "Down Policy", "AgentACLDownPolicy");
+    shown + "\n" + &sheet.text
+}
+
 pub(super) fn auth_method(method: &Value, with_meta: bool) -> String {
     let mut sheet = Sheet::new(15, with_meta);
     sheet.field(method, "Name");
@@ -192,6 +214,9 @@ pub(super) fn rule(rule: &Value, is_entry: bool, with_meta: bool) -> String {
     }
     for field in ["AuthMethod", "Description", "BindType", "BindName", "Selector"] {
         sheet.field(rule, field);
+    }
+    if let Some(name) = rule["BindVars"]["Name"].as_str() {
+        sheet.line("BindVars", format!("name={name}"));
     }
     sheet.meta(rule);
     sheet.text

@@ -56,6 +56,7 @@ pub(crate) const CLONE: Spec = leaf(
     |command| {
         flags::http_and_server(command).args([
             id(),
+            accessor_id(),
             format(),
             flags::text("description", "string", "What the new token is for; that of the other one by default."),
             namespace(),
@@ -73,7 +74,9 @@ pub(crate) const READ: Spec = leaf(
     ],
     |command| {
         let own = flags::switch("self", "The token of this request, instead of -id.");
-        flags::http_and_server(command).args(shown()).args([id(), own, namespace()])
+        let expanded =
+            flags::ours(flags::switch("expanded", "Show the rules of its policies, roles and identities, too."));
+        flags::http_and_server(command).args(shown()).args([id(), accessor_id(), own, expanded, namespace()])
     },
     read,
 );
@@ -84,12 +87,15 @@ pub(crate) const UPDATE: Spec = leaf(
         "Update an ACL token",
         "-id TOKEN [options]",
         "Changes a token. Its policies, roles and identities are replaced by the given ones, or joined with them where a \
-         -merge flag says so.\n\n$ {cmd} acl token update -id 4be56c77 -merge-policies -policy-name db",
+         -merge flag says so. With -accessor-id, an -append flag or a templated policy, the kinds that no flag names stay \
+         as they are.\n\n$ {cmd} acl token update -id 4be56c77 -merge-policies -policy-name db",
     ],
     |command| {
         let merges = MERGES.map(|(flag, _, help)| flags::switch(flag, help));
-        flags::http_and_server(command).args(shown()).args(links::arguments(true)).args(merges).args([
+        let changes = links::arguments(true).chain(links::append_arguments()).chain(links::template_arguments());
+        flags::http_and_server(command).args(shown()).args(changes).args(merges).args([
             id(),
+            accessor_id(),
             flags::text("description", "string", "What the token is for."),
             flags::switch("upgrade-legacy", "Drop the rules of a legacy token: it has the given policies instead."),
             namespace(),
@@ -105,7 +111,7 @@ pub(crate) const DELETE: Spec = leaf(
         "-id TOKEN [options]",
         "Deletes a token: from now on requests with it are refused.\n\n$ {cmd} acl token delete -id 4be56c77",
     ],
-    |command| flags::http_and_server(command).args([id(), namespace()]),
+    |command| flags::http_and_server(command).args([id(), accessor_id(), namespace()]),
     |context, matches| TOKEN.delete(context, matches, MISSING),
 );
 
@@ -131,6 +137,10 @@ fn id() -> Arg {
     })
 }
 
+fn accessor_id() -> Arg {
+    flags::ours(flags::text("accessor-id", "string", "The name of -id in Consul since 1.15."))
+}
+
 fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
@@ -147,7 +157,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     }
     let api = Api::connect(context, matches)?;
-    let links = Links::read(&api, matches)?;
+    let links = Links::read(&api, matches, "")?;
     if links.is_empty() {
         return Err("Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, \
                     -service-identity, or -node-identity at least once"
@@ -172,15 +182,19 @@ fn clone(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    flags::excludes(matches, "self", &["id"])?;
+    flags::excludes(matches, "self", &["id", "accessor-id"])?;
+    let query = flags::is_on(matches, "expanded").then_some(("expanded", "true"));
     let api = Api::connect(context, matches)?;
     let token: Value = if flags::is_on(matches, "self") {
-        api.read("/v1/acl/token/self", &[]).map_err(|error| format!("Error reading token: {error}"))?
+        api.read("/v1/acl/token/self", query.as_slice()).map_err(|error| format!("Error reading token: {error}"))?
     } else {
         let id = TOKEN.chosen(&api, matches, MISSING)?;
-        api.read(&TOKEN.path(&id), &[]).map_err(|error| format!("Error reading token {id:?}: {error}"))?
+        api.read(&TOKEN.path(&id), query.as_slice()).map_err(|error| format!("Error reading token {id:?}: {error}"))?
     };
-    print(context, matches, &token, |meta| show::token(&token, false, meta))
+    if query.is_some() && token["ExpandedPolicies"].is_null() {
+        return Err("The agent is too old for -expanded".into());
+    }
+    print(context, matches, &token, |meta| show::token(&token, false, meta) + &show::expansion(&token))
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -199,8 +213,12 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if let Some(description) = flags::value(matches, "description") {
         token["Description"] = description.into();
     }
-    let keeps = |field: &str| MERGES.iter().any(|(flag, merged, _)| *merged == field && flags::is_on(matches, flag));
-    Links::read(&api, matches)?.apply(&mut token, keeps);
+    let (links, appended) = (Links::read(&api, matches, "")?, Links::read(&api, matches, "append-")?);
+    // Consul 1.8.7 removes the kinds of links that no flag names, and versions with these flags keep them.
+    let is_newer = flags::is_given(matches, "accessor-id") || !appended.is_empty() || !links.lacks(links::TEMPLATES);
+    let merges = |field: &str| MERGES.iter().any(|(flag, merged, _)| *merged == field && flags::is_on(matches, flag));
+    links.apply(&mut token, |field| merges(field) || links.lacks(field) && (is_newer || field == links::TEMPLATES));
+    appended.apply(&mut token, |_| true);
     let token = api.put(&TOKEN.path(&id), &token).map_err(|error| format!("Failed to update token {id}: {error}"))?;
     print(context, matches, &token, |meta| show::token(&token, false, meta))
 }

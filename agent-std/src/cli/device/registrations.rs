@@ -122,6 +122,7 @@ fn of_check(check: &definition::Check) -> Result<Check<'_>, String> {
             ("status", check.status == agent_core::checks::Health::Critical),
             ("deregister_critical_service_after", check.deregister_critical_after.is_zero()),
             ("success_before_passing", check.success_before_passing == 0),
+            ("failures_before_warning", check.failures_before_warning == 0),
             ("failures_before_critical", check.failures_before_critical == 0),
             ("output_max_size", check.output_max_size == OUTPUT_MAX_SIZE),
         ],
@@ -175,6 +176,7 @@ fn of_check(check: &definition::Check) -> Result<Check<'_>, String> {
                 }
             }
         }
+        CheckKind::Probe { .. } => return Err(format!("{id}: a board's checks have no tcp_use_tls, h2ping and udp")),
         CheckKind::Maintenance
         | CheckKind::Alias { .. }
         | CheckKind::Grpc { .. }

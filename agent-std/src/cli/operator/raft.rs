@@ -1,6 +1,7 @@
 //! `operator raft`: manages the servers in raft's configuration.
 
 use clap::ArgMatches;
+use hyper::Method;
 use serde::Deserialize;
 
 use crate::cli::{
@@ -46,6 +47,21 @@ pub(crate) const REMOVE: Spec = Spec {
         run: remove,
     },
     ours: false,
+};
+
+pub(crate) const TRANSFER: Spec = Spec {
+    path: "operator raft transfer-leader",
+    synopsis: "Transfer Raft leadership to another server",
+    usage: "[options]",
+    about: "Makes another server the leader, for example before you stop this one.",
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            let help = "Node id or name of the new leader. By default, it is the server with the newest log.";
+            flags::http_and_server(command).arg(flags::text("id", "string", help))
+        },
+        run: transfer,
+    },
+    ours: true,
 };
 
 #[derive(Deserialize)]
@@ -107,6 +123,17 @@ fn remove(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         .delete("/v1/operator/raft/peer", &[(name, value)])
         .map_err(|error| format!("Error removing peer: {error}"))?;
     context.say(&format!("Removed peer with {name} {value:?}"));
+    Ok(())
+}
+
+fn transfer(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    flags::no_arguments(matches)?;
+    let query = flags::value(matches, "id").map(|id| ("id", id));
+    let client = Client::new(context, matches).map_err(|error| format!("Error initializing client: {error}"))?;
+    client
+        .ask(Method::POST, "/v1/operator/raft/transfer-leader", query.as_slice(), "")
+        .map_err(|error| format!("Error transferring leadership: {error}"))?;
+    context.say("Success");
     Ok(())
 }
 

@@ -14,7 +14,7 @@
 //! | 7 | prepared query | prepared queries |
 //! | 9 | autopilot's configuration | the same |
 //! | 16 | index of a table or service | indexes |
-//! | 22 | configuration entry, as a request to write it | configuration entries; unknown kinds: see [`OpaqueRecord`] |
+//! | 22 | configuration entry, as a request to write it | configuration entries or intentions; unknown kinds: see [`OpaqueRecord`] |
 //! | 17, 19, 23, 25, 27 | ACL token, policy, role, binding rule, auth method | the same |
 //! | 11 | mark of the first ACL token, from before Consul 1.4 | index of the ACL bootstrap |
 //! | 12 | intention | intentions |
@@ -24,6 +24,7 @@
 //! Lock delays are not part of the format. After a restore, keys can be locked at once.
 
 mod authority;
+mod later;
 mod load;
 
 use std::{
@@ -51,19 +52,19 @@ const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
 
 /// Number of records by name.
-pub type Counts = BTreeMap<&'static str, u64>;
+pub type Counts = BTreeMap<String, u64>;
 
 /// Records of an archive that have no effect here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Idle {
-    /// Records that were left out.
+    /// Records and fields that were left out.
     pub not_held: Counts,
     /// Records that are stored as they are, and are saved again.
     pub kept: Counts,
 }
 
 impl Idle {
-    /// The name in [`Idle::kept`] of the configuration entries that hold intentions.
+    /// The name in [`Idle::kept`] of the configuration entries with intentions that cannot be decoded.
     pub const NEWER_INTENTIONS: &str = "intentions of Consul 1.9 or later";
 }
 
@@ -268,5 +269,7 @@ impl State {
     }
 }
 
+#[cfg(test)]
+mod later_tests;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent_base::model::{Intention, IntentionName, WILDCARD};
+use agent_base::model::{Intention, IntentionName, IntentionSet, WILDCARD};
 use imbl::OrdMap;
 
 use super::{
@@ -49,16 +49,57 @@ impl Intentions {
         self.by_id.insert(fold(&intention.id), intention);
     }
 
+    /// Whether there is an intention with the same source and destination.
+    pub fn has_names_of(&self, intention: &Intention) -> bool {
+        self.by_names.contains_key(&key(intention))
+    }
+
+    /// The intentions whose destination has exactly this namespace and name, which are folded.
+    fn of(&self, [namespace, name]: [Name; 2]) -> impl Iterator<Item = &Arc<Intention>> {
+        let from_there = self.by_names.range([namespace.clone(), name.clone(), Name::default(), Name::default()]..);
+        from_there.take_while(move |(key, _)| key[0] == namespace && key[1] == name).map(|(_, intention)| intention)
+    }
+
     fn remove(&mut self, id: &str) -> Option<Arc<Intention>> {
         self.by_id.remove(&fold(id)).inspect(|known| drop(self.by_names.remove(&key(known))))
     }
 }
 
 impl Change {
-    /// Applies operation `op` of `Intention.Apply`. Returns the ID.
-    pub fn intention(&mut self, op: &str, mut intention: Intention) -> Result<String, Refusal> {
+    /// Replaces all intentions of a destination. Returns `false` if they do not have the expected index.
+    pub fn replace_intentions(&mut self, IntentionSet { destination, intentions, cas }: IntentionSet) -> bool {
+        let table = &mut self.state.intentions;
+        let before = table.of([fold(&destination.namespace), fold(&destination.name)]);
+        let before: OrdMap<Key, Arc<Intention>> = before.map(|known| (key(known), Arc::clone(known))).collect();
+        if cas.is_some_and(|cas| cas != before.values().map(|known| known.modify_index).max().unwrap_or(0)) {
+            return false;
+        }
+        let create_index = before.values().map(|known| known.create_index).min().unwrap_or(self.index);
+        before.values().for_each(|known| drop(table.remove(&known.id)));
+        for mut intention in intentions {
+            (intention.create_index, intention.modify_index) = (create_index, self.index);
+            if let Some(known) = before.get(&key(&intention)) {
+                (intention.id, intention.created_at) = (known.id.clone(), known.created_at);
+            }
+            table.insert(intention);
+        }
+        self.state.indexes.intentions = self.index;
+        self.touch(Topic::Intentions);
+        true
+    }
+
+    /// Applies operation `op` of `Intention.Apply`. Returns the ID. For `renews_entry`, see
+    /// [`IntentionRequest`](agent_base::model::IntentionRequest).
+    pub fn intention(&mut self, op: &str, mut intention: Intention, renews_entry: bool) -> Result<String, Refusal> {
         let (id, table) = (intention.id.clone(), &mut self.state.intentions);
-        match (op, table.remove(&id)) {
+        let known = table.remove(&id);
+        if let Some([namespace, name, ..]) = known.as_deref().map(key).filter(|_| renews_entry)
+            && [&namespace, &name] != [&fold(&intention.destination_ns), &fold(&intention.destination_name)]
+            && let Some(other) = { table.of([namespace, name]).next().cloned() }
+        {
+            table.insert(Intention { modify_index: self.index, ..(*other).clone() });
+        }
+        match (op, known) {
             ("create", None) => intention.create_index = self.index,
             ("update", Some(known)) => {
                 (intention.create_index, intention.created_at) = (known.create_index, known.created_at);
@@ -107,11 +148,12 @@ impl State {
         let mut wanted =
             vec![[namespace.clone(), fold(&destination.name)], [namespace, all.clone()], [all.clone(), all]];
         wanted.dedup();
-        ranked(wanted.iter().flat_map(|names| {
-            let first = [names[0].clone(), names[1].clone(), Name::default(), Name::default()];
-            let from_there = self.intentions.by_names.range(first..);
-            from_there.take_while(move |(key, _)| key[..2] == *names).map(|(_, intention)| intention)
-        }))
+        ranked(wanted.into_iter().flat_map(|names| self.intentions.of(names)))
+    }
+
+    /// Like [`State::intentions_to`], without those that only apply by a wildcard.
+    pub fn intentions_of(&self, destination: &IntentionName) -> Vec<&Intention> {
+        ranked(self.intentions.of([fold(&destination.namespace), fold(&destination.name)]))
     }
 
     /// Loads an intention from a snapshot or archive.

@@ -130,9 +130,13 @@ impl Store {
             Command::Acl(acls) => Outcome::of(change.acl(*acls)),
             Command::Authority(authority) => Outcome::of(change.authority(*authority)),
             Command::Authorities(all) => Outcome::of(change.authorities(*all)),
-            Command::Intention(request) => {
-                Outcome::of_text(change.intention(&request.op, request.intention.unwrap_or_default()))
-            }
+            Command::Intention(request) => match request.replacement {
+                Some(all) => Outcome::of_bool(Ok(change.replace_intentions(all))),
+                None => {
+                    let intention = request.intention.unwrap_or_default();
+                    Outcome::of_text(change.intention(&request.op, intention, request.renews_entry))
+                }
+            },
             Command::Register(request) => Outcome::of(change.register(*request)),
             Command::Deregister(request) => {
                 change.deregister(&request);

@@ -89,10 +89,11 @@ impl State {
         })
     }
 
-    /// Like [`State::services`], but only for nodes that `filter` accepts.
-    pub fn services_of(&self, mut filter: impl FnMut(&NodeEntry) -> bool) -> Map<Option<Vec<String>>> {
+    /// Like [`State::services`], but only for instances that `filter` accepts.
+    pub fn services_of(&self, mut filter: impl FnMut(&NodeEntry, &ServiceRecord) -> bool) -> Map<Option<Vec<String>>> {
         let mut services: HashMap<&str, BTreeSet<&str>> = HashMap::new();
-        for service in self.nodes().filter(|entry| filter(entry)).flat_map(|entry| &entry.services) {
+        let instances = self.nodes().flat_map(|entry| entry.services.iter().map(move |service| (entry, service)));
+        for (_, service) in instances.filter(|(entry, service)| filter(entry, service)) {
             services.entry(service.name()).or_default().extend(service.tags());
         }
         let texts = |tags: BTreeSet<&str>| tags.into_iter().map(Into::into).collect();

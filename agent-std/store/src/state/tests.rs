@@ -588,7 +588,7 @@ proptest! {
             bench.ok(if leaves { Command::Deregister(gone) } else { register(request) });
         }
         let state = bench.store.state();
-        let listed = state.services_of(|_| true);
+        let listed = state.services_of(|_, _| true);
         prop_assert_eq!(state.services(), listed.clone());
         let mut snapshot = Vec::new();
         state.write_snapshot(&mut snapshot).unwrap();

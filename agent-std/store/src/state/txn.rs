@@ -84,6 +84,9 @@ impl Change {
                 Some(entry) => return Ok(vec![of_kv(entry)]),
                 None => return refused(format!("key {key:?} doesn't exist")),
             },
+            "get-or-empty" => {
+                return Ok(vec![of_kv(known.unwrap_or_else(|| DirEntry { key, ..DirEntry::default() }.into()))]);
+            }
             "get-tree" => {
                 let shown = with_prefix(&self.state.kv, &key).filter(|(_, entry)| shows(entry));
                 return Ok(shown.map(|(_, entry)| of_kv(Arc::clone(entry))).collect());

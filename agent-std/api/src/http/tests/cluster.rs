@@ -83,7 +83,7 @@ async fn options_reach_the_servers() {
         ("?max_stale=", json!({"AllowStale": null})),
         ("?dc=dc9", json!({"Datacenter": "dc9"})),
         ("?datacenter=dc9", json!({"Datacenter": "dc9"})),
-        ("?partition=default&merge-central-config", json!({"Datacenter": "dc1"})),
+        ("?partition=default", json!({"Datacenter": "dc1"})),
         ("?tag=a&tag=b", json!({"ServiceTags": ["a", "b"], "TagFilter": true, "Datacenter": "dc1"})),
         ("?node-meta=k:v", json!({"NodeMetaFilters": {"k": "v"}})),
         ("?filter=Service.Port==80", json!({"Filter": "Service.Port==80"})),
@@ -115,8 +115,7 @@ async fn unsupported_parameters_of_newer_versions_are_refused() {
     for (method, target, name) in [
         ("GET", "/v1/health/service/web?peer=east", "peer"),
         ("GET", "/v1/kv/a?partition=blue", "partition"),
-        ("GET", "/v1/catalog/services?filter=ServiceName==web", "filter"),
-        ("GET", "/v1/agent/members?filter=Name==a", "filter"),
+        ("GET", "/v1/session/list?filter=Name==a", "filter"),
         ("DELETE", "/v1/config/service-defaults/web?cas=7", "cas"),
     ] {
         let answer = bench.send(method, target, "").await;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use agent_base::product;
+use agent_base::{filter::shape, product};
 use agent_config::{log_level, secret::Secret};
 use agent_rpc::acl::own_tokens::Purpose;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance, enable};
+use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance, checks::filter, enable};
 use crate::http::{
     body,
     log_stream::{Right, Wanted},
@@ -56,10 +56,13 @@ pub(super) async fn members(api: &Api, ask: &ApiRequest) -> Result {
     if wan && !api.settings.server {
         return Ok(Reply::json(&Value::Null));
     }
-    let may = api.authorizer(ask).await?;
+    let (filter, may) = (filter(ask, &shape::MEMBER)?, api.authorizer(ask).await?);
     let mut members = api.local.members(wan).await;
+    let all = members.len();
     members.retain(|member| may.reads(Resource::Node(&member.name)));
-    Ok(Reply::json(&members))
+    let is_partial = members.len() < all;
+    members.retain(|member| filter.as_ref().is_none_or(|filter| filter.matches(member)));
+    Ok(Reply::json(&members).partial(ask, is_partial))
 }
 
 /// Returns the log: its last lines, and then every new one.
@@ -109,6 +112,10 @@ pub(super) async fn token(api: &Api, ask: &ApiRequest) -> Result {
         token: Secret,
     }
     let given: Given = body::decode(&ask.body, &json!({"Token": 0}), true)?;
+    if ask.rest == "config_file_service_registration" {
+        let why = "the token config_file_service_registration can only be set in the config file, under acl.tokens";
+        return Err(HttpError::bad(format!("Bad request: {why}")));
+    }
     let unknown = || HttpError::new(404, format!("Token {:?} is unknown", ask.rest));
     let purpose = Purpose::named(&ask.rest).ok_or_else(unknown)?;
     let own = api.local.tokens().ok_or_else(unknown)?;

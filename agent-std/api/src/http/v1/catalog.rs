@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use agent_base::feature::Feature;
 use agent_base::model::{
     DcRequest, DeregisterRequest, Empty, NodeRequest, NodeServiceListReply, NodeServicesReply, NodesReply,
     RegisterRequest, ServiceNodesReply, ServiceRequest, ServicesReply,
@@ -21,14 +22,14 @@ pub(super) static REGISTRATION: LazyLock<Value> = LazyLock::new(|| {
     let check = json!({
         "Node": 0, "CheckID": 0, "Name": 0, "Status": 0, "Notes": 0, "Output": 0, "ServiceID": 0, "ServiceName": 0,
         "ServiceTags": 0, "Type": 0, "CreateIndex": 0, "ModifyIndex": 0,
-        // Client libraries since 1.14 always send this field.
-        "ExposedPort": 0,
+        "Interval": 0, "Timeout": 0,
         "Definition": {
             // Consul ignores unknown names here too, and client libraries add some with every version.
             OTHERS: 0,
             "HTTP": 0, "TLSSkipVerify": 0, "Header": 0, "Method": 0, "Body": 0, "TCP": 0, "Interval": 0, "Timeout": 0,
             "DeregisterCriticalServiceAfter": 0, "OutputMaxSize": 0, "ScriptArgs": 0, "DockerContainerID": 0, "Shell": 0,
-            "GRPC": 0, "GRPCUseTLS": 0, "AliasNode": 0, "AliasService": 0, "TTL": 0,
+            "GRPC": 0, "GRPCUseTLS": 0, "AliasNode": 0, "AliasService": 0, "TTL": 0, "TLSServerName": 0,
+            "TCPUseTLS": 0, "UDP": 0, "H2PING": 0, "H2PingUseTLS": 0, "OSService": 0, "DisableRedirects": 0,
         },
     });
     json!({
@@ -58,6 +59,9 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     if request.datacenter.is_empty() {
         request.datacenter = api.datacenter(ask);
     }
+    if request.check.iter().chain(request.checks.iter().flatten()).any(|check| check.definition.has_later_fields()) {
+        api.require_feature(ask, Feature::CHECK_DEFINITIONS).await?;
+    }
     request.token = ask.token.clone();
     let _: Empty = match ask.body.len() {
         ..=SHORT => api.rpc.call_by_value("Catalog.Register", request).await?,
@@ -67,7 +71,7 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
 }
 
 pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> Result {
-    let known = json!({"Datacenter": 0, "Node": 0, "Address": 0, "ServiceID": 0, "CheckID": 0, "Namespace": 0});
+    let known = json!({"Datacenter": 0, "Node": 0, "Address": 0, "ServiceID": 0, "CheckID": 0});
     let mut request: DeregisterRequest = body::decode(&ask.body, &known, true)?;
     if request.datacenter.is_empty() {
         request.datacenter = api.datacenter(ask);
@@ -101,6 +105,9 @@ pub(super) async fn nodes(api: &Api, ask: &ApiRequest) -> Result {
 }
 
 pub(super) async fn services(api: &Api, ask: &ApiRequest) -> Result {
+    if !ask.params.first("filter").is_empty() {
+        api.require_feature(ask, Feature::SERVICES_FILTER).await?;
+    }
     let request = whole(api, ask);
     let args = move |options| DcRequest { options, ..request.clone() };
     let (reply, from): (ServicesReply, _) =

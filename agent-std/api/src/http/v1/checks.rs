@@ -21,12 +21,14 @@ const OUTPUT_LIMIT: usize = 4096;
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let (filter, may) = (filter(ask, &shape::CHECK)?, api.authorizer(ask).await?);
     let mut checks = api.local.checks().await;
-    checks.retain(|_, check| filter.as_ref().is_none_or(|filter| filter.matches(check)));
+    let all = checks.len();
     checks.retain(|_, check| may.reads(owner(check)));
+    let is_partial = checks.len() < all;
+    checks.retain(|_, check| filter.as_ref().is_none_or(|filter| filter.matches(check)));
     for check in checks.values_mut() {
         check.for_json();
     }
-    Ok(Reply::json(&checks))
+    Ok(Reply::json(&checks).partial(ask, is_partial))
 }
 
 /// Returns what a check belongs to: its service, or the node.

@@ -1,7 +1,8 @@
 //! `/v1/config`: configuration entries.
 
 use agent_base::{
-    config_entry::{ConfigEntry, check_kind},
+    config_entry::{ConfigEntry, SERVICE_INTENTIONS, check_kind},
+    feature::Feature,
     model::{AllConfigEntriesReply, ConfigEntriesReply, ConfigEntryQuery, ConfigEntryReply, ConfigEntryRequest, Empty},
 };
 
@@ -12,6 +13,7 @@ pub(super) async fn put(api: &Api, ask: &ApiRequest) -> Result {
     let failed = |why: &str| HttpError::bad(format!("Bad request: Request decoding failed: {why}"));
     let value = body::first_value(&ask.body).map_err(|why| failed(&why))?;
     let entry = ConfigEntry::from_user(value).map_err(|why| failed(&why))?;
+    require_kind(api, ask, entry.kind()).await?;
     let (op, entry) = match ask.params.first("cas") {
         "" => ("upsert", entry),
         index => {
@@ -25,6 +27,10 @@ pub(super) async fn put(api: &Api, ask: &ApiRequest) -> Result {
     Ok(Reply::json(&api.rpc.call::<_, bool>("ConfigEntry.Apply", &request(api, ask, op, entry)).await?))
 }
 
+async fn require_kind(api: &Api, ask: &ApiRequest, kind: &str) -> std::result::Result<(), HttpError> {
+    if kind == SERVICE_INTENTIONS { api.require_feature(ask, Feature::INTENTION_ENTRIES).await } else { Ok(()) }
+}
+
 fn request(api: &Api, ask: &ApiRequest, op: &str, entry: ConfigEntry) -> ConfigEntryRequest {
     ConfigEntryRequest { datacenter: api.datacenter(ask), op: op.into(), entry, token: ask.token.clone() }
 }
@@ -35,6 +41,7 @@ pub(super) async fn below(api: &Api, ask: &ApiRequest) -> Result {
         Some((kind, name)) => (kind, Some(name)),
         None => (ask.rest.as_str(), None),
     };
+    require_kind(api, ask, kind).await?;
     if ask.method == "DELETE" {
         let name = name.ok_or_else(|| HttpError::new(404, "Must provide both a kind and name to delete"))?;
         check_kind(kind).map_err(|error| HttpError::bad(error.to_string()))?;

@@ -45,12 +45,15 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     loop {
         changes.borrow_and_update();
         let mut events = api.local.events().await;
+        // As in Consul, the events of the command `exec` are not shown.
+        events.retain(|event| event.name != REMOTE_EXEC_EVENT);
+        let all = events.len();
         {
             // The token may lose its rights during the wait.
             let may = api.authorizer(ask).await?;
-            // As in Consul, the events of the command `exec` are not shown.
-            events.retain(|event| event.name != REMOTE_EXEC_EVENT && may.reads(Resource::Event(&event.name)));
+            events.retain(|event| may.reads(Resource::Event(&event.name)));
         }
+        let is_partial = events.len() < all;
         // Filter the events first, because the index is that of the last event in the answer. Only the first `name`
         // counts.
         if ask.params.has("name") {
@@ -58,7 +61,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         }
         let index = events.last().map_or(1, |event| index_of(&event.id));
         if is_over || options.min_query_index == 0 || index != options.min_query_index {
-            return Ok(listed(&events, index));
+            return Ok(listed(&events, index).partial(ask, is_partial));
         }
         // The index can also become lower, so block as long as it is the same.
         is_over = !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(())));

@@ -25,6 +25,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
     // Clients may have encoded the name twice. A name never contains a percent sign, so it can be decoded again.
     let node = url::unescape(&ask.rest, false).unwrap_or_else(|_| ask.rest.clone());
+    if ask.params.has("wan") && !matches!(ask.params.first("wan"), "0" | "false") {
+        api.local.force_leave_wan(node, ask.params.has("prune")).await?;
+        return Ok(Reply::empty());
+    }
     let left = api.local.force_leave(node.clone(), ask.params.has("prune")).await;
     if matches!(left, Ok(()) | Err(LocalError::Unknown(_)))
         && timeout(LOOKUP_TIMEOUT, is_dead_board(api, ask, &node)).await == Ok(Ok(true))

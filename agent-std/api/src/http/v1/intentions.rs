@@ -131,7 +131,8 @@ fn written(ask: &ApiRequest) -> Found<Intention> {
 
 async fn apply(api: &Api, ask: &ApiRequest, op: &str, intention: Intention) -> Found<String> {
     let (datacenter, token) = (api.datacenter(ask), ask.token.clone());
-    let request = IntentionRequest { datacenter, op: op.to_owned(), intention: Some(intention), token };
+    let request =
+        IntentionRequest { datacenter, op: op.to_owned(), intention: Some(intention), token, ..<_>::default() };
     Ok(api.rpc.call("Intention.Apply", &request).await?)
 }
 

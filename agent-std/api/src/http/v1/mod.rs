@@ -148,6 +148,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::Query => Box::pin(query::one(api, ask)),
         Endpoint::RaftConfiguration => Box::pin(operator::raft_configuration(api, ask)),
         Endpoint::RaftPeer => Box::pin(operator::raft_peer(api, ask)),
+        Endpoint::RaftTransferLeader => Box::pin(operator::transfer_leader(api, ask)),
         Endpoint::Snapshot => Box::pin(snapshot::call(api, ask)),
         Endpoint::SessionCreate => Box::pin(session::create(api, ask)),
         Endpoint::SessionDestroy => Box::pin(session::destroy(api, ask)),
@@ -207,6 +208,7 @@ async fn begin_maintenance(
         kind: agent_config::definition::CheckKind::Maintenance,
         deregister_critical_after: std::time::Duration::ZERO,
         success_before_passing: 0,
+        failures_before_warning: 0,
         failures_before_critical: 0,
         output_max_size: 4096,
     };

@@ -1,6 +1,7 @@
 //! `/v1/operator` (http.md §8): manages the servers.
 
 use agent_base::{
+    error_kind::ErrorKind,
     go_duration,
     model::{
         AutopilotConfig, AutopilotRequest, DcRequest, Empty, GoTime, Nanos, RaftConfigurationReply,
@@ -43,6 +44,19 @@ pub(super) async fn raft_peer(api: &Api, ask: &ApiRequest) -> Result {
     };
     let _: Empty = api.rpc.call(method, &request).await?;
     Ok(Reply::empty())
+}
+
+pub(super) async fn transfer_leader(api: &Api, ask: &ApiRequest) -> Result {
+    let (datacenter, id, token) = (api.datacenter(ask), ask.params.first("id").to_owned(), ask.token.clone());
+    let request = RaftRemovePeerRequest { datacenter, id, token, ..RaftRemovePeerRequest::default() };
+    match api.rpc.call::<_, String>("Operator.RaftTransferLeader", &request).await {
+        Ok(_) => Ok(Reply::json(&json!({"Success": true}))),
+        // Only the leader needs this feature, so that leadership can be moved during an upgrade.
+        Err(error) if error.kind() == ErrorKind::UnknownMethod => {
+            Err(HttpError::bad("Bad request: the leader does not support transfer-leader: upgrade it first"))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Autopilot's configuration as clients see it: durations are text.

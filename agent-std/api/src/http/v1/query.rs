@@ -2,13 +2,13 @@
 
 use agent_base::{
     error_kind::ErrorKind,
+    feature::Feature,
     model::{
         CheckServiceNode, DcRequest, PreparedQuery, QueriesReply, QueryDns, QueryExecuteReply, QueryExecuteRequest,
         QueryExplainReply, QueryMeta, QueryOptions, QueryRequest, QuerySource, QuerySpecificRequest,
     },
     text::parse_bool,
 };
-use agent_rpc::RpcError;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -69,7 +69,8 @@ fn known() -> Value {
         "ID": 0, "Name": 0, "Session": 0, "Token": 0, "CreateIndex": 0, "ModifyIndex": 0,
         "Template": {"Type": 0, "Regexp": 0, "RemoveEmptyTags": 0},
         "Service": {
-            "Service": 0, "Failover": {"NearestN": 0, "Datacenters": 0}, "OnlyPassing": 0, "IgnoreCheckIDs": 0,
+            "Service": 0, "Failover": {"NearestN": 0, "Datacenters": 0, "Targets": [{"Datacenter": 0}]},
+            "OnlyPassing": 0, "IgnoreCheckIDs": 0,
             "Near": 0, "Tags": 0, "NodeMeta": 0, "ServiceMeta": 0, "Connect": 0,
         },
         "DNS": {"TTL": 0},
@@ -80,9 +81,12 @@ fn decoded(ask: &ApiRequest) -> std::result::Result<PreparedQuery, HttpError> {
     body::decode(&ask.body, &known(), false)
 }
 
-async fn apply(api: &Api, ask: &ApiRequest, op: &str, query: PreparedQuery) -> std::result::Result<String, RpcError> {
+async fn apply(api: &Api, ask: &ApiRequest, op: &str, query: PreparedQuery) -> std::result::Result<String, HttpError> {
+    if query.service.failover.has_targets() {
+        api.require_feature(ask, Feature::FAILOVER_TARGETS).await?;
+    }
     let (datacenter, token) = (api.datacenter(ask), ask.token.clone());
-    api.rpc.call("PreparedQuery.Apply", &QueryRequest { datacenter, op: op.to_owned(), query, token }).await
+    Ok(api.rpc.call("PreparedQuery.Apply", &QueryRequest { datacenter, op: op.to_owned(), query, token }).await?)
 }
 
 fn execution(api: &Api, ask: &ApiRequest, query: &str) -> std::result::Result<QueryExecuteRequest, HttpError> {

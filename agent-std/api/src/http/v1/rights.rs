@@ -59,11 +59,14 @@ pub(in crate::http) fn needed<'a>(
         Endpoint::AutopilotConfiguration | Endpoint::AutopilotHealth | Endpoint::RaftConfiguration => {
             (access, Resource::Operator)
         }
-        Endpoint::RaftPeer | Endpoint::ConnectConfiguration => (Access::Write, Resource::Operator),
+        Endpoint::RaftPeer | Endpoint::RaftTransferLeader | Endpoint::ConnectConfiguration => {
+            (Access::Write, Resource::Operator)
+        }
         Endpoint::AgentConnectLeaf => (Access::Write, Resource::Service(&ask.rest)),
         Endpoint::SessionCreate => (Access::Write, Resource::Session(node)),
         Endpoint::EventFire => (Access::Write, Resource::Event(&ask.rest)),
         Endpoint::Snapshot => (access, Resource::Snapshot),
+        Endpoint::AclTemplatePreview => (Access::Read, Resource::Everything),
         _ if endpoint.is_acl() => (access, Resource::Everything),
         _ => command(endpoint, node)?,
     })
@@ -80,8 +83,9 @@ pub(in crate::http) fn is_privileged(endpoint: Endpoint, method: &Method) -> boo
         | Endpoint::AgentToken
         | Endpoint::Keyring
         | Endpoint::RaftPeer
+        | Endpoint::RaftTransferLeader
         | Endpoint::Snapshot => true,
-        Endpoint::AclAuthorize | Endpoint::AclTranslate => false,
+        Endpoint::AclAuthorize | Endpoint::AclTemplatePreview | Endpoint::AclTranslate => false,
         // These answers can contain the secrets of tokens.
         Endpoint::AclToken | Endpoint::AclList => true,
         Endpoint::AutopilotConfiguration
@@ -108,6 +112,8 @@ pub(in crate::http) fn spelled(access: Access, resource: Resource<'_>) -> String
         Resource::Agent(name) => ("agent", name),
         Resource::Keyring => ("keyring", ""),
         Resource::Operator => ("operator", ""),
+        Resource::Mesh => ("mesh", ""),
+        Resource::Peering => ("peering", ""),
         Resource::Snapshot if access == Access::Read => return "acl:write or snapshot:read".to_owned(),
         Resource::Snapshot | Resource::Everything => ("acl", ""),
     };

@@ -4,8 +4,8 @@ use agent_base::{
     filter::shape,
     go_duration,
     model::{
-        CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, Map, NodeService, PASSING, Proxy, ServiceAddress,
-        WARNING, Weights,
+        CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, LaterFields, Map, NodeService, PASSING, Proxy,
+        ServiceAddress, WARNING, Weights,
     },
 };
 use agent_config::{
@@ -52,6 +52,8 @@ struct Shown {
     proxy: Option<Proxy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     connect: Option<Connect>,
+    #[serde(flatten)]
+    later: LaterFields,
 }
 
 impl From<NodeService> for Shown {
@@ -75,6 +77,7 @@ impl From<NodeService> for Shown {
             content_hash: String::new(),
             proxy: is_proxy.then_some(service.proxy),
             connect: service.connect.native.then_some(service.connect),
+            later: service.later,
         }
     }
 }
@@ -82,10 +85,12 @@ impl From<NodeService> for Shown {
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let (filter, may) = (filter(ask, &shape::SERVICE)?, api.authorizer(ask).await?);
     let mut services = api.local.services().await;
-    services.retain(|_, service| filter.as_ref().is_none_or(|filter| filter.matches(service)));
+    let all = services.len();
     services.retain(|_, service| may.reads(Resource::Service(&service.service)));
+    let is_partial = services.len() < all;
+    services.retain(|_, service| filter.as_ref().is_none_or(|filter| filter.matches(service)));
     let services: Map<Shown> = services.into_iter().map(|(id, service)| (id, service.into())).collect();
-    Ok(Reply::json(&services))
+    Ok(Reply::json(&services).partial(ask, is_partial))
 }
 
 /// Returns one service. With `?hash=`, waits as long as its content hash is the same.
@@ -161,6 +166,8 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     check_ids(&mut value);
     load::parse_body(schema::SERVICE, &mut value).map_err(body::failed)?;
     let raw = RawService::deserialize(&value).map_err(|error| body::failed(error.to_string()))?;
+    // The owner of a config file sees a warning in the log, but the sender of a request does not.
+    raw.check_upstreams().map_err(HttpError::bad)?;
     let warnings = raw.warnings();
     let mut service = raw.resolve().map_err(HttpError::bad)?;
     let script = service.and_sidecar().flat_map(|it| &it.checks).any(|check| check.kind.runs_program());

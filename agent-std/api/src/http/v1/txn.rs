@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use agent_base::feature::Feature;
 use agent_base::model::{
     ByteString, DirEntry, TxnCheckOp, TxnError, TxnKvOp, TxnNodeOp, TxnOp, TxnReadReply, TxnReadRequest, TxnReply,
     TxnRequest, TxnResult, TxnServiceOp,
@@ -15,7 +16,7 @@ use crate::http::{body, read::options};
 /// Maximum number of operations in one transaction, as in Consul.
 const MAX_OPS: usize = 64;
 /// Operations on keys that change nothing. A transaction with only these, and with `get` for other objects, is a read.
-const READS: [&str; 5] = ["get", "get-tree", "check-index", "check-session", "check-not-exists"];
+const READS: [&str; 6] = ["get", "get-or-empty", "get-tree", "check-index", "check-session", "check-not-exists"];
 
 /// An operation as clients send it. Only operations on keys differ from those that servers accept.
 #[derive(Default, Deserialize)]
@@ -97,6 +98,9 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
             return Err(HttpError::new(413, format!("Value for key {key:?} is too large ({size} > {limit} bytes)")));
         }
     }
+    if ops.iter().filter_map(|op| op.check.as_ref()).any(|op| op.check.definition.has_later_fields()) {
+        api.require_feature(ask, Feature::CHECK_DEFINITIONS).await?;
+    }
     let reads = ops.iter().all(Op::is_read);
     // Ignore operations that name no object.
     let ops: Vec<TxnOp> = ops.into_iter().map(Op::for_servers).filter(|op| *op != TxnOp::default()).collect();
@@ -138,6 +142,7 @@ async fn read(api: &Api, ask: &ApiRequest, ops: Vec<TxnOp>) -> Result {
     let contact = meta.last_contact.duration().as_millis().to_string();
     Ok(Reply::json(&answer)
         .with_status(if failed { 409 } else { 200 })
+        .partial(ask, meta.is_partial)
         .with_header("X-Consul-Knownleader", leader)
         .with_header("X-Consul-Lastcontact", contact))
 }

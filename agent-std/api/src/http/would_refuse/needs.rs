@@ -45,7 +45,8 @@ pub(super) fn of<'a>(endpoint: Endpoint, ask: &'a ApiRequest, body: &'a Value, n
         CatalogDeregister | CoordinateUpdate => one(Resource::Node(text(body, "Node"))),
         ConfigEntries | ConfigEntry if access == Write => {
             match ask.rest.split_once('/').unwrap_or((text(body, "Kind"), text(body, "Name"))) {
-                ("proxy-defaults" | "ingress-gateway" | "terminating-gateway", _) => one(Resource::Operator),
+                ("proxy-defaults" | "ingress-gateway" | "terminating-gateway", _) => one(Resource::Mesh),
+                ("service-intentions", name) => vec![Question::Intention(Write, name)],
                 (_, name) => one(Resource::Service(name)),
             }
         }

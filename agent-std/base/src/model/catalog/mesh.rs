@@ -203,7 +203,8 @@ fn check_upstreams(proxy: &Proxy, found: &mut Vec<String>) {
         };
         // Agents of later versions send fields that Consul 1.8 does not have. They need no port for a socket or a
         // transparent proxy, and can name the same service of several peers.
-        let needs_port = of("LocalBindSocketPath").is_empty() && !proxy.later.contains_key("Mode");
+        let needs_port =
+            of("LocalBindSocketPath").is_empty() && proxy.later.get("Mode").is_none_or(|mode| mode == "direct");
         let elsewhere = (of("DestinationPeer"), of("DestinationPartition"));
         found.push(if !matches!(kind, "service" | "prepared_query") {
             format!("unknown upstream destination type: {kind:?}")

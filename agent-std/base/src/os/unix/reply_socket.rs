@@ -53,6 +53,7 @@ impl ReplySocket {
             Err(error) if error.raw_os_error() == Some(Errno::ENOPROTOOPT as i32) => {}
             shares => shares?,
         }
+        crate::bind::prepare(&socket, address)?;
         socket.bind(&address.into())?;
         Self::opened(socket.into())
     }

@@ -21,7 +21,7 @@ impl ReplySocket {
     /// # Errors
     /// The system's error.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        Self::opened(std::net::UdpSocket::bind(address)?)
+        Self::opened(crate::bind::udp(address)?)
     }
 
     /// Uses a socket that is bound already.

@@ -63,9 +63,6 @@ fn refusals() {
         }),
         (r#"{"name":"a","interval":"1s"}"#, "Invalid check: TTL must be > 0 for TTL checks"),
         (r#"{"name":"a","http":""}"#, "Invalid check: TTL must be > 0 for TTL checks"),
-        (r#"{"name":"a","tcp":"x:1","interval":"1s","tcp_use_tls":true}"#, {
-            "Invalid check: tcp_use_tls is not implemented yet by lictor: leave it out"
-        }),
         (r#"{"name":"a","interval":"1s","ttl":"1s"}"#, "Invalid check: Interval and TTL cannot both be specified"),
         (r#"{"name":"a","status":"bad"}"#, "Status for checks must 'passing', 'warning', 'critical'"),
         (r#"{"name":"a","ttl":"5"}"#, r#"ttl: invalid duration: "5": time: missing unit in duration "5""#),
@@ -92,8 +89,8 @@ fn checks_that_cannot_run_say_why() {
         (r#""tcp":"x:http""#, "tcp", "host:port"),
         (r#""grpc":"x/a:1""#, "grpc", "host:port"),
         (r#""grpc":"x","grpc_use_tls":true"#, "grpc", "host:port"),
-        (r#""h2ping":"x:1""#, "h2ping", "HTTP/2"),
-        (r#""udp":"x:1""#, "udp", "UDP"),
+        (r#""h2ping":"x""#, "h2ping", "host:port"),
+        (r#""udp":"x""#, "udp", "host:port"),
         (r#""os_service":"x""#, "os_service", "Windows"),
         (r#""http":"docker://x""#, "http", "unsupported protocol scheme \"docker\""),
     ] {

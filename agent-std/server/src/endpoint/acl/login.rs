@@ -45,7 +45,7 @@ pub(super) async fn login(acls: AclCall<'_>) -> CallResult {
         if let Some(meta) = auth.meta.as_ref().filter(|meta| !meta.is_empty()) {
             token.description += &format!(": {}", serde_json::json!(meta));
         }
-        put(checked(token, true, Some(&method), acl)?)
+        put(acls.supported(checked(token, true, Some(&method), acl)?)?)
     })
     .await
 }
@@ -60,6 +60,8 @@ fn bound(
     acl: &AclTables,
 ) -> Result<AclToken, CallError> {
     let (mut services, mut nodes, mut roles) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut policies, mut templates) = (Vec::new(), Vec::new());
+    let link = |id: &String| AclLink { id: id.clone(), ..<_>::default() };
     for rule in acl.rules_of_method(&method.name) {
         if !bind::is_for(rule, whom).map_err(|error| CallError::refused(error.to_string()))? {
             continue;
@@ -73,14 +75,20 @@ fn bound(
         match rule.bind_type.as_str() {
             "service" => services.push(AclServiceIdentity { service_name: name, datacenters: None }),
             "node" => nodes.push(AclNodeIdentity { node_name: name, datacenter: datacenter.into() }),
-            // The role may be created after the rule that refers to it.
-            _ => roles.extend(acl.roles.by_name(&name).map(|role| AclLink { id: role.id.clone(), ..<_>::default() })),
+            // The role or policy may be created after the rule that refers to it.
+            "role" => roles.extend(acl.roles.by_name(&name).map(|role| link(&role.id))),
+            "policy" => policies.extend(acl.policies.by_name(&name).map(|policy| link(&policy.id))),
+            "templated-policy" => templates.push(bind::template(rule, name, values).map_err(CallError::refused)?),
+            // An archive of a later version may have brought it.
+            _ => {}
         }
     }
-    if services.is_empty() && nodes.is_empty() && roles.is_empty() {
+    if services.is_empty() && nodes.is_empty() && roles.is_empty() && policies.is_empty() && templates.is_empty() {
         return Err(denied());
     }
     Ok(AclToken {
+        policies: Some(policies),
+        templated_policies: Some(templates),
         roles: Some(roles),
         service_identities: Some(services),
         node_identities: Some(nodes),

@@ -157,6 +157,9 @@ pub(super) async fn set_rule(acls: AclCall<'_>) -> CallResult {
     acls.require_tokens(&args.datacenter)?;
     acls.change(&args, |state| {
         let rule = checked_rule(args.binding_rule.clone().unwrap_or_default(), state.acl())?;
+        if rule.has_later_type() {
+            acls.call.require_feature(Feature::BIND_TYPES)?;
+        }
         let id = rule.id.clone();
         let stored =
             move |state: &State| state.acl().binding_rule(&id).map(|rule| (**rule).clone()).unwrap_or_default();
@@ -193,8 +196,12 @@ fn checked_rule(mut rule: AclBindingRule, acl: &AclTables) -> Result<AclBindingR
     if let Err(error) = bind::is_for(&rule, &blank) {
         return refuse(format!("invalid Binding Rule: Selector is invalid: {error}"));
     }
+    rule.bind_vars.take_if(|variables| variables.name.is_empty());
     match rule.bind_type.as_str() {
-        "service" | "node" | "role" => {}
+        "service" | "node" | "role" | "policy" if rule.bind_vars.is_some() => {
+            return refuse("Invalid Binding Rule: BindVars is only for the BindType \"templated-policy\"".into());
+        }
+        "service" | "node" | "role" | "policy" | "templated-policy" => {}
         "" => return refuse("Invalid Binding Rule: no BindType is set".into()),
         other => return refuse(format!("Invalid Binding Rule: unknown BindType {other:?}")),
     }
@@ -204,6 +211,10 @@ fn checked_rule(mut rule: AclBindingRule, acl: &AclTables) -> Result<AclBindingR
     // Any value can be used to test whether the result is a valid name.
     let values = blank.value.into_keys().map(|name| (name, "fake".to_owned())).collect();
     match bind::name(&rule, &values) {
+        Ok(Some(name)) if rule.bind_type == "templated-policy" => match bind::template(&rule, name, &values) {
+            Ok(_) => Ok(rule),
+            Err(why) => refuse(format!("Invalid Binding Rule: invalid BindVars: {why}")),
+        },
         Ok(Some(_)) => Ok(rule),
         Ok(None) => refuse("Invalid Binding Rule: invalid BindName".into()),
         Err(why) => refuse(format!("Invalid Binding Rule: invalid BindName: {why}")),

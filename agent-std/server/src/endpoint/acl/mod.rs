@@ -107,6 +107,14 @@ impl<'a> AclCall<'a> {
         }
     }
 
+    /// Returns a token, unless a server would store it without its templated policies.
+    fn supported(&self, token: AclToken) -> Result<AclToken, CallError> {
+        if token.templated_policies.is_some() {
+            self.call.require_feature(Feature::TEMPLATED_POLICIES)?;
+        }
+        Ok(token)
+    }
+
     /// A read that needs the right to read ACLs.
     async fn read<A: ReadArgs, R: ReadReply>(
         self,
@@ -257,6 +265,21 @@ fn identify(
         }
     }
     *nodes = Some(distinct).filter(|distinct| !distinct.is_empty());
+    Ok(())
+}
+
+/// Checks the templated policies of a token or role, and removes duplicates.
+fn check_templates(templates: &mut Option<Vec<AclTemplatedPolicy>>) -> Result<(), CallError> {
+    let mut distinct = Vec::new();
+    for mut template in templates.take().into_iter().flatten() {
+        template.rules().map_err(CallError::refused)?;
+        template.template_variables.take_if(|variables| variables.name.is_empty());
+        template.datacenters.take_if(|all| all.is_empty());
+        if !distinct.contains(&template) {
+            distinct.push(template);
+        }
+    }
+    *templates = Some(distinct).filter(|distinct| !distinct.is_empty());
     Ok(())
 }
 

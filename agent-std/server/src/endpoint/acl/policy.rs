@@ -2,7 +2,11 @@
 
 use agent_base::text::uuid;
 use agent_rpc::acl::Rules;
-use agent_store::{acl_builtin::GLOBAL_MANAGEMENT, acl_hash, state::AclGone};
+use agent_store::{
+    acl_builtin::{GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY},
+    acl_hash,
+    state::AclGone,
+};
 
 use super::*;
 
@@ -59,13 +63,22 @@ pub(super) async fn set(acls: AclCall<'_>) -> CallResult {
     .await
 }
 
+/// Returns the name in messages of the built-in policy with this ID.
+fn built_in(id: &str) -> Option<&'static str> {
+    match id {
+        GLOBAL_MANAGEMENT => Some("global-management"),
+        GLOBAL_READ_ONLY => Some("global-read-only"),
+        _ => None,
+    }
+}
+
 /// Checks a policy and returns it as it will be stored.
 fn checked(mut policy: AclPolicy, acl: &AclTables) -> Result<AclPolicy, CallError> {
     let refuse = |text: String| Err(CallError::refused(text));
     if policy.name.is_empty() {
         return refuse("Invalid Policy: no Name is set".into());
     }
-    if !names::is_label(&policy.name) {
+    if !names::is_policy(&policy.name) {
         let rule = "invalid Name. Only alphanumeric characters, '-' and '_' are allowed";
         return refuse(format!("Invalid Policy: {rule}"));
     }
@@ -81,21 +94,25 @@ fn checked(mut policy: AclPolicy, acl: &AclTables) -> Result<AclPolicy, CallErro
         return refuse(format!("Invalid Policy: A {kind} with {named} {:?} already exists", policy.name));
     }
     let known = acl.policies.get(&policy.id);
+    let built_in = built_in(&policy.id);
+    if policy.name.starts_with("builtin/") && built_in.is_none() {
+        return refuse("Invalid Policy: names that begin with \"builtin/\" are reserved".into());
+    }
     match known {
         None if !is_new => return refuse(format!("cannot find policy {}", policy.id)),
-        Some(known) if policy.id == GLOBAL_MANAGEMENT => {
+        Some(known) if built_in.is_some() => {
             let changed = match () {
                 () if policy.datacenters.is_some() => "Changing the Datacenters of",
                 () if policy.rules != known.rules => "Changing the Rules for",
                 () => "",
             };
             if !changed.is_empty() {
-                return refuse(format!("{changed} the builtin global-management policy is not permitted"));
+                let name = built_in.unwrap_or_default();
+                return refuse(format!("{changed} the builtin {name} policy is not permitted"));
             }
         }
-        _ => {}
+        _ => drop(Rules::parse(&policy.rules, policy.syntax).map_err(|error| CallError::refused(error.to_string()))?),
     }
-    Rules::parse(&policy.rules, policy.syntax).map_err(|error| CallError::refused(error.to_string()))?;
     policy.hash = acl_hash::policy(&policy);
     Ok(policy)
 }
@@ -104,8 +121,8 @@ pub(super) async fn delete(acls: AclCall<'_>) -> CallResult {
     let mut args: AclDeleteRequest = acls.call.decode()?;
     args.datacenter.clone_from(&acls.tokens.primary);
     acls.change(&args, |state| {
-        if args.policy_id == GLOBAL_MANAGEMENT {
-            let text = "Delete operation not permitted on the builtin global-management policy";
+        if let Some(name) = built_in(&args.policy_id) {
+            let text = format!("Delete operation not permitted on the builtin {name} policy");
             return Err(CallError::refused(text));
         }
         let known = state.acl().policies.get(&args.policy_id);

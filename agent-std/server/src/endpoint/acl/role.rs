@@ -47,6 +47,9 @@ pub(super) async fn set(acls: AclCall<'_>) -> CallResult {
     args.datacenter.clone_from(&acls.tokens.primary);
     acls.change(&args, |state| {
         let role = checked(args.role.clone().unwrap_or_default(), state.acl())?;
+        if role.templated_policies.is_some() {
+            acls.call.require_feature(Feature::TEMPLATED_POLICIES)?;
+        }
         let id = role.id.clone();
         let shown = move |state: &State| {
             let acl = state.acl();
@@ -81,6 +84,7 @@ fn checked(mut role: AclRole, acl: &AclTables) -> Result<AclRole, CallError> {
     }
     link("policy", &mut role.policies, &acl.policies)?;
     identify("role", false, &mut role.service_identities, &mut role.node_identities)?;
+    check_templates(&mut role.templated_policies)?;
     role.hash = acl_hash::role(&role);
     Ok(role)
 }

@@ -112,6 +112,7 @@ fn stub(token: AclToken) -> AclTokenStub {
         roles: token.roles,
         service_identities: token.service_identities,
         node_identities: token.node_identities,
+        templated_policies: token.templated_policies,
         local: token.local,
         auth_method: token.auth_method,
         expiration_time: token.expiration_time,
@@ -130,7 +131,8 @@ pub(super) async fn set(acls: AclCall<'_>) -> CallResult {
     } else if !acls.is_elsewhere(&args.datacenter) && !acls.tokens.has_tokens() {
         return Err(CallError::refused("Local tokens are disabled"));
     }
-    acls.change(&args, |state| put(checked(args.acl_token.clone(), args.create, None, state.acl())?)).await
+    acls.change(&args, |state| put(acls.supported(checked(args.acl_token.clone(), args.create, None, state.acl())?)?))
+        .await
 }
 
 /// Returns the change that stores a token. The reply is the token as it was stored.
@@ -212,6 +214,7 @@ pub(super) fn checked(
     link("policy", &mut token.policies, &acl.policies)?;
     link("role", &mut token.roles, &acl.roles)?;
     identify("token", token.local, &mut token.service_identities, &mut token.node_identities)?;
+    check_templates(&mut token.templated_policies)?;
     for (field, value) in [("Rules", &token.rules), ("Type", &token.kind)] {
         if !value.is_empty() {
             return refuse(format!("{field} cannot be specified for this token"));
@@ -267,11 +270,12 @@ pub(super) async fn clone(acls: AclCall<'_>) -> CallResult {
             roles: known.roles,
             service_identities: known.service_identities,
             node_identities: known.node_identities,
+            templated_policies: known.templated_policies,
             local: known.local,
             expiration_time: known.expiration_time,
             ..AclToken::default()
         };
-        put(checked(clone, true, None, state.acl())?)
+        put(acls.supported(checked(clone, true, None, state.acl())?)?)
     })
     .await
 }
@@ -304,7 +308,7 @@ pub(super) async fn delete(acls: AclCall<'_>) -> CallResult {
 /// Creates the first token with all rights. Only the first caller gets one. To create another one, an operator has to
 /// write a file to the leader's disk.
 pub(super) async fn bootstrap(acls: AclCall<'_>) -> CallResult {
-    let args: DcRequest = acls.call.decode()?;
+    let args: AclBootstrapRequest = acls.call.decode()?;
     if !acls.is_elsewhere(&args.datacenter) && !acls.tokens.is_primary() {
         return Err(CallError::refused("ACL support disabled"));
     }
@@ -312,7 +316,8 @@ pub(super) async fn bootstrap(acls: AclCall<'_>) -> CallResult {
     let answer = acls
         .carry_out(&args.datacenter, |state| {
             let bootstrap = Some(file.as_deref().map_or(0, reset_index));
-            let (change, token) = put(acl_builtin::manager("Bootstrap Token (Global Management)", uuid()))?;
+            let secret = first_secret(&args.bootstrap_secret, state, bootstrap == Some(state.bootstrap_index()))?;
+            let (change, token) = put(acl_builtin::manager("Bootstrap Token (Global Management)", secret))?;
             // A new leader may not have created the policy yet.
             let is_missing = state.acl().policies.get(GLOBAL_MANAGEMENT).is_none();
             let policies = is_missing.then(acl_builtin::global_management).into_iter().collect();
@@ -326,6 +331,20 @@ pub(super) async fn bootstrap(acls: AclCall<'_>) -> CallResult {
         log::error!("{RESET_FILE} cannot be deleted: {error}; it has been used, delete it");
     }
     Ok(answer)
+}
+
+/// Checks the secret that was `given` for the first token, or chooses one. Anybody can send this request. So unless the
+/// bootstrap `is_open`, the answer does not depend on whether a token has this secret.
+fn first_secret(given: &str, state: &State, is_open: bool) -> Result<String, CallError> {
+    let acl = state.acl();
+    let why = match () {
+        () if given.is_empty() => return Ok(uuid()),
+        () if !is_uuid(given) => "is not a valid UUID",
+        () if given.starts_with(RESERVED) => "has a reserved prefix",
+        () if is_open && acl.token(given).or(acl.token_by_accessor(given)).is_some() => "is already in use",
+        () => return Ok(given.to_owned()),
+    };
+    Err(CallError::refused(format!("Invalid Token: BootstrapSecret {why}")))
 }
 
 /// Returns the index that an operator has written into the file. 0 if there is none.

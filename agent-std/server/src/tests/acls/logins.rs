@@ -38,6 +38,13 @@ async fn a_login_gives_what_the_binding_rules_say() {
         let refused = ask(&rpc, "ACL.BindingRuleSet", MASTER, rule).await;
         assert!(refused.as_str().is_some_and(|text| text.starts_with(why)), "{refused}");
     }
+    let mut templated = rule("value.job==Job", "templated-policy", "builtin/node");
+    let refused = ask(&rpc, "ACL.BindingRuleSet", MASTER, templated.clone()).await;
+    assert!(refused.as_str().is_some_and(|text| text.contains("needs the variable Name")), "{refused}");
+    templated["BindingRule"]["BindVars"] = json!({"Name": "n-${value.job}"});
+    for rule in [templated, rule("value.job==Job", "policy", "global-management")] {
+        assert!(ask(&rpc, "ACL.BindingRuleSet", MASTER, rule).await["ID"].is_string());
+    }
     let rules = [rule("\"deploy\" in list.groups", "service", "${value.job}"), rule("value.job==none", "role", "nope")];
     for rule in rules {
         assert!(ask(&rpc, "ACL.BindingRuleSet", MASTER, rule).await["ID"].is_string());
@@ -49,6 +56,12 @@ async fn a_login_gives_what_the_binding_rules_say() {
         ask(&rpc, "ACL.Login", "", json!({"Auth": {"AuthMethod": "ci", "BearerToken": bearer, "Meta": {"a": "1"}}}))
             .await
     };
+    let job = login(json!({"aud": "consul", "exp": now + 60, "job": "Job"})).await;
+    assert_eq!(
+        job["TemplatedPolicies"],
+        json!([{"TemplateName": "builtin/node", "TemplateVariables": {"Name": "n-job"}}])
+    );
+    assert_eq!(job["Policies"][0]["Name"], "global-management");
     let claims = |group: &str| json!({"aud": "consul", "exp": now + 60, "job": "Web", "groups": [group]});
     let token = login(claims("deploy")).await;
     let secret = token["SecretID"].as_str().unwrap();

@@ -7,6 +7,7 @@ use std::{
 };
 
 use agent_base::{
+    config_entry::{ConfigEntry, SERVICE_INTENTIONS},
     model::{
         AutopilotConfig, ByteString, ConfigEntryRequest, DirEntry, GoTime, NodeCoordinate, PreparedQuery, Session,
     },
@@ -16,9 +17,10 @@ use serde::de::DeserializeOwned;
 
 use super::{
     AUTOPILOT, ArchiveStateError, CONFIG_ENTRY, COORDINATES, Header, INDEX, INTENTION, Idle, IndexRecord, KEY,
-    OpaqueRecord, QUERY, REGISTRATION, Registration, SESSION, TOMBSTONE, authority,
+    OpaqueRecord, QUERY, REGISTRATION, Registration, SESSION, TOMBSTONE, authority, later::count,
 };
 use crate::state::{
+    acl,
     records::HasId as _,
     tables::{NodeEntry, State, Tombstone, fold},
 };
@@ -50,8 +52,6 @@ const NOT_HELD: [(u8, &str); 24] = [
     (42, "resource"),
     (43, "virtual address change"),
 ];
-/// The kind of configuration entry in which Consul has its intentions since 1.9.
-const NEWER_INTENTIONS: &[u8] = b"service-intentions";
 /// Pieces of a command that was too long for one entry of Consul's raft log. The record is empty unless such a command
 /// was being written when the archive was saved.
 const CHUNKING: u8 = 29;
@@ -81,10 +81,11 @@ impl State {
         Ok(loading.finish())
     }
 
-    /// Loads a record of an archive if it is a configuration entry of a known kind. Returns whether it is.
+    /// Loads a record that an earlier release has stored without decoding it, if it is a configuration entry of a known
+    /// kind. Returns whether it is. Intentions stay without effect, because an upgrade must not change who may connect.
     pub(in crate::state) fn load_config_record(&mut self, kind: u8, value: &[u8]) -> bool {
-        let request = (kind == CONFIG_ENTRY).then(|| msgpack::from_record::<ConfigEntryRequest>(value));
-        let Some(Ok(request)) = request else { return false };
+        let request = (kind == CONFIG_ENTRY).then(|| msgpack::from_record::<ConfigEntryRequest>(value).ok()).flatten();
+        let Some(request) = request.filter(|request| request.entry.kind() != SERVICE_INTENTIONS) else { return false };
         self.load_config_entry(request.entry);
         true
     }
@@ -147,6 +148,7 @@ struct Loading {
     authority: authority::Found,
     idle: Idle,
     opaque: Vec<OpaqueRecord>,
+    intentions: Vec<ConfigEntry>,
     unix_millis: u64,
 }
 
@@ -155,21 +157,31 @@ impl Loading {
         fn body<T: DeserializeOwned>(at: u64, kind: u8, value: &[u8]) -> Result<T, ArchiveStateError> {
             msgpack::from_record(value).map_err(|error| ArchiveStateError::Record { at, kind, error })
         }
+        /// Like `body`, and notes the fields that are lost. `what` is the record in messages.
+        fn noting<T: DeserializeOwned>(
+            idle: &mut Idle,
+            what: &str,
+            (at, kind, value): (u64, u8, &[u8]),
+        ) -> Result<T, ArchiveStateError> {
+            let decoded = msgpack::from_record_noting(value, |field, value| idle.skip(what, field, value));
+            decoded.map_err(|error| ArchiveStateError::Record { at, kind, error })
+        }
+        let (idle, record) = (&mut self.idle, (at, kind, value));
         let wrong = |what: String| ArchiveStateError::Content { at, kind, what };
         match kind {
-            REGISTRATION => match body::<Registration>(at, kind, value)? {
+            REGISTRATION => match noting::<Registration>(idle, "a node or check", record)? {
                 own if own.peer_name.is_empty() => self.register(own).map_err(wrong)?,
                 // The node belongs to another cluster. It is left out, because one of our nodes may have the same name.
-                _ => *self.idle.not_held.entry("registration of another cluster").or_default() += 1,
+                _ => count(&mut idle.not_held, "registration of another cluster"),
             },
             KEY => {
-                let entry: DirEntry = body(at, kind, value)?;
+                let entry: DirEntry = noting(idle, "a key", record)?;
                 if entry.key.is_empty() {
                     return Err(wrong("a key without a name".into()));
                 }
                 self.state.load_key(entry);
             }
-            SESSION => self.sessions.push(body(at, kind, value)?),
+            SESSION => self.sessions.push(noting(idle, "a session", record)?),
             TOMBSTONE => {
                 let entry: DirEntry = body(at, kind, value)?;
                 let tombstone = Tombstone { index: entry.modify_index, unix_millis: self.unix_millis };
@@ -185,11 +197,16 @@ impl Loading {
                 }
             }
             QUERY => {
-                let query: PreparedQuery = body(at, kind, value)?;
+                let query: PreparedQuery = noting(idle, "a prepared query", record)?;
                 self.state.queries.insert(query.id.as_str().into(), query.into());
             }
-            AUTOPILOT => self.state.autopilot = Some(body::<AutopilotConfig>(at, kind, value)?.into()),
-            INTENTION => self.state.load_intention(body(at, kind, value)?),
+            AUTOPILOT => self.state.autopilot = Some(noting::<AutopilotConfig>(idle, "autopilot", record)?.into()),
+            INTENTION => self.state.load_intention(noting(idle, "an intention", record)?),
+            acl::TOKEN => self.state.load_token(noting(idle, "a token", record)?),
+            acl::POLICY => self.state.load_policy(noting(idle, "a policy", record)?),
+            acl::ROLE => self.state.load_role(noting(idle, "a role", record)?),
+            acl::BINDING_RULE => self.state.load_binding_rule(noting(idle, "a binding rule", record)?),
+            acl::AUTH_METHOD => self.state.load_auth_method(noting(idle, "an auth method", record)?),
             authority::ROOT => self.authority.roots.push(body(at, kind, value)?),
             authority::KEY => self.authority.keys.push(body(at, kind, value)?),
             authority::CONFIGURATION => self.authority.configuration = Some(body(at, kind, value)?),
@@ -198,28 +215,37 @@ impl Loading {
                 return Err(wrong("an entry of many pieces was under way; save the archive once more".into()));
             }
             CHUNKING => {}
-            _ if self.state.load_config_record(kind, value) => {}
+            CONFIG_ENTRY => self.config_entry(value),
             _ if self.state.load_acl_record(kind, value).map_err(|error| ArchiveStateError::Record {
                 at,
                 kind,
                 error,
             })? => {}
-            // It is stored without being decoded, so that an archive for Consul contains it again.
-            CONFIG_ENTRY => {
-                let name = match value.windows(NEWER_INTENTIONS.len()).any(|part| part == NEWER_INTENTIONS) {
-                    true => Idle::NEWER_INTENTIONS,
-                    false => "configuration entry of a later version",
-                };
-                self.opaque.push(OpaqueRecord { kind, value: ByteString(value.to_vec()) });
-                *self.idle.kept.entry(name).or_default() += 1;
-            }
             _ => {
                 let known = NOT_HELD.iter().find(|(known, _)| *known == kind);
                 let (_, name) = known.ok_or(ArchiveStateError::Kind { at, kind })?;
-                *self.idle.not_held.entry(name).or_default() += 1;
+                count(&mut self.idle.not_held, name);
             }
         }
         Ok(())
+    }
+
+    fn config_entry(&mut self, value: &[u8]) {
+        let Ok(ConfigEntryRequest { entry, .. }) = msgpack::from_record(value) else {
+            // It is stored without being decoded, so that an archive for Consul contains it again.
+            let has_intentions =
+                value.windows(SERVICE_INTENTIONS.len()).any(|part| part == SERVICE_INTENTIONS.as_bytes());
+            let name = if has_intentions { Idle::NEWER_INTENTIONS } else { "configuration entry of a later version" };
+            self.opaque.push(OpaqueRecord { kind: CONFIG_ENTRY, value: ByteString(value.to_vec()) });
+            return count(&mut self.idle.kept, name);
+        };
+        for field in ConfigEntryRequest::left_out(value) {
+            self.idle.skip_given(&format!("an entry of the kind {}", entry.kind()), &field);
+        }
+        match entry.kind() {
+            SERVICE_INTENTIONS => self.intentions.push(entry),
+            _ => self.state.load_config_entry(entry),
+        }
     }
 
     fn register(&mut self, mut registration: Registration) -> Result<(), String> {
@@ -285,8 +311,10 @@ impl Loading {
         }
         let now = GoTime::from_unix(Duration::from_millis(self.unix_millis));
         if let Err(name) = self.authority.load(&mut self.state, now) {
-            self.idle.not_held.insert(name, 1);
+            count(&mut self.idle.not_held, name);
         }
+        self.state.load_intention_entries(&self.intentions, &mut self.idle);
+        self.idle.note_later(&self.state);
         self.state.opaque = self.opaque.into();
         self.state.close_bootstrap();
         (self.state, self.idle)

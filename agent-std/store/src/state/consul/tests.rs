@@ -23,7 +23,7 @@ use crate::{
 /// Secret of the token with all rights in the archives with ACLs.
 const MASTER: &str = "aaaaaaaa-0000-4000-8000-000000000001";
 
-fn vector(name: &str) -> Vec<u8> {
+pub(super) fn vector(name: &str) -> Vec<u8> {
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("vectors/snapshot").join(name)).unwrap()
 }
 
@@ -42,7 +42,7 @@ fn bytes(state: &State) -> Vec<u8> {
 fn an_archive_of_consul_is_read() {
     let (state, idle) = state_of(&vector("catalog.tgz"));
     assert_eq!(idle.kept, Counts::new());
-    assert_eq!(idle.not_held, Counts::from([("federation state", 1)]));
+    assert_eq!(idle.not_held, Counts::from([("federation state".to_owned(), 1)]));
     let ext = state.node("ext").unwrap();
     assert_eq!((ext.node.address.as_str(), ext.node.create_index), ("10.0.0.9", 15));
     let web = ext.services.get("web1").unwrap().to_model();
@@ -68,7 +68,7 @@ fn an_archive_of_consul_is_read() {
 fn the_authority_and_the_intentions_of_consul_apply_here() {
     let (state, idle) = state_of(&vector("acl-and-mesh.tgz"));
     assert_eq!(state.kv("k").1.unwrap().value, Some("v".into()));
-    assert_eq!(idle, Idle { not_held: Counts::from([("federation state", 1)]), kept: Counts::new() });
+    assert_eq!(idle, Idle { not_held: Counts::from([("federation state".to_owned(), 1)]), kept: Counts::new() });
     assert_eq!((state.intentions()[0].source_name.as_str(), state.intentions_index()), ("web", 19));
     let root = state.authorities()[0].shown(true);
     assert_eq!(root.id, "e0:b3:b9:5b:90:81:b5:ee:dc:3e:b0:5b:fe:55:ff:a8:b2:a7:66:51");
@@ -93,7 +93,7 @@ fn an_authority_whose_key_is_elsewhere_is_left_out() {
     let at = archive.windows(provider.len()).position(|part| part == provider).unwrap();
     archive.splice(at..at + provider.len(), *b"\xa8Provider\xa5vault");
     let (state, idle) = State::read_consul(&mut &archive[..], 1).unwrap();
-    assert_eq!(idle.not_held, Counts::from([("Connect CA whose key is in Vault or at AWS", 1)]));
+    assert_eq!(idle.not_held, Counts::from([("Connect CA whose key is in Vault or at AWS".to_owned(), 1)]));
     assert!(state.authorities().is_empty() && !state.has_ca_configuration() && state.intentions().len() == 1);
 }
 
@@ -161,17 +161,19 @@ fn entries_stored_without_decoding_are_used() {
         let request = ConfigEntryRequest { entry: ConfigEntry::named(kind, "a"), ..<_>::default() };
         OpaqueRecord { kind: CONFIG_ENTRY, value: msgpack::to_vec(&request).unwrap().into() }
     };
-    let opaque = [entry("service-defaults"), entry("proxy-defaults"), entry("service-intentions")];
+    let opaque =
+        [entry("service-defaults"), entry("proxy-defaults"), entry("api-gateway"), entry("service-intentions")];
     let before = State { opaque: opaque.clone().into(), ..State::default() };
     let mut image = Vec::new();
     before.write_snapshot(&mut image).unwrap();
     let store = Store::default();
     store.restore(&mut &image[..]).unwrap();
     let (archive, idle) = State::read_consul(&mut &bytes(&before)[..], 1).unwrap();
-    assert_eq!(idle.kept, Counts::from([("intentions of Consul 1.9 or later", 1)]));
-    for state in [&*store.state(), &archive] {
+    assert_eq!(idle.kept, Counts::from([("configuration entry of a later version".to_owned(), 1)]));
+    // Only a restore gives intentions their effect.
+    for (state, kept) in [(&*store.state(), &opaque[2..]), (&archive, &opaque[2..3])] {
         let kinds: Vec<&str> = state.config_entries("").map(|entry| entry.kind()).collect();
-        assert_eq!((kinds, &*state.opaque), (vec!["proxy-defaults", "service-defaults"], &opaque[2..]));
+        assert_eq!((kinds, &*state.opaque), (vec!["proxy-defaults", "service-defaults"], kept));
     }
 }
 
@@ -191,7 +193,7 @@ fn an_archive_of_a_newer_consul_is_read() {
     }
     let (state, idle) = State::read_consul(&mut &archive[..], 1).unwrap();
     let left_out = ["registration of another cluster", "system metadata", "virtual address of a service"];
-    assert_eq!(idle.not_held, left_out.map(|name| (name, 1)).into());
+    assert_eq!(idle.not_held, left_out.map(|name| (name.to_owned(), 1)).into());
     assert_eq!(state.node("ext").unwrap().node.address, "10.0.0.9", "ours, not that of the same name");
     assert_eq!(state.node("new").unwrap().node.address, "192.0.2.2");
     archive.extend([99, 0x80]);

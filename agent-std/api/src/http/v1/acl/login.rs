@@ -1,6 +1,7 @@
 //! Logins. Users and programs prove an identity from another system, and get a token for it: `/v1/acl/auth-method…`,
 //! `/v1/acl/binding-rule…`, `/v1/acl/login` and `/v1/acl/logout`.
 
+use agent_base::feature::Feature;
 use agent_base::model::{
     AclAuthMethod, AclAuthMethodReply, AclAuthMethodsReply, AclBindingRule, AclBindingRuleReply, AclBindingRulesReply,
     AclListRequest, AclLogin, AclLoginRequest, AclLogoutRequest, AclReadRequest, AclSetRequest,
@@ -88,11 +89,14 @@ pub(super) async fn rule(api: &Api, ask: &ApiRequest) -> Result {
         _ => return delete(api, ask, "ACL.BindingRuleDelete", |request, id| request.binding_rule_id = id).await,
     }
     let names = json!({
-        "ID": 0, "Description": 0, "AuthMethod": 0, "Selector": 0, "BindType": 0, "BindName": 0, "CreateIndex": 0,
-        "ModifyIndex": 0,
+        "ID": 0, "Description": 0, "AuthMethod": 0, "Selector": 0, "BindType": 0, "BindName": 0,
+        "BindVars": {"Name": 0}, "CreateIndex": 0, "ModifyIndex": 0,
     });
     let mut rule: AclBindingRule = decoded(ask, "BindingRule", &names, &[])?;
     settle("BindingRule ID", &ask.rest, &mut rule.id)?;
+    if rule.has_later_type() || rule.bind_vars.as_ref().is_some_and(|variables| !variables.name.is_empty()) {
+        api.require_feature(ask, Feature::BIND_TYPES).await?;
+    }
     let request =
         AclSetRequest { datacenter, binding_rule: Some(rule), token: ask.token.clone(), ..AclSetRequest::default() };
     Ok(Reply::json(&api.rpc.call::<_, AclBindingRule>("ACL.BindingRuleSet", &request).await?))

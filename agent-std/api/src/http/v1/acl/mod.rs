@@ -2,20 +2,24 @@
 //! converts requests and answers.
 
 mod check;
+mod expanded;
 mod legacy;
 mod login;
 mod policy;
 mod role;
+mod template;
 mod token;
 
 use agent_base::{
     BoxFuture,
     error_kind::ErrorKind,
+    feature::Feature,
     go_duration,
     model::{
         AclAuthMethodReply, AclAuthMethodsReply, AclAuthorizeRequest, AclBindingRuleReply, AclBindingRulesReply,
-        AclDeleteRequest, AclPoliciesReply, AclPolicyReply, AclQuestion, AclReplicationStatus, AclRoleReply,
-        AclRolesReply, AclToken, AclTokenReply, AclTokensReply, DcRequest, Nanos, QueryMeta, QueryOptions,
+        AclBootstrapRequest, AclDeleteRequest, AclPoliciesReply, AclPolicyReply, AclQuestion, AclReplicationStatus,
+        AclRoleReply, AclRolesReply, AclToken, AclTokenReply, AclTokensReply, DcRequest, Nanos, QueryMeta,
+        QueryOptions,
     },
 };
 use agent_rpc::acl::Question;
@@ -52,7 +56,7 @@ pub(super) fn call<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) ->
         Endpoint::AclAuthorize => Box::pin(authorize(api, ask)),
         Endpoint::AclBindingRule => Box::pin(login::rule(api, ask)),
         Endpoint::AclBindingRules => Box::pin(login::rules(api, ask)),
-        Endpoint::AclBootstrap => Box::pin(bootstrap(api)),
+        Endpoint::AclBootstrap => Box::pin(bootstrap(api, ask)),
         Endpoint::AclCheck => Box::pin(check::get(api, ask)),
         Endpoint::AclLogin => Box::pin(login::login(api, ask)),
         Endpoint::AclLogout => Box::pin(login::logout(api, ask)),
@@ -63,6 +67,9 @@ pub(super) fn call<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) ->
         Endpoint::AclRole => Box::pin(role::one(api, ask)),
         Endpoint::AclRoleName => Box::pin(role::named(api, ask)),
         Endpoint::AclRoles => Box::pin(role::list(api, ask)),
+        Endpoint::AclTemplate => Box::pin(template::named(api, ask)),
+        Endpoint::AclTemplatePreview => Box::pin(template::preview(api, ask)),
+        Endpoint::AclTemplates => Box::pin(template::list(api, ask)),
         Endpoint::AclToken => Box::pin(token::one(api, ask)),
         Endpoint::AclTokenSelf => Box::pin(token::own(api, ask)),
         Endpoint::AclTokens => Box::pin(token::list(api, ask)),
@@ -145,8 +152,18 @@ async fn delete(
 }
 
 /// Creates the first token of a cluster.
-async fn bootstrap(api: &Api) -> Result {
-    let request = DcRequest { datacenter: api.settings.datacenter.clone(), ..DcRequest::default() };
+async fn bootstrap(api: &Api, ask: &ApiRequest) -> Result {
+    let given: AclBootstrapRequest = match ask.body.trim_ascii() {
+        // Consul 1.8.7 ignores the body, so older clients send such things.
+        b"" | b"\"\"" => AclBootstrapRequest::default(),
+        _ => decoded(ask, "Bootstrap", &json!({"BootstrapSecret": 0}), &[])
+            // The parser's own message could quote the secret.
+            .map_err(|_| HttpError::bad("Bad request: the body must be empty, or {\"BootstrapSecret\": \"UUID\"}"))?,
+    };
+    if !given.bootstrap_secret.is_empty() {
+        api.require_feature(ask, Feature::BOOTSTRAP_SECRET).await?;
+    }
+    let request = AclBootstrapRequest { datacenter: api.settings.datacenter.clone(), ..given };
     let made = api.rpc.call::<_, AclToken>("ACL.BootstrapTokens", &request).await;
     let token = made.map_err(|error| match error.kind() {
         ErrorKind::Bootstrapped => HttpError::new(403, format!("Permission denied: {error}")),

@@ -1,9 +1,10 @@
 //! `/v1/acl/role…`
 
+use agent_base::feature::Feature;
 use agent_base::model::{AclListRequest, AclReadRequest, AclRole, AclRoleReply, AclRolesReply, AclSetRequest};
 use serde_json::json;
 
-use super::{Api, ApiRequest, HttpError, Reply, Result, decoded, delete, settle};
+use super::{Api, ApiRequest, HttpError, Reply, Result, decoded, delete, settle, template};
 
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let (datacenter, policy) = (api.datacenter(ask), ask.params.first("policy").to_owned());
@@ -48,10 +49,13 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
         "ID": 0, "Name": 0, "Description": 0, "Policies": [{"ID": 0, "Name": 0}],
         "ServiceIdentities": [{"ServiceName": 0, "Datacenters": 0}],
         "NodeIdentities": [{"NodeName": 0, "Datacenter": 0}],
-        "Hash": 0, "CreateIndex": 0, "ModifyIndex": 0,
+        "TemplatedPolicies": template::names(), "Hash": 0, "CreateIndex": 0, "ModifyIndex": 0,
     });
     let mut role: AclRole = decoded(ask, "Role", &names, &[])?;
     settle("Role ID", &ask.rest, &mut role.id)?;
+    if role.templated_policies.as_ref().is_some_and(|all| !all.is_empty()) {
+        api.require_feature(ask, Feature::TEMPLATED_POLICIES).await?;
+    }
     let request = AclSetRequest {
         datacenter: api.datacenter(ask),
         role: Some(role),

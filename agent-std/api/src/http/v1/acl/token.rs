@@ -2,12 +2,14 @@
 
 use std::sync::LazyLock;
 
+use agent_base::feature::Feature;
 use agent_base::model::{
-    AclToken, AclTokenListRequest, AclTokenReadRequest, AclTokenReply, AclTokenRequest, AclTokensReply,
+    AclToken, AclTokenListRequest, AclTokenReadRequest, AclTokenReply, AclTokenRequest, AclTokenStub, AclTokensReply,
 };
+use agent_base::text::parse_bool;
 use serde_json::{Value, json};
 
-use super::{Api, ApiRequest, HttpError, Reply, Result, decoded, delete, settle};
+use super::{Api, ApiRequest, HttpError, Reply, Result, decoded, delete, expanded, settle, template};
 
 /// The names in a body.
 static NAMES: LazyLock<Value> = LazyLock::new(|| {
@@ -16,6 +18,7 @@ static NAMES: LazyLock<Value> = LazyLock::new(|| {
         "AccessorID": 0, "SecretID": 0, "Description": 0, "Policies": link, "Roles": link,
         "ServiceIdentities": [{"ServiceName": 0, "Datacenters": 0}],
         "NodeIdentities": [{"NodeName": 0, "Datacenter": 0}],
+        "TemplatedPolicies": template::names(),
         "Rules": 0, "Local": 0, "AuthMethod": 0, "ExpirationTime": 0, "ExpirationTTL": 0, "CreateTime": 0, "Hash": 0,
         "CreateIndex": 0, "ModifyIndex": 0,
     })
@@ -39,7 +42,17 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     };
     let reply: AclTokensReply =
         api.read(ask, "ACL.TokenList", |options| AclTokenListRequest { options, ..request.clone() }).await?;
-    Ok(Reply::read(&reply.tokens.unwrap_or_default(), &reply.meta))
+    let mut tokens = reply.tokens.unwrap_or_default();
+    let service = ask.params.first("servicename");
+    tokens.retain(|token| service.is_empty() || is_for_service(token, service));
+    Ok(Reply::read(&tokens, &reply.meta))
+}
+
+/// Whether a token has the identity of this service, or the templated policy that means the same.
+fn is_for_service(token: &AclTokenStub, service: &str) -> bool {
+    let identities = token.service_identities.iter().flatten().map(|identity| identity.service_name.as_str());
+    let templates = token.templated_policies.iter().flatten().filter(|one| one.template_name == "builtin/service");
+    identities.chain(templates.map(|one| one.variable())).any(|name| name.eq_ignore_ascii_case(service))
 }
 
 /// Returns the token of the request itself. This needs no other right.
@@ -57,6 +70,9 @@ async fn read(api: &Api, ask: &ApiRequest, id: &str, kind: &str) -> Result {
     };
     let reply: AclTokenReply = api.read(ask, "ACL.TokenRead", args).await?;
     Ok(match reply.token {
+        Some(token) if ask.params.has("expanded") && parse_bool(ask.params.first("expanded")) != Some(false) => {
+            Reply::read(&expanded::of(api, ask, shown(token), kind == "secret").await?, &reply.meta)
+        }
         Some(token) => Reply::read(&shown(token), &reply.meta),
         None => Reply { meta: Some(reply.meta), ..Reply::text(403, "ACL not found") },
     })
@@ -82,6 +98,9 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
         true => AclToken::default(),
         false => decoded(ask, "Token", &NAMES, &["ExpirationTTL"])?,
     };
+    if token.templated_policies.as_ref().is_some_and(|all| !all.is_empty()) {
+        api.require_feature(ask, Feature::TEMPLATED_POLICIES).await?;
+    }
     let is_new = id.is_empty();
     if clones {
         id.clone_into(&mut token.accessor_id);
