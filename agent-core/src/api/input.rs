@@ -70,6 +70,14 @@ pub struct CheckId {
     pub(crate) generation: u8,
 }
 
+impl CheckId {
+    /// The check's position in [`LocalRegions::checks`](crate::local::LocalRegions::checks). A driver can use it as the
+    /// index of a table of its own. After the check is removed, another one may get the same index.
+    pub const fn index(self) -> usize {
+        self.slot as usize
+    }
+}
+
 /// A command of the application. Each command returns a [`Ticket`] at once. If it takes time, its end is reported by
 /// [`Event::Finished`](super::Event::Finished).
 #[derive(Clone, Copy, Debug)]
