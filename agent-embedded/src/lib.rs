@@ -36,6 +36,7 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 //! - [`credentials`]: certificates for RPC through TLS 1.3, which the feature `tls` adds
 //! - [`identity`]: turns the settings into the agent's configuration
 //! - `persist`: state that survives a restart: counters, keys, servers
+//! - [`saving`]: decides when that state is written, for drivers with any storage
 //! - `wifi`: keeps a radio on its network
 //! - [`update`]: two slots for firmware, and the record that says which one starts
 //! - `discover`: finds agents in the board's own network, with the messages of [`mdns`]
@@ -77,6 +78,7 @@ pub mod provision;
 mod pulse;
 pub mod registration;
 pub mod report;
+pub mod saving;
 #[cfg(feature = "tls")]
 mod secure;
 pub mod serial;

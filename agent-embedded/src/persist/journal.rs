@@ -12,21 +12,20 @@ use core::{future::ready, ops::Range};
 use embassy_futures::block_on;
 use embedded_storage::nor_flash::{ErrorType, NorFlash, ReadNorFlash};
 use embedded_storage_async::nor_flash as asynchronous;
-use heapless::Vec;
 use sequential_storage::{
     cache::{Cache, CacheImpl},
     queue::{QueueConfig, QueueStorage},
 };
 
 use super::Error;
+use crate::saving::{BODY, Body};
 
 /// Bytes of the longest record: a multiple of the word size of every flash that we know of.
-const RECORD: usize = 224;
+const RECORD: usize = NUMBER + BODY;
 /// Bytes of a record's number, which comes before the body and is little endian.
 const NUMBER: usize = 4;
 
-/// The content of a record.
-pub type Body = Vec<u8, { RECORD - NUMBER }>;
+const _: () = assert!(RECORD == 224);
 
 /// Some flash controllers need word-aligned buffers.
 #[repr(align(4))]

@@ -1,8 +1,12 @@
 //! Tests with power cuts at every word that is written and at every erasure, on a model of NOR flash.
 
-use core::net::Ipv4Addr;
+use core::net::{Ipv4Addr, SocketAddrV4};
 
-use agent_core::rand::Rng;
+use agent_core::{
+    rand::Rng,
+    time::Duration,
+    wire::{crypt::Key, push_pull::Clocks},
+};
 
 use super::*;
 

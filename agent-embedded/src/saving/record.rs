@@ -9,25 +9,35 @@
 //! | … | for each gossip key: its length (1 byte) and its bytes; after the last key a zero |
 //! | … | for each server: its address (4 bytes) and its port (2 bytes) |
 //!
-//! Numbers are little endian.
+//! Numbers are little endian. A sealed record has the header of `flash_page` before these bytes.
 
 use core::net::SocketAddrV4;
 
 use agent_core::wire::{crypt::Key, push_pull::Clocks};
+use heapless::Vec;
 
-use super::journal::Body;
-use crate::identity::SavedState;
+use crate::{flash_page, identity::SavedState};
+
+/// Bytes of the longest encoded record.
+pub const BODY: usize = 220;
+/// An encoded record.
+pub type Body = Vec<u8, BODY>;
+/// Bytes of the longest result of [`Record::seal`].
+pub const SEALED: usize = flash_page::HEADER + BODY;
+
+/// The magic bytes of a sealed record, the version of its header, and its kind.
+const SEAL: ([u8; 4], u8, u8) = (*b"lcst", 1, 1);
 
 /// A new field needs a new format number. Code that reads old formats must stay.
 const FORMAT: u8 = 1;
 
-/// Everything that is saved.
+/// Everything that is saved. The default is the record before the first start.
 #[derive(Clone, Debug, Default)]
 pub struct Record {
     /// The settings that the keys and servers belong to.
-    pub settings: Sums,
+    pub(crate) settings: Sums,
     /// The saved state. Its incarnation is written ahead of the one in use, see [`super::AHEAD`].
-    pub saved: SavedState,
+    pub(crate) saved: SavedState,
 }
 
 /// Checksums of the settings. Keys and servers that belong to other settings are not used.
@@ -38,9 +48,26 @@ pub struct Sums {
 }
 
 impl Record {
+    /// Encodes the record with its length and a checksum, for storage that has neither. It contains gossip keys in plain
+    /// text.
+    pub fn seal<'o>(&self, out: &'o mut [u8; SEALED]) -> &'o [u8] {
+        let (body, (mark, version, kind)) = (self.emit(), SEAL);
+        out[flash_page::HEADER..][..body.len()].copy_from_slice(&body);
+        // `out` has room for every record.
+        let len = flash_page::seal(out, mark, version, kind, body.len()).unwrap_or(0);
+        &out[..len]
+    }
+
+    /// Decodes the result of [`Record::seal`], and ignores bytes after it. `None`: it is damaged, or has another format.
+    pub fn unseal(bytes: &[u8]) -> Option<Self> {
+        let (mark, version, kind) = SEAL;
+        let page = flash_page::open(bytes, mark).filter(|page| (page.version, page.kind) == (version, kind))?;
+        Record::parse(page.body().ok()?)
+    }
+
     /// Encodes the record. A test shows that the longest one fits. Parts of a longer one would be missing, and it could
     /// not be read.
-    pub fn emit(&self) -> Body {
+    pub(crate) fn emit(&self) -> Body {
         let Record { settings, saved: SavedState { epoch, incarnation, clocks, keys, servers } } = self;
         let mut out = Body::new();
         let mut push = |bytes: &[u8]| {
@@ -61,7 +88,7 @@ impl Record {
         out
     }
 
-    pub fn parse(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         if split(bytes)? != [FORMAT] {
             return None;
@@ -117,6 +144,17 @@ mod tests {
             \x10aaaaaaaaaaaaaaaa\0\x7f\0\0\x01\x6d\x20";
         assert_eq!(record.emit(), written[..]);
         assert_eq!(Record::parse(written).unwrap().emit(), written[..]);
+
+        // Firmware in C stores it with this header.
+        let sealed = [&b"lcst\x01\x5f\xe9\x36\x01\x01\x45\x00"[..], written].concat();
+        assert_eq!(record.seal(&mut [0; SEALED]), sealed);
+        assert_eq!(Record::unseal(&[&sealed[..], &[0xff; 9]].concat()).unwrap().emit(), written[..]);
+        for at in 0..sealed.len() {
+            let mut damaged = sealed.clone();
+            damaged[at] ^= 1;
+            assert!(Record::unseal(&damaged).is_none(), "byte {at} is changed");
+            assert!(Record::unseal(&sealed[..at]).is_none(), "it ends at byte {at}");
+        }
     }
 
     #[test]
