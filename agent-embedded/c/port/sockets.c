@@ -1,0 +1,172 @@
+/* The network part of a port on BSD sockets: those of POSIX, or with -DLICTOR_LWIP those of lwIP 2.1 or later. */
+#if !defined(LICTOR_LWIP) && !defined(_DEFAULT_SOURCE)
+#define _DEFAULT_SOURCE
+#endif
+#include <errno.h>
+#include <string.h>
+
+#include "lictor_port.h"
+
+#ifdef LICTOR_LWIP
+#include "lwip/netdb.h"
+#include "lwip/sockets.h"
+#define CALL(name) lwip_##name
+
+/* With lwIP's defaults a device joins, but later connections fail. Add what the firmware itself needs. */
+#if !LWIP_SOCKET || !LWIP_SOCKET_POLL || !LWIP_IPV4 || !LWIP_TCP || !LWIP_UDP
+#error "Lictor needs LWIP_SOCKET, LWIP_SOCKET_POLL, LWIP_IPV4, LWIP_TCP and LWIP_UDP in lwipopts.h"
+#endif
+#if MEMP_NUM_NETCONN < 9
+#error "Lictor needs MEMP_NUM_NETCONN of at least 9 in lwipopts.h"
+#endif
+#if !MEMP_MEM_MALLOC && (MEMP_NUM_TCP_PCB < 6 || MEMP_NUM_NETBUF < 6)
+#error "Lictor needs MEMP_NUM_TCP_PCB and MEMP_NUM_NETBUF of at least 6 in lwipopts.h"
+#endif
+#if !MEMP_MEM_MALLOC && MEMP_NUM_UDP_PCB < 2 + LWIP_DHCP + LWIP_DNS
+#error "Lictor needs MEMP_NUM_UDP_PCB of at least 2 in lwipopts.h, and one more each for DHCP and DNS"
+#endif
+#else
+#include <fcntl.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+#define CALL(name) name
+#endif
+
+#ifndef MSG_NOSIGNAL
+#define MSG_NOSIGNAL 0
+#endif
+
+static int failure(int error) {
+    if (error == EAGAIN || error == EWOULDBLOCK || error == EINPROGRESS || error == EINTR) return LICTOR_AGAIN;
+    /* lwIP reports a refusal as a reset. */
+    return error == ECONNREFUSED || error == ECONNRESET ? LICTOR_REFUSED : LICTOR_SYSTEM;
+}
+
+static int result(long count) { return count >= 0 ? (int)count : failure(errno); }
+
+static struct sockaddr_in to_sockaddr(const lictor_address *address) {
+    struct sockaddr_in out;
+    memset(&out, 0, sizeof out);
+    out.sin_family = AF_INET;
+    out.sin_port = htons(address->port);
+    memcpy(&out.sin_addr, address->ip, 4);
+    return out;
+}
+
+static void from_sockaddr(const struct sockaddr_in *address, lictor_address *out) {
+    memcpy(out->ip, &address->sin_addr, 4);
+    out->port = ntohs(address->sin_port);
+}
+
+static int give_up(int socket) {
+    CALL(close)(socket);
+    return LICTOR_SYSTEM;
+}
+
+static int prepare(int socket, int type) {
+    const int on = 1;
+    if (socket < 0) return LICTOR_SYSTEM;
+#ifndef LICTOR_LWIP
+    fcntl(socket, F_SETFD, FD_CLOEXEC); /* a child process must not keep our ports */
+#endif
+    /* The library sends small pieces, which must not wait for each other's acknowledgement. */
+    if (type == SOCK_STREAM) CALL(setsockopt)(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    return CALL(fcntl)(socket, F_SETFL, O_NONBLOCK) < 0 ? give_up(socket) : socket;
+}
+
+static int open_socket(int type) {
+    return prepare(CALL(socket)(AF_INET, type, type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP), type);
+}
+
+static int bound(int type, const lictor_address *own) {
+    const int on = 1;
+    const struct sockaddr_in address = to_sockaddr(own);
+    const int socket = open_socket(type);
+    if (socket < 0) return socket;
+    if (type == SOCK_STREAM) CALL(setsockopt)(socket, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    return CALL(bind)(socket, (const struct sockaddr *)&address, sizeof address) < 0 ? give_up(socket) : socket;
+}
+
+int lictor_port_bind(const lictor_address *own) { return bound(SOCK_DGRAM, own); }
+
+int lictor_port_listen(const lictor_address *own) {
+    const int socket = bound(SOCK_STREAM, own);
+    return socket >= 0 && CALL(listen)(socket, 4) < 0 ? give_up(socket) : socket;
+}
+
+int lictor_port_send_to(int socket, const uint8_t *bytes, size_t size, const lictor_address *to) {
+    const struct sockaddr_in address = to_sockaddr(to);
+    return result(CALL(sendto)(socket, bytes, size, 0, (const struct sockaddr *)&address, sizeof address));
+}
+
+int lictor_port_receive_from(int socket, uint8_t *bytes, size_t size, lictor_address *from) {
+    struct sockaddr_in address;
+    socklen_t length = sizeof address;
+    const int count = result(CALL(recvfrom)(socket, bytes, size, 0, (struct sockaddr *)&address, &length));
+    if (count >= 0) from_sockaddr(&address, from);
+    return count;
+}
+
+int lictor_port_accept(int socket, lictor_address *from) {
+    struct sockaddr_in address;
+    socklen_t length = sizeof address;
+    const int accepted = result(CALL(accept)(socket, (struct sockaddr *)&address, &length));
+    if (accepted < 0) return accepted;
+    from_sockaddr(&address, from);
+    return prepare(accepted, SOCK_STREAM);
+}
+
+int lictor_port_connect(const lictor_address *to) {
+    const struct sockaddr_in address = to_sockaddr(to);
+    const int socket = open_socket(SOCK_STREAM);
+    if (socket < 0) return socket;
+    const int begun = result(CALL(connect)(socket, (const struct sockaddr *)&address, sizeof address));
+    return begun == 0 || begun == LICTOR_AGAIN ? socket : give_up(socket);
+}
+
+int lictor_port_connected(int socket) {
+    struct pollfd entry = {.fd = socket, .events = POLLOUT};
+    int error = 0;
+    socklen_t length = sizeof error;
+    if (CALL(poll)(&entry, 1, 0) <= 0) return LICTOR_AGAIN;
+    if (CALL(getsockopt)(socket, SOL_SOCKET, SO_ERROR, &error, &length) < 0) return LICTOR_SYSTEM;
+    return error ? failure(error) : LICTOR_OK;
+}
+
+int lictor_port_send(int socket, const uint8_t *bytes, size_t size) {
+    return result(CALL(send)(socket, bytes, size, MSG_NOSIGNAL));
+}
+
+int lictor_port_receive(int socket, uint8_t *bytes, size_t size) { return result(CALL(recv)(socket, bytes, size, 0)); }
+
+void lictor_port_close(int socket) { CALL(close)(socket); }
+
+/* This blocks until the name server answers. */
+int lictor_port_resolve(const char *name, uint8_t ip[4]) {
+#if defined(LICTOR_LWIP) && !LWIP_DNS
+    (void)name, (void)ip;
+    lictor_port_log(1, "host names need LWIP_DNS");
+    return LICTOR_UNKNOWN;
+#else
+    struct addrinfo hints = {.ai_family = AF_INET, .ai_socktype = SOCK_STREAM}, *found;
+    if (CALL(getaddrinfo)(name, NULL, &hints, &found) != 0) return LICTOR_UNKNOWN;
+    memcpy(ip, &((const struct sockaddr_in *)(const void *)found->ai_addr)->sin_addr, 4);
+    CALL(freeaddrinfo)(found);
+    return LICTOR_OK;
+#endif
+}
+
+void lictor_port_wait(const lictor_interest *list, size_t count, int ms) {
+    struct pollfd entries[LICTOR_SOCKETS];
+    for (size_t at = 0; at < count; at++) {
+        entries[at].fd = list[at].socket;
+        entries[at].events = entries[at].revents = 0;
+        if (list[at].wants & LICTOR_READ) entries[at].events |= POLLIN;
+        if (list[at].wants & LICTOR_WRITE) entries[at].events |= POLLOUT;
+    }
+    CALL(poll)(entries, (nfds_t)count, ms);
+}

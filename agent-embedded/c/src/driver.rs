@@ -1,0 +1,289 @@
+//! Moves bytes between the agent and the port, with the lock held. It never blocks, and never calls a callback.
+
+use core::ffi::c_int;
+
+use agent_core::{
+    agent::{Agent, CheckId, Command, Event, Output, Port, Purpose, StreamId, StreamInput, Target},
+    checks::Health,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    pool::MAX_DATAGRAM,
+    time::{Duration, Instant},
+};
+use agent_embedded::report::{Report, Reset};
+use heapless::{String, Vec};
+
+use crate::{
+    find::Found,
+    logging,
+    names::{Names, Need},
+    port::{self, Interest, READ, Socket},
+    shared::{Callback, CheckFn, Shared, ValueFn},
+    store::Store,
+    stream::Stream,
+};
+
+/// Three connections of gossip, one for calls, one for the watch, and one for checks.
+pub const STREAMS: usize = 6;
+/// `LICTOR_SOCKETS`.
+const SOCKETS: usize = 3 + STREAMS;
+/// The key of the check in which the library reports about the board. Other checks have 0, or the number of a probe.
+pub const BOARD_KEY: u32 = u32::MAX;
+/// Time between two looks at the network's address.
+const FOLLOW: Duration = Duration::from_secs(1);
+/// The longest wait. The port's clock must be read before it wraps around.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+
+/// What only the task in `lictor_poll` uses.
+pub struct Poller {
+    /// A datagram, or a value for the callback of the watch.
+    pub packet: &'static mut [u8; MAX_DATAGRAM],
+    pub streams: &'static mut [Option<Stream>; STREAMS],
+    pub store: &'static mut Store,
+    pub names: Names,
+    pub sockets: Sockets,
+    /// The network's address when it was last read. `None`: the agent's address is fixed.
+    pub address: Option<Ipv4Addr>,
+    pub address_due: Instant,
+    pub reset: Reset,
+    /// The socket that was read last, so that a flood on one does not starve the others.
+    pub turn: usize,
+    /// The last attempt to open a socket has failed, which was logged.
+    pub lacks_socket: bool,
+}
+
+/// The sockets that are always open.
+pub struct Sockets {
+    pub gossip: Socket,
+    pub dns: Socket,
+    pub listener: Socket,
+}
+
+/// Work that has to be done without the lock.
+pub enum Next {
+    Check(CheckId, Callback<CheckFn>),
+    /// The value is in `packet`, and has this length.
+    Value(Option<usize>, Callback<ValueFn>),
+    Found(Found),
+    Resolve(Instant),
+    Save(Instant),
+    /// Nothing is due for so many milliseconds.
+    Wait(c_int),
+    Left,
+}
+
+impl Poller {
+    /// Works until there is nothing to do, or until it has passed `budget` inputs to the agent.
+    pub fn work(&mut self, shared: &mut Shared, budget: &mut u8) -> Next {
+        let now = shared.clock.now();
+        self.follow(shared.agent, now);
+        shared.agent.handle_timeout(now);
+        loop {
+            let now = shared.clock.now();
+            let until = match self.drain(shared, now) {
+                Ok(until) => until,
+                Err(next) => return next,
+            };
+            if self.store.due <= now {
+                return Next::Save(now);
+            }
+            if *budget == 0 {
+                return Next::Wait(0);
+            }
+            *budget -= 1;
+            if shared.searches.due() <= now {
+                match shared.searches.step(shared.agent, now) {
+                    Some(found) => return Next::Found(found),
+                    None => continue,
+                }
+            }
+            if self.take_input(shared.agent, now) {
+                continue;
+            }
+            if self.names.due() <= now {
+                return Next::Resolve(now);
+            }
+            let own = [self.store.due, self.names.due(), shared.searches.due(), self.address_due, now + LONGEST_WAIT];
+            let streams = self.streams.iter().flatten().map(|stream| stream.until);
+            let micros = streams.chain(own).fold(until, Instant::min).saturating_since(now).as_micros() as u32;
+            return Next::Wait(micros.div_ceil(1000) as c_int);
+        }
+    }
+
+    /// What the sockets wait for.
+    pub fn interests(&self) -> Vec<Interest, SOCKETS> {
+        let Sockets { gossip, dns, listener } = &self.sockets;
+        let own = [gossip, dns, listener].map(|socket| socket.interest(READ));
+        own.into_iter().chain(self.streams.iter().flatten().filter_map(Stream::interest)).collect()
+    }
+
+    /// Passes on the result of a look-up.
+    pub fn on_resolved(&mut self, agent: &mut Agent<'_>, now: Instant, need: Need, address: Option<IpAddr>) {
+        match (need, address) {
+            (Need::Seed(ticket), _) => agent.handle_resolved(now, ticket, address.as_slice()),
+            (Need::Stream { id, port, until }, Some(ip)) => {
+                self.connect(agent, now, id, SocketAddr::new(ip, port), false, until);
+            }
+            (Need::Stream { id, .. }, None) => _ = agent.handle_stream(now, id, StreamInput::Failed),
+        }
+    }
+
+    /// Tells the agent if the network's address has changed.
+    fn follow(&mut self, agent: &mut Agent<'_>, now: Instant) {
+        if now < self.address_due {
+            return;
+        }
+        self.address_due = now + FOLLOW;
+        if let Some(new) = port::address().filter(|new| Some(*new) != self.address) {
+            self.address = Some(new);
+            let port = agent.pool().local().address.port();
+            // The agent refuses this only while it leaves, when no member needs our address any more.
+            let _ = agent.command(now, Command::SetAddress(SocketAddr::new(IpAddr::V4(new), port)));
+        }
+    }
+
+    /// Does the agent's work. Returns when more is due, or the work that needs the lock released.
+    #[inline(never)] // keeps this frame off the caller's stack
+    fn drain(&mut self, shared: &mut Shared, now: Instant) -> Result<Instant, Next> {
+        let agent = &mut *shared.agent;
+        loop {
+            match agent.poll_output(self.packet) {
+                Output::Transmit { port: Port::Gossip, to, len } => {
+                    self.sockets.gossip.send_to(&self.packet[..len], to)
+                }
+                Output::Transmit { port: Port::Dns, to, len } => self.sockets.dns.send_to(&self.packet[..len], to),
+                Output::Connect { id, to: Target::Address(to), purpose, timeout } => {
+                    let is_rpc = purpose == Purpose::Rpc;
+                    self.connect(agent, now, id, to, is_rpc, now + timeout);
+                }
+                Output::Connect { id, to: Target::Name(name, port), timeout, .. } => {
+                    let need = Need::Stream { id, port, until: now + timeout };
+                    if !self.names.ask(name, need) {
+                        self.on_resolved(agent, now, need, None);
+                    }
+                }
+                Output::Resolve { ticket, name } => {
+                    if !self.names.ask(name, Need::Seed(ticket)) {
+                        self.on_resolved(agent, now, Need::Seed(ticket), None);
+                    }
+                }
+                Output::Writable { id } => self.change(id, |stream| stream.is_writable = true),
+                Output::Resume { id } => self.change(id, |stream| stream.is_stalled = false),
+                Output::Close { id } => {
+                    self.names.forget(id);
+                    self.change(id, |stream| stream.close(now));
+                }
+                Output::RunCheck { id, check, .. } if check.key == BOARD_KEY => self.report(agent, now, id),
+                Output::RunCheck { id, .. } => match shared.checks.get(id.index()) {
+                    Some(Some(callback)) => return Err(Next::Check(id, *callback)),
+                    // It is a probe in the page of settings.
+                    _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
+                },
+                Output::Event(Event::Watched { key, value, octets }) => match (value, shared.watcher) {
+                    (Some(value), _) if value.len() < octets as usize => {
+                        logging::error(&["the value of ", key, " has more than 512 bytes, and is ignored"]);
+                    }
+                    (_, Some(watcher)) => return Err(Next::Value(value.map(|value| self.keep(value)), watcher)),
+                    (_, None) => {}
+                },
+                Output::Event(Event::Finished { ticket, .. }) if Some(ticket) == shared.leave => {
+                    return Err(Next::Left);
+                }
+                Output::Event(event) => {
+                    logging::event(&event);
+                    self.store.on_event(now, matches!(event, Event::Keys));
+                }
+                Output::Wait { until, .. } => return Ok(until.unwrap_or(Instant::END)),
+            }
+        }
+    }
+
+    /// Passes one input to the agent, if there is one.
+    #[inline(never)] // keeps this frame off the caller's stack
+    fn take_input(&mut self, agent: &mut Agent<'_>, now: Instant) -> bool {
+        (0..SOCKETS).any(|_| {
+            self.turn = (self.turn + 1) % SOCKETS;
+            match self.turn {
+                0 => self.receive(agent, now, Port::Gossip),
+                1 => self.receive(agent, now, Port::Dns),
+                2 => self.accept(agent, now),
+                turn => {
+                    let slot = &mut self.streams[turn - 3];
+                    slot.as_mut().map_or(Some(false), |stream| stream.step(agent, now)).unwrap_or_else(|| {
+                        *slot = None;
+                        true
+                    })
+                }
+            }
+        })
+    }
+
+    fn receive(&mut self, agent: &mut Agent<'_>, now: Instant, port: Port) -> bool {
+        let socket = if port == Port::Gossip { &self.sockets.gossip } else { &self.sockets.dns };
+        let Some((len, from)) = socket.receive_from(self.packet) else { return false };
+        agent.handle_datagram(now, port, from, &mut self.packet[..len]);
+        true
+    }
+
+    /// A connection for which there is no room is closed. The other member tries again later.
+    fn accept(&mut self, agent: &mut Agent<'_>, now: Instant) -> bool {
+        let Some((socket, from)) = self.sockets.listener.accept() else { return false };
+        if let Some(slot) = self.streams.iter_mut().find(|slot| slot.is_none())
+            && let Some(id) = agent.handle_accept(now, Port::Gossip, from)
+        {
+            fill(slot, id, socket);
+        }
+        true
+    }
+
+    fn connect(
+        &mut self,
+        agent: &mut Agent<'_>,
+        now: Instant,
+        id: StreamId,
+        to: SocketAddr,
+        rpc: bool,
+        until: Instant,
+    ) {
+        if let Some(slot) = self.streams.iter_mut().find(|slot| slot.is_none())
+            && let Some(socket) = Socket::connect(to)
+        {
+            fill(slot, id, socket).dial(rpc, until);
+            self.lacks_socket = false;
+            return;
+        }
+        if !core::mem::replace(&mut self.lacks_socket, true) {
+            logging::warn(&["a connection cannot be opened: there is no free socket, or no route"]);
+        }
+        agent.handle_stream(now, id, StreamInput::Failed);
+    }
+
+    fn change(&mut self, id: StreamId, change: impl FnOnce(&mut Stream)) {
+        if let Some(stream) = self.streams.iter_mut().flatten().find(|stream| stream.id == id) {
+            change(stream);
+        }
+    }
+
+    /// Runs the check that `lictor device list` shows.
+    #[inline(never)] // keeps this frame off the caller's stack
+    fn report(&self, agent: &mut Agent<'_>, now: Instant, id: CheckId) {
+        let uptime = now.saturating_since(Instant::ZERO);
+        let mut text = String::<96>::new();
+        // A report never has more bytes.
+        let _ =
+            Report { reset: self.reset, uptime, writes: self.store.writes(), rssi: None, hour: None }.write(&mut text);
+        agent.handle_check(now, id, Health::Passing, &text);
+    }
+
+    /// Copies a value and a zero to `packet`, and returns its length.
+    fn keep(&mut self, value: &[u8]) -> usize {
+        let len = value.len().min(MAX_DATAGRAM - 1);
+        self.packet[..len].copy_from_slice(&value[..len]);
+        self.packet[len] = 0;
+        len
+    }
+}
+
+#[inline(never)] // keeps the new stream off the caller's stack
+fn fill(slot: &mut Option<Stream>, id: StreamId, socket: Socket) -> &mut Stream {
+    slot.insert(Stream::new(id, socket))
+}

@@ -1,0 +1,119 @@
+//! Log lines. Errors and warnings are joined from parts, because formatting would take several KB of flash.
+
+use core::ffi::c_int;
+
+use agent_core::{
+    agent::{ClusterProblem, Event},
+    wire::rpc::Text,
+};
+use heapless::Vec;
+
+use crate::port;
+
+/// Logs an error, also without the feature `log`.
+pub fn error(parts: &[&str]) {
+    write(1, parts);
+}
+
+/// Logs a warning, also without the feature `log`.
+pub fn warn(parts: &[&str]) {
+    write(2, parts);
+}
+
+/// A number as a part of a line.
+pub fn number(value: usize) -> Text<20> {
+    let mut text = Text::EMPTY;
+    text.push_number(value as u64);
+    text
+}
+
+/// Logs those events that the core does not log itself.
+pub fn event(event: &Event<'_>) {
+    match event {
+        Event::Member(event) if cfg!(feature = "log") => {
+            write(3, &["member ", event.member.name, " ", event.member.status.as_str()]);
+        }
+        Event::Trouble(ClusterProblem::SameId { holder, name, .. }) => {
+            error(&[holder.name, " and ", name, " have the same node ID"]);
+        }
+        Event::Trouble(ClusterProblem::NameLost { own, .. }) => {
+            error(&["another member had the name ", own.name, " first: give this device another name"]);
+        }
+        Event::Trouble(ClusterProblem::IdTaken { .. }) => {
+            error(&["another member has the node ID of this device: give it another mac or name"]);
+        }
+        _ => {}
+    }
+}
+
+#[inline(never)] // keeps the line off the caller's stack
+fn write(level: c_int, parts: &[&str]) {
+    let mut line = Line(Vec::new());
+    parts.iter().for_each(|part| line.push(part));
+    line.log(level);
+}
+
+/// A line, whose end is cut off if it is too long.
+struct Line(Vec<u8, 200>);
+
+impl Line {
+    /// Names from other members must not end the line, or control a terminal.
+    fn push(&mut self, text: &str) {
+        let room = self.0.capacity() - 1 - self.0.len();
+        for byte in text.bytes().take(text.floor_char_boundary(room)) {
+            // There is room.
+            let _ = self.0.push(if byte.is_ascii_control() { b'?' } else { byte });
+        }
+    }
+
+    fn log(&mut self, level: c_int) {
+        // `push` has left room.
+        let _ = self.0.push(0);
+        if let Ok(line) = core::ffi::CStr::from_bytes_until_nul(&self.0) {
+            port::log(level, line);
+        }
+    }
+}
+
+/// Passes the lines of the core to the port.
+#[cfg(feature = "log")]
+pub mod facade {
+    use core::fmt::Write;
+
+    use super::{Line, Vec, c_int};
+
+    /// # Safety
+    /// No other task uses the facade at the same time. Processors without atomic instructions have no safe form.
+    pub unsafe fn install() {
+        // SAFETY: the caller's promise.
+        unsafe {
+            if log::set_logger_racy(&Logger).is_ok() {
+                log::set_max_level_racy(log::LevelFilter::Info);
+            }
+        }
+    }
+
+    struct Logger;
+
+    impl log::Log for Logger {
+        fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+            true
+        }
+
+        fn log(&self, record: &log::Record<'_>) {
+            let mut line = Line(Vec::new());
+            // A line never refuses text.
+            let _ = line.write_fmt(*record.args());
+            line.log(record.level() as c_int);
+        }
+
+        fn flush(&self) {}
+    }
+
+    impl Write for Line {
+        fn write_str(&mut self, text: &str) -> core::fmt::Result {
+            self.push(text);
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! `lictor_poll`: lets the driver work with the lock, and does without it whatever may block or call the firmware.
+
+use core::{ffi::c_int, ptr, task::Poll};
+
+use agent_core::{agent::CheckId, checks::Health};
+
+use crate::{
+    arguments::{self, Output},
+    driver::{Next, Poller},
+    error::{Error, Result},
+    port,
+    shared::{self, Callback, CheckFn, with},
+};
+
+/// Inputs for each call, so that it also returns during a flood.
+const BUDGET: u8 = 32;
+
+/// Returns the milliseconds until more is due.
+pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
+    if wait_ms < 0 {
+        return Err(Error::Invalid.log(&["lictor_poll: wait_ms is negative"]));
+    }
+    let poller = with(|shared| shared.poller.take()).ok_or(Error::Stopped)?;
+    let poller =
+        poller.ok_or_else(|| Error::Again.log(&["lictor_poll: a callback or a second task must not call it"]))?;
+    let mut budget = BUDGET;
+    loop {
+        // Only the owner of the poller stops the agent, so it is always there.
+        match with(|shared| poller.work(shared, &mut budget)).ok_or(Error::Stopped)? {
+            Next::Check(id, callback) => run_check(id, callback),
+            Next::Value(len, Callback { function, arg }) => {
+                let value = if len.is_some() { poller.packet.as_ptr() } else { ptr::null() };
+                // SAFETY: the firmware has given this function for this purpose.
+                unsafe { function(value.cast(), len.unwrap_or(0), arg) }
+            }
+            Next::Found(found) => found.deliver(),
+            Next::Resolve(now) => {
+                if let Poll::Ready((need, address)) = poller.names.step(now) {
+                    with(|shared| poller.on_resolved(shared.agent, shared.clock.now(), need, address));
+                }
+            }
+            Next::Save(now) => poller.store.save(now),
+            Next::Wait(due) if due > 0 && wait_ms > 0 => {
+                port::wait(&poller.interests(), due.min(core::mem::take(&mut wait_ms)));
+            }
+            Next::Wait(due) => {
+                with(|shared| shared.poller = Some(poller));
+                return Ok(due);
+            }
+            Next::Left => {
+                stop(poller);
+                return Err(Error::Stopped);
+            }
+        }
+    }
+}
+
+#[inline(never)] // keeps the text off the caller's stack
+fn run_check(id: CheckId, callback: Callback<CheckFn>) {
+    let mut output = Output::of(&[]);
+    // SAFETY: the firmware has given this function for this purpose.
+    let code = unsafe { (callback.function)(output.0.as_mut_ptr().cast(), output.0.len(), callback.arg) };
+    let health = arguments::health("the function of a check", code).unwrap_or(Health::Critical);
+    with(|shared| shared.agent.handle_check(shared.clock.now(), id, health, output.text()));
+}
+
+/// Closes all sockets, and gives the memory back to the firmware.
+fn stop(poller: *mut Poller) {
+    // SAFETY: the caller owns the poller, and does not use it again. It is never dropped otherwise.
+    unsafe {
+        (*poller).streams.fill_with(|| None);
+        poller.drop_in_place();
+    }
+    if let Some(found) = shared::stop(|shared| shared.searches.cancel()) {
+        found.deliver();
+    }
+}

@@ -1,0 +1,132 @@
+//! The one agent, and the lock by which tasks share it.
+
+use core::ffi::{c_char, c_int, c_void};
+
+use agent_core::{
+    agent::{Agent, Command, CommandError, Ticket},
+    local::CheckDef,
+};
+
+use crate::{
+    driver::Poller,
+    error::{Error, Result},
+    find::Searches,
+    port::{self, Clock},
+};
+
+/// `lictor_check_fn`.
+pub type CheckFn = unsafe extern "C" fn(*mut c_char, usize, *mut c_void) -> c_int;
+/// `lictor_value_fn`.
+pub type ValueFn = unsafe extern "C" fn(*const c_char, usize, *mut c_void);
+
+/// A function of the firmware with its argument. It is never called with the lock, so it may call the library.
+#[derive(Clone, Copy)]
+pub struct Callback<F> {
+    pub function: F,
+    pub arg: *mut c_void,
+}
+
+/// What all tasks use.
+pub struct Shared {
+    pub agent: &'static mut Agent<'static>,
+    pub clock: Clock,
+    /// The functions of checks, by [`CheckId::index`](agent_core::agent::CheckId::index).
+    pub checks: &'static mut [Option<Callback<CheckFn>>],
+    pub watcher: Option<Callback<ValueFn>>,
+    pub searches: Searches,
+    /// The command to leave, once it was given.
+    pub leave: Option<Ticket>,
+    /// How many members fit.
+    pub room: u16,
+    /// `None` while a task is in `lictor_poll`, which then owns it.
+    pub poller: Option<&'static mut Poller>,
+}
+
+enum Phase {
+    Stopped,
+    Starting,
+    Running(&'static mut Shared),
+}
+
+/// The port's lock guards this, and all that it refers to.
+static mut PHASE: Phase = Phase::Stopped;
+
+fn locked<R>(work: impl FnOnce(&mut Phase) -> R) -> R {
+    port::lictor_port_lock();
+    let phase = &raw mut PHASE;
+    // SAFETY: the lock is held. Under it run no callbacks, and the port does not call the library.
+    let result = work(unsafe { &mut *phase });
+    port::lictor_port_unlock();
+    result
+}
+
+/// Runs `work` with the lock. `None`: no agent runs.
+pub fn with<R>(work: impl FnOnce(&mut Shared) -> R) -> Option<R> {
+    locked(|phase| match phase {
+        Phase::Running(shared) => Some(work(shared)),
+        Phase::Stopped | Phase::Starting => None,
+    })
+}
+
+/// Runs `start` without the lock, unless there is an agent already, and shares its result.
+pub fn launch(start: impl FnOnce() -> Result<&'static mut Shared>) -> Result<()> {
+    locked(|phase| {
+        if !matches!(phase, Phase::Stopped) {
+            return Err(Error::Invalid.log(&["lictor_start: the agent has already started"]));
+        }
+        *phase = Phase::Starting;
+        // SAFETY: only an agent logs through the facade, and there is none.
+        #[cfg(feature = "log")]
+        unsafe {
+            crate::logging::facade::install();
+        }
+        Ok(())
+    })?;
+    let started = start();
+    locked(|phase| {
+        *phase = Phase::Stopped;
+        started.map(|shared| *phase = Phase::Running(shared))
+    })
+}
+
+/// Runs `last` with the lock, and then forgets the agent.
+pub fn stop<R>(last: impl FnOnce(&mut Shared) -> Option<R>) -> Option<R> {
+    locked(|phase| match core::mem::replace(phase, Phase::Stopped) {
+        Phase::Running(shared) => last(shared),
+        Phase::Stopped | Phase::Starting => None,
+    })
+}
+
+impl Shared {
+    /// Gives the agent a command about the service, check or key `name`.
+    #[inline(always)] // see `Agent::command`
+    pub fn command(&mut self, name: &str, command: Command<'_>) -> Result<()> {
+        let now = self.clock.now();
+        self.agent.command(now, command).map(drop).map_err(|why| Error::of_command(name, why))
+    }
+
+    pub fn register_check(&mut self, check: &CheckDef<'_>, run: Option<Callback<CheckFn>>) -> Result<()> {
+        let now = self.clock.now();
+        self.agent.command(now, Command::RegisterCheck(check)).map_err(|why| {
+            Error::of_command(if why == CommandError::Unknown { check.service_id } else { check.id }, why)
+        })?;
+        if let Some(place) = self.agent.check_id(check.id).and_then(|id| self.checks.get_mut(id.index())) {
+            *place = run;
+        }
+        // A check is critical until its first run, which would otherwise be up to a whole interval away.
+        self.agent.run_check_by(now, check.id, now);
+        Ok(())
+    }
+
+    pub fn refuse_if_leaving(&self) -> Result<()> {
+        if self.leave.is_some() { Err(Error::of_command("", CommandError::Leaving)) } else { Ok(()) }
+    }
+
+    pub fn leave(&mut self) -> Result<()> {
+        if self.leave.is_none() {
+            let now = self.clock.now();
+            self.leave = Some(self.agent.command(now, Command::Leave).map_err(|why| Error::of_command("leave", why))?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! `lictor_start`: makes an agent in the memory that the firmware lends.
+//!
+//! Most functions here are not inlined, so that their large stack frames do not add up.
+
+use core::{mem::MaybeUninit, net::Ipv4Addr};
+
+use agent_core::{
+    agent::{Agent, ChannelMode, ChannelSlot, Command},
+    checks::Health,
+    config::{Config as AgentConfig, ConfigError},
+    local::CheckDef,
+    time::{Duration, Instant},
+};
+use agent_embedded::{
+    identity::Identity,
+    provision::{Ports, Settings},
+    registration::register_all,
+    report,
+};
+
+use crate::{
+    config::{Config, Plan},
+    driver::{BOARD_KEY, Poller, Sockets},
+    error::{Error, Result},
+    logging,
+    memory::{self, Block, Lent},
+    port::{self, Address, Clock, Socket},
+    shared::Shared,
+    store::Store,
+};
+
+/// The check in which the library reports why the board has started, and its uptime. It must not make the node's
+/// services unhealthy until its first run.
+const BOARD_CHECK: CheckDef<'static> =
+    CheckDef { status: Health::Passing, ..CheckDef::host(report::CHECK, BOARD_KEY, Duration::from_secs(10)) };
+
+/// The lock must not be held.
+///
+/// # Safety
+/// The pointers in `config` are as `lictor.h` says.
+pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> Result<&'static mut Shared> {
+    let mut key = [0; 32];
+    // SAFETY: the caller's promise.
+    let plan = unsafe { config.read(&mut key) };
+    let plan = plan.as_ref().map_err(|error| *error)?;
+    let mut lent = Lent::new(memory, plan)?;
+    let fixed_address = plan.bind.or(plan.settings.advertise.map(|(ip, _)| ip.into()));
+    // Firmware calls again until the network is up, so this is not logged.
+    let own = fixed_address.or_else(port::address).ok_or(Error::Again)?;
+
+    let Block { fixed, configuration, agent, channels, store, driver } = lent.block();
+    let store = make_store(store, plan);
+    let config = configure(configuration, plan, own, store, &mut lent)?;
+    // Peers can observe parts of the seed, so the channel needs bytes of its own.
+    let entropy = port::entropy().zip(port::entropy()).filter(|(seed, secret)| seed != secret);
+    let (seed, secret) =
+        entropy.ok_or_else(|| Error::System.log(&["lictor_port_random fails, or repeats its bytes"]))?;
+    let agent = Agent::new_in(agent, config, lent.regions(fixed, plan), seed, Instant::ZERO).map_err(|why| {
+        Error::Invalid.log(&[match why {
+            ConfigError::Region(_) => "token, name, board and firmware are too long for a call to a server",
+            ConfigError::Setting(what) => what,
+            _ => "the name, the keys or the address cannot work",
+        }])
+    })?;
+    let sockets = open_sockets(plan.bind.unwrap_or(Ipv4Addr::UNSPECIFIED), plan.settings.ports)?;
+    plan.warn();
+    use_channel(agent, channels, &secret, plan.require_channel);
+    register(agent, &plan.settings);
+    if plan.save.is_some() {
+        agent.hold_keys();
+    }
+    store.note_start();
+    Ok(make_driver(driver, agent, store, sockets, fixed_address.is_none().then_some(own), plan, &mut lent))
+}
+
+#[inline(never)]
+fn make_store(place: &'static mut MaybeUninit<Store>, plan: &Plan<'_>) -> &'static mut Store {
+    place.write(Store::new(&plan.settings, plan.save))
+}
+
+/// Creates the agent's configuration, and everything that it borrows.
+#[inline(never)]
+fn configure(
+    places: &'static mut memory::Configuration,
+    plan: &Plan<'_>,
+    own: Ipv4Addr,
+    store: &mut Store,
+    lent: &mut Lent,
+) -> Result<&'static AgentConfig<'static>> {
+    let settings = places.settings.write(copy(&plan.settings, lent));
+    let identity = Identity::new(settings, plan.mac, own).map_err(|why| Error::Invalid.log(&[why.as_str()]))?;
+    let identity = places.identity.write(identity);
+    identity.resume(&store.load(plan.saved));
+    let identity: &'static Identity<'static> = identity;
+    let (tags, seeds) = (places.tags.write(identity.tags()), places.seeds.write(identity.seeds()));
+    let config = places.config.write(identity.config(tags, seeds));
+    let meta =
+        places.meta.write([(report::BOARD, lent.text(plan.board)), (report::FIRMWARE, lent.text(plan.firmware))]);
+    config.meta = if plan.firmware.is_empty() { &meta[..1] } else { meta };
+    Ok(config)
+}
+
+/// Copies those settings that a running agent needs. [`Lent::new`] counts the same texts.
+fn copy(given: &Settings<'_>, lent: &mut Lent) -> Settings<'static> {
+    // Agents write the name of their datacenter in lower case, and refuse members with another one.
+    let datacenter = lent.text(given.datacenter);
+    datacenter.make_ascii_lowercase();
+    Settings {
+        node_name: lent.text(given.node_name),
+        node_id: lent.text(given.node_id),
+        datacenter,
+        advertise: given.advertise,
+        seeds: given.seeds.iter().map(|seed| &*lent.text(seed)).collect(),
+        keys: given.keys.iter().map(|key| &*lent.copy(key)).collect(),
+        token: lent.text(given.token),
+        serf_only: given.serf_only,
+        ports: given.ports,
+        low_bandwidth: given.low_bandwidth,
+        ..Settings::default()
+    }
+}
+
+fn open_sockets(ip: Ipv4Addr, ports: Ports) -> Result<Sockets> {
+    let open = |how: fn(Address) -> Option<Socket>, port: u16| {
+        how(Address { ip: ip.octets(), port }).ok_or_else(|| {
+            let why = ": it is in use, the device does not have the address, or there is no free socket";
+            Error::System.log(&["cannot listen on port ", logging::number(port.into()).as_str(), why])
+        })
+    };
+    Ok(Sockets {
+        gossip: open(Socket::bind, ports.gossip)?,
+        dns: open(Socket::bind, ports.dns)?,
+        listener: open(Socket::listen, ports.gossip)?,
+    })
+}
+
+#[inline(never)]
+fn use_channel(
+    agent: &mut Agent<'static>,
+    slots: &'static mut MaybeUninit<[ChannelSlot; 2]>,
+    entropy: &[u8; 32],
+    is_required: bool,
+) {
+    agent.use_channel(Instant::ZERO, slots.write([ChannelSlot::EMPTY; 2]));
+    agent.set_channel_mode(Instant::ZERO, if is_required { ChannelMode::Required } else { ChannelMode::Preferred });
+    agent.add_entropy(Instant::ZERO, entropy);
+}
+
+/// Registers the library's own check, and the services and checks of the page. A refusal does not affect the others.
+#[inline(never)]
+fn register(agent: &mut Agent<'_>, settings: &Settings<'_>) {
+    agent.publish_sync_problems();
+    let mut is_complete = agent.command(Instant::ZERO, Command::RegisterCheck(&BOARD_CHECK)).is_ok();
+    agent.run_check_by(Instant::ZERO, BOARD_CHECK.id, Instant::ZERO);
+    let refuse = |name: &str, why: &str| {
+        logging::error(&["settings: ", name, " was refused: ", why]);
+        is_complete = false;
+    };
+    register_all(settings.registrations, |command| agent.command(Instant::ZERO, command), refuse);
+    if !is_complete {
+        agent.mark_incomplete();
+    }
+}
+
+/// `address` is that of the network, if the agent follows it.
+#[inline(never)]
+fn make_driver(
+    places: &'static mut memory::Driver,
+    agent: &'static mut Agent<'static>,
+    store: &'static mut Store,
+    sockets: Sockets,
+    address: Option<Ipv4Addr>,
+    plan: &Plan<'_>,
+    lent: &mut Lent,
+) -> &'static mut Shared {
+    let poller = places.poller.write(Poller {
+        packet: places.packet.write([0; _]),
+        streams: places.streams.write([const { None }; _]),
+        store,
+        names: Default::default(),
+        sockets,
+        address,
+        address_due: if address.is_some() { Instant::ZERO } else { Instant::END },
+        reset: plan.reset,
+        turn: 0,
+        lacks_socket: false,
+    });
+    places.shared.write(Shared {
+        agent,
+        clock: Clock::start(),
+        checks: lent.table(plan.checks, || None),
+        watcher: None,
+        searches: Default::default(),
+        leave: None,
+        room: lent.members as u16,
+        poller: Some(poller),
+    })
+}

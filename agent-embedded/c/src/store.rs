@@ -1,0 +1,115 @@
+//! Saved state. `agent_embedded::saving` decides what is written and when, and the firmware stores the bytes.
+
+use core::{
+    convert::Infallible,
+    ffi::{c_int, c_void},
+};
+
+use agent_core::time::{Duration, Instant};
+use agent_embedded::{
+    identity::SavedState,
+    provision::Settings,
+    saving::{self, Record, SEALED, Saver},
+};
+
+use crate::{
+    logging,
+    shared::{self, Callback},
+};
+
+/// `lictor_save_fn`.
+pub type SaveFn = unsafe extern "C" fn(*const c_void, usize, *mut c_void) -> c_int;
+
+const _: () = assert!(SEALED <= 256, "LICTOR_SAVED_SIZE");
+
+/// Changes within this time are written together.
+const COLLECT: Duration = Duration::from_secs(1);
+/// How often the state is checked without an event, because clocks also advance without events.
+const LOOK: Duration = Duration::from_secs(600);
+const FAILED: &str = "the firmware could not save the state";
+
+pub struct Store {
+    saver: Saver,
+    /// The record that was saved last.
+    record: Record,
+    callback: Option<Callback<SaveFn>>,
+    /// When [`Store::save`] has something to do.
+    pub due: Instant,
+    /// Successful calls of the callback.
+    writes: u32,
+}
+
+impl Store {
+    /// A store without any state.
+    pub fn new(settings: &Settings<'_>, callback: Option<Callback<SaveFn>>) -> Self {
+        Store { saver: Saver::new(settings), record: Record::default(), callback, due: Instant::END, writes: 0 }
+    }
+
+    /// Returns the state in `bytes`. Nothing is written before [`Store::note_start`], so that a start that fails again
+    /// and again does not wear out the flash.
+    #[inline(never)] // keeps this frame off the caller's stack
+    pub fn load(&mut self, bytes: &[u8]) -> SavedState {
+        let record = Record::unseal(bytes);
+        let is_blank = [0, 0xff].iter().any(|blank| bytes.iter().all(|byte| byte == blank));
+        if record.is_none() && !is_blank {
+            logging::warn(&["the saved state is damaged, and is ignored: rotated gossip keys are lost"]);
+        }
+        let Ok(saved) = self.saver.begin(record.unwrap_or_default(), |record| {
+            self.record = record.clone();
+            Ok::<(), Infallible>(())
+        });
+        saved
+    }
+
+    /// Saves that a new run has begun. The agent also runs if that fails. The lock must not be held.
+    pub fn note_start(&mut self) {
+        if let Some(callback) = self.callback {
+            self.writes += u32::from(write(callback, &self.record).is_ok());
+            self.due = Instant::ZERO + LOOK;
+        }
+    }
+
+    /// How often the state was saved since the start. `None`: the firmware saves nothing.
+    pub fn writes(&self) -> Option<u32> {
+        self.callback.map(|_| self.writes)
+    }
+
+    /// The agent has reported an event, so its state may have changed.
+    pub fn on_event(&mut self, now: Instant, has_new_keys: bool) {
+        match self.callback {
+            Some(_) if has_new_keys => self.due = now,
+            Some(_) => self.due = self.due.min(now + COLLECT),
+            None if has_new_keys => logging::warn(&["a restart loses the new gossip keys: set save in lictor_config"]),
+            None => {}
+        }
+    }
+
+    /// Saves what has changed, and only then confirms a change of the keys. The lock must not be held. Only the task that
+    /// polls passes messages to the agent, so no other change of the keys can come in between.
+    #[inline(never)] // keeps this frame off the caller's stack
+    pub fn save(&mut self, now: Instant) {
+        self.due = now + LOOK;
+        let (Some(callback), Some(live)) = (self.callback, shared::with(|shared| saving::live(shared.agent))) else {
+            return;
+        };
+        let saved = self.saver.save(self.record.clone(), &live, now, |record| {
+            write(callback, record)?;
+            self.record = record.clone();
+            self.writes = self.writes.wrapping_add(1);
+            Ok(())
+        });
+        shared::with(|shared| shared.agent.keys_kept(saved));
+    }
+}
+
+#[inline(never)] // keeps the bytes off the caller's stack
+fn write(callback: Callback<SaveFn>, record: &Record) -> Result<(), &'static str> {
+    let mut room = [0; SEALED];
+    let bytes = record.seal(&mut room);
+    // SAFETY: the firmware has given this function for this purpose.
+    if unsafe { (callback.function)(bytes.as_ptr().cast(), bytes.len(), callback.arg) } == 0 {
+        return Ok(());
+    }
+    logging::error(&[FAILED]);
+    Err(FAILED)
+}
