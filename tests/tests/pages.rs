@@ -27,6 +27,7 @@ const UNITS: &str = "the test `systemd_unit` uses this unit";
 const RESOLVED: &str = "it needs systemd as the first process";
 const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
 const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
+const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
 const ITSELF: &str = "it runs this test";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
 const RULES: &str = "these are the rules of a policy, which the test `acls` uses";
@@ -314,6 +315,26 @@ const PARTS: &[Part] = &[
                 Instead(ONE, "lictor tls ca create && mkdir -p /etc/lictor && cp *-ca.pem /etc/lictor/authorities.pem"),
             ),
             ("ca_file", IsValid("server-1")),
+        ],
+    },
+    Part {
+        page: "docs/c-library.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("static char memory", Skips(C_LIBRARY)),
+            ("tar", Skips(C_LIBRARY)),
+            ("cd", Skips(C_LIBRARY)),
+            ("cmake", Skips(C_LIBRARY)),
+            ("cmake", Skips(C_LIBRARY)),
+            ("lictor agent -dev", Starts(ONE)),
+            ("ADDRESS=127.0.0.2", Skips(C_LIBRARY)),
+            ("dig", Skips(C_LIBRARY)),
+            ("lictor device list", Shows("server-1", "")),
+            ("lictor device provision", Skips(C_LIBRARY)),
+            ("build/thermometer", Skips(C_LIBRARY)),
+            ("set(LICTOR_PORT", Skips(C_LIBRARY)),
+            ("#include", Skips(C_LIBRARY)),
         ],
     },
     Part {
