@@ -36,6 +36,7 @@ Usage: cargo xtask <task>
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
   package [--all]  build a Debian package, an archive and a container image for this machine's processor
                    --all: also for the others, and everything else of a release
+                   --c: only the archive for firmware in C
   size [--write]   measure the flash and RAM that each board's firmware takes; fails if it is over the limit
                    --write: update the table in agent-embedded/README.md
   sim [--seeds N] [--first SEED] [--nodes N]

@@ -18,6 +18,7 @@ pub use size::{measure_tested, measure_with_each_feature, size};
 
 use crate::{
     elf,
+    package::c_library,
     packages::{self, Package},
     shell::{self, Result, cargo, root, step},
     toolchain::Toolchain,
@@ -34,6 +35,7 @@ Usage: cargo xtask firmware <action>
                    `--door`: with the example of boards/README.md;
                    `--sleeper`: the example of docs/sleeping-devices.md;
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
+                   `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
   packages         install what building and running need
@@ -112,6 +114,10 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                         println!("{}", build_boot_tests()?.display());
                         return Ok(());
                     }
+                    Long("c") => {
+                        println!("{}", c_library::build_for_host()?.display());
+                        return Ok(());
+                    }
                     Long("smallest") => features = runnable_product,
                     Long("door") => features = |_| Ok(DOOR.into()),
                     Long("sleeper") => features = |_| Ok(SLEEPER.into()),
@@ -169,6 +175,7 @@ pub fn install() -> Result<()> {
 /// Builds the firmware that every test run starts, so that no test has to wait for the compiler.
 fn build_tested() -> Result<()> {
     BOARDS.iter().filter(|board| board.runs()).try_for_each(|board| build(board, DEFAULT).map(drop))?;
+    c_library::build_for_host()?;
     [DOOR, SLEEPER].iter().try_for_each(|features| build(&BOARDS[0], features).map(drop))
 }
 

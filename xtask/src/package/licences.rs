@@ -18,12 +18,21 @@ const NAMES: [&str; 4] = ["LICENSE", "LICENCE", "COPYING", "NOTICE"];
 /// # Errors
 /// When cargo does not know the crates.
 pub fn texts(target: &str) -> Result<String> {
-    let all = shell::output(&mut cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]));
+    texts_of(&shell::root().join("Cargo.toml"), "agent-std", target)
+}
+
+/// The same for the crate `name` in the workspace of `manifest`.
+///
+/// # Errors
+/// When cargo does not know the crates.
+pub fn texts_of(manifest: &Path, name: &str, target: &str) -> Result<String> {
+    let mut metadata = cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]);
+    let all = shell::output(metadata.arg("--manifest-path").arg(manifest));
     let all = all.ok_or("`cargo metadata` failed")?;
     let all: Value = serde_json::from_str(&all).map_err(|error| format!("`cargo metadata`: {error}"))?;
     let mut crates: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let packages = list(&all["packages"]);
-    let program = packages.iter().find(|package| package["name"] == "agent-std").ok_or("there is no agent-std")?;
+    let program = packages.iter().find(|package| package["name"] == name).ok_or(format!("there is no {name}"))?;
     let ids = linked_with(text(&program["id"]), &all["resolve"]["nodes"]);
     for package in packages.iter().filter(|package| ids.contains(text(&package["id"]))) {
         let (name, version) = (text(&package["name"]), text(&package["version"]));

@@ -2,6 +2,7 @@
 //!
 //! The files of all of them are the same. `files` collects them in a folder, as they lie on a machine.
 
+pub mod c_library;
 mod deb;
 mod files;
 mod image;
@@ -32,8 +33,9 @@ Usage: cargo xtask package [options] [PROCESSOR…]
   Builds a Debian package, an archive and a container image for this machine's processor, and prints their folder.
 
   PROCESSOR         also for this one: amd64, arm64, armhf
-  --all             everything of a release: all processors, a client for small machines, Windows, all firmware, and
-                    a list of what the program is made of (CycloneDX)
+  --all             everything of a release: all processors, a client for small machines, Windows, all firmware, the
+                    library for C, and a list of what the program is made of (CycloneDX)
+  --c               only the archive for firmware in C: headers, ports, and libraries for Cortex-M, RV32IMC and Linux
   --windows         only the program for Windows, as a zip archive
   --client          only the client for small machines such as routers, which cannot be a server; also for
                     armel, mips and mipsel
@@ -140,13 +142,14 @@ const TOOLS: [Package; 2] =
 /// When a build fails, a tool is missing or an argument is wrong.
 pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let own = own_processor()?;
-    let (mut all, mut client, mut windows) = (false, false, false);
+    let (mut all, mut client, mut windows, mut c) = (false, false, false, false);
     let (mut program, mut version) = (None, env!("CARGO_PKG_VERSION").to_owned());
     let mut others = Vec::new();
     while let Some(arg) = args.next()? {
         match arg {
             Value(name) => others.push(find(&name.string()?)?),
             Long("all") => all = true,
+            Long("c") => c = true,
             Long("client") => client = true,
             Long("windows") => windows = true,
             Long("program") => program = Some(PathBuf::from(args.value()?)),
@@ -158,9 +161,16 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             other => return Err(other.unexpected().into()),
         }
     }
+    if c && (all || client || windows || program.is_some() || !others.is_empty()) {
+        return Err("--c builds only the library for C, and takes no other option than --version".into());
+    }
     packages::ensure(&TOOLS)?;
     let folder = root().join(FOLDER);
     new_folder(&folder)?;
+    if c {
+        c_library::pack(&version, &folder)?;
+        return finish(&folder);
+    }
     if windows {
         windows::pack(&version, &folder)?;
         return finish(&folder);
@@ -195,6 +205,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             pack_client(processor, &version, &folder)?;
         }
         windows::pack(&version, &folder)?;
+        c_library::pack(&version, &folder)?;
         list_dependencies(&folder, &version)?;
         let archive = folder.join(format!("lictor-{version}-firmware.tar"));
         shell::step_quietly("archive of the firmware", tar(&archive, &firmware::build_all()?).arg("."))?;

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     firmware,
+    package::c_library,
     shell::{self, Result, cargo, step_quietly, with_priority},
     toolchain::Toolchain,
 };
@@ -24,7 +25,9 @@ const BARE_TARGETS: [&str; 3] = ["thumbv6m-none-eabi", "thumbv7m-none-eabi", "ri
 /// # Errors
 /// When some are not.
 pub fn format() -> Result<()> {
-    shell::step("formatting", &mut cargo(&["fmt", "--all", "--check"]))
+    shell::step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
+    let mut library = cargo(&["fmt", "--check", "--manifest-path"]);
+    shell::step("formatting of the library for C", library.arg(c_library::manifest()))
 }
 
 /// Runs all steps of `areas`, even if some fail. Those that use the workspace's target folder wait until `free`
@@ -72,6 +75,11 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         if if_long(long, "cargo-semver-checks") {
             ends.push(semver::check());
         }
+        ends.push(c_library::lints(true).and_then(|mut clippy| quietly("lints of the library for C", &mut clippy)));
+        let title = "lints of the library for C without log lines";
+        if if_long(long, title) {
+            ends.push(c_library::lints(false).and_then(|mut clippy| quietly(title, &mut clippy)));
+        }
         ends.push(licences());
         ends.push(types());
     }
@@ -112,7 +120,7 @@ fn licences() -> Result<()> {
     install("deny")?;
     let check = ["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"];
     quietly("licences", &mut cargo(&check))?;
-    for (board, manifest) in firmware::manifests() {
+    for (board, manifest) in firmware::manifests().chain([("the library for C", c_library::manifest())]) {
         // cargo-deny finds deny.toml in a folder above the manifest.
         let mut check = cargo(&["deny", "--locked", "--manifest-path"]);
         check.arg(manifest).args(["check", "bans", "licenses", "sources"]);

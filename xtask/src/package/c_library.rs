@@ -1,0 +1,173 @@
+//! The library for firmware in C, from `agent-embedded/c`: its headers, ports and example, and its compiled code.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::{copy, gzip, licences, new_folder, remove_folder, tar, write};
+use crate::{
+    packages::{self, Package},
+    shell::{self, Result, root, step, step_quietly},
+    toolchain::Toolchain,
+};
+
+/// The crate. It is not in the workspace, because it has a panic handler.
+const CRATE: &str = "agent-embedded/c";
+/// The folder with everything that is built here.
+const FOLDER: &str = "target/c";
+
+/// The name of each library, and the features of its crate.
+const VARIANTS: [(&str, &str); 2] = [("lictor", "log"), ("lictor_quiet", "")];
+
+/// The smallest forms of the ciphers, also on Linux, so that its tests run the code of boards.
+const SOFT_CIPHERS: [&str; 3] = ["--cfg=aes_compact", "--cfg=aes_force_soft", "--cfg=polyval_force_soft"];
+
+/// Sections that are removed. No floating-point number crosses the interface, so without its attributes the code links
+/// with soft, softfp and hard-float firmware. Nothing unwinds, and the tables for that would need Rust's runtime.
+const REMOVED: [&str; 9] = [
+    ".llvmbc",
+    ".llvmcmd",
+    ".ARM.attributes",
+    ".riscv.attributes",
+    ".ARM.exidx*",
+    ".rel.ARM.exidx*",
+    ".eh_frame",
+    ".rela.eh_frame",
+    "*DW.ref.rust_eh_personality",
+];
+
+/// A kind of processor for which the archive has libraries.
+struct Processor {
+    /// Its folder in `lib`.
+    name: String,
+    target: String,
+    /// The beginning of the names of its binutils, and their package.
+    tools: (&'static str, Package),
+}
+
+/// Writes the archive into `folder`.
+///
+/// # Errors
+/// When the crate does not compile, or a tool is missing and cannot be installed.
+pub fn pack(version: &str, folder: &Path) -> Result<()> {
+    let name = format!("lictor-c-{version}");
+    let files = folder.join(&name);
+    copy_sources(&files)?;
+    let arm = Package { name: "binutils-arm-none-eabi", provides: "arm-none-eabi-objcopy" };
+    let riscv = Package { name: "binutils-riscv64-unknown-elf", provides: "riscv64-unknown-elf-objcopy" };
+    let processors = [
+        Processor { name: "cortex-m0".into(), target: "thumbv6m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
+        // The first one runs there too, but takes 10 KB more, and several times as long for the channel's handshake.
+        Processor { name: "cortex-m3".into(), target: "thumbv7m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
+        Processor {
+            name: "rv32imc".into(),
+            target: "riscv32imc-unknown-none-elf".into(),
+            tools: ("riscv64-unknown-elf-", riscv),
+        },
+        host()?,
+    ];
+    for processor in &processors {
+        VARIANTS.into_iter().try_for_each(|variant| build(processor, variant, &files))?;
+    }
+    let page = root().join("docs/c-library.md");
+    let page = fs::read_to_string(&page).map_err(|error| format!("cannot read {}: {error}", page.display()))?;
+    write(&files.join("README.md"), &page)?;
+    ["LICENSE-APACHE", "LICENSE-MIT"].iter().try_for_each(|file| copy(&root().join(file), &files))?;
+    write(&files.join("THIRD-PARTY-LICENSES"), &licences::texts_of(&manifest(), "agent-c", &processors[0].target)?)?;
+    let archive = folder.join(format!("{name}.tar"));
+    step_quietly("archive of the library for C", tar(&archive, folder).arg(&name))?;
+    gzip(&archive)?;
+    remove_folder(&files)
+}
+
+/// Builds only the library with log lines for this machine, and returns a folder that looks like the archive.
+///
+/// # Errors
+/// As for [`pack`].
+pub fn build_for_host() -> Result<PathBuf> {
+    let files = root().join(FOLDER).join("host");
+    copy_sources(&files)?;
+    build(&host()?, VARIANTS[0], &files)?;
+    Ok(files)
+}
+
+/// The manifest of the crate.
+pub fn manifest() -> PathBuf {
+    root().join(CRATE).join("Cargo.toml")
+}
+
+/// The command that runs clippy for this machine, with log lines or without.
+///
+/// # Errors
+/// When the compiler does not say which machine this is.
+pub fn lints(has_log: bool) -> Result<Command> {
+    let mut clippy = cargo("clippy", &host()?.target, VARIANTS[usize::from(!has_log)].1)?;
+    // It runs with low priority, so a build must never have to wait for its folder.
+    clippy.args(["--", "-D", "warnings"]).env("CARGO_TARGET_DIR", root().join(FOLDER).join("lints"));
+    Ok(clippy)
+}
+
+fn host() -> Result<Processor> {
+    let target = shell::output(Command::new("rustc").args(["--print", "host-tuple"])).ok_or("rustc does not run")?;
+    let name = format!("{}-{}", std::env::consts::OS, std::env::consts::ARCH);
+    Ok(Processor { name, target, tools: ("", Package { name: "binutils", provides: "objcopy" }) })
+}
+
+fn copy_sources(files: &Path) -> Result<()> {
+    new_folder(files)?;
+    let mut copy = Command::new("cp");
+    copy.args(["-R", "CMakeLists.txt", "example", "include", "port"]).arg(files).current_dir(root().join(CRATE));
+    step_quietly("sources of the library for C", &mut copy)
+}
+
+fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
+    let args = [action, "--release", "--locked", "--no-default-features", "--features", features];
+    let mut command = Toolchain::find(target)?.cargo(target, "core", &args);
+    let mut flags = SOFT_CIPHERS.map(String::from).to_vec();
+    // The places of panics that remain in the code must not name folders of this machine.
+    let sysroot = shell::output(Command::new("rustc").args(["--print", "sysroot"]));
+    let folders = [std::env::home_dir(), std::env::var_os("CARGO_HOME").map(Into::into), sysroot.map(Into::into)];
+    let folders = folders.into_iter().flatten().chain([root()]);
+    flags.extend(folders.map(|folder: PathBuf| format!("--remap-path-prefix={}=", folder.display())));
+    command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    command.env("CARGO_TARGET_DIR", root().join(FOLDER).join("cargo")).current_dir(root().join(CRATE));
+    Ok(command)
+}
+
+/// Writes one library into `files`.
+///
+/// Cargo's own archive also has Rust's copies of `memcpy` and of the compiler's helpers, which would silently replace those
+/// of the firmware. So only the object with our code is taken from it, and all symbols but `lictor_*` are made local.
+fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) -> Result<()> {
+    let Processor { target, tools: (prefix, package), .. } = processor;
+    packages::ensure(&[*package])?;
+    step(&format!("lib{name}.a for {}", processor.name), &mut cargo("build", target, features)?)?;
+    let built = root().join(FOLDER).join("cargo").join(target).join("release/liblictor.a");
+    let folder = files.join("lib").join(&processor.name);
+    fs::create_dir_all(&folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
+    let tool = |name: &str| {
+        let mut tool = Command::new(format!("{prefix}{name}"));
+        tool.current_dir(&folder);
+        tool
+    };
+    let members = shell::output(tool("ar").arg("t").arg(&built)).unwrap_or_default();
+    let own: Vec<&str> = members.lines().filter(|member| member.starts_with("lictor")).collect();
+    let [object] = own[..] else {
+        return Err(format!("{} has not exactly one object of ours, but {own:?}", built.display()).into());
+    };
+    step_quietly("its object", tool("ar").arg("x").arg(&built).arg(object))?;
+    let mut hide = tool("objcopy");
+    hide.args(["--wildcard", "--keep-global-symbol=lictor_*"]);
+    hide.args(REMOVED.map(|section| format!("--remove-section={section}")));
+    if target.contains("-none-") {
+        // If one object has this note, the linker warns about all those of a bare C library that lack it.
+        hide.arg("--remove-section=.note.GNU-stack");
+    }
+    step_quietly("its symbols", hide.args([object, "lictor.o"]))?;
+    step_quietly("its size", tool("strip").args(["--strip-debug", "--strip-unneeded", "lictor.o"]))?;
+    step_quietly("its archive", tool("ar").args(["rcsD", &format!("lib{name}.a"), "lictor.o"]))?;
+    let removed = [object, "lictor.o"].iter().try_for_each(|file| fs::remove_file(folder.join(file)));
+    removed.map_err(|error| format!("cannot clean {}: {error}", folder.display()).into())
+}
