@@ -5,6 +5,7 @@
 //! bench         benchmarks of Lictor beside the real Consul
 //! board_log     the log of an emulated board, as text
 //! browser       a real browser that opens the web UI
+//! c_device      firmware in C, and what it must do on every port
 //! clients       programs and libraries that use Consul's HTTP API
 //! clock         sets the wall clock of a process
 //! cluster       clusters of real Consul agents and ours
@@ -50,6 +51,7 @@ pub mod answers;
 pub mod bench;
 pub mod board_log;
 pub mod browser;
+pub mod c_device;
 pub mod clients;
 pub mod clock;
 pub mod cluster;

@@ -69,6 +69,19 @@ pub const WINE: [Package; 2] = [
     Package { name: "gcc-mingw-w64-x86-64", provides: "x86_64-w64-mingw32-gcc" },
 ];
 
+/// What the tests of the library for C need on Linux.
+pub const C_TESTS: [Package; 2] =
+    [Package { name: "g++", provides: "g++" }, Package { name: "valgrind", provides: "valgrind" }];
+/// What builds firmware in C for Cortex-M and RISC-V.
+pub const C_FIRMWARE: [Package; 6] = [
+    Package { name: "cmake", provides: "cmake" },
+    Package { name: "make", provides: "make" },
+    Package { name: "gcc-arm-none-eabi", provides: "arm-none-eabi-gcc" },
+    Package { name: "libnewlib-arm-none-eabi", provides: "/usr/lib/arm-none-eabi/newlib/nano.specs" },
+    Package { name: "gcc-riscv64-unknown-elf", provides: "riscv64-unknown-elf-gcc" },
+    Package { name: "picolibc-riscv64-unknown-elf", provides: "/usr/lib/picolibc/riscv64-unknown-elf" },
+];
+
 /// Knot's DNS client.
 pub const KDIG: Package = Package { name: "knot-dnsutils", provides: "kdig" };
 

@@ -121,6 +121,11 @@ impl Gateway {
         self.lock().moved.insert(number, host);
     }
 
+    /// Sets how long the leases of DHCP last from now on.
+    pub fn set_lease(&self, lease: Duration) {
+        self.lock().lease = lease;
+    }
+
     /// Makes host `host` the router. The previous one stops working. Boards learn the new address when they renew their
     /// leases.
     pub fn set_router(&self, host: u8) {

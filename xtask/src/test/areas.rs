@@ -70,6 +70,9 @@ pub const PROGRAMS: &[Program] = &[
     Program { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.
     Program { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
+    // It builds eight libraries and six firmwares.
+    Program { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
+    program("c_library", Boards, 60),
     program("clients", Cli, 90),
     program("consul_command", Cli, 20),
     Program { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },

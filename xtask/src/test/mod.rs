@@ -83,6 +83,10 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
     }
     if long && has(Area::Boards) {
         packages::ensure(&packages::WINE)?;
+        packages::ensure(&packages::C_FIRMWARE)?;
+    }
+    if has(Area::Boards) {
+        packages::ensure(&packages::C_TESTS)?;
     }
     if has(Area::Boards) || has(Area::Lints) {
         firmware::install()?;

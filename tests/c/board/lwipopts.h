@@ -1,0 +1,32 @@
+/* CMakeLists.txt sets NO_SYS. */
+#define LWIP_SOCKET (!NO_SYS)
+#define LWIP_NETCONN 0
+#define SYS_LIGHTWEIGHT_PROT (!NO_SYS)
+#define LWIP_COMPAT_SOCKETS 0
+#define LWIP_POSIX_SOCKETS_IO_NAMES 0
+#define LWIP_SOCKET_SELECT 0
+#define LWIP_TIMEVAL_PRIVATE 0
+#define LWIP_ERRNO_STDINCLUDE 1
+#define LWIP_DHCP 1
+#define DHCP_DOES_ARP_CHECK 0
+#define LWIP_DNS 1
+#define LWIP_STATS 0
+#define SO_REUSE 1
+#define MEM_ALIGNMENT 4
+#define MEM_SIZE 6000
+#define PBUF_POOL_SIZE 12
+/* The network of the tests is a part of 127.0.0.0/8, for which lwIP has no route of its own. */
+#define LWIP_HOOK_IP4_ROUTE(to) (netif_default && !ip4_addr_isany_val(*netif_ip4_addr(netif_default)) ? netif_default : NULL)
+
+/* What the library needs. lwIP's defaults are 4 sockets, 5 connections, 2 datagrams and 10 neighbours. */
+#define MEMP_NUM_NETCONN 9
+#define MEMP_NUM_TCP_PCB 8
+#define MEMP_NUM_NETBUF 8
+#define ARP_TABLE_SIZE 16
+
+#define TCPIP_THREAD_STACKSIZE 512
+#define TCPIP_THREAD_PRIO 4
+#define TCPIP_MBOX_SIZE 16
+#define DEFAULT_UDP_RECVMBOX_SIZE 6
+#define DEFAULT_TCP_RECVMBOX_SIZE 8
+#define DEFAULT_ACCEPTMBOX_SIZE 2

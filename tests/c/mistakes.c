@@ -1,0 +1,273 @@
+/* Wrong calls end with an error and a line in the log: mistakes ADDRESS.
+ * This file is the system part of its own port, so that it sees the log and sets the clock. */
+#define _DEFAULT_SOURCE
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "lictor_port.h"
+
+enum { GOOD, FAILS, REPEATS };
+
+static const char *own;
+static char last_line[256], saved[LICTOR_SAVED_SIZE];
+static int passed, failed, is_locked, entropy = GOOD, saves;
+static size_t saved_size;
+/* It wraps around during the test. */
+static uint32_t millis = 0u - 1500;
+
+static void check(int is_right, const char *what, int got) {
+    if (is_right) passed++;
+    else failed++, printf("%s: got %d, and the log line \"%s\"\n", what, got, last_line);
+}
+
+static void expect(int wanted, const char *words, int got, const char *call) {
+    check(wanted == got && strstr(last_line, words), call, got);
+}
+
+#define CHECK(condition) check(condition, #condition, 0)
+#define EXPECT(wanted, words, call) (last_line[0] = 0, expect(wanted, words, call, #call))
+#define WORKS(call) EXPECT(LICTOR_OK, "", call)
+#define CONFIG(...) (&(lictor_config){.address = own, __VA_ARGS__})
+#define START(...) lictor_start(CONFIG(__VA_ARGS__), memory, size)
+
+uint32_t lictor_port_millis(void) { return millis; }
+int lictor_port_address(uint8_t ip[4]) { return (void)ip, LICTOR_AGAIN; }
+void lictor_port_panic(void) { printf("panic: %s\n", last_line), exit(1); }
+void lictor_port_log(int level, const char *line) { (void)level, snprintf(last_line, sizeof last_line, "%s", line); }
+
+void lictor_port_lock(void) {
+    if (is_locked++) printf("the lock is nested\n"), exit(1);
+}
+
+void lictor_port_unlock(void) { is_locked--; }
+
+int lictor_port_random(uint8_t *bytes, size_t size) {
+    memset(bytes, 4, size);
+    return entropy == REPEATS || (entropy == GOOD && !getentropy(bytes, size)) ? LICTOR_OK : LICTOR_SYSTEM;
+}
+
+static int run_for(int ms) {
+    int result = 0;
+    for (; ms > 0 && result >= 0; ms -= 50, millis += 50) result = lictor_poll(0);
+    return result;
+}
+
+/* It fills its whole buffer, with no zero and no UTF-8, calls what it should not, and returns no health. */
+static int rude(char *text, size_t size, void *runs) {
+    memset(text, 0xff, size);
+    ++*(int *)runs;
+    EXPECT(LICTOR_AGAIN, "must not call", lictor_poll(0));
+    return 77;
+}
+
+static int removes_itself(char *text, size_t size, void *id) {
+    (void)text, (void)size;
+    WORKS(lictor_remove_check(id));
+    return LICTOR_PASSING;
+}
+
+static int count(char *text, size_t size, void *runs) {
+    (void)text, (void)size;
+    ++*(int *)runs;
+    return LICTOR_PASSING;
+}
+
+static void changed(const char *value, size_t size, void *arg) { (void)value, (void)size, (void)arg; }
+
+static void found(int result, const lictor_address *instance, void *place) {
+    CHECK((instance != NULL) == (result >= 0));
+    *(int *)place = result;
+}
+
+/* It searches again at once, until the agent leaves. */
+static void restless(int result, const lictor_address *instance, void *place) {
+    found(result, instance, place);
+    lictor_find("nothing", restless, place);
+}
+
+static int save(const void *bytes, size_t size, void *arg) {
+    (void)arg;
+    CHECK(!is_locked && size <= LICTOR_SAVED_SIZE);
+    memcpy(saved, bytes, saved_size = size);
+    saves++;
+    return LICTOR_OK;
+}
+
+static int cannot_save(const void *bytes, size_t size, void *arg) { return (void)bytes, (void)size, (void)arg, -1; }
+
+static const char *letters(size_t count) {
+    static char text[5001];
+    memset(text, 'x', sizeof text - 1);
+    return text + sizeof text - 1 - count;
+}
+
+static void leave(void) {
+    WORKS(lictor_leave());
+    EXPECT(LICTOR_STOPPED, "", run_for(60000));
+}
+
+static void without_an_agent(void) {
+    lictor_state state;
+    EXPECT(LICTOR_STOPPED, "", lictor_poll(0));
+    EXPECT(LICTOR_STOPPED, "", lictor_status(&state));
+    EXPECT(LICTOR_STOPPED, "lictor_start", lictor_service("a", 1, NULL));
+    EXPECT(LICTOR_STOPPED, "lictor_start", lictor_leave());
+    EXPECT(LICTOR_INVALID, "NULL", lictor_status(NULL));
+    EXPECT(LICTOR_INVALID, "negative", lictor_poll(-1));
+}
+
+static void wrong_settings(char *memory, size_t size) {
+    static const uint8_t erased[16] = {255, 255, 255, 255};
+    EXPECT(LICTOR_INVALID, "NULL", lictor_start(NULL, memory, size));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_start(CONFIG(.name = "a"), NULL, size));
+    EXPECT(LICTOR_INVALID, "size", lictor_start(CONFIG(.name = "a"), memory, (size_t)-1));
+    EXPECT(LICTOR_INVALID, "a name or a mac", START(.name = NULL));
+    EXPECT(LICTOR_INVALID, "name is not UTF-8", START(.name = "\xff"));
+    EXPECT(LICTOR_INVALID, "64 bytes", START(.name = letters(65)));
+    EXPECT(LICTOR_INVALID, "base64", START(.name = "a", .key = ""));
+    EXPECT(LICTOR_INVALID, "base64", START(.name = "a", .key = "AAAA"));
+    EXPECT(LICTOR_INVALID, "base64", START(.name = "a", .key = letters(400)));
+    EXPECT(LICTOR_INVALID, "base64", START(.name = "a", .key = "secret!"));
+    CHECK(!strstr(last_line, "secret"));
+    EXPECT(LICTOR_INVALID, "more than 4", START(.name = "a", .join = "a,b,c,d,e"));
+    EXPECT(LICTOR_INVALID, "http://a", START(.name = "a", .join = "http://a"));
+    EXPECT(LICTOR_INVALID, "a:70000", START(.name = "a", .join = "a:70000"));
+    EXPECT(LICTOR_INVALID, "IPv4", START(.name = "a", .join = "[::1]:8301"));
+    EXPECT(LICTOR_INVALID, "needs a token", START(.name = "a", .require_channel = 1));
+    EXPECT(LICTOR_INVALID, "too long", START(.name = "a", .token = letters(2000)));
+    EXPECT(LICTOR_INVALID, "64 bytes", START(.name = "a", .firmware = letters(65)));
+    EXPECT(LICTOR_INVALID, "reset", START(.name = "a", .reset = 6));
+    EXPECT(LICTOR_INVALID, "ports", START(.name = "a", .dns_port = 8301));
+    EXPECT(LICTOR_INVALID, "something else", START(.settings = "no page of settings", .settings_size = 19));
+    EXPECT(LICTOR_INVALID, "blank", START(.settings = erased, .settings_size = sizeof erased));
+    EXPECT(LICTOR_INVALID, "settings_size", START(.settings = erased));
+    EXPECT(LICTOR_INVALID, "saved is NULL", START(.name = "a", .saved_size = 1));
+    EXPECT(LICTOR_INVALID, "IPv4", lictor_start(&(lictor_config){.name = "a", .address = "::1"}, memory, size));
+    EXPECT(LICTOR_FULL, "more bytes", START(.name = "a", .checks = 255, .services = 255));
+    EXPECT(LICTOR_AGAIN, "", lictor_start(&(lictor_config){.name = "a", .save = save}, memory, size));
+    for (entropy = REPEATS; entropy != GOOD; entropy--)
+        EXPECT(LICTOR_SYSTEM, "lictor_port_random", START(.name = "a", .save = save));
+
+    /* A start that fails closes its sockets, or the next one would fail too. */
+    lictor_address dns = {{0}, 8600};
+    CHECK(sscanf(own, "%hhu.%hhu.%hhu.%hhu", &dns.ip[0], &dns.ip[1], &dns.ip[2], &dns.ip[3]) == 4);
+    const int taken = lictor_port_bind(&dns);
+    EXPECT(LICTOR_SYSTEM, "port 8600", START(.name = "a", .save = save));
+    lictor_port_close(taken);
+    CHECK(saves == 0);
+}
+
+/* The log says exactly how much is missing. Each block is on the heap, where valgrind guards its end. */
+static void little_memory(void) {
+    lictor_state state;
+    size_t least = 0;
+    char byte;
+    EXPECT(LICTOR_FULL, "more bytes", lictor_start(CONFIG(.name = "a"), &byte, 0));
+    CHECK(sscanf(last_line, "the memory needs %zu", &least) == 1);
+    for (size_t offset = 0; offset < 8; offset++) {
+        char *block = malloc(offset + least);
+        EXPECT(LICTOR_FULL, "needs 1 more", lictor_start(CONFIG(.name = "a"), block + offset, least - 1));
+        WORKS(lictor_start(CONFIG(.name = "a"), block + offset, least));
+        CHECK(lictor_status(&state) == LICTOR_OK && state.room == 4);
+        leave();
+        free(block);
+    }
+    for (size_t members = 4; members < 1000; members = 2 * members - 3) {
+        const size_t size = LICTOR_MEMORY(members) + 20 * LICTOR_ENTRY_MEMORY;
+        char *memory = malloc(size);
+        WORKS(START(.name = letters(64), .token = letters(36), .services = 2 + 5, .checks = 4 + 15));
+        CHECK(lictor_status(&state) == LICTOR_OK && state.room >= members);
+        leave();
+        free(memory);
+    }
+}
+
+static void wrong_calls(char *memory, size_t size) {
+    int runs[4] = {0}, result = 99;
+    memset(memory, 0xaa, size);
+    WORKS(START(.name = "a\n", .key = " MDEyMzQ1Njc4OWFiY2RlZg==\r\n", .datacenter = "DC1"));
+    EXPECT(LICTOR_INVALID, "already", START(.name = "a"));
+    EXPECT(LICTOR_INVALID, "NULL or empty", lictor_service(NULL, 1, NULL));
+    EXPECT(LICTOR_INVALID, "xxx", lictor_service(letters(5000), 1, NULL));
+    EXPECT(LICTOR_INVALID, "8 tags", lictor_service("a", 1, "1,2,3,4,5,6,7,8,9"));
+    EXPECT(LICTOR_FULL, "no room", lictor_service("a", 1, letters(5000)));
+    EXPECT(LICTOR_UNKNOWN, "two?lines", lictor_remove_service("two\nlines"));
+    EXPECT(LICTOR_UNKNOWN, "nobody", lictor_remove_check("nobody"));
+    EXPECT(LICTOR_UNKNOWN, "nobody", lictor_report("nobody", LICTOR_PASSING, NULL));
+    EXPECT(LICTOR_UNKNOWN, "nobody", lictor_check_ttl("nobody", "a", 5));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_check(NULL, "a", 5, NULL, NULL));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_check(NULL, NULL, 5, count, NULL));
+    EXPECT(LICTOR_INVALID, "seconds", lictor_check(NULL, "a", 0, count, NULL));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_watch("key", NULL, NULL));
+    EXPECT(LICTOR_INVALID, "empty", lictor_watch("", changed, NULL));
+    EXPECT(LICTOR_INVALID, "128 bytes", lictor_watch(letters(129), changed, NULL));
+    WORKS(lictor_watch(NULL, NULL, NULL));
+
+    WORKS(lictor_service("a", 1, NULL));
+    WORKS(lictor_service("b", 1, ""));
+    EXPECT(LICTOR_FULL, "services", lictor_service("c", 1, NULL));
+    WORKS(lictor_check_ttl("a", "ttl", UINT_MAX));
+    EXPECT(LICTOR_INVALID, "LICTOR_PASSING", lictor_report("ttl", 3, NULL));
+    WORKS(lictor_report("ttl", LICTOR_PASSING, "21 \xb0" "C"));
+    WORKS(lictor_report("ttl", LICTOR_PASSING, letters(5000)));
+
+    /* A new check gets the slot of a removed one, but not its function. */
+    for (char id[] = "a"; id[0] < 'k'; id[0]++) {
+        WORKS(lictor_check(NULL, id, 1, count, &runs[0]));
+        WORKS(lictor_remove_check(id));
+    }
+    WORKS(lictor_check(NULL, "rude", 1, rude, &runs[1]));
+    WORKS(lictor_check(NULL, "gone", 1, removes_itself, "gone"));
+    WORKS(lictor_check("b", "replaced", 1, count, &runs[2]));
+    WORKS(lictor_check("b", "replaced", 1, count, &runs[3]));
+    EXPECT(LICTOR_FULL, "checks", lictor_check_ttl(NULL, "fifth", 1));
+    CHECK(run_for(3500) >= 0);
+    CHECK(runs[0] == 0 && runs[2] == 0);
+    CHECK(runs[1] >= 4); /* a first run that fails is repeated early */
+    CHECK(runs[3] == 4);
+    EXPECT(LICTOR_UNKNOWN, "gone", lictor_remove_check("gone"));
+
+    EXPECT(LICTOR_INVALID, "no name of a service", lictor_find("tag.a", found, &result));
+    EXPECT(LICTOR_INVALID, "no name of a service", lictor_find(letters(64), found, &result));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_find("a", NULL, NULL));
+    WORKS(lictor_find("nothing", restless, &result));
+    EXPECT(LICTOR_AGAIN, "has not ended", lictor_find("a", found, &result));
+    CHECK(run_for(5100) >= 0 && result == LICTOR_AGAIN);
+
+    WORKS(lictor_leave());
+    EXPECT(LICTOR_STOPPED, "leaving", lictor_service("a", 1, NULL));
+    leave();
+}
+
+static void saved_state(char *memory, size_t size) {
+    const char *join = own;
+    WORKS(START(.name = "a", .join = join, .save = save));
+    CHECK(saves == 1);
+    leave();
+    WORKS(START(.name = "a", .join = join, .saved = saved, .saved_size = sizeof saved));
+    CHECK(!last_line[0]);
+    leave();
+    EXPECT(LICTOR_OK, "damaged", START(.name = "a", .join = join, .saved = saved, .saved_size = saved_size - 1));
+    leave();
+    EXPECT(LICTOR_OK, "could not save", START(.name = "a", .join = join, .save = cannot_save));
+    leave();
+}
+
+int main(int count, char **arguments) {
+    const size_t size = LICTOR_MEMORY(16);
+    if (count != 2) return 2;
+    char *memory = malloc(size + 1);
+    own = arguments[1];
+    without_an_agent();
+    wrong_settings(memory + 1, size);
+    little_memory();
+    for (int round = 0; round < 2; round++) wrong_calls(memory + 1, size);
+    saved_state(memory + 1, size);
+    free(memory);
+    without_an_agent();
+    printf("%d calls were right, and %d wrong\n", passed, failed);
+    return failed != 0;
+}

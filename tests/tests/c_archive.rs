@@ -1,0 +1,274 @@
+//! The archive of the library for C, unpacked outside of the repository: its example, its libraries, and two emulated
+//! boards that are built from it with CMake. One is a Cortex-M4 with FreeRTOS and lwIP, the other an RV32IMC with lwIP alone.
+
+use std::{
+    fs,
+    net::IpAddr,
+    os::fd::AsRawFd as _,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::LazyLock,
+    time::Duration,
+};
+
+use agent_embedded::provision::{MAX_IMAGE, Settings};
+use agent_tests::{
+    Result,
+    c_device::{self, Device, NAME, TIMEOUT, Trial, finds_thermo, run, source},
+    ether::Switch,
+    gateway::Gateway,
+    keep_figures,
+    peers::root,
+    process::Process,
+    secure_cluster::SecureCluster,
+    wait, xtask,
+};
+use base64::Engine as _;
+use rustix::io::{FdFlags, fcntl_setfd};
+use tempfile::TempDir;
+
+/// The limits on a Cortex-M4, in bytes: flash without log texts, RAM for 16 members, and stack.
+const FLASH: usize = 150 * 1024;
+const RAM: usize = 48 * 1024;
+const STACK: usize = 8 * 1024;
+
+const ARM: &str = "arm-none-eabi-";
+const RISCV: &str = "riscv64-unknown-elf-";
+const VARIANTS: [&str; 2] = ["lictor", "lictor_quiet"];
+
+/// The archive, and lwIP and FreeRTOS.
+static FILES: LazyLock<(PathBuf, PathBuf)> = LazyLock::new(|| {
+    let folder = run(xtask::command().args(["package", "--c"])).expect("the archive is built");
+    let sources = root().join("target/c/sources");
+    run(Command::new("bash").arg(source("sources.sh")).arg(&sources)).expect("the sources are downloaded");
+    (Path::new(folder.trim()).join(format!("lictor-c-{}.tar.gz", env!("CARGO_PKG_VERSION"))), sources)
+});
+
+/// An emulated board.
+struct Board {
+    /// Its name in `tests/c/CMakeLists.txt`.
+    name: &'static str,
+    qemu: &'static [&'static str],
+    /// Where `board_input` is.
+    input: u32,
+}
+
+const MPS2: Board = Board {
+    name: "mps2",
+    qemu: &["qemu-system-arm", "-M", "mps2-an386", "-net", "nic,netdev=lan,macaddr=02:00:00:00:00:01"],
+    input: 504 * 1024,
+};
+const VIRT: Board = Board {
+    name: "virt",
+    qemu: &[
+        "qemu-system-riscv32",
+        "-M",
+        "virt",
+        "-bios",
+        "none",
+        "-device",
+        "virtio-net-device,netdev=lan,mac=02:00:00:00:00:01",
+    ],
+    input: 0x8000_0000 + 504 * 1024,
+};
+
+/// Returns a new folder with the files of the archive.
+fn unpack() -> Result<TempDir> {
+    let folder = tempfile::tempdir()?;
+    run(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(&FILES.0).current_dir(folder.path()))?;
+    Ok(folder)
+}
+
+/// Builds the project in `project` into the folder `build` of the archive.
+fn cmake(archive: &TempDir, project: &Path, options: &[String]) -> Result<PathBuf> {
+    let build = archive.path().join("build");
+    run(Command::new("cmake").arg("-S").arg(project).arg("-B").arg(&build).args(options))?;
+    run(Command::new("cmake").arg("--build").arg(&build))?;
+    Ok(build)
+}
+
+/// The bytes of flash and of static RAM of a library.
+fn size(tools: &str, library: &Path) -> Result<(usize, usize)> {
+    let table = run(Command::new(format!("{tools}size")).arg(library))?;
+    let numbers = table.lines().nth(1).ok_or("no sizes")?.split_whitespace().take(3).map(str::parse);
+    match numbers.collect::<std::result::Result<Vec<usize>, _>>()?[..] {
+        [text, data, bss] => Ok((text + data, data + bss)),
+        _ => Err(table.into()),
+    }
+}
+
+#[test]
+fn the_example_builds_with_cmake_and_joins() {
+    let archive = unpack().unwrap();
+    let build = cmake(&archive, archive.path(), &[]).unwrap();
+    c_device::example_joins(&build.join("thermometer")).unwrap();
+}
+
+#[test]
+fn the_libraries_are_small_and_have_nothing_else() {
+    let archive = unpack().unwrap();
+    let mut figures = String::new();
+    let host = format!("linux-{}", std::env::consts::ARCH);
+    for (processor, tools) in [("cortex-m0", ARM), ("cortex-m3", ARM), ("rv32imc", RISCV), (&host, "")] {
+        for variant in VARIANTS {
+            let library = archive.path().join(format!("lib/{processor}/lib{variant}.a"));
+            c_device::check_symbols(archive.path(), &library, tools).unwrap();
+            let bytes = String::from_utf8_lossy(&fs::read(&library).unwrap()).into_owned();
+            assert!(!bytes.contains(&*root().to_string_lossy()), "{} names our folder", library.display());
+            let (flash, ram) = size(tools, &library).unwrap();
+            figures += &format!("lib{variant}.a for {processor}: {flash} bytes of flash, {ram} of static RAM\n");
+            assert!((processor, variant) != ("cortex-m3", "lictor_quiet") || flash <= FLASH, "{figures}");
+        }
+    }
+    keep_figures("c-library", &figures).unwrap();
+}
+
+#[test]
+fn the_libraries_link_with_every_floating_point_abi_of_arm() {
+    const ARM_LIBC: &str = "--specs=nosys.specs";
+    const RISCV_LIBC: &str = "--specs=picolibc.specs";
+    let archive = unpack().unwrap();
+    for (processor, tools, flags) in [
+        ("cortex-m0", ARM, &[ARM_LIBC, "-mcpu=cortex-m0plus"][..]),
+        ("cortex-m0", ARM, &[ARM_LIBC, "-mcpu=cortex-m23"]),
+        ("cortex-m0", ARM, &[ARM_LIBC, "-mcpu=cortex-m4", "-mfloat-abi=hard"]),
+        ("cortex-m3", ARM, &[ARM_LIBC, "-mcpu=cortex-m3"]),
+        ("cortex-m3", ARM, &[ARM_LIBC, "-mcpu=cortex-m33", "-mfloat-abi=softfp"]),
+        ("cortex-m3", ARM, &[ARM_LIBC, "-mcpu=cortex-m7", "-mfloat-abi=hard"]),
+        ("rv32imc", RISCV, &[RISCV_LIBC, "-march=rv32imac", "-mabi=ilp32"]),
+    ] {
+        let library = archive.path().join(format!("lib/{processor}/liblictor.a"));
+        let needed =
+            run(Command::new(format!("{tools}nm")).args(["-u", "--format=just-symbols"]).arg(&library)).unwrap();
+        // It never runs, so any address will do for the port.
+        let port = needed.lines().filter(|name| name.starts_with("lictor_port_"));
+        let mut gcc = Command::new(format!("{tools}gcc"));
+        gcc.args(flags).args(["-Iinclude", "-Wl,--defsym=__flash_size=1M,--defsym=__ram_size=1M"]);
+        gcc.args(port.map(|name| format!("-Wl,--defsym={name}=main")));
+        run(gcc.arg(source("requires.c")).arg(&library).current_dir(archive.path())).unwrap();
+    }
+}
+
+#[test]
+fn the_ports_refuse_the_default_limits_of_lwip() {
+    let archive = unpack().unwrap();
+    for (port, options, limit) in [
+        ("sockets.c", "#define LWIP_ERRNO_STDINCLUDE 1", "MEMP_NUM_NETCONN"),
+        ("lwip_raw.c", "#define NO_SYS 1", "MEMP_NUM_TCP_PCB"),
+    ] {
+        fs::write(archive.path().join("include/lwipopts.h"), options).unwrap();
+        let mut gcc = Command::new("arm-none-eabi-gcc");
+        gcc.args(["-E", "-o", "port.i", "-DLICTOR_LWIP", "-Iinclude"]).arg(format!("port/{port}"));
+        gcc.arg("-I").arg(FILES.1.join("lwip/src/include")).arg("-I").arg(source("board"));
+        let error = run(gcc.current_dir(archive.path())).unwrap_err().to_string();
+        assert!(error.contains(&format!("Lictor needs {limit}")), "{error}");
+    }
+}
+
+/// Starts the firmware `elf` on a new cable of `switch`.
+fn start(board: &Board, elf: &Path, switch: &Switch, input: &Path, log: &Path) -> Result<Process> {
+    let (_, cable) = switch.plug()?;
+    let mut qemu = Command::new(board.qemu[0]);
+    qemu.args(&board.qemu[1..]).args(["-display", "none", "-monitor", "none", "-serial", "stdio", "-kernel"]).arg(elf);
+    qemu.arg("-netdev").arg(format!("dgram,id=lan,local.type=fd,local.str={}", cable.as_raw_fd()));
+    qemu.arg("-device").arg(format!("loader,file={},addr={:#x},force-raw=on", input.display(), board.input));
+    // QEMU inherits the cable.
+    fcntl_setfd(&cable, FdFlags::empty())?;
+    Process::start(board.name, qemu, log)
+}
+
+/// A network for the board, whose frames are recorded.
+fn network(network: &agent_tests::ports::Network) -> Result<(Switch, Gateway)> {
+    let switch = Switch::new(3);
+    switch.start_recording();
+    let gateway = Gateway::new(&switch, network)?;
+    // lwIP counts leases in minutes.
+    gateway.set_lease(Duration::from_secs(3600));
+    Ok((switch, gateway))
+}
+
+/// Returns the most stack that the board has used, and the memory that it lends.
+fn in_the_secure_cluster(board: &Board, elf: &Path) -> Result<(usize, usize)> {
+    let cluster = SecureCluster::start(1)?;
+    let (switch, gateway) = network(&cluster.network)?;
+    let launch = |input: &Path, log: &Path| start(board, elf, &switch, input, log);
+    let mut trial = Trial::start(&cluster, &launch, gateway.address_of(1).into())?;
+    trial.uses_everything(board.name)?;
+    let stack: usize = trial.device.last("stack ")?.parse()?;
+    trial.survives_a_rotation()?;
+    trial.leaves()?;
+    for secret in [Settings::decode(&trial.page)?.token, "Catalog.", "21 degrees"] {
+        wait::check(!switch.has_carried(secret.as_bytes()), || "the traffic has a token or a call".into())?;
+    }
+    Ok((stack.max(trial.device.last("stack ")?.parse()?), trial.device.last("memory ")?.parse()?))
+}
+
+/// The board finds a server of Consul by its host name, and follows a new address. Returns the stack that it has used.
+fn beside_consul(board: &Board, elf: &Path) -> Result<usize> {
+    let consul = c_device::start_consul()?;
+    let (switch, gateway) = network(&consul.network)?;
+    gateway.set_name("consul.lan", consul.gossip().ip());
+    let seed = format!("consul.lan:{}", consul.gossip().port());
+    let key = base64::engine::general_purpose::STANDARD.decode(c_device::KEY)?;
+    let settings = Settings { node_name: NAME, seeds: [&*seed].into(), keys: [&key[..]].into(), ..Settings::default() };
+    let mut page = [0xff; MAX_IMAGE];
+    settings.encode(&mut page)?;
+    let device = Device::start(&|input, log| start(board, elf, &switch, input, log), &page, &[])?;
+    finds_thermo(consul.dns(), &[gateway.address_of(1).into()])?;
+    wait::check(switch.has_carried(b"21 degrees"), || "the recording misses plain text".into())?;
+
+    gateway.renumber(1, 100);
+    let moved: IpAddr = gateway.address_of(1).into();
+    consul.http.put("/v1/kv/order", "renew")?;
+    finds_thermo(consul.dns(), &[moved])?;
+    consul.http.put("/v1/kv/order", "leave")?;
+    device.says("stopped")?;
+    wait::until("the board to leave", TIMEOUT, || consul.sees(NAME, agent_tests::cluster::Status::Left))?;
+    Ok(device.last("stack ")?.parse()?)
+}
+
+/// Returns the archive, and the folder in it with the board's firmware. Without `processor`, CMake chooses the library.
+fn build(board: &Board, processor: &str) -> Result<(TempDir, PathBuf)> {
+    let archive = unpack()?;
+    let options = [
+        format!("-DLICTOR_PROCESSOR={processor}"),
+        format!("-DBOARD={}", board.name),
+        format!("-DLICTOR={}", archive.path().display()),
+        format!("-DSOURCES={}", FILES.1.display()),
+    ];
+    let build = cmake(&archive, &source(""), &options)?;
+    Ok((archive, build))
+}
+
+fn runs(board: &Board) -> Result<()> {
+    let (_archive, build) = build(board, "")?;
+    let mut figures = String::new();
+    for variant in VARIANTS {
+        let elf = build.join(format!("{variant}.elf"));
+        let (mut stack, memory) = in_the_secure_cluster(board, &elf)?;
+        if variant == "lictor" {
+            stack = stack.max(beside_consul(board, &elf)?);
+        }
+        figures += &format!("lib{variant}.a on {}: {stack} bytes of stack, {memory} for 16 members\n", board.name);
+        wait::check(stack <= STACK && memory <= RAM, || figures.clone())?;
+    }
+    keep_figures(&format!("c-library-{}", board.name), &figures)
+}
+
+#[test]
+fn a_cortex_m4_with_freertos_is_a_member() {
+    runs(&MPS2).unwrap();
+}
+
+#[test]
+fn the_library_for_every_cortex_m_runs_in_hard_float_firmware() {
+    let (_archive, build) = build(&MPS2, "cortex-m0").unwrap();
+    let (stack, _) = in_the_secure_cluster(&MPS2, &build.join("lictor.elf")).unwrap();
+    assert!(stack <= STACK, "{stack}");
+    keep_figures("c-library-m0", &format!("liblictor.a for cortex-m0 on mps2: {stack} bytes of stack\n")).unwrap();
+}
+
+#[test]
+fn a_risc_v_without_an_operating_system_is_a_member() {
+    runs(&VIRT).unwrap();
+}

@@ -1,0 +1,182 @@
+//! The library for C with its port for Linux. `c_archive` tests the archive, and the ports for boards.
+
+use std::{
+    fs,
+    io::Write as _,
+    net::{IpAddr, TcpListener, TcpStream, UdpSocket},
+    path::{Path, PathBuf},
+    process::Command,
+    sync::LazyLock,
+};
+
+use agent_core::rand::Rng;
+use agent_tests::{
+    Result,
+    c_device::{self, Device, NAME, TIMEOUT, Trial, run, source},
+    ports::Network,
+    process::Process,
+    secure_cluster::SecureCluster,
+    wait, xtask,
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+/// A folder like the archive, with the library for this machine.
+static ARCHIVE: LazyLock<PathBuf> = LazyLock::new(|| {
+    run(xtask::command().args(["firmware", "build", "--c"])).expect("the library compiles").trim().into()
+});
+
+const WARNINGS: [&str; 6] = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Werror"];
+
+fn library() -> PathBuf {
+    ARCHIVE.join(format!("lib/linux-{}/liblictor.a", std::env::consts::ARCH))
+}
+
+/// Compiles `sources` as C99 with these files of `port`, and returns a folder with the file `program`.
+fn compile(sources: &[PathBuf], port: &[&str]) -> Result<TempDir> {
+    let folder = tempfile::tempdir()?;
+    let mut cc = Command::new("cc");
+    cc.args(["-std=c99", "-g", "-pthread"]).args(WARNINGS).arg("-I").arg(ARCHIVE.join("include"));
+    cc.args(sources).args(port.iter().map(|file| ARCHIVE.join("port").join(file))).arg(library());
+    run(cc.args(["-o", "program"]).current_dir(folder.path()))?;
+    Ok(folder)
+}
+
+fn valgrind(folder: &TempDir) -> Command {
+    let mut valgrind = Command::new("valgrind");
+    valgrind.args(["--quiet", "--error-exitcode=9"]).arg(folder.path().join("program"));
+    valgrind
+}
+
+#[test]
+fn the_library_exports_and_needs_what_its_headers_declare() {
+    c_device::check_symbols(&ARCHIVE, &library(), "").unwrap();
+}
+
+#[test]
+fn the_headers_work_in_cpp_11() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cpp = Command::new("g++");
+    cpp.args(["-std=c++11", "-c"]).args(WARNINGS).arg("-I").arg(ARCHIVE.join("include")).arg(source("header.cpp"));
+    run(cpp.current_dir(folder.path())).unwrap();
+    compile(&[folder.path().join("header.o")], &["posix.c", "sockets.c"]).unwrap();
+}
+
+#[test]
+fn wrong_calls_get_an_error_and_a_log_line() {
+    let program = compile(&[source("mistakes.c")], &["sockets.c"]).unwrap();
+    let address = Network::free(1).unwrap().address(1);
+    let said = run(valgrind(&program).arg(address.to_string())).unwrap();
+    assert!(said.ends_with("and 0 wrong\n"), "{said}");
+}
+
+#[test]
+fn the_example_joins_a_secure_cluster_and_one_of_consul() {
+    let example = compile(&[ARCHIVE.join("example/thermometer.c")], &["posix.c", "sockets.c"]).unwrap();
+    c_device::example_joins(&example.path().join("program")).unwrap();
+}
+
+/// Runs `test` with a secure cluster, and the means to start the trial under valgrind as its second host.
+fn with_trial(test: impl FnOnce(&mut SecureCluster, c_device::Launch<'_>, IpAddr) -> Result<()>) -> Result<()> {
+    let program = compile(&[source("trial.c"), source("trial_posix.c")], &["posix.c", "sockets.c"])?;
+    let mut cluster = SecureCluster::start(1)?;
+    let address = cluster.network.address(2);
+    let launch = |input: &Path, log: &Path| {
+        let mut trial = valgrind(&program);
+        trial.arg(input).arg(address.to_string());
+        Process::start("the trial", trial, log)
+    };
+    test(&mut cluster, &launch, address)
+}
+
+#[test]
+fn a_device_uses_every_function_and_survives_a_power_cut_after_a_rotation() {
+    with_trial(|cluster, launch, address| {
+        let mut trial = Trial::start(cluster, launch, address)?;
+        trial.uses_everything("linux")?;
+        trial.survives_a_rotation()?;
+        trial.leaves()?;
+        let status = trial.device.process.wait(TIMEOUT)?;
+        wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))
+    })
+    .unwrap();
+}
+
+#[test]
+#[ignore = "it waits for the next full sync, and for a server's restart"]
+fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
+    with_trial(|cluster, launch, address| {
+        let trial = Trial::start(cluster, launch, address)?;
+        let broker = r#"{"Node": "broker", "Address": "127.0.0.9", "Service": {"Service": "mqtt", "Port": 1883}}"#;
+        cluster.request("PUT", "/v1/catalog/register", broker)?;
+        trial.order("overflow")?;
+        trial.device.says("no-such-service: no such service")?;
+        trial.is_listed(&[("/Problem", "firmware")])?;
+        trial.order("search")?;
+        trial.device.says("found mqtt at 127.0.0.9:1883 (0)")?;
+
+        let Trial { device, .. } = trial;
+        cluster.servers[0].stop()?;
+        device.says("found mqtt at 127.0.0.9:1883 (1)")?;
+        cluster.servers[0].start()?;
+        cluster.ready()?;
+        cluster.request("PUT", "/v1/kv/order", "again")?;
+        device.says("value again")
+    })
+    .unwrap();
+}
+
+#[test]
+#[ignore = "the quick run has no time for a third cluster"]
+fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
+    with_trial(|cluster, launch, address| {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let target = format!("localhost:{}", listener.local_addr()?.port());
+        let settings = json!({ "name": NAME, "checks": [
+            { "id": "door", "name": "door", "tcp": target, "interval": "1s" },
+            { "id": "probe", "name": "probe", "args": ["0"], "interval": "1s" },
+            { "id": "web", "name": "web", "http": "http://127.0.0.1:1/", "interval": "1s" },
+        ] });
+        fs::write(cluster.path("kitchen.json"), settings.to_string())?;
+        cluster.run(&["device", "provision", "-cluster=cluster", "-watch-key=order", "-out=page", "kitchen.json"])?;
+        let mut device = Device::start(launch, &fs::read(cluster.path("page"))?, &[])?;
+        device.says("settings: web was refused")?;
+        wait::until("the open port", TIMEOUT, || cluster.shows_check(NAME, "door", "passing"))?;
+        wait::until("the probe", TIMEOUT, || {
+            let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
+            wait::check(checks.contains("no lictor_check with this ID"), || checks)
+        })?;
+
+        let (mut rng, sender) = (Rng::from_seed(&[65; 32]), UdpSocket::bind("127.0.0.1:0")?);
+        for round in 0..300 {
+            let junk: Vec<u8> = (0..rng.below(3000)).map(|_| rng.next_u32() as u8).collect();
+            sender.send_to(&junk, (address, [8301, 8600][round % 2]))?;
+            // The device may close the connection at any time.
+            let stream = (round % 10 == 0).then(|| TcpStream::connect((address, 8301)));
+            let _ = stream.map(|stream| stream?.write_all(&junk));
+        }
+        drop(listener);
+        wait::until("the closed port", TIMEOUT, || cluster.shows_check(NAME, "door", "critical"))?;
+        cluster.request("PUT", "/v1/kv/order", "leave")?;
+        let status = device.process.wait(TIMEOUT)?;
+        wait::check(status.success(), || format!("{status}: {}", device.process.log()))
+    })
+    .unwrap();
+}
+
+/// Consul 1.8.7 has no channel. With `require_channel`, the device must not fall back to plain text.
+#[test]
+#[ignore = "it waits until the device reports its problem"]
+fn a_device_that_requires_the_channel_does_not_call_consul() {
+    let program = compile(&[source("requires.c")], &["posix.c", "sockets.c"]).unwrap();
+    let consul = c_device::start_consul().unwrap();
+    let mut command = valgrind(&program);
+    command.args([consul.network.address(2).to_string(), consul.gossip().to_string()]).arg(c_device::KEY);
+    let _device = Process::start("the device", command, &program.path().join("log")).unwrap();
+    wait::until("its problem", TIMEOUT, || {
+        let members = consul.http.get("/v1/agent/members")?.to_string();
+        wait::check(members.contains(r#""sync":"no-channel""#), || members)
+    })
+    .unwrap();
+    assert!(consul.shows_service(NAME, "thermo").is_err());
+}
