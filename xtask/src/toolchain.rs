@@ -18,8 +18,8 @@ const DISTRIBUTION: [Package; 4] = [RUSTC, CARGO, RUST_SRC, LLD];
 const SMALLEST: &str = "thumbv7m-none-eabi";
 
 /// Options of LLVM that make the code for [`SMALLEST`] smaller. Each was measured on the lm3s6965evb; together they
-/// save 2 % of its flash.
-const SIZE_OPTIONS: [&str; 7] = [
+/// save 2 % of its flash. Do not add `-machine-outliner-reruns`: it can make functions that lose their return address.
+const SIZE_OPTIONS: [&str; 6] = [
     // Constants and addresses that are computed before a loop, and loads before a branch, occupy registers that other
     // values need.
     "-disable-machine-licm",
@@ -29,7 +29,6 @@ const SIZE_OPTIONS: [&str; 7] = [
     "-enable-shrink-wrap=false",
     // Copies of four words or more call `memcpy`, instead of using instructions of their own.
     "-max-store-memcpy=3",
-    "-machine-outliner-reruns=3",
     "-inline-call-penalty=20",
 ];
 
