@@ -8,8 +8,9 @@ use std::{
     sync::Arc,
 };
 
-use agent_base::model::{
-    self, DirEntry, HealthCheck, Map, Node, NodeService, TxnCheckOp, TxnKvOp, TxnNodeOp, TxnOp, TxnServiceOp,
+use agent_base::{
+    model::{self, DirEntry, HealthCheck, Map, Node, NodeService, TxnCheckOp, TxnKvOp, TxnNodeOp, TxnOp, TxnServiceOp},
+    text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
 pub use agent_listing::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
@@ -27,8 +28,32 @@ pub const MQTT: &str = "mqtt";
 /// Node metadata: by what such a device tells itself apart from all others. Gateways of the first release did not write
 /// it.
 pub const IDENTIFIER: &str = "identifier";
+/// Node metadata: the name that the owner has given such a device. It is missing if the device announces none, and so
+/// are the next three.
+pub const DISPLAY_NAME: &str = "display_name";
+/// Node metadata: who has made the device.
+pub const MANUFACTURER: &str = "manufacturer";
+/// Node metadata: its model.
+pub const MODEL: &str = "model";
+/// Node metadata: the room or area in which it is.
+pub const AREA: &str = "area";
+/// Node metadata: topics whose retained message says that the device is available, but is older than its last will.
+const STALE: &str = "stale_topics";
 /// Node metadata: changes at each start of that gateway. So the node's index changes whenever a gateway takes it over.
 const START: &str = "start";
+
+/// The longest value of [`About`] in characters. Node metadata may have 512 bytes.
+const MAX_ABOUT: usize = 128;
+
+/// What a device behind a broker says about itself. What it does not say is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct About {
+    /// See [`DISPLAY_NAME`].
+    pub name: Box<str>,
+    pub manufacturer: Box<str>,
+    pub model: Box<str>,
+    pub area: Box<str>,
+}
 
 /// A device's node with its check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +68,10 @@ pub(crate) struct Entry {
     pub start: Arc<str>,
     /// See [`IDENTIFIER`].
     pub id: Arc<str>,
+    /// `None` if the node has none of this metadata.
+    pub about: Option<Arc<About>>,
+    /// See [`STALE`].
+    pub stale: Arc<str>,
     /// See [`WITHIN`]. [`NEVER`] if there is none.
     pub within: u32,
     /// Status of the check.
@@ -65,6 +94,28 @@ pub(crate) struct Change {
     pub record: Option<(u64, Vec<Service>)>,
 }
 
+impl About {
+    /// Takes the fields in their order. Control characters could change the terminal of somebody who lists the device.
+    pub fn new(fields: [&str; 4]) -> Self {
+        let [name, manufacturer, model, area] = fields.map(|text| {
+            let plain = text.trim().chars().map(|c| if is_unprintable(c) { ' ' } else { c });
+            plain.take(MAX_ABOUT).collect::<String>().trim().into()
+        });
+        About { name, manufacturer, model, area }
+    }
+
+    /// Returns the keys of the metadata with their values.
+    pub fn pairs(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let About { name, manufacturer, model, area } = self;
+        [(DISPLAY_NAME, &**name), (MANUFACTURER, manufacturer), (MODEL, model), (AREA, area)].into_iter()
+    }
+
+    /// Whether the metadata would have none of it.
+    pub fn is_empty(&self) -> bool {
+        self.pairs().all(|(_, value)| value.is_empty())
+    }
+}
+
 impl Entry {
     /// Whether the check already says that the device has broken its promise.
     pub fn is_late(&self) -> bool {
@@ -79,9 +130,11 @@ impl Change {
         let Change { name, entry, is_removal, record } = self;
         let mut meta = common.clone();
         let gateway = if common.get(DEVICE).is_some_and(|kind| kind == MQTT) { BROKER } else { GATEWAY };
-        let own = [(gateway, &entry.gateway), (START, &entry.start), (IDENTIFIER, &entry.id)];
-        let own = own.into_iter().filter(|(_, value)| !value.is_empty());
-        meta.extend(own.map(|(key, value)| (key.to_owned(), value.to_string())));
+        let own = [(gateway, &entry.gateway), (START, &entry.start), (IDENTIFIER, &entry.id), (STALE, &entry.stale)];
+        let about = entry.about.iter().flat_map(|about| about.pairs());
+        let own =
+            own.into_iter().map(|(key, value)| (key, &**value)).chain(about).filter(|(_, value)| !value.is_empty());
+        meta.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
         if entry.within != NEVER {
             meta.insert(WITHIN.to_owned(), entry.within.to_string());
         }
@@ -150,7 +203,7 @@ struct NodeRow<'a> {
     modify_index: u64,
 }
 
-/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`] and [`WITHIN`].
+/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`], [`WITHIN`], [`STALE`] and [`About`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct MetaRow<'a> {
@@ -164,6 +217,16 @@ struct MetaRow<'a> {
     start: Cow<'a, str>,
     #[serde(borrow)]
     within: Cow<'a, str>,
+    #[serde(borrow)]
+    display_name: Cow<'a, str>,
+    #[serde(borrow)]
+    manufacturer: Cow<'a, str>,
+    #[serde(borrow)]
+    model: Cow<'a, str>,
+    #[serde(borrow)]
+    area: Cow<'a, str>,
+    #[serde(borrow)]
+    stale_topics: Cow<'a, str>,
 }
 
 /// Reply to `Health.ChecksInState`, as far as gateways need it.
@@ -209,12 +272,15 @@ pub(crate) fn entries(nodes: NodeRows<'_>, checks: CheckRows<'_>) -> BTreeMap<St
     let devices = nodes.map(|NodeRow { node, address, meta, modify_index }| {
         // Without its check, the device is written again at its next report.
         let (status, output) = of_devices.remove(&node).unwrap_or_default();
+        let about = About::new([&meta.display_name, &meta.manufacturer, &meta.model, &meta.area]);
         let entry = Entry {
             index: modify_index,
             address: share(&address),
             gateway: share(if meta.broker.is_empty() { &meta.gateway } else { &meta.broker }),
             start: share(&meta.start),
             id: share(&meta.identifier),
+            about: (!about.is_empty()).then(|| Arc::new(about)),
+            stale: share(&meta.stale_topics),
             within: meta.within.parse().unwrap_or(NEVER),
             status: status_of(&status),
             output: output.into(),
@@ -255,10 +321,21 @@ mod tests {
          "Meta": {"device": "mqtt", "broker": "mq:1883", "identifier": "0x02", "within": "7200"}}
     ]}"#;
 
+    /// A node since devices describe themselves. Never rewrite this text.
+    const DESCRIBED: &str = r#"{"Nodes": [
+        {"Node": "datchik-1", "Address": "10.0.0.7", "ModifyIndex": 10,
+         "Meta": {"device": "mqtt", "broker": "mq:1883", "identifier": "0x03", "display_name": "Датчик 1",
+                  "manufacturer": "Aqara", "model": "T1", "area": "Hall", "stale_topics": "a/status+b/status"}}
+    ]}"#;
+
     #[test]
     fn nodes_of_all_releases_are_read_and_written_as_they_were() {
-        let all: serde_json::Value = serde_json::from_str(NODES).unwrap();
-        let entries = entries(serde_json::from_str(NODES).unwrap(), CheckRows::default());
+        [NODES, DESCRIBED].into_iter().for_each(read_and_write);
+    }
+
+    fn read_and_write(nodes: &str) {
+        let all: serde_json::Value = serde_json::from_str(nodes).unwrap();
+        let entries = entries(serde_json::from_str(nodes).unwrap(), CheckRows::default());
         for (row, (name, entry)) in all["Nodes"].as_array().unwrap().iter().zip(entries) {
             let common = Map::from([(DEVICE.to_owned(), row["Meta"]["device"].as_str().unwrap().to_owned())]);
             let change = Change { name: name.into(), entry, is_removal: false, record: None };

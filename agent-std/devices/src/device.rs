@@ -10,7 +10,7 @@ use std::{
 use agent_embedded::sleeping::Status;
 
 use crate::{
-    catalog::{Change, Entry, LATE},
+    catalog::{About, Change, Entry, LATE},
     record::{KEYS, Record},
 };
 
@@ -98,6 +98,10 @@ pub(crate) struct Said {
     pub address: Arc<str>,
     /// See [`Entry::id`].
     pub id: Arc<str>,
+    /// See [`Entry::about`].
+    pub about: Option<Arc<About>>,
+    /// See [`Entry::stale`].
+    pub stale: Arc<str>,
 }
 
 /// What to write.
@@ -138,6 +142,11 @@ fn reported(output: &str) -> &str {
 }
 
 impl Said {
+    /// Returns a report without what only devices behind a broker have.
+    pub fn new(status: Status, within: u32, text: Arc<str>, address: Arc<str>) -> Self {
+        Said { status, within, text, address, id: Arc::default(), about: None, stale: Arc::default() }
+    }
+
     /// Whether `other` is the same report again. The device may have another address by now.
     pub fn is_repeated(&self, other: &Said) -> bool {
         (self.status, self.within, &self.text) == (other.status, other.within, &other.text)
@@ -164,8 +173,9 @@ impl Device {
             return self.node.is_some();
         }
         let is_known = |node: &Entry| {
-            let Entry { address, gateway, start, id, within, status, .. } = node;
+            let Entry { address, gateway, start, id, about, stale, within, status, .. } = node;
             (address, id, *within, *status) == (&said.address, &said.id, said.within, said.status)
+                && (about, stale) == (&said.about, &said.stale)
                 && (gateway, start) == (&own.name, &own.start)
         };
         self.is_unwritten || !self.node.as_ref().is_some_and(is_known)
@@ -268,6 +278,8 @@ impl Device {
                 gateway: own.name.clone(),
                 start: own.start.clone(),
                 id: said.id.clone(),
+                about: said.about.clone(),
+                stale: said.stale.clone(),
                 within: said.within,
                 status: said.status,
                 output: said.text.clone(),

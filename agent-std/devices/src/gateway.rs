@@ -223,14 +223,10 @@ impl Gateway {
             return Err(Refusal::Promise(name, opened.within));
         }
         let ip = from.ip().to_canonical();
-        let said = Said {
-            status: opened.status,
-            within: opened.within,
-            // Control characters could change the terminal of somebody who lists the device.
-            text: String::from_utf8_lossy(opened.text).replace(char::is_control, " ").into(),
-            address: if ip.is_loopback() { self.own.address } else { ip }.to_string().into(),
-            id: "".into(),
-        };
+        // Control characters could change the terminal of somebody who lists the device.
+        let text = String::from_utf8_lossy(opened.text).replace(char::is_control, " ").into();
+        let address = if ip.is_loopback() { self.own.address } else { ip }.to_string().into();
+        let said = Said::new(opened.status, opened.within, text, address);
         Ok(Heard { name, gateway, count, tag, said })
     }
 

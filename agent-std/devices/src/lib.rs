@@ -1,5 +1,5 @@
 //! The gateway for devices that sleep, or that are too small for gossip. Each device becomes a node of the catalog,
-//! with a health check, services and a DNS name. `docs/sleeping-devices.md` says how to use it.
+//! with a health check, services and a DNS name. `docs/sleeping-devices.md` and `docs/mqtt-devices.md` say how to use it.
 //!
 //! ```text
 //! devices ─ datagrams ─> run (sockets, calls) ─> Gateway (decides) ─> run ─ transactions ─> catalog
@@ -29,8 +29,10 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
-pub use catalog::{BROKER, CHECK, DEVICE, GATEWAY, IDENTIFIER, MQTT, UDP, WITHIN};
-pub use mqtt::{LOCKS, read_broker, watch_abandoned};
+pub use catalog::{
+    AREA, BROKER, CHECK, DEVICE, DISPLAY_NAME, GATEWAY, IDENTIFIER, MANUFACTURER, MODEL, MQTT, UDP, WITHIN,
+};
+pub use mqtt::{LOCKS, UNUSABLE, Unusable, UnusableList, read_broker, watch_abandoned};
 pub use record::{KEYS, MAX_SERVICES, Record, Service, is_name};
 pub use run::{Parts, run};
 pub use stats::Stats;

@@ -135,6 +135,8 @@ fn gateways(work: &[&str], failed: &[&str]) -> Gateways {
 
 fn entry(gateway: &str, start: &str, index: u64) -> Entry {
     Entry {
+        about: None,
+        stale: "".into(),
         index,
         address: "192.168.7.31".into(),
         gateway: gateway.into(),

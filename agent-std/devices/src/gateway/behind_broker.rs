@@ -46,11 +46,11 @@ impl Gateway {
         let is_leaving = |device: &Device| device.said.as_ref().is_some_and(|said| said.within == 0);
         for (name, device) in self.devices.iter_mut().filter(|(_, device)| !is_leaving(device)) {
             let node = device.node.as_ref().filter(|node| is_better(node) && node.gateway == self.own.name);
-            if let Some(Entry { address, id, .. }) = node.filter(|_| is_affected(name)).cloned() {
+            if let Some(Entry { address, id, about, stale, .. }) = node.filter(|_| is_affected(name)).cloned() {
                 device.hear(
                     now,
                     device.count,
-                    Said { status: Status::Warning, within: NEVER, text: why.into(), address, id },
+                    Said { status: Status::Warning, within: NEVER, text: why.into(), address, id, about, stale },
                 );
             }
         }

@@ -26,7 +26,7 @@ impl Gateway {
     }
 
     /// Whether another gateway should hear this device, because the servers refuse what this one writes about it.
-    pub(super) fn is_refused(&self, name: &str) -> bool {
+    pub fn is_refused(&self, name: &str) -> bool {
         self.is_powerless() || self.devices.get(name).is_some_and(|device| device.is_refused)
     }
 

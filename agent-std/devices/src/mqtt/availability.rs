@@ -1,15 +1,21 @@
-//! Whether the broker says that a device is available, by the rules of Home Assistant.
+//! Whether an entity is available, by the rules of Home Assistant.
 //!
-//! What cannot be read, or was not said yet, is neither "available" nor "not available".
+//! Home Assistant calls everything else "unavailable". Here, what cannot be read or was not said yet is told apart.
 
 use std::sync::Arc;
 
-use super::template::Template;
+use super::{
+    template::{Payload, Template},
+    topic::has_wildcard,
+};
+
+/// How much of a message that cannot be read is quoted, in characters.
+const MAX_QUOTE: usize = 60;
 
 /// How the topics of a rule are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// All must say that the device is available.
+    /// All must say that the entity is available.
     All,
     /// One is enough.
     Any,
@@ -17,7 +23,7 @@ pub(super) enum Mode {
     Latest,
 }
 
-/// Topics that say whether a device is available.
+/// Topics that say whether an entity is available.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
     pub mode: Mode,
@@ -25,10 +31,10 @@ pub(super) struct Rule {
 }
 
 /// One of these topics, and what its messages mean.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Source {
     pub topic: String,
-    pub template: Template,
+    pub template: Option<Template>,
     pub available: String,
     pub not_available: String,
 }
@@ -36,106 +42,107 @@ pub(super) struct Source {
 /// What a source or a rule says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The message is there, but cannot be read, for this reason.
-    Unreadable(String),
     Available,
     /// With the topic and the message that say so.
     NotAvailable(String),
-    /// All topics must agree, and this one has said nothing yet.
-    Incomplete(String),
+    /// The messages cannot be read, or their order is unknown.
+    Unknown(String),
+    /// The topic that would decide has said nothing yet.
+    Silent(String),
 }
 
-/// What a source has last said, and the number of that message.
-pub(super) type Reading = (u64, Verdict);
+/// What a source has last said.
+#[derive(Clone, Debug)]
+pub(super) struct Reading {
+    pub verdict: Verdict,
+    /// Grows with each live message. Retained messages have no order, and no number.
+    pub number: Option<u64>,
+    /// It is from before the current connection to the broker.
+    pub is_former: bool,
+}
+
+/// What a rule says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Judgement {
+    pub verdict: Verdict,
+    /// A live message has said that the entity is available.
+    pub is_live: bool,
+    /// No message that is missing could change the verdict.
+    pub is_complete: bool,
+}
 
 impl Source {
+    /// Home Assistant accepts a wildcard in an availability topic, but drops all messages that match it.
+    pub fn is_readable(&self) -> bool {
+        !has_wildcard(&self.topic)
+    }
+
     /// Returns what a message says.
-    pub fn read(&self, payload: &[u8]) -> Verdict {
+    pub fn read(&self, payload: &Payload<'_>) -> Verdict {
         let Source { topic, template, available, not_available } = self;
-        match template.apply(payload) {
+        match payload.apply(template.as_ref()) {
             Ok(said) if said == *available => Verdict::Available,
             Ok(said) if said == *not_available => Verdict::NotAvailable(format!("{topic}: {said}")),
             Ok(said) => {
-                Verdict::Unreadable(format!("{topic} says {said:?}, and not {available:?} or {not_available:?}"))
+                let said: String = said.chars().take(MAX_QUOTE).collect();
+                Verdict::Unknown(format!("{topic} says {said:?}, and not {available:?} or {not_available:?}"))
             }
-            Err(why) => Verdict::Unreadable(format!("{topic}: {why}")),
+            Err(why) => Verdict::Unknown(format!("{topic}: {why}")),
         }
+    }
+
+    /// Returns roughly how many bytes it needs.
+    pub fn size(&self) -> usize {
+        let Source { topic, template, available, not_available } = self;
+        let texts = topic.len() + template.as_ref().map_or(0, Template::len) + available.len() + not_available.len();
+        size_of::<Self>() + texts
+    }
+}
+
+impl Reading {
+    pub fn is_off(&self) -> bool {
+        matches!(self.verdict, Verdict::NotAvailable(_))
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.verdict == Verdict::Available
     }
 }
 
 impl Rule {
-    /// Judges by what each topic has last said. Returns `None` if nothing was said yet.
-    pub fn judge<'a>(&self, reading: impl Fn(&Source) -> Option<&'a Reading>) -> Option<Verdict> {
-        let mut silent = None;
-        let said: Vec<&Reading> = self
-            .sources
-            .iter()
-            .filter_map(|source| {
-                let found = reading(source);
-                if found.is_none() {
-                    silent = Some(&source.topic);
-                }
-                found
-            })
-            .collect();
-        let find =
-            |wanted: fn(&Verdict) -> bool| said.iter().map(|(_, verdict)| verdict).find(|verdict| wanted(verdict));
-        let off = || find(|verdict| matches!(verdict, Verdict::NotAvailable(_)));
-        let on = || find(|verdict| *verdict == Verdict::Available);
-        let unreadable = || find(|verdict| matches!(verdict, Verdict::Unreadable(_)));
-        match (self.mode, silent) {
-            _ if said.is_empty() => None,
-            (Mode::Latest, _) => said.iter().max_by_key(|(number, _)| *number).map(|(_, verdict)| verdict.clone()),
-            (Mode::Any, _) => on().or_else(unreadable).or_else(off).cloned(),
-            (Mode::All, Some(topic)) => {
-                let found = off().or_else(unreadable).cloned();
-                Some(found.unwrap_or_else(|| Verdict::Incomplete(format!("{topic} says nothing"))))
+    /// Combines what each topic has last said.
+    pub fn judge<'a>(&self, reading: impl Fn(&Source) -> Option<&'a Reading>) -> Judgement {
+        let (mut said, mut silent) = (Vec::new(), None);
+        for source in &self.sources {
+            match reading(source) {
+                Some(found) => said.push(found),
+                None => silent = Some(Verdict::Silent(format!("{} says nothing", source.topic))),
             }
-            (Mode::All, None) => off().or_else(unreadable).or_else(on).cloned(),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn modes() {
-        let source = |topic: &str| {
-            Arc::new(Source {
-                topic: topic.to_owned(),
-                template: Template::default(),
-                available: "online".to_owned(),
-                not_available: "offline".to_owned(),
-            })
+        let find = |wanted: fn(&Reading) -> bool| said.iter().find(|it| wanted(it)).map(|it| it.verdict.clone());
+        let (on, off) = (find(Reading::is_on), find(Reading::is_off));
+        let unknown = find(|reading| !reading.is_on() && !reading.is_off());
+        let is_complete = self.mode != Mode::Latest || silent.is_none() && unknown.is_none();
+        let live = said.iter().filter(|it| it.number.is_some() && (it.is_on() || it.is_off()));
+        let verdict = match (self.mode, live.max_by_key(|reading| reading.number), on, off) {
+            (Mode::All, _, on, off) => off.or(unknown).or(silent).or(on),
+            (Mode::Any, _, on, off) => on.or(unknown).or(off).or(silent),
+            (Mode::Latest, Some(last), ..) => Some(last.verdict.clone()),
+            (Mode::Latest, None, Some(_), Some(Verdict::NotAvailable(why))) => {
+                Some(Verdict::Unknown(format!("retained messages disagree, and their order is unknown. {why}")))
+            }
+            (Mode::Latest, None, on, off) => on.or(off).or(unknown).or(silent),
         };
-        let off = |topic: &str| Some(Verdict::NotAvailable(format!("{topic}: offline")));
-        let odd = Some(Verdict::Unreadable("b says \"other\", and not \"online\" or \"offline\"".to_owned()));
-        let on = Some(Verdict::Available);
-        let silent = Some(Verdict::Incomplete("b says nothing".to_owned()));
-        for (a, b, all, any, latest) in [
-            ("online", "online", on.clone(), on.clone(), on.clone()),
-            ("online", "offline", off("b"), on.clone(), off("b")),
-            ("offline", "online", off("a"), on.clone(), on.clone()),
-            ("online", "other", odd.clone(), on.clone(), odd.clone()),
-            ("offline", "other", off("a"), odd.clone(), odd.clone()),
-            ("online", "", silent, on.clone(), on.clone()),
-            ("offline", "", off("a"), off("a"), off("a")),
-            ("", "", None, None, None),
-        ] {
-            let sources = vec![source("a"), source("b")];
-            let said: Vec<Option<Reading>> = [a, b]
-                .iter()
-                .zip(&sources)
-                .zip(1..)
-                .map(|((text, source), number)| (!text.is_empty()).then(|| (number, source.read(text.as_bytes()))))
-                .collect();
-            let judge = |mode| {
-                let rule = Rule { mode, sources: sources.clone() };
-                rule.judge(|source| said[usize::from(source.topic == "b")].as_ref())
-            };
-            assert_eq!([judge(Mode::All), judge(Mode::Any), judge(Mode::Latest)], [all, any, latest], "{a} {b}");
-        }
+        let is_live = said.iter().any(|reading| reading.is_on() && reading.number.is_some());
+        Judgement { verdict: verdict.unwrap_or(Verdict::Available), is_live, is_complete }
+    }
+
+    /// Whether `other` has all topics of this rule, and more.
+    pub fn is_part_of(&self, other: &Rule) -> bool {
+        self.sources.len() < other.sources.len() && self.sources.iter().all(|source| other.has(&source.topic))
+    }
+
+    pub fn has(&self, topic: &str) -> bool {
+        self.sources.iter().any(|source| source.topic == topic)
     }
 }

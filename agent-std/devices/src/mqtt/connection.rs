@@ -43,6 +43,8 @@ pub(super) struct Connection {
     received: BytesMut,
     /// The rest of a packet that is too large, in bytes.
     skipped: usize,
+    /// See [`Received::oversized`].
+    oversized: Vec<(String, usize)>,
     /// When we have last sent something, and when the broker has.
     sent: Instant,
     heard: Instant,
@@ -58,6 +60,8 @@ pub(super) struct Connection {
 /// What has arrived.
 pub(super) struct Received {
     pub messages: Vec<Publish>,
+    /// The topics of messages that were too large, and their sizes in bytes.
+    pub oversized: Vec<(String, usize)>,
     /// The broker has sent all answers to the last question.
     pub is_answered: bool,
 }
@@ -78,6 +82,7 @@ impl Connection {
             address,
             received: BytesMut::new(),
             skipped: 0,
+            oversized: Vec::new(),
             sent: now,
             heard: now,
             number: 0,
@@ -179,7 +184,7 @@ impl Connection {
                 _ => {}
             }
         }
-        Ok(Received { messages, is_answered })
+        Ok(Received { messages, oversized: std::mem::take(&mut self.oversized), is_answered })
     }
 
     /// Keeps the connection open. Call it every second. Returns whether a broker that answers no pings has surely
@@ -250,8 +255,14 @@ impl Connection {
                 }
                 // One byte with the packet's type, and the length with 7 bits in each byte.
                 Err(Error::PayloadSizeLimitExceeded(length)) => {
-                    log::warn!("a message of the MQTT broker is ignored, because it has {length} bytes");
-                    self.skipped = 1 + (length.ilog2() as usize / 7 + 1) + length;
+                    let header = 1 + (length.ilog2() as usize / 7 + 1);
+                    // Only messages are this large. They begin with the length of their topic, and the topic.
+                    let body = self.received.get(header..).and_then(<[u8]>::split_first_chunk);
+                    let topic = body.and_then(|(size, rest)| rest.get(..u16::from_be_bytes(*size).into()));
+                    let Some(topic) = topic.map(String::from_utf8_lossy) else { return Ok(None) };
+                    log::warn!("a message on {topic:?} is ignored, because it has {length} bytes");
+                    self.oversized.push((topic.into_owned(), length));
+                    self.skipped = header + length;
                 }
                 Err(error) => return Err(format!("it sends what is not MQTT 3.1.1: {error}")),
             }

@@ -1,65 +1,98 @@
-//! A device behind a broker: what it has announced, and what was said about it since.
+//! A device behind a broker: its entities, and what was said about them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashSet},
+    net::IpAddr,
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use agent_embedded::sleeping::{MAX_TEXT, Status};
 
 use super::{
     OVERDUE_TIME,
-    announcement::{self, Announcement},
-    availability::{Reading, Rule, Source, Verdict},
+    availability::{Reading, Source, Verdict},
+    entity::Entity,
+    readings::Readings,
+    status::{self, Health, Member},
+    subscriptions::Subscriptions,
+    tasmota,
+    template::{Payload, Template},
 };
-use crate::device::{NEVER, Said};
+use crate::{
+    catalog::{About, Entry, LATE},
+    device::{NEVER, Said},
+};
 
 /// A broker that is stopped writes the last wills of all devices just before it ends the connections.
 const LAST_WILL_TIME: Duration = Duration::from_secs(2);
 
-/// A topic that is read.
-#[derive(Default)]
-pub(super) struct Topic {
-    /// Those that need it, by their identifiers.
-    pub devices: BTreeSet<Arc<str>>,
-    /// Its last message, with a number that grows with each message of any topic.
-    pub last: Option<(u64, Box<[u8]>)>,
+/// The time since the gateway's start, and the time of day.
+#[derive(Clone, Copy)]
+pub(super) struct Clock {
+    pub now: Duration,
+    pub date: SystemTime,
 }
 
-/// All topics that are read, by their names.
-pub(super) type Topics = HashMap<Box<str>, Topic>;
+/// A message on a topic that a device needs.
+pub(super) struct Heard<'a> {
+    /// The topic filter that it matches.
+    pub filter: &'a str,
+    pub payload: &'a Payload<'a>,
+    /// See [`Reading::number`].
+    pub number: Option<u64>,
+}
 
 #[derive(Default)]
 pub(super) struct Device {
-    /// By their topics.
-    pub announcements: BTreeMap<Box<str>, Announcement>,
+    /// By the topics of their announcements, and the keys of their components.
+    pub members: BTreeMap<(Arc<str>, String), Member>,
+    /// What its node may have as its identifier.
+    pub ids: BTreeSet<String>,
+    /// The connections by which it is found.
+    pub connections: BTreeSet<String>,
     /// The topics that are read for it.
     pub topics: BTreeSet<Box<str>>,
     /// When one of its announcements has changed, or the device has first spoken, until this was considered.
     pub changed: Option<Duration>,
     /// Name of its node.
     pub node: Option<Box<str>>,
+    /// The node that it had before it was renamed, until the new one is written.
+    pub former: Option<Box<Entry>>,
+    pub about: Arc<About>,
+    pub address: Option<IpAddr>,
     /// Another gateway has the device, too, and looks after its node.
     pub is_elsewhere: bool,
     /// There is something to say. See [`Report::is_alive`](super::announced::Report::is_alive).
-    pub news: Option<bool>,
+    news: Option<bool>,
     /// Before this time, that it is off may only mean that the broker restarts.
-    pub doubtful_until: Duration,
-    /// The news that it is off, which waits for that time.
-    pub held: Option<bool>,
+    doubtful_until: Duration,
     /// When the broker was first asked about it.
-    pub since: Duration,
+    since: Duration,
     /// The broker had time enough to say how the device is, so what is missing now is unknown.
-    pub is_overdue: bool,
-    /// What each source has last said.
-    readings: Vec<(Arc<Source>, Reading)>,
-    /// It has written a state, or announced a sleep.
-    is_heard: bool,
-    /// What the broker says about its availability.
-    verdict: Option<Verdict>,
-    /// Within how many seconds it is back from a sleep.
-    sleep: Option<u32>,
+    is_overdue: bool,
+    readings: Readings,
+    /// What its availability topics say.
+    health: Option<Health>,
+    /// The longest `expire_after` of its entities.
+    promise: Option<u32>,
+    /// The first of these times has passed.
+    has_waited: bool,
+    /// An entity without `expire_after` has an availability topic that no other device has.
+    has_steady_entity: bool,
+    /// When it has last written a state that expires, and whether the broker has retained one.
+    last_state: Option<Duration>,
+    has_retained_state: bool,
+    /// Its node keeps a worse status than retained messages suggest, so its states are read for a sign of life.
+    is_doubted: bool,
+    /// It has written a state since it was last off.
+    is_confirmed: bool,
+    /// The last report could not say how it is.
+    is_undecided: bool,
+    /// One of its templates depends on the time of day.
+    uses_clock: bool,
+    /// Within how many seconds it is back from a sleep, and whether a live message has said so.
+    sleep: Option<(u32, bool)>,
     /// It was online after its last sleep, so it must announce the next one.
     is_awake: bool,
 }
@@ -71,155 +104,293 @@ impl Device {
     }
 
     /// The connection to the broker has ended, and it says everything again.
-    pub fn begin_anew(&mut self, now: Duration) {
-        (self.since, self.is_overdue, self.doubtful_until) = (now, false, now + OVERDUE_TIME);
+    pub fn begin_anew(&mut self, now: Duration, is_critical: bool) {
+        self.since = now;
+        self.doubtful_until = now + OVERDUE_TIME;
+        self.is_overdue = false;
+        self.is_confirmed = false;
+        self.is_undecided = true;
         // It may have gone to sleep in the meantime.
         self.is_awake = false;
-        self.readings.clear();
+        self.sleep = self.sleep.map(|(within, _)| (within, false));
+        self.readings.begin_anew(is_critical);
+        self.health = None;
     }
 
-    fn rules(&self) -> impl Iterator<Item = &Rule> {
-        self.announcements.values().flat_map(|known| known.rules.iter())
+    pub fn entities(&self) -> impl Iterator<Item = &Entity> {
+        self.members.values().map(|member| &member.entity)
     }
 
     /// Whether something says how the device is.
     pub fn is_watched(&self) -> bool {
-        self.announcements.values().any(|known| !known.rules.is_empty() || known.within.is_some())
+        self.entities().any(Entity::is_watched)
     }
 
-    /// Whether the broker has said anything about the device.
+    /// Whether the broker has said anything about the device, or had time enough to do so.
     pub fn has_spoken(&self) -> bool {
-        self.is_heard || self.verdict.is_some()
+        let has_state = self.last_state.is_some() || self.has_retained_state || self.sleep.is_some();
+        has_state || self.is_overdue || self.has_waited || self.health.is_some() && !self.readings.is_empty()
     }
 
-    /// Whether the broker says that it is not available, although it does not sleep.
-    pub fn is_off(&self) -> bool {
-        matches!(self.verdict, Some(Verdict::NotAvailable(_))) && (self.sleep.is_none() || self.is_awake)
+    fn is_asleep(&self) -> bool {
+        self.sleep.is_some() && !self.is_awake
     }
 
-    /// The broker vouches for a device until it goes to sleep.
-    pub fn is_vouched(&self) -> bool {
-        self.sleep.is_some() && self.is_awake && self.verdict == Some(Verdict::Available)
+    fn is_available(&self) -> bool {
+        self.health.as_ref().is_some_and(|health| health.status == Status::Passing)
     }
 
-    /// Takes a message.
-    pub fn hear(&mut self, now: Duration, topic: &str, number: u64, payload: &[u8], is_kept: bool) {
-        let all = || self.announcements.values();
-        let is_state = all().any(|known| known.states.iter().any(|state| state == topic));
-        let is_sleep = all().any(|known| known.sleep.as_deref() == Some(topic));
-        if self.read(topic, number, payload) {
-            let has_changed = self.judge();
-            if !is_kept && self.is_off() {
-                let end = now + LAST_WILL_TIME;
-                self.doubtful_until = if has_changed { end } else { end.min(self.doubtful_until) };
+    /// Returns the topics that it needs, in the order in which to subscribe to them.
+    pub fn wanted_topics(&self) -> impl Iterator<Item = &str> {
+        let states = self.entities().filter(|_| self.is_doubted).filter_map(|entity| entity.state.as_deref());
+        self.entities().flat_map(Entity::topics).chain(states)
+    }
+
+    /// Notes that there is something to report.
+    pub fn add_news(&mut self, is_alive: bool) {
+        self.news = Some(is_alive || self.news == Some(true));
+    }
+
+    /// Takes a message. Returns whether it is a new "not available", which the broker may not have retained.
+    pub fn hear(&mut self, now: Duration, heard: &Heard<'_>, topics: &Subscriptions) -> bool {
+        let Heard { filter, payload, number } = *heard;
+        let is_live = number.is_some();
+        let sources = self.entities().flat_map(Entity::sources);
+        let sources: HashSet<_> = sources.filter(|it| it.topic == filter && it.is_readable()).cloned().collect();
+        let has_gone = !sources.is_empty() && self.read(now, heard, &sources, topics);
+        if self.entities().any(|entity| entity.sleep.as_deref() == Some(filter)) {
+            if let Some(within) = tasmota::sleep(payload.bytes()) {
+                self.sleep = Some((within, is_live));
+                // A retained message may be older than the time when the device was last online.
+                self.is_awake &= !is_live;
+                self.add_news(is_live);
             }
-            self.is_awake |= self.verdict == Some(Verdict::Available);
-            // The end of its connection does not count while it sleeps.
-            if has_changed && (self.is_awake || self.sleep.is_none()) {
-                self.news = Some(!is_kept);
-            }
-        }
-        if let Some(within) = announcement::sleep(payload).filter(|_| is_sleep) {
-            self.sleep = Some(within);
-            // A message that was kept may be older than the time when the device was last online.
-            self.is_awake &= is_kept;
-        }
-        if is_state || is_sleep {
-            self.is_heard = true;
-            self.news = Some(!is_kept || self.news == Some(true));
-        }
-    }
-
-    /// Reads what a message says about the availability. Returns whether it can say something.
-    fn read(&mut self, topic: &str, number: u64, payload: &[u8]) -> bool {
-        let mut sources: Vec<Arc<Source>> = Vec::new();
-        for source in self.rules().flat_map(|rule| &rule.sources).filter(|source| source.topic == topic) {
-            // The entities of a device mostly have the same sources.
-            if !sources.contains(source) {
-                sources.push(source.clone());
-            }
-        }
-        for source in &sources {
-            let verdict = source.read(payload);
-            match self.readings.iter_mut().find(|(known, _)| known == source) {
-                // As in Home Assistant, a message that says neither changes nothing.
-                Some((_, (_, known))) if is_unreadable(&verdict) && !is_unreadable(known) => {}
-                Some((_, reading)) => *reading = (number, verdict),
-                None => self.readings.push((source.clone(), (number, verdict))),
-            }
-        }
-        !sources.is_empty()
-    }
-
-    /// Judges anew after its announcements have changed. Other devices may have the same topics, so the broker does not
-    /// send their messages again.
-    pub fn consider(&mut self, topics: &Topics) {
-        let sources = self.rules().flat_map(|rule| &rule.sources).map(|source| source.topic.as_str());
-        let missing: BTreeSet<&str> = sources.filter(|topic| self.lacks_reading(topic)).collect();
-        let last = missing.into_iter().filter_map(|name| {
-            let (number, payload) = topics.get(name)?.last.as_ref()?;
-            Some((*number, name.to_owned(), payload.clone()))
-        });
-        let mut last: Vec<_> = last.collect();
-        last.sort_unstable();
-        for (number, topic, payload) in last {
-            self.read(&topic, number, &payload);
-        }
-        self.judge();
-        self.news.get_or_insert(false);
-    }
-
-    fn lacks_reading(&self, topic: &str) -> bool {
-        let mut sources = self.rules().flat_map(|rule| &rule.sources).filter(|source| source.topic == topic);
-        sources.any(|source| self.readings.iter().all(|(known, _)| known != source))
-    }
-
-    /// Finds out what the broker says about its availability. Returns whether this has changed.
-    pub fn judge(&mut self) -> bool {
-        let reading =
-            |source: &Source| self.readings.iter().find(|(known, _)| **known == *source).map(|(_, reading)| reading);
-        // One entity that works is enough, unless another one cannot be judged.
-        let rank = |verdict: &Verdict| match verdict {
-            Verdict::Unreadable(_) => 0,
-            Verdict::Available => 1,
-            Verdict::NotAvailable(_) => 2,
-            Verdict::Incomplete(_) => 3,
-        };
-        let verdict = self.rules().filter_map(|rule| rule.judge(reading)).min_by_key(rank);
-        let is_incomplete = matches!(verdict, None | Some(Verdict::Incomplete(_)));
-        if is_incomplete && self.verdict.is_some() && !self.is_overdue && self.is_watched() {
-            // The broker has not said everything again since the connection has ended.
             return false;
         }
-        let has_changed = verdict != self.verdict;
-        self.verdict = verdict;
+        let with_state = self.entities().filter(|entity| entity.state.as_deref() == Some(filter));
+        let Some(expires) = with_state.map(|entity| entity.expire_after.is_some()).max() else { return has_gone };
+        if expires {
+            self.last_state = is_live.then_some(now).or(self.last_state);
+            self.has_retained_state |= !is_live;
+            self.add_news(is_live);
+        }
+        if is_live && sources.is_empty() && !payload.bytes().is_empty() && !self.is_confirmed {
+            self.is_confirmed = true;
+            self.readings.confirm();
+            self.judge(topics);
+            self.add_news(false);
+        }
+        has_gone
+    }
+
+    /// Takes a message on an availability topic.
+    fn read(
+        &mut self,
+        now: Duration,
+        heard: &Heard<'_>,
+        sources: &HashSet<Arc<Source>>,
+        topics: &Subscriptions,
+    ) -> bool {
+        let stale = self.readings.stale();
+        let mut has_gone = false;
+        for source in sources {
+            let is_off = |readings: &Readings| readings.get(source).is_some_and(Reading::is_off);
+            let is_known = is_off(&self.readings) && !self.readings.is_stale(&source.topic);
+            self.readings.take(source, source.read(heard.payload), heard.number);
+            has_gone |= heard.number.is_some() && !is_known && is_off(&self.readings);
+        }
+        let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
+        if heard.number.is_some() && self.entities().any(|entity| is_about(entity) == Some(false)) {
+            let mentioned = self.members.values_mut().filter(|member| is_about(&member.entity) == Some(true));
+            mentioned.for_each(|member| member.mentioned = heard.number);
+        }
+        let has_changed = self.judge(topics);
+        if heard.number.is_some() && !self.is_available() && !self.is_asleep() {
+            let end = now + LAST_WILL_TIME;
+            self.doubtful_until = if has_changed { end } else { end.min(self.doubtful_until) };
+        }
+        self.is_confirmed &= !has_gone;
+        self.is_awake |= self.is_available();
+        // The end of its connection does not count while it sleeps.
+        if (has_changed || stale != self.readings.stale() || self.readings.is_in_doubt()) && !self.is_asleep() {
+            self.add_news(heard.number.is_some() && self.promise.is_none());
+        }
+        has_gone && !self.is_asleep()
+    }
+
+    /// Evaluates anew after its announcements have changed. Other devices may have the same topics, so the broker does not
+    /// send their messages again.
+    pub fn consider(&mut self, date: SystemTime, topics: &Subscriptions) {
+        let sources: HashSet<_> = self.members.values().flat_map(|member| member.entity.sources()).collect();
+        self.readings.retain(&sources);
+        self.uses_clock = sources.iter().any(|source| source.template.as_ref().is_some_and(Template::uses_clock));
+        for source in sources {
+            if !source.is_readable() {
+                self.readings.take(source, Verdict::Unknown(format!("{} has a wildcard", source.topic)), None);
+            } else if let (None, Some((number, bytes))) = (self.readings.get(source), topics.last(&source.topic)) {
+                self.readings.take(source, source.read(&Payload::new(bytes, date)), number);
+            }
+        }
+        self.judge(topics);
+        self.is_awake |= self.sleep.is_none() && self.is_available();
+        self.add_news(false);
+    }
+
+    /// Takes over what an earlier gateway has found out about the device's node.
+    pub fn restore(&mut self, node: &Entry, topics: &Subscriptions) {
+        if !node.stale.is_empty() {
+            self.readings.restore(&node.stale);
+            self.judge(topics);
+        }
+    }
+
+    /// Evaluates templates that depend on the time of day again, so that a heartbeat that has stopped is noticed.
+    pub fn check_heartbeats(&mut self, date: SystemTime, number: u64, topics: &Subscriptions) {
+        if !self.uses_clock {
+            return;
+        }
+        let mut has_stopped = false;
+        for source in self.members.values().flat_map(|member| member.entity.sources()) {
+            if source.template.as_ref().is_some_and(Template::uses_clock)
+                && self.readings.get(source).is_some_and(Reading::is_on)
+                && let Some((_, bytes)) = topics.last(&source.topic)
+                && let off @ Verdict::NotAvailable(_) = source.read(&Payload::new(bytes, date))
+            {
+                self.readings.take(source, off, Some(number));
+                has_stopped = true;
+            }
+        }
+        if has_stopped && self.judge(topics) {
+            self.doubtful_until = Duration::ZERO;
+            self.add_news(false);
+        }
+    }
+
+    /// Combines the availability of its entities. Returns whether the result has changed.
+    fn judge(&mut self, topics: &Subscriptions) -> bool {
+        let entities = status::current(self.members.values());
+        let rules = entities.iter().filter_map(|entity| entity.rule.as_deref());
+        let judged: Vec<_> = rules.map(|rule| (rule, rule.judge(|source| self.readings.get(source)))).collect();
+        let health = status::combine(&judged, |topic| topics.is_shared(topic), self.is_overdue);
+        self.promise = entities.iter().filter_map(|entity| entity.expire_after).max();
+        let mut steady = entities.iter().filter(|entity| entity.expire_after.is_none());
+        self.has_steady_entity = steady.any(|entity| entity.sources().any(|source| !topics.is_shared(&source.topic)));
+        let has_changed = health != self.health;
+        self.health = health;
         has_changed
     }
 
-    /// Returns what to write about the device. `None`: nothing says yet how it is.
-    pub fn said(&self, id: &Arc<str>, broker: &Arc<str>) -> Option<Said> {
-        let own = self.announcements.values().find_map(|known| known.address);
-        let address = own.map_or_else(|| broker.clone(), |own| own.to_string().into());
-        let promised = self.announcements.values().filter_map(|known| known.within).max();
-        let is_asleep = self.sleep.is_some() && !self.is_awake;
-        let (status, text) = match &self.verdict {
-            Some(Verdict::NotAvailable(why)) if !is_asleep => (Status::Critical, why.clone()),
-            Some(Verdict::Unreadable(why)) if !is_asleep => (Status::Warning, format!("unknown: {why}")),
-            Some(Verdict::Incomplete(why)) if self.is_overdue => (Status::Warning, format!("unknown: {why}")),
-            Some(Verdict::Incomplete(_)) => return None,
-            None if !self.is_heard && self.is_overdue && promised.is_none() => {
-                (Status::Warning, "unknown: the broker says nothing about it".to_owned())
-            }
-            None if !self.is_heard => return None,
-            _ => (Status::Passing, "online".to_owned()),
-        };
-        let within = promised.or(self.sleep).filter(|_| status == Status::Passing).unwrap_or(NEVER);
-        let plain = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-        let text = plain.take(MAX_TEXT).collect::<String>().into();
-        Some(Said { status, within, text, address, id: id.clone() })
+    /// Notes that the broker had time enough, or that the device had for its first state.
+    pub fn check_overdue(&mut self, now: Duration, topics: &Subscriptions) {
+        let is_overdue = now >= self.since + OVERDUE_TIME;
+        let has_waited = self.promise.is_some_and(|within| now >= self.since + Duration::from_secs(within.into()));
+        if (is_overdue, has_waited) == (self.is_overdue, self.has_waited) {
+            return;
+        }
+        self.is_overdue = is_overdue;
+        self.has_waited = has_waited;
+        if self.judge(topics) || self.is_undecided {
+            self.add_news(false);
+        }
+        if self.node.is_none() && self.is_watched() {
+            self.changed.get_or_insert(now);
+        }
     }
-}
 
-fn is_unreadable(verdict: &Verdict) -> bool {
-    matches!(verdict, Verdict::Unreadable(_))
+    /// Whether [`Device::report`] may have something to say.
+    pub fn has_news(&self) -> bool {
+        self.news.is_some() || self.is_vouched()
+    }
+
+    /// The broker vouches for a device until it goes to sleep.
+    fn is_vouched(&self) -> bool {
+        self.sleep.is_some() && self.is_awake && self.is_available()
+    }
+
+    /// Returns what to write about the device, and whether it has shown that it works. `node` is what the catalog has.
+    /// `None`: the news wait, because the broker may be restarting.
+    pub fn report(
+        &mut self,
+        clock: Clock,
+        node: Option<&Entry>,
+        id: &Arc<str>,
+        broker: &Arc<str>,
+    ) -> Option<(Option<Said>, bool)> {
+        self.former.take_if(|_| node.is_some());
+        let former = self.former.clone();
+        // A new name is no sign of life. The old node is removed at once, so the new one must not wait.
+        let (own, node) = (node, node.or(former.as_deref()));
+        let is_off = !self.is_asleep() && self.health.is_some() && !self.is_available();
+        if is_off && clock.now < self.doubtful_until && own.is_some_and(|node| node.status == Status::Passing) {
+            return None;
+        }
+        let is_alive =
+            self.news.take().unwrap_or(true) || self.has_fresh_state(clock.now) && node.is_some_and(Entry::is_late);
+        let found = self.health_with_promise(clock, node);
+        let kept = node.filter(|node| found.as_ref().is_some_and(|(health, _)| self.must_keep(node, health)));
+        self.is_doubted = kept.is_some() || self.readings.is_in_doubt();
+        self.is_undecided = kept.is_some() || found.is_none();
+        let (status, text, within) = match (kept, found) {
+            (Some(node), _) => (node.status, node.output.clone(), node.within),
+            (None, Some((health, within))) => {
+                let plain = health.text.chars().map(|c| if c.is_control() { ' ' } else { c });
+                (health.status, plain.take(MAX_TEXT).collect::<String>().into(), within)
+            }
+            (None, None) => return Some((None, is_alive)),
+        };
+        let address = self.address.map_or_else(|| broker.clone(), |own| own.to_string().into());
+        let (about, stale) = (Some(self.about.clone()).filter(|about| !about.is_empty()), self.readings.stale().into());
+        Some((Some(Said { status, within, text, address, id: id.clone(), about, stale }), is_alive))
+    }
+
+    fn has_fresh_state(&self, now: Duration) -> bool {
+        self.last_state.zip(self.promise).is_some_and(|(last, within)| now < last + Duration::from_secs(within.into()))
+    }
+
+    /// Adds sleep and `expire_after` to what the availability topics say. Returns the promise, too, which the gateway
+    /// watches. `None`: nothing says yet how the device is.
+    fn health_with_promise(&self, clock: Clock, node: Option<&Entry>) -> Option<(Health, u32)> {
+        let health = match self.sleep {
+            Some((within, is_live)) if self.is_asleep() => return Some((Health::passing(is_live), within)),
+            _ => self.health.clone()?,
+        };
+        let Some(within) = self.promise else {
+            let sleep = self.sleep.filter(|_| health.status == Status::Passing);
+            return Some((health, sleep.map_or(NEVER, |(within, _)| within)));
+        };
+        let is_fresh = self.has_fresh_state(clock.now);
+        if let Some(node) = node.filter(|node| node.is_late() && !is_fresh) {
+            // Only a state ends this, and not a bridge that goes and comes back.
+            return Some((Health { status: node.status, text: node.output.to_string(), is_certain: true }, within));
+        }
+        if health.status == Status::Critical {
+            return Some((health, NEVER));
+        }
+        // As in Home Assistant, a new device is available by a retained state, or by an entity that needs none.
+        let is_trusted =
+            node.map_or(self.has_retained_state || self.has_steady_entity, |node| node.status == Status::Passing);
+        if is_fresh || is_trusted || health.status == Status::Warning {
+            return Some((health, within));
+        }
+        let silent = clock.now.saturating_sub(self.last_state.unwrap_or_default().max(self.since));
+        if silent.as_secs() >= within.into() {
+            let since = humantime::format_rfc3339_seconds(clock.date.checked_sub(silent).unwrap_or(clock.date));
+            let text = format!("{LATE}{since}, promised within {within} s.");
+            return Some((Health { status: Status::Critical, text, is_certain: true }, within));
+        }
+        // A device that was off for another reason is not known to be dead any more.
+        let is_certain = health.is_certain && !self.readings.is_empty();
+        let waiting = Health { is_certain, ..Health::unknown("it has written no state yet") };
+        (node.is_some() || self.is_overdue).then_some((waiting, within))
+    }
+
+    /// Whether the node keeps its status, because only doubtful retained messages say that the device is better.
+    fn must_keep(&self, node: &Entry, health: &Health) -> bool {
+        let is_better = match (node.status, health.status) {
+            (Status::Critical, status) => status != Status::Critical,
+            (Status::Warning, Status::Passing) => !self.is_overdue,
+            _ => false,
+        };
+        is_better && !health.is_certain && !(self.is_confirmed && health.status == Status::Passing)
+    }
 }

@@ -51,6 +51,11 @@ impl<'a> Lock<'a> {
         }
     }
 
+    /// The ID of the session that holds it.
+    pub fn session(&self) -> &str {
+        &self.session
+    }
+
     /// Returns when the lock is lost, and why.
     pub async fn lost(&self) -> String {
         let Lock { cluster, key, session } = self;
@@ -96,6 +101,22 @@ pub(crate) async fn holder(cluster: &Cluster, place: &str) -> Result<Option<Stri
     let (_, entry) = read(cluster, &format!("{LOCKS}{place}"), 0).await?;
     let holder = entry.filter(|entry| !entry.session.is_empty()).and_then(|entry| entry.value);
     Ok(holder.map(|node| String::from_utf8_lossy(&node.0).into_owned()))
+}
+
+/// Writes a key that `session` then holds, or deletes it if `value` is `None`. Returns whether this has happened.
+pub(super) async fn store(
+    cluster: Cluster,
+    session: String,
+    key: String,
+    value: Option<Vec<u8>>,
+) -> Result<bool, RpcError> {
+    let is_deletion = value.is_none();
+    let op = if is_deletion { "delete" } else { "lock" }.to_owned();
+    let dir_ent = DirEntry { key, value: value.map(ByteString), session, ..DirEntry::default() };
+    let request = KvsRequest { datacenter: cluster.datacenter.clone(), op, dir_ent, token: cluster.tokens.agent() };
+    // Consul answers `false` to each deletion.
+    let is_written: bool = cluster.rpc.call("KVS.Apply", &request).await?;
+    Ok(is_written || is_deletion)
 }
 
 /// Waits until nobody holds the lock, and tries to get it. Returns the session that has it. `index` is that of the key.

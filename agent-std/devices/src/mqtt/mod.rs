@@ -4,6 +4,8 @@
 //! broker ─ connection ─> Announced (names them, knows how they are) ─ reports ─> Gateway ─ transactions ─> catalog
 //! ```
 //!
+//! [`discovery`] builds entities as Home Assistant does, [`availability`] evaluates each, and [`status`] combines them.
+//!
 //! One gateway at a time reads a broker: the one with the [`lock`]. It learns all states from the messages that the
 //! broker has kept. Other gateways take over if it fails, or if it cannot reach the broker.
 //!
@@ -11,18 +13,26 @@
 //! critical: a device's check stays as it is for [`OVERDUE_TIME`], and is a warning after that.
 
 mod announced;
-mod announcement;
 mod availability;
 mod connection;
 mod device;
+mod discovery;
+mod entity;
 #[cfg(feature = "templates")]
 mod jinja;
 pub(crate) mod lock;
 mod name;
+mod publisher;
 mod questions;
+mod readings;
+mod status;
+mod subscriptions;
+mod tasmota;
 mod template;
 #[cfg(test)]
 mod tests;
+mod topic;
+mod unusable;
 
 use std::{
     future::pending,
@@ -43,9 +53,11 @@ use tokio::{
 #[cfg(test)]
 pub(crate) use self::announced::CONFIG;
 pub(crate) use self::announced::{Announced, Message, Report};
+pub use self::unusable::{UNUSABLE, Unusable, UnusableList};
 use self::{
     connection::{Connection, RETRY_PAUSE, Received},
     lock::Lock,
+    publisher::Publisher,
     questions::{Next, Questions},
 };
 use crate::{
@@ -62,6 +74,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// By this time after connecting, devices have announced themselves and have spoken, even if the broker has forgotten
 /// them.
 pub(crate) const OVERDUE_TIME: Duration = Duration::from_secs(120);
+/// After connecting, nothing is reported until all retained messages have arrived, or for this long. A part of them may
+/// make a device look healthier or less healthy than it is.
+const LOAD_TIME: Duration = Duration::from_secs(60);
 /// Pause after giving up the lock, so that another gateway gets it.
 pub(crate) const TURN_PAUSE: Duration = Duration::from_secs(5);
 /// Home Assistant writes there that it has started. Devices whose announcements the broker does not keep then repeat
@@ -86,9 +101,11 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, is_lo
             }
         };
         log::info!("this agent reads the MQTT broker {place}");
+        let mut reader = Reader::new(&parts, &cluster, &place);
+        reader.publisher = Some(Publisher::new(&cluster, lock.session(), &place));
         tokio::select! {
             why = lock.lost() => log::warn!("this agent does not read the MQTT broker {place} any more: {why}"),
-            () = Reader::new(&parts, &cluster, &place).read(&broker, &security, &is_lost) => lock.release().await,
+            () = reader.read(&broker, &security, &is_lost) => lock.release().await,
         }
         parts.stats.mqtt_devices.store(0, Relaxed);
         sleep(TURN_PAUSE).await;
@@ -142,6 +159,8 @@ struct Reader<'a> {
     start: Instant,
     /// Whether the broker accepts the [`GREETING`].
     may_greet: bool,
+    /// Stores what cannot be used, if this gateway holds the lock of a broker.
+    publisher: Option<Publisher>,
 }
 
 impl<'a> Reader<'a> {
@@ -155,7 +174,15 @@ impl<'a> Reader<'a> {
             update_interval: parts.check_update_interval,
         };
         let gateway = Gateway::new(own, parts.stats.clone());
-        Reader { parts, cluster, gateway, calls: JoinSet::new(), start: Instant::now(), may_greet: true }
+        Reader {
+            parts,
+            cluster,
+            gateway,
+            calls: JoinSet::new(),
+            start: Instant::now(),
+            may_greet: true,
+            publisher: None,
+        }
     }
 
     /// Reads the broker until it could not be reached for some time.
@@ -233,10 +260,10 @@ impl<'a> Reader<'a> {
         let address = if connection.address.is_loopback() { self.parts.address } else { connection.address };
         let since = self.start.elapsed();
         let mut questions = Questions::new(prefix);
-        questions.add(announced.begin_anew(since, address));
+        announced.begin_anew(since, address, &self.gateway);
         questions.begin();
         connection.ask(announced.filters()).await?;
-        let mut is_overdue = false;
+        let (mut is_loaded, mut is_overdue) = (false, false);
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -244,20 +271,24 @@ impl<'a> Reader<'a> {
                 *greeted = Some(Instant::now());
                 connection.publish(GREETING.0, GREETING.1).await?;
             }
+            announced.set_date(self.start.elapsed(), SystemTime::now());
+            questions.add(announced.requests());
             if let Next::Ask(topics) = questions.next() {
                 connection.ask(topics).await?;
             }
             self.begin_calls();
             let is_answered = tokio::select! {
                 received = connection.receive() => {
-                    let Received { messages, is_answered } = received?;
+                    let Received { messages, oversized, is_answered } = received?;
                     for message in messages {
                         if message.retain {
                             questions.hear(&message.topic);
                         }
                         let message = Message { topic: &message.topic, payload: &message.payload, is_kept: message.retain };
-                        questions.add(announced.take(self.start.elapsed(), message));
+                        announced.take(self.start.elapsed(), message);
                     }
+                    oversized.iter().for_each(|(topic, bytes)| announced.take_oversized(topic, *bytes));
+                    questions.add(announced.requests());
                     is_answered
                 }
                 Some(done) = self.calls.join_next() => {
@@ -275,11 +306,15 @@ impl<'a> Reader<'a> {
             };
             if is_answered {
                 match questions.end(|topic| announced.has(topic)) {
-                    Next::End(topics) => connection.end(&topics).await?,
+                    Next::End(mut topics) => {
+                        topics.retain(|filter| !announced.reads(filter));
+                        connection.end(&topics).await?;
+                    }
                     Next::Ask(_) | Next::Wait => {}
                     Next::Look => {
                         for device in announced.devices() {
-                            let own: Vec<&str> = device.announcements.keys().map(|topic| &**topic).collect();
+                            let mut own: Vec<&str> = device.members.keys().map(|(topic, _)| &**topic).collect();
+                            own.dedup();
                             questions.look_for_kin(&own, device.topics.iter().map(|topic| &**topic));
                         }
                     }
@@ -287,6 +322,13 @@ impl<'a> Reader<'a> {
             }
             self.parts.stats.mqtt_devices.store(announced.len() as u64, Relaxed);
             let now = self.start.elapsed();
+            is_loaded |= questions.is_done() || now >= since + LOAD_TIME;
+            if !is_loaded {
+                continue;
+            }
+            if let Some(publisher) = &mut self.publisher {
+                publisher.poll(now, || announced.unusable(&self.gateway));
+            }
             for Report { node, said, is_alive } in announced.reports(now, &self.gateway) {
                 self.gateway.take_report(now, &node, said, is_alive);
             }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::announced::CONFIG;
+use super::{announced::CONFIG, topic::has_wildcard};
 
 /// A broker may have dropped messages if it had this many to send.
 const MANY: usize = 1000;
@@ -101,7 +101,7 @@ impl Questions {
 
     /// Looks for the kin of a device. `announcements` and `topics` are the device's.
     pub fn look_for_kin<'a>(&mut self, announcements: &[&str], topics: impl Iterator<Item = &'a str>) {
-        for topic in topics {
+        for topic in topics.filter(|topic| !has_wildcard(topic)) {
             let mut at = 0;
             for word in topic.split('/') {
                 let around = (topic[..at].to_owned(), topic[at + word.len()..].to_owned());
@@ -169,6 +169,11 @@ impl Questions {
         let is_busy = self.asked.as_ref().is_some_and(|asked| !matches!(asked, Asked::Topics));
         let has_more = !self.names.is_empty() || !self.kin.is_empty() || !self.guesses.is_empty();
         !(is_busy || self.has_many && has_more)
+    }
+
+    /// Whether the broker has answered everything that there is to ask.
+    pub fn is_done(&self) -> bool {
+        self.has_all() && self.asked.is_none() && self.topics.is_empty()
     }
 
     /// Returns what to ask next.

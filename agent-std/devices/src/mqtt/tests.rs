@@ -1,6 +1,11 @@
 //! Tests what becomes of the messages of a broker: nodes in the catalog. The clock and the catalog are simulated.
 
 mod bench;
+mod entities;
+mod nodes;
+#[cfg(feature = "templates")]
+mod recorded;
+mod retained;
 
 use std::{collections::HashSet, future::ready, sync::Arc, time::Duration};
 
@@ -74,7 +79,8 @@ fn a_promise_is_kept_by_states_and_by_nothing_else() {
         config
     };
     bench.write("homeassistant/sensor/meter/a/config", config("0x02"));
-    bench.pass(100);
+    bench.write("0x02/status", "online");
+    bench.pass(50);
     assert_eq!(bench.nodes(), [], "nobody has heard it");
     bench.write("0x02/state", 21);
     for _ in 0..5 {
@@ -104,6 +110,7 @@ fn a_dead_device_is_found_although_its_node_was_hidden_for_a_moment() {
     let mut config = entity("Meter", "0x02");
     config["exp_aft"] = 600.into();
     bench.write("homeassistant/sensor/meter/a/config", config);
+    bench.write("0x02/status", "online");
     bench.pass(2);
     bench.write("0x02/state", 21);
     bench.pass(2);
@@ -313,7 +320,7 @@ fn what_cannot_be_read_is_not_healthy() {
     let own = "{{'true' if value_json.value else 'false'}}";
     for (id, template) in [("node5", own), ("node6", own), ("node7", "{{ states('node7') }}")] {
         let source = |topic: &str, template: &str| json!({"topic": topic, "value_template": template, "payload_available": "true", "payload_not_available": "false"});
-        let availability = [source(&format!("zw/{id}/status"), template), source("zw/driver/status", "")];
+        let availability = [source(&format!("zw/{id}/status"), template), source("zw/driver/status", "{{ value }}")];
         let device = json!({"ids": [id], "name": id});
         let config = json!({"availability": availability, "availability_mode": "all", "dev": device});
         bench.write(&format!("homeassistant/light/{id}/dimmer/config"), config);
@@ -454,8 +461,9 @@ proptest! {
         }
         // What a new gateway finds to be off may only come back late.
         bench.pass(125);
-        let mut wanted: Vec<bool> = (0..3).filter(|device| is_announced[*device]).filter_map(|device| online[device]).collect();
-        let mut found: Vec<bool> = bench.nodes().iter().map(|(_, status, _)| *status == Status::Passing).collect();
+        let mut wanted: Vec<_> = (0..3).filter(|device| is_announced[*device]).map(|device| online[device]).collect();
+        let is_online = |status: Status| (status != Status::Warning).then_some(status == Status::Passing);
+        let mut found: Vec<_> = bench.nodes().iter().map(|(_, status, _)| is_online(*status)).collect();
         wanted.sort_unstable();
         found.sort_unstable();
         prop_assert_eq!(found, wanted, "{:?}", bench.nodes());

@@ -15,6 +15,7 @@ use crate::{
     mqtt::{
         OVERDUE_TIME,
         announced::{Announced, Message},
+        topic::has_wildcard,
     },
 };
 
@@ -26,6 +27,8 @@ pub struct Bench {
     pub announced: Announced,
     pub gateway: Gateway,
     pub now: Duration,
+    /// The time of day when `now` was zero.
+    pub start: SystemTime,
     pub catalog: BTreeMap<String, Entry>,
     /// Names of nodes that belong to others.
     pub foreign: Vec<&'static str>,
@@ -35,7 +38,7 @@ pub struct Bench {
     pub since: Option<Duration>,
     /// The messages that the broker keeps.
     pub kept: BTreeMap<String, String>,
-    pub topics: Vec<String>,
+    pub topics: HashSet<String>,
     pub writes: u64,
 }
 
@@ -45,12 +48,13 @@ impl Bench {
             announced: announced(Duration::ZERO),
             gateway: gateway(PLACE),
             now: Duration::ZERO,
+            start: SystemTime::UNIX_EPOCH,
             catalog: BTreeMap::new(),
             foreign: Vec::new(),
             readers: HashSet::new(),
             since: Some(Duration::ZERO),
             kept: BTreeMap::new(),
-            topics: Vec::new(),
+            topics: HashSet::new(),
             writes: 0,
         };
         bench.pass(0);
@@ -66,12 +70,12 @@ impl Bench {
     pub fn take_over_as(&mut self, place: &str) {
         self.pass(2);
         self.now += Duration::from_secs(30);
-        (self.announced, self.gateway, self.topics) = (announced(self.now), gateway(place), Vec::new());
+        (self.announced, self.gateway, self.topics) = (announced(self.now), gateway(place), HashSet::new());
         self.since = Some(self.now);
         self.work();
         for (topic, payload) in self.kept.clone() {
             if topic.ends_with("/config") {
-                self.tell(&topic, &payload, true);
+                self.deliver(&topic, &payload, true);
             }
         }
         self.pass(3);
@@ -82,12 +86,11 @@ impl Bench {
         self.pass(1);
         self.gateway.begin_anew(self.now);
         self.since = Some(self.now);
-        let topics = self.announced.begin_anew(self.now, [10, 0, 0, 9].into());
+        self.announced.begin_anew(self.now, [10, 0, 0, 9].into(), &self.gateway);
+        let topics = self.announced.requests();
         let announced = self.kept.keys().filter(|topic| topic.ends_with("/config")).cloned().collect::<Vec<_>>();
         for topic in announced.into_iter().chain(topics) {
-            if let Some(payload) = self.kept.get(&topic).cloned() {
-                self.tell(&topic, &payload, true);
-            }
+            self.subscribe(topic);
         }
         self.pass(3);
     }
@@ -103,18 +106,28 @@ impl Bench {
         self.tell(topic, &payload, false);
     }
 
+    /// The broker passes a message on without keeping it.
     pub fn tell(&mut self, topic: &str, payload: &str, is_kept: bool) {
-        if !topic.ends_with("/config") && !self.topics.iter().any(|known| known == topic) {
-            return;
-        }
-        let further = self.announced.take(self.now, Message { topic, payload: payload.as_bytes(), is_kept });
-        self.topics.extend(further.iter().cloned());
-        for topic in further {
-            if let Some(payload) = self.kept.get(&topic).cloned() {
-                self.tell(&topic, &payload, true);
-            }
-        }
+        self.deliver(topic, payload, is_kept);
         self.work();
+    }
+
+    fn deliver(&mut self, topic: &str, payload: &str, is_kept: bool) {
+        let is_wanted = topic.ends_with("/config") || self.topics.contains(topic);
+        if is_wanted || self.topics.iter().any(|filter| has_wildcard(filter) && rumqttc::matches(topic, filter)) {
+            self.announced.take(self.now, Message { topic, payload: payload.as_bytes(), is_kept });
+            self.announced.requests().into_iter().for_each(|filter| self.subscribe(filter));
+        }
+    }
+
+    fn subscribe(&mut self, filter: String) {
+        let mut kept: Vec<_> = self.kept.get_key_value(&filter).into_iter().collect();
+        if has_wildcard(&filter) {
+            kept.extend(self.kept.iter().filter(|(topic, _)| rumqttc::matches(topic, &filter)));
+        }
+        let kept: Vec<_> = kept.into_iter().map(|(topic, payload)| (topic.clone(), payload.clone())).collect();
+        self.topics.insert(filter);
+        kept.iter().for_each(|(topic, payload)| self.deliver(topic, payload, true));
     }
 
     pub fn pass(&mut self, seconds: u64) {
@@ -125,10 +138,17 @@ impl Bench {
         self.work();
     }
 
+    /// Waits until the broker had time enough to say everything.
+    pub fn pass_overdue(&mut self) {
+        self.pass(OVERDUE_TIME.as_secs() + 5);
+    }
+
     pub fn work(&mut self) {
+        self.announced.set_date(self.now, self.start + self.now);
         for report in self.announced.reports(self.now, &self.gateway) {
             self.gateway.take_report(self.now, &report.node, report.said, report.is_alive);
         }
+        self.announced.requests().into_iter().for_each(|filter| self.subscribe(filter));
         if self.since.take_if(|since| self.now >= *since + OVERDUE_TIME).is_some() {
             self.gateway.give_up(self.now, "unknown", |name| !self.announced.has_node(name));
         }
@@ -161,6 +181,11 @@ impl Bench {
         }
     }
 
+    /// Returns the status of a node.
+    pub fn status(&self, node: &str) -> Option<Status> {
+        self.catalog.get(node).map(|entry| entry.status)
+    }
+
     /// Returns all nodes with their status and promise.
     pub fn nodes(&self) -> Vec<(&str, Status, u32)> {
         self.catalog.iter().map(|(name, entry)| (name.as_str(), entry.status, entry.within)).collect()
@@ -169,7 +194,7 @@ impl Bench {
 
 fn announced(now: Duration) -> Announced {
     let mut announced = Announced::new("homeassistant");
-    assert!(announced.begin_anew(now, [10, 0, 0, 9].into()).is_empty());
+    announced.begin_anew(now, [10, 0, 0, 9].into(), &gateway(PLACE));
     announced
 }
 

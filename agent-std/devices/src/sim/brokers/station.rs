@@ -80,7 +80,8 @@ impl World {
             return;
         }
         let message = Message { topic, payload: payload.as_bytes(), is_kept };
-        let further = station.announced.take(self.now - station.started, message);
+        station.announced.take(self.now - station.started, message);
+        let further = station.announced.requests();
         self.ask(number, further);
     }
 
@@ -134,7 +135,8 @@ impl World {
                 station.state = State::Listening(now, false);
                 station.gateway.begin_anew(time);
                 station.topics.clear();
-                let known = station.announced.begin_anew(time, [10, 0, 0, 9].into());
+                station.announced.begin_anew(time, [10, 0, 0, 9].into(), &station.gateway);
+                let known = station.announced.requests();
                 let kept = self.brokers[number / 2].kept.keys().filter(|topic| topic.ends_with(CONFIG));
                 let topics = kept.cloned().chain(known).collect();
                 self.ask(number, topics);
@@ -166,6 +168,8 @@ impl World {
                 station.gateway.give_up(time, "unknown", |name| !announced.has_node(name));
             }
         }
+        let further = station.announced.requests();
+        self.ask(number, further);
         self.begin_calls(number);
         let station = &mut self.stations[number];
         let is_finished = station.done.is_empty() && station.gateway.has_read();

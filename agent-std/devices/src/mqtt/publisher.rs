@@ -1,0 +1,63 @@
+//! Keeps the key with the [`UnusableList`] of a broker up to date.
+
+use std::time::Duration;
+
+use agent_rpc::RpcError;
+use tokio::task::JoinSet;
+
+use super::{
+    LOCKS, lock,
+    unusable::{UNUSABLE, UnusableList},
+};
+use crate::run::Cluster;
+
+/// Shortest time between two writes.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Publisher {
+    cluster: Cluster,
+    session: String,
+    key: String,
+    /// What was last logged and sent to the servers.
+    list: UnusableList,
+    is_stored: bool,
+    write: JoinSet<Result<bool, RpcError>>,
+    due: Duration,
+}
+
+impl Publisher {
+    /// `session` holds the lock of the broker at `place`.
+    pub fn new(cluster: &Cluster, session: &str, place: &str) -> Self {
+        Publisher {
+            cluster: cluster.clone(),
+            session: session.to_owned(),
+            key: format!("{LOCKS}{place}{UNUSABLE}"),
+            list: UnusableList::default(),
+            is_stored: false,
+            write: JoinSet::new(),
+            due: Duration::ZERO,
+        }
+    }
+
+    /// Writes the list if it has changed, or if the last attempt has failed. Call it every second.
+    pub fn poll(&mut self, now: Duration, current: impl FnOnce() -> UnusableList) {
+        match self.write.try_join_next() {
+            Some(Ok(Ok(is_stored))) => self.is_stored = is_stored,
+            Some(failed) => log::debug!("{} is not written yet: {failed:?}", self.key),
+            None => {}
+        }
+        if now < self.due || !self.write.is_empty() {
+            return;
+        }
+        self.due = now + INTERVAL;
+        let list = current();
+        if self.is_stored && list == self.list {
+            return;
+        }
+        list.log_since(&self.list);
+        let value = serde_json::to_vec(&list).ok().filter(|_| list != UnusableList::default());
+        self.list = list;
+        self.is_stored = false;
+        self.write.spawn(lock::store(self.cluster.clone(), self.session.clone(), self.key.clone(), value));
+    }
+}

@@ -1,0 +1,114 @@
+//! What the availability topics of a device have last said.
+//!
+//! A retained message may be older than a live one that came before it: the last will of many devices is not retained,
+//! and a broker that has crashed loads what it saved some time ago. So a retained "available" never replaces "not
+//! available". Its topic is then stale, which the node's metadata keeps for the next gateway.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
+};
+
+use super::availability::{Reading, Source, Verdict};
+
+/// Separates stale topics in the metadata. No topic contains it.
+const SEPARATOR: &str = "+";
+
+#[derive(Default)]
+pub(super) struct Readings {
+    by_source: HashMap<Arc<Source>, Reading>,
+    /// Topics whose retained message is known to be older than their last "not available".
+    stale: BTreeSet<String>,
+}
+
+impl Readings {
+    pub fn get(&self, source: &Source) -> Option<&Reading> {
+        self.by_source.get(source)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_source.is_empty()
+    }
+
+    pub fn is_stale(&self, topic: &str) -> bool {
+        self.stale.contains(topic)
+    }
+
+    /// Takes what a message says. `number` is `None` if it is retained.
+    pub fn take(&mut self, source: &Arc<Source>, verdict: Verdict, number: Option<u64>) {
+        let mut new = Reading { verdict, number, is_former: false };
+        let topic = &source.topic;
+        if new.is_on() && number.is_some() || new.is_off() && number.is_none() {
+            self.stale.remove(topic);
+        }
+        match self.by_source.get(source).filter(|known| known.is_on() || known.is_off()) {
+            // As in Home Assistant, a message that says neither changes nothing.
+            Some(_) if !new.is_on() && !new.is_off() => return,
+            Some(known) if number.is_none() => {
+                if known.is_off() && new.is_on() {
+                    self.stale.insert(topic.clone());
+                }
+                if known.is_off() || known.number.is_some() {
+                    return;
+                }
+            }
+            None if new.is_on() && self.stale.contains(topic) => new = outdated(source),
+            _ => {}
+        }
+        self.by_source.insert(source.clone(), new);
+    }
+
+    /// A new connection begins, and the broker says everything again. Of a critical device, the reasons are kept.
+    pub fn begin_anew(&mut self, is_critical: bool) {
+        self.by_source.retain(|source, reading| is_critical && reading.is_off() || !source.is_readable());
+        self.by_source.values_mut().for_each(|reading| reading.is_former = true);
+    }
+
+    /// Forgets all sources but these.
+    pub fn retain(&mut self, sources: &HashSet<&Arc<Source>>) {
+        self.by_source.retain(|source, _| sources.contains(source));
+        self.stale.retain(|topic| sources.iter().any(|source| source.topic == *topic));
+    }
+
+    /// Returns the stale topics as the node's metadata has them.
+    pub fn stale(&self) -> String {
+        self.stale.iter().map(String::as_str).collect::<Vec<_>>().join(SEPARATOR)
+    }
+
+    /// Takes the stale topics that an earlier gateway has found.
+    pub fn restore(&mut self, stale: &str) {
+        for topic in stale.split(SEPARATOR).filter(|topic| !topic.is_empty()) {
+            let mut is_stale = true;
+            for (source, reading) in self.by_source.iter_mut().filter(|(source, _)| source.topic == topic) {
+                match (reading.number, reading.is_on()) {
+                    (None, true) => *reading = outdated(source),
+                    (None, false) => is_stale &= !reading.is_off(),
+                    (Some(_), is_on) => is_stale &= !is_on,
+                }
+            }
+            self.stale.extend(is_stale.then(|| topic.to_owned()));
+        }
+    }
+
+    /// Whether a retained message is distrusted that the device may have written while nobody listened.
+    pub fn is_in_doubt(&self) -> bool {
+        let mut all = self.by_source.iter();
+        !self.stale.is_empty() && all.any(|(source, reading)| reading.is_former && self.stale.contains(&source.topic))
+    }
+
+    /// The device has shown that it works, so these retained messages are true.
+    pub fn confirm(&mut self) {
+        let stale = self.stale.clone();
+        for (source, reading) in &mut self.by_source {
+            if reading.is_former && stale.contains(&source.topic) {
+                *reading = Reading { verdict: Verdict::Available, number: None, is_former: false };
+                self.stale.remove(&source.topic);
+            }
+        }
+    }
+}
+
+fn outdated(source: &Source) -> Reading {
+    let verdict = Verdict::NotAvailable(format!("{}: {}", source.topic, source.not_available));
+    Reading { verdict, number: None, is_former: true }
+}

@@ -1,0 +1,112 @@
+//! The rule that makes the status of a device from the availability of its entities:
+//!
+//! 1. Leftovers do not count: an entity is one if another has a later live message, and the same `unique_id` or
+//!    another name for the device.
+//! 2. An entity that only depends on a bridge is no sign of life: its topics are a part of another entity's, or other
+//!    devices have them, too.
+//! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
+
+use std::collections::HashMap;
+
+use agent_embedded::sleeping::Status;
+
+use super::{
+    availability::{Judgement, Rule, Verdict},
+    entity::Entity,
+};
+
+/// An entity of a device.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub entity: Entity,
+    /// The number of its last live announcement.
+    pub announced: Option<u64>,
+    /// The number of the last live message that was about it, and not about all entities.
+    pub mentioned: Option<u64>,
+}
+
+/// How a device is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Health {
+    pub status: Status,
+    pub text: String,
+    /// It may replace a worse status. Retained messages that are incomplete or that disagree may not.
+    pub is_certain: bool,
+}
+
+impl Health {
+    pub fn passing(is_certain: bool) -> Self {
+        Health { status: Status::Passing, text: "online".to_owned(), is_certain }
+    }
+
+    pub fn unknown(why: &str) -> Self {
+        Health { status: Status::Warning, text: format!("unknown: {why}"), is_certain: false }
+    }
+}
+
+/// Returns the entities that say how the device is. Those that are disabled by default only do if no other does.
+pub(super) fn current<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<&'a Entity> {
+    let mut members: Vec<&Member> = members.filter(|member| member.entity.is_watched()).collect();
+    if members.iter().any(|member| member.entity.is_enabled) {
+        members.retain(|member| member.entity.is_enabled);
+    }
+    members.sort_by_key(|member| member.mentioned);
+    let name = |member: &'a Member| &*member.entity.device.about.name;
+    let last_named = members.iter().copied().rfind(|member| !name(member).is_empty());
+    let last_by_id: HashMap<&str, &Member> =
+        members.iter().filter_map(|member| Some((member.entity.unique_id.as_deref()?, *member))).collect();
+    let is_leftover = |member: &'a Member| {
+        let renamed = last_named.filter(|last| !name(member).is_empty() && name(last) != name(member));
+        let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id).copied());
+        let knows_less = |later: &Member| match (&later.entity.rule, &member.entity.rule) {
+            (Some(later), Some(earlier)) => later.is_part_of(earlier),
+            (later, earlier) => later.is_none() && earlier.is_some(),
+        };
+        renamed.into_iter().chain(moved).any(|later| later.mentioned > member.mentioned && !knows_less(later))
+    };
+    members.iter().filter(|member| !is_leftover(member)).map(|member| &member.entity).collect()
+}
+
+/// Combines the availability of entities. `is_shared` says whether other devices have a topic, too. Returns `None` if
+/// it is too early to say: topics that are silent only count when they are overdue.
+pub(super) fn combine(
+    entities: &[(&Rule, Judgement)],
+    is_shared: impl Fn(&str) -> bool,
+    is_overdue: bool,
+) -> Option<Health> {
+    let is_available = |judgement: &Judgement| judgement.verdict == Verdict::Available;
+    let mut alive: Vec<_> = entities.iter().filter(|(_, judgement)| is_available(judgement)).collect();
+    let missing = entities.len() - alive.len();
+    if missing > 0 {
+        let has_own_topic = |rule: &Rule| rule.sources.iter().any(|source| !is_shared(&source.topic));
+        let has_own_topics = entities.iter().any(|(rule, _)| has_own_topic(rule));
+        let mut by_size: Vec<&Rule> = entities.iter().map(|(rule, _)| *rule).collect();
+        by_size.sort_by_key(|rule| rule.sources.len());
+        alive.retain(|(rule, _)| {
+            let mut larger = by_size.iter().rev().take_while(|other| other.sources.len() > rule.sources.len());
+            (has_own_topic(rule) || !has_own_topics) && !larger.any(|other| rule.is_part_of(other))
+        });
+    }
+    let (mut off, mut unknown, mut silent) = (None, None, None);
+    for (_, judgement) in entities.iter().rev() {
+        match &judgement.verdict {
+            Verdict::Available => {}
+            Verdict::NotAvailable(why) => off = Some(why),
+            Verdict::Unknown(why) => unknown = Some(why),
+            Verdict::Silent(why) => silent = Some(why),
+        }
+    }
+    let is_live = alive.iter().any(|(_, judgement)| judgement.is_live);
+    let is_complete = missing == 0 && alive.iter().all(|(_, judgement)| judgement.is_complete);
+    let unknown = unknown.or(silent.filter(|_| is_overdue));
+    match (alive.is_empty() && missing > 0, off, unknown) {
+        (true, Some(why), _) => Some(Health { status: Status::Critical, text: why.clone(), is_certain: true }),
+        (true, None, why) => why.map(|why| Health::unknown(why)),
+        (false, None, None) => Some(Health::passing(is_live || is_complete)),
+        (false, None, Some(why)) => Some(Health { is_certain: is_live, ..Health::unknown(why) }),
+        (false, Some(why), _) => {
+            let text = format!("{missing} of {} entities are not available. {why}", entities.len());
+            Some(Health { status: Status::Warning, text, is_certain: is_live })
+        }
+    }
+}

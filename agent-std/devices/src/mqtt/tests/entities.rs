@@ -1,0 +1,120 @@
+//! How the entities of a device are combined, and which announcements are listed as unusable.
+
+use agent_embedded::sleeping::Status::{Critical, Passing, Warning};
+use serde_json::{Value, json};
+
+use super::{LAMP, bench::Bench, entity};
+
+/// Announces an entity of the device `lamp` that needs all these topics.
+fn announce(bench: &mut Bench, key: &str, topics: &[&str], more: Value) {
+    let list: Vec<Value> = topics.iter().map(|topic| json!({"t": topic})).collect();
+    let mut config = json!({"avty": list, "avty_mode": "all", "dev": {"ids": "lamp", "name": "Lamp"}});
+    config.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap_or_default());
+    bench.write(&format!("homeassistant/light/{key}/config"), config);
+    topics.iter().for_each(|topic| bench.write(topic, "online"));
+    bench.pass(2);
+}
+
+fn unusable(bench: &Bench) -> Vec<String> {
+    let list = bench.announced.unusable(&bench.gateway).announcements;
+    list.iter().map(|one| format!("{}: {}", one.topic.trim_start_matches("homeassistant/"), one.reason)).collect()
+}
+
+#[test]
+fn an_entity_of_the_bridge_is_no_sign_of_life() {
+    for own in [&["bridge", "lamp"][..], &["lamp"]] {
+        let mut bench = Bench::new();
+        announce(&mut bench, "link", &["bridge"], Value::Null);
+        announce(&mut bench, "light", own, Value::Null);
+        if own.len() == 1 {
+            announce(&mut bench, "other", &["bridge"], json!({"dev": {"ids": "other"}}));
+        }
+        bench.write("lamp", "offline");
+        bench.pass(2);
+        assert_eq!(bench.status("lamp"), Some(Critical));
+        bench.write("lamp", "online");
+        bench.write("bridge", "offline");
+        bench.pass(2);
+        assert_ne!(bench.status("lamp"), Some(Passing));
+    }
+}
+
+#[test]
+fn entities_that_disagree_are_a_warning() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "a", &["a"], Value::Null);
+    announce(&mut bench, "b", &["b"], Value::Null);
+    bench.write("b", "offline");
+    bench.pass(2);
+    assert_eq!(bench.status("lamp"), Some(Warning));
+    assert_eq!(&*bench.catalog["lamp"].output, "1 of 2 entities are not available. b: offline");
+}
+
+#[test]
+fn a_leftover_does_not_count() {
+    let renamed = [Value::Null, json!({"dev": {"ids": "lamp", "name": "Light"}})];
+    let moved = [json!({"uniq_id": "x"}), json!({"uniq_id": "x"})];
+    for ([old, new], node) in [(renamed, "light"), (moved, "lamp")] {
+        let mut bench = Bench::new();
+        announce(&mut bench, "a-old", &["old"], old);
+        announce(&mut bench, "new", &["new"], new);
+        for _ in 0..2 {
+            bench.write("new", "offline");
+            bench.pass(2);
+            bench.take_over();
+            bench.pass_overdue();
+            assert_eq!(bench.nodes().len(), 1);
+            assert_eq!(bench.status(node), Some(Critical));
+            bench.write("new", "online");
+            assert_eq!(bench.status(node), Some(Passing));
+            bench.take_over();
+        }
+    }
+}
+
+#[test]
+fn a_device_that_never_speaks_is_shown() {
+    let mut bench = Bench::new();
+    bench.write(LAMP, entity("Lamp", "a"));
+    bench.write("homeassistant/sensor/soil/config", json!({"stat_t": "soil", "exp_aft": 600, "dev": {"ids": "soil"}}));
+    bench.write("homeassistant/sensor/fast/config", json!({"stat_t": "fast", "exp_aft": 5, "dev": {"ids": "fast"}}));
+    bench.pass(8);
+    assert_eq!(bench.nodes(), [("fast", Critical, 5)]);
+    bench.pass_overdue();
+    assert_eq!(bench.status("lamp"), Some(Warning));
+    assert_eq!(bench.status("soil"), Some(Warning));
+    bench.take_over();
+    assert_eq!(bench.status("soil"), Some(Warning));
+    bench.pass(600);
+    assert_eq!(bench.status("soil"), Some(Critical));
+}
+
+#[test]
+fn what_cannot_be_used_is_listed_until_it_is_fixed() {
+    let mut bench = Bench::new();
+    bench.write(LAMP, entity("Lamp", "a"));
+    bench.write("a/status", "online");
+    bench.write(LAMP, "{");
+    bench.write("homeassistant/button/b/config", json!({"dev": {"ids": "b", "name": "Bell"}}));
+    let components = json!({"fine": {"p": "light", "avty_t": "c/+"}, "odd": {"p": "sensor", "exp_aft": 5}});
+    bench.write("homeassistant/device/c/config", json!({"dev": {"ids": "c"}, "cmps": components}));
+    bench.announced.take_oversized("homeassistant/device/d/config", 600_000);
+    bench.announced.take_oversized("camera/picture", 600_000);
+    bench.pass(2);
+    assert_eq!(
+        unusable(&bench),
+        [
+            "button/b/config: no entity of the device \"Bell\" has an availability topic or `expire_after`",
+            "device/c/config: component odd: it has `expire_after`, but no `state_topic`",
+            "device/c/config: the availability topic c/+ has a wildcard, and is never read",
+            "device/d/config: it has 600000 bytes, which is more than a gateway reads",
+            "light/lamp/config: it is not a JSON object: EOF while parsing an object at line 1 column 1",
+        ]
+    );
+    assert_eq!(bench.status("lamp"), Some(Passing), "a broken update leaves the entity as it was");
+    assert_eq!(bench.status("c"), Some(Warning));
+    bench.write(LAMP, entity("Lamp", "a"));
+    ["button/b", "device/c", "device/d"].iter().for_each(|one| bench.write(&format!("homeassistant/{one}/config"), ""));
+    bench.pass(2);
+    assert_eq!(unusable(&bench), [""; 0]);
+}

@@ -1,0 +1,86 @@
+//! Each device has one node, and keeps it.
+
+use std::collections::BTreeMap;
+
+use agent_embedded::sleeping::Status::Passing;
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::{LAMP, bench::Bench, entity};
+use crate::catalog::About;
+
+fn names(bench: &Bench) -> Vec<&str> {
+    bench.catalog.keys().map(String::as_str).collect()
+}
+
+#[test]
+#[cfg(feature = "templates")]
+fn nodes_of_earlier_releases_keep_their_names() {
+    for (node, id) in [("1", "0x01"), ("1-0x01", "0x01"), ("1", ""), ("datchik-1", "0x01")] {
+        let mut bench = Bench::new();
+        bench.write(LAMP, entity("Датчик 1", "0x01"));
+        bench.write("0x01/status", "online");
+        bench.pass(2);
+        let mut entry = bench.catalog.remove("datchik-1").unwrap();
+        entry.about = None;
+        entry.id = id.into();
+        bench.catalog.insert(node.to_owned(), entry);
+        for _ in 0..2 {
+            bench.take_over();
+            assert_eq!(names(&bench), [node]);
+            assert_eq!(bench.catalog[node].about.as_deref(), Some(&About::new(["Датчик 1", "", "", ""])));
+        }
+    }
+}
+
+#[test]
+fn a_device_that_is_not_announced_any_more_keeps_its_node() {
+    let mut bench = Bench::new();
+    bench.tell(LAMP, &entity("Smoke", "a").to_string(), false);
+    bench.write("a/status", "offline");
+    bench.pass(2);
+    bench.take_over();
+    bench.pass_overdue();
+    bench.write("homeassistant/light/b/config", entity("Smoke", "b"));
+    bench.write("b/status", "online");
+    bench.pass(2);
+    assert_eq!(names(&bench), ["smoke", "smoke-b"]);
+    assert_eq!(bench.status("smoke-b"), Some(Passing));
+}
+
+#[test]
+fn a_device_keeps_its_node_whichever_identifier_comes_first() {
+    let mut bench = Bench::new();
+    let devices = [json!({"ids": "x", "cns": [["mac", "AA:BB"]], "name": "Plug"}), json!({"cns": [["mac", "aabb"]]})];
+    for (key, device) in ["b", "a"].into_iter().zip(devices) {
+        bench.write(&format!("homeassistant/switch/{key}/config"), json!({"avty_t": "plug", "dev": device}));
+    }
+    bench.write("plug", "online");
+    bench.pass(2);
+    assert_eq!(names(&bench), ["plug"]);
+    bench.take_over();
+    assert_eq!(names(&bench), ["plug"]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn n_identifiers_are_n_nodes(devices in proptest::collection::btree_map("[aA_я]{1,3}(_smoke_detector_1)?", "(Smoke|Smoke a|я|)", 1..20)) {
+        let mut bench = Bench::new();
+        bench.foreign.push("smoke-a");
+        for (number, (id, name)) in devices.iter().enumerate() {
+            bench.write(&format!("homeassistant/light/{number}/config"), entity(name, id));
+            bench.write(&format!("{id}/status"), "online");
+        }
+        bench.pass(10);
+        let nodes = |bench: &Bench| -> BTreeMap<String, String> {
+            bench.catalog.iter().map(|(node, entry)| (entry.id.to_string(), node.clone())).collect()
+        };
+        let before = nodes(&bench);
+        prop_assert!(before.keys().eq(devices.keys()), "{before:?}");
+        bench.take_over();
+        prop_assert_eq!(bench.catalog.len(), devices.len());
+        prop_assert_eq!(nodes(&bench), before);
+    }
+}

@@ -1,0 +1,153 @@
+//! Retained messages never make a dead device healthy.
+
+use agent_embedded::sleeping::Status::{Critical, Passing, Warning};
+use serde_json::json;
+
+use super::{DOOR, DOOR_SLEEPS, LAMP, bench::Bench, entity, tasmota};
+
+/// Restarts the gateway and the broker, and checks each time that the node is still critical.
+fn stays_critical(bench: &mut Bench, node: &str) {
+    for restart in [Bench::pass_overdue, Bench::take_over, Bench::reconnect, Bench::pass_overdue, Bench::take_over] {
+        assert_eq!(bench.status(node), Some(Critical), "{:?}", bench.catalog);
+        restart(bench);
+    }
+    assert_eq!(bench.status(node), Some(Critical), "{:?}", bench.catalog);
+}
+
+fn lamp() -> Bench {
+    let mut bench = Bench::new();
+    bench.write(LAMP, entity("Lamp", "a"));
+    bench.write("a/status", "online");
+    bench.pass(2);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+    bench
+}
+
+#[test]
+fn retained_messages_have_no_order() {
+    for (will, other, is_retained) in [("a", "b", true), ("b", "a", true), ("a", "b", false)] {
+        let mut bench = Bench::new();
+        bench.write(LAMP, json!({"avty": [{"t": "a"}, {"t": "b"}], "dev": {"ids": "relay"}}));
+        bench.write(other, "online");
+        bench.pass(2);
+        if is_retained {
+            bench.write(will, "offline")
+        } else {
+            bench.tell(will, "offline", false)
+        }
+        bench.pass(2);
+        stays_critical(&mut bench, "relay");
+        bench.write(will, "online");
+        assert_eq!(bench.status("relay"), Some(Passing));
+    }
+}
+
+#[test]
+fn a_device_that_has_died_without_a_gateway_does_not_stay_passing() {
+    let mut bench = Bench::new();
+    bench.write(LAMP, json!({"avty": [{"t": "a"}, {"t": "b"}], "dev": {"ids": "relay"}}));
+    bench.write("b", "online");
+    bench.pass(2);
+    bench.kept.insert("a".to_owned(), "offline".to_owned());
+    bench.take_over();
+    bench.pass_overdue();
+    assert_eq!(bench.status("relay"), Some(Warning));
+    assert!(bench.catalog["relay"].output.starts_with("unknown: retained messages disagree"));
+}
+
+#[test]
+fn a_last_will_that_is_not_retained_lasts() {
+    let mut bench = lamp();
+    bench.tell("a/status", "offline", false);
+    bench.tell("a/state", "written by a bridge", false);
+    bench.pass(2);
+    assert_eq!(&*bench.catalog["lamp"].stale, "a/status");
+    stays_critical(&mut bench, "lamp");
+    bench.write(LAMP, entity("Light", "a"));
+    bench.pass(2);
+    stays_critical(&mut bench, "light");
+    bench.write("a/status", "online");
+    assert_eq!(bench.status("light"), Some(Passing));
+    assert_eq!(&*bench.catalog["light"].stale, "");
+}
+
+#[test]
+fn a_broker_that_has_crashed_revives_nothing() {
+    let mut bench = lamp();
+    let saved = bench.kept.clone();
+    bench.write("a/status", "offline");
+    bench.pass(2);
+    bench.kept = saved;
+    bench.reconnect();
+    stays_critical(&mut bench, "lamp");
+    // It may as well have come back just before the gateway did. Then it shows this with its next state.
+    bench.tell("a/state", "on", false);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+}
+
+#[test]
+fn a_device_that_has_come_back_without_a_gateway_is_passing() {
+    let mut bench = lamp();
+    bench.write("a/status", "offline");
+    bench.pass(2);
+    bench.kept.insert("a/status".to_owned(), "online".to_owned());
+    bench.take_over();
+    assert_eq!(bench.status("lamp"), Some(Passing));
+}
+
+#[test]
+fn a_broker_that_has_forgotten_a_last_will_revives_nothing() {
+    let mut bench = lamp();
+    bench.write("a/status", "offline");
+    bench.pass(2);
+    bench.kept.remove("a/status");
+    stays_critical(&mut bench, "lamp");
+}
+
+#[test]
+fn an_earlier_sleep_revives_nothing() {
+    let mut bench = Bench::new();
+    bench.write(DOOR, tasmota());
+    bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+    bench.write("tele/door/LWT", "Online");
+    bench.pass(2);
+    bench.write("tele/door/LWT", "Offline");
+    bench.pass(2);
+    stays_critical(&mut bench, "door");
+}
+
+#[test]
+fn only_a_state_revives_a_sensor_that_has_expired() {
+    let mut bench = Bench::new();
+    let config = json!({"stat_t": "+/+/ble/a", "exp_aft": 60, "avty_t": "bridge", "dev": {"ids": "soil"}});
+    bench.write("homeassistant/sensor/soil/config", config);
+    bench.write("bridge", "online");
+    bench.write("home/hall/ble/a", 21);
+    bench.pass(2);
+    assert_eq!(bench.status("soil"), Some(Passing));
+    // It expires while its bridge is away, and then while it is there.
+    for outage in [100, 5] {
+        bench.write("bridge", "offline");
+        bench.pass(outage);
+        bench.write("bridge", "online");
+        stays_critical(&mut bench, "soil");
+        bench.write("home/attic/ble/a", 22);
+        assert_eq!(bench.status("soil"), Some(Passing));
+        bench.pass(61);
+    }
+}
+
+#[test]
+#[cfg(feature = "templates")]
+fn a_heartbeat_that_has_stopped_is_critical() {
+    let mut bench = Bench::new();
+    let template = "{{ 'online' if now() - (value | int(0) | as_datetime) < timedelta(minutes=10) else 'offline' }}";
+    bench.write(LAMP, json!({"avty_t": "beat", "avty_tpl": template, "dev": {"ids": "host"}}));
+    bench.write("beat", 0);
+    bench.pass(595);
+    assert_eq!(bench.status("host"), Some(Passing));
+    bench.pass(11);
+    stays_critical(&mut bench, "host");
+    bench.write("beat", bench.now.as_secs());
+    assert_eq!(bench.status("host"), Some(Passing));
+}
