@@ -16,6 +16,7 @@ use agent_tests::{
     http::{list, text},
     ports::Network,
     process::Process,
+    secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
@@ -103,7 +104,7 @@ fn devices_behind_a_broker_are_nodes() {
     let id = "zigbee2mqtt_0x00158d0001a2b3c4";
     assert_eq!(
         node["Node"]["Meta"],
-        json!({"device": "mqtt", "broker": broker.address().to_string(), "identifier": id})
+        json!({"device": "mqtt", "broker": broker.address().to_string(), "identifier": id, "display_name": "plug"})
     );
 
     wait::until("the lamp's connection", SETTLE_TIMEOUT, || {
@@ -232,4 +233,54 @@ fn devices_keep_their_nodes_when_the_address_of_the_broker_changes() {
     broker.write("0x01/status", "offline").unwrap();
     broker.write("tank/status", "offline").unwrap();
     shows(&server, "that both are off", &[("lamp", "critical"), ("tank", "critical")]).unwrap();
+}
+
+/// The gateway has only the rights that `acl enable` gives it, and the command talks to another machine.
+#[test]
+fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    let network = cluster.network;
+    let broker = Broker::start((network.address(2), network.ports.serf_wan).into(), "").unwrap();
+    let device =
+        json!({"ids": "m1", "name": "Датчик 1", "mf": "Maker", "mdl": "M", "sa": "Cellar", "cu": "http://192.0.2.7"});
+    broker.write("homeassistant/sensor/meter/config", json!({"avty_t": "meter", "dev": device})).unwrap();
+    broker.write("meter", "online").unwrap();
+    broker.write("homeassistant/sensor/garden/config", json!({"stat_t": "garden"})).unwrap();
+    let huge = broker.folder().join("huge");
+    fs::write(&huge, vec![b' '; 600_000]).unwrap();
+    let mut publish = broker.command("mosquitto_pub");
+    assert!(publish.args(["-r", "-t", "homeassistant/device/huge/config", "-f"]).arg(huge).status().unwrap().success());
+    let settings = json!({"lictor": {"devices": {"port": 0, "mqtt": broker.url()}}});
+    cluster.add_clients(1, &["-gateway=client-1"], &settings).unwrap();
+
+    wait::until("the meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "passing")).unwrap();
+    let node = &cluster.get("/v1/catalog/node/datchik-1").unwrap()["Node"];
+    assert_eq!(text(node, "Address"), "192.0.2.7");
+    let about = ["display_name", "manufacturer", "model", "area"].map(|key| text(&node["Meta"], key));
+    assert_eq!(about, ["Датчик 1", "Maker", "M", "Cellar"]);
+    let lists = |cluster: &SecureCluster, wanted: &[&str]| {
+        wait::until("the announcements that cannot be used", SETTLE_TIMEOUT, || {
+            let rows: Value =
+                serde_json::from_str(&cluster.manage(&["device", "list", "-unusable", "-format=json"])?)?;
+            let topics: Vec<&str> = list(&rows).iter().map(|row| text(row, "Topic")).collect();
+            wait::check(topics == wanted, || rows.to_string())
+        })
+    };
+    let both = ["homeassistant/device/huge/config", "homeassistant/sensor/garden/config"];
+    lists(&cluster, &both).unwrap();
+    let listed = cluster.manage(&["device", "list"]).unwrap();
+    assert!(listed.contains("homeassistant/sensor/garden/config  it names no device"), "{listed}");
+    let listed = cluster.run(&["device", "list"]).unwrap();
+    assert!(listed.contains("It needs key:read for the prefix lictor/mqtt/"), "{listed}");
+
+    // The list follows the broker across restarts of the server and of the gateway.
+    cluster.restart().unwrap();
+    broker.write(both[0], "").unwrap();
+    lists(&cluster, &both[1..]).unwrap();
+    cluster.clients[0].stop().unwrap();
+    broker.write(both[0], "{").unwrap();
+    cluster.clients[0].start().unwrap();
+    lists(&cluster, &both).unwrap();
+    both.iter().for_each(|topic| broker.write(topic, "").unwrap());
+    lists(&cluster, &[]).unwrap();
 }

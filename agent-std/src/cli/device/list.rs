@@ -19,7 +19,7 @@ use agent_embedded::{
     update::{RELEASE, UPDATE},
 };
 
-use super::orders::Pair;
+use super::{orders::Pair, unusable};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
@@ -40,8 +40,17 @@ pub(crate) const SPEC: Spec = Spec {
             missing, and then these are its last words. Otherwise its status is the worst of all its checks, as in `{cmd} status` \
             and the web UI, and the causes are below the table.\n\n\
             Devices that sleep follow, with the gateway that has heard them last, and the time within which they promise to report \
-            again. Those behind an MQTT broker are listed with the broker.\n\n$ {cmd} device list",
-    kind: CommandKind::Leaf { flags: |command| flags::http_and_server(command).arg(flags::format()), run },
+            again. Those behind an MQTT broker are listed with the broker. Announcements on a broker that cannot be used come \
+            last, each with the reason.\n\n$ {cmd} device list",
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            flags::http_and_server(command).args([
+                flags::format(),
+                flags::switch("unusable", "List only the announcements on MQTT brokers that cannot be used."),
+            ])
+        },
+        run,
+    },
     ours: true,
 };
 
@@ -99,6 +108,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let wants_json = flags::wants_json(matches)?;
     let client = Client::connect(context, matches)?;
+    if flags::is_on(matches, "unusable") {
+        return unusable::run(context, &client, wants_json);
+    }
     let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
     let mut snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
     snapshot.findings.extend(wanted(&client).lagging(snapshot.nodes.iter().map(Into::into)));
@@ -118,6 +130,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else {
         context.say(&tables(&devices));
     }
+    unusable::append(context, &client, &snapshot.nodes, wants_json);
     Ok(())
 }
 

@@ -34,6 +34,7 @@ mod sleeping;
 mod stages;
 mod table;
 mod uf2;
+mod unusable;
 pub(super) mod update;
 
 use super::{CommandKind, Spec};

@@ -59,7 +59,7 @@ pub struct Pair {
     #[serde(default)]
     flags: u64,
     #[serde(default)]
-    session: String,
+    pub session: String,
 }
 
 impl Pair {
