@@ -8,6 +8,7 @@
 #   ansible      GPL-3.0      the same, with the collection community.general alone
 #   grpcio       Apache-2.0   from PyPI, with its dependencies (BSD-3-Clause, PSF-2.0); the folder is for PYTHONPATH
 #   nomad        BUSL-1.1     1.11 from conda-forge
+#   homeassistant  Apache-2.0  from PyPI, with Python from conda-forge (800 MB); the folder has bin/python and packages
 #   consul       MIT          from npm, with its dependencies, in node_modules in that folder
 # They are stored in the user's cache, beside the real peers. Only tests use them.
 # Usage: clients.sh NAME. If this machine cannot download it, the script prints the reason and ends with status 2.
@@ -158,6 +159,22 @@ case $name in
     ;;
   nomad)
     conda nomad 1.11.3
+    ;;
+  homeassistant)
+    python=$(conda python 3.14)
+    done=$folder/homeassistant-2026.12.2
+    exec 9>"$folder/lock-pip"
+    flock 9
+    if [ ! -d "$done" ]; then
+      rm -rf "$folder/pip"
+      # It pins its own dependencies. The other two are what its MQTT integration would install at its first start.
+      "$python/python" -m pip --quiet --disable-pip-version-check install --no-compile --target "$folder/pip/packages" \
+        homeassistant==2026.12.2 paho-mqtt==2.1.0 aiohasupervisor==0.11.0 >&2 || cannot "pip cannot install it"
+      mkdir "$folder/pip/bin"
+      ln -s "$python/python" "$folder/pip/bin/python"
+      mv "$folder/pip" "$done"
+    fi
+    echo "$done"
     ;;
   consul)
     for part in consul papi uuid; do

@@ -74,6 +74,8 @@ pub const PROGRAMS: &[Program] = &[
     program("consul_command", Cli, 20),
     Program { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
     program("fleet", Boards, 150),
+    // Its peer has 800 MB, and is only downloaded with `--long`.
+    Program { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
     program("interop_join", Peers, 100),
     program("interop_rpc", Peers, 100),
     program("interop_snapshot", Peers, 60),
