@@ -298,8 +298,8 @@ const PARTS: &[Part] = &[
         ],
     },
     Part {
-        page: "docs/sleeping-devices.md",
-        heading: "Devices behind an MQTT broker",
+        page: "docs/mqtt-devices.md",
+        heading: "",
         machines: ONE,
         steps: &[
             ("mosquitto", Starts(ONE)),
