@@ -59,7 +59,8 @@ fn nodes_agree_with_home_assistant() {
         if !is_heard {
             bench.take_over();
         }
-        bench.pass(125);
+        // A change of only the output is written after five minutes.
+        bench.pass(305);
         let nodes = bench.catalog.values().map(|node| (node.about.as_ref().unwrap().name.to_string(), node));
         let nodes: BTreeMap<_, _> = nodes.collect();
         assert_eq!(nodes.len(), bench.catalog.len(), "{title}: a device has two nodes");
