@@ -61,6 +61,9 @@ def availability(hass):
 async def main(host, port, user, password, folder):
     folder = Path(folder)
     broker = {"broker": host, "port": int(port), "username": user, "password": password, "protocol": "3.1.1"}
+    # On a busy machine, the answer to a ping waits for minutes behind other messages. Home Assistant would reconnect,
+    # and take retained messages for new ones.
+    broker["keepalive"] = 1800
     hass = await start(folder, broker)
     while True:
         (folder / "next.json").write_text(json.dumps(availability(hass)))
@@ -69,6 +72,7 @@ async def main(host, port, user, password, folder):
 
 
 logging.basicConfig(level=logging.ERROR)
-# Thousands of messages are meant to make templates fail.
-logging.getLogger("homeassistant.helpers.template").setLevel(logging.CRITICAL)
+# Thousands of announcements and messages are meant to fail.
+for noisy in ["helpers.template", "components.mqtt.entity", "components.mqtt.client"]:
+    logging.getLogger(f"homeassistant.{noisy}").setLevel(logging.CRITICAL)
 asyncio.run(main(*sys.argv[1:]))

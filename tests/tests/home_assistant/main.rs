@@ -4,6 +4,8 @@
 //! Needs Home Assistant, which `tests/clients.sh` downloads. With `LICTOR_WRITE=1`, the small house writes the sample
 //! that `agent-devices` replays in its own tests.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 mod agreement;
 mod dialects;
 mod house;
