@@ -9,7 +9,7 @@ use crate::sim::MINUTE;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The broker has its last will.
+    /// The broker has its last will. Its states only count if it has come back together with the broker.
     Lamp,
     /// It writes its state now and then.
     Meter,
@@ -50,9 +50,10 @@ impl Thing {
         let (id, name) = (self.id(), &self.node);
         let device = json!({"ids": id, "name": name});
         let (topic, value) = match self.kind {
-            Kind::Lamp => {
-                (format!("homeassistant/light/{id}/config"), json!({"avty_t": format!("{id}/status"), "dev": device}))
-            }
+            Kind::Lamp => (
+                format!("homeassistant/light/{id}/config"),
+                json!({"avty_t": format!("{id}/status"), "stat_t": format!("{id}/state"), "dev": device}),
+            ),
             Kind::Meter => (
                 format!("homeassistant/sensor/{id}/config"),
                 json!({"stat_t": format!("{id}/state"), "exp_aft": METER, "dev": device}),
@@ -85,8 +86,7 @@ impl World {
         }
         let (is_new, kind) = (!std::mem::replace(&mut thing.is_connected, true), thing.kind);
         match kind {
-            Kind::Lamp => thing.next = Duration::MAX,
-            Kind::Meter => thing.next = now + 4 * MINUTE,
+            Kind::Lamp | Kind::Meter => thing.next = now + 4 * MINUTE,
             Kind::Door if is_new => thing.next = now + 10 * SECOND,
             Kind::Door => (thing.next, thing.is_connected) = (now + Duration::from_secs(DOOR), false),
         }
@@ -95,14 +95,14 @@ impl World {
             self.publish(broker, &topic, on, true);
         }
         match kind {
-            Kind::Meter => self.publish(broker, &state, "21", false),
+            Kind::Lamp | Kind::Meter => self.publish(broker, &state, "21", false),
             Kind::Door if !is_new => {
                 let sleep = json!({"DeepSleep": {"DeepSleep": 1_766_370_000, "Wakeup": 1_766_370_000 + DOOR}});
                 let asleep = topic.replace("LWT", "DEEPSLEEP");
                 self.publish(broker, &asleep, &sleep.to_string(), true);
                 self.publish(broker, &topic, off, true);
             }
-            Kind::Lamp | Kind::Door => {}
+            Kind::Door => {}
         }
     }
 
