@@ -41,6 +41,8 @@ impl World {
 
     /// A broker ends in order, or it crashes. Perhaps it has stored nothing.
     fn stop_broker(&mut self, broker: usize, time: Duration) {
+        // A second failure does not shorten an outage, for whose end the devices already wait.
+        let time = time.max(self.brokers[broker].starts_at.saturating_sub(self.now));
         let is_crash = self.random.below(2) == 0;
         for index in 0..self.things.len() {
             let thing = &mut self.things[index];
