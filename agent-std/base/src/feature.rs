@@ -3,8 +3,9 @@
 //! A server without such a feature ignores its fields. So a write would succeed without them, or the servers would store
 //! different data. Agents and the leader refuse it instead, for example during a rolling upgrade.
 
-/// The gossip tag of Lictor's servers that have all of these features.
-pub const TAG: &str = "ft_later";
+/// How the gossip tag `build` ends on Lictor's servers that have all of these features. Consul's tools show all tags, so
+/// a tag of its own would change their output.
+pub const BUILD_SUFFIX: &str = "+later";
 
 /// Something that older servers would ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,14 +37,15 @@ impl Feature {
     /// Templated policies of tokens and roles.
     pub const TEMPLATED_POLICIES: Self = Feature { name: "TemplatedPolicies", since: (1, 17) };
 
-    /// Checks that the server `name` has this feature. `tag` returns its gossip tags.
+    /// Checks that the server `name` has this feature. `build` is its gossip tag of that name.
     ///
     /// # Errors
     /// It does not. The text says what to do.
-    pub fn require<'a>(self, name: &str, tag: impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
-        let mut numbers = tag("build").unwrap_or_default().split('.').map(|number| number.parse().unwrap_or(0));
+    pub fn require(self, name: &str, build: Option<&str>) -> Result<(), String> {
+        let build = build.unwrap_or_default();
+        let mut numbers = build.split('.').map(|number| number.parse().unwrap_or(0));
         let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        if tag(TAG).is_some() || version >= self.since {
+        if build.ends_with(BUILD_SUFFIX) || version >= self.since {
             return Ok(());
         }
         Err(format!(
@@ -58,17 +60,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_has_a_feature_by_its_tag_or_by_its_version_of_consul() {
-        for (build, has_tag, is_supported) in [
-            ("1.8.7:lictor-0.1.0", true, true),
-            ("1.8.7:lictor-0.1.0", false, false),
-            ("1.9.17:abc", false, false),
-            ("1.17.0:abc", false, true),
-            ("2.0.1:abc", false, true),
-            ("", false, false),
+    fn a_server_has_a_feature_by_its_suffix_or_by_its_version_of_consul() {
+        for (build, is_supported) in [
+            ("1.8.7:lictor-0.1.0+later", true),
+            ("1.8.7:lictor-0.1.0", false),
+            ("1.9.17:abc", false),
+            ("1.17.0:abc", true),
+            ("2.0.1:abc", true),
+            ("", false),
         ] {
-            let tag = |name: &str| if name == TAG { has_tag.then_some("1") } else { Some(build) };
-            assert_eq!(Feature::TEMPLATED_POLICIES.require("s", tag).is_ok(), is_supported, "{build}");
+            assert_eq!(Feature::TEMPLATED_POLICIES.require("s", Some(build)).is_ok(), is_supported, "{build}");
         }
     }
 }

@@ -36,7 +36,7 @@ pub fn wan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         ("vsn", config.protocol.to_string()),
         ("vsn_min", "2".to_owned()),
         ("vsn_max", "3".to_owned()),
-        ("build", BUILD.to_owned()),
+        ("build", [BUILD, if config.server { agent_base::feature::BUILD_SUFFIX } else { "" }].concat()),
         // Consul's modes 0 (ACLs are disabled) and 1 (enabled). Mode 2 is for clusters with servers from before 1.4.
         ("acls", u8::from(config.acl.enabled).to_string()),
     ];
@@ -44,7 +44,6 @@ pub fn wan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         tags.push(("raft_vsn", "3".to_owned()));
         tags.push(("port", port.to_string()));
         tags.push(("ft_fs", "1".to_owned()));
-        tags.push((agent_base::feature::TAG, "1".to_owned()));
         let own = &config.tls.internal_rpc;
         if own.cert_file.is_some() && own.key_file.is_some() {
             tags.push(("use_tls", "1".to_owned()));

@@ -35,7 +35,7 @@ pub(crate) fn mesh(config: &ServerConfig, unknown: Unknown) -> Result<(), String
 pub(crate) fn feature(config: &ServerConfig, feature: Feature) -> Result<(), String> {
     let (servers, members) = (others(config), (config.members)());
     let mut known = servers.iter().filter_map(|server| member_of(server, &members));
-    known.try_for_each(|member| feature.require(&member.name, |name| member.tag(name)))
+    known.try_for_each(|member| feature.require(&member.name, member.tag("build")))
 }
 
 fn others(config: &ServerConfig) -> Vec<raft::Server> {

@@ -17,7 +17,9 @@ impl Api {
         for member in self.local.servers(datacenter != self.settings.datacenter).await {
             let tag = |name: &str| member.tags.get(name).map(String::as_str);
             if member.status == MemberStatus::Alive as u8 && tag("dc") == Some(&datacenter) {
-                feature.require(&member.name, tag).map_err(|why| HttpError::bad(format!("Bad request: {why}")))?;
+                feature
+                    .require(&member.name, tag("build"))
+                    .map_err(|why| HttpError::bad(format!("Bad request: {why}")))?;
             }
         }
         Ok(())
