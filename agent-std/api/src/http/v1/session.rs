@@ -32,7 +32,7 @@ const SECONDS_BELOW: i64 = 1000;
 pub(super) async fn create(api: &Api, ask: &ApiRequest) -> Result {
     let known = json!({
         "Name": 0, "Node": 0, "LockDelay": 0, "Behavior": 0, "TTL": 0, "NodeChecks": 0, "Checks": 0,
-        "ServiceChecks": [{"ID": 0, "Namespace": 0}],
+        "ServiceChecks": [{"ID": 0}],
     });
     let wanted: Wanted = match ask.body.is_empty() {
         true => Wanted::default(),
