@@ -59,7 +59,7 @@ static int run_for(int ms) {
 static int rude(char *text, size_t size, void *runs) {
     memset(text, 0xff, size);
     ++*(int *)runs;
-    EXPECT(LICTOR_AGAIN, "must not call", lictor_poll(0));
+    EXPECT(LICTOR_INVALID, "must not call", lictor_poll(0));
     return 77;
 }
 

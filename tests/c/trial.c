@@ -40,6 +40,7 @@ static void obey(const char *value, size_t size, void *arg) {
     if (!strcmp(value, "miss")) lictor_find("nothing", found, "nothing");
     if (!strcmp(value, "renew")) trial_renew_lease();
     if (!strcmp(value, "overflow")) lictor_check_ttl("no-such-service", "lost", 10);
+    if (!strcmp(value, "foreign")) lictor_service("vault", 8200, NULL);
     if (!strcmp(value, "remove")) lictor_remove_service("thermo");
     if (!strcmp(value, "leave")) lictor_leave();
 }
@@ -62,6 +63,6 @@ void trial_tick(void) {
     if (lictor_status(&now) != LICTOR_OK) return;
     lictor_report("loop", LICTOR_PASSING, "running");
     if (memcmp(&now, &told, sizeof now))
-        say("%d members, %d servers, room for %d, %d unsynced", now.members, now.servers, now.room, now.unsynced);
+        say("%d members, %d servers, room for %d, %d unsynced, %d denied", now.members, now.servers, now.room, now.unsynced, now.denied);
     told = now;
 }

@@ -121,7 +121,9 @@ fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
         cluster.servers[0].start()?;
         cluster.ready()?;
         cluster.request("PUT", "/v1/kv/order", "again")?;
-        device.says("value again")
+        device.says("value again")?;
+        cluster.request("PUT", "/v1/kv/order", "foreign")?;
+        device.says(" 1 unsynced, 1 denied")
     })
     .unwrap();
 }

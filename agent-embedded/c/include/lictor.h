@@ -77,6 +77,7 @@ typedef struct {
     uint16_t members, servers; /* alive ones; the device itself is a member */
     uint16_t room;             /* members that fit into the memory */
     uint16_t unsynced;         /* services and checks whose state the catalog does not have yet */
+    uint16_t denied;           /* those of them that the servers refuse, because the token lacks the right */
 } lictor_state;
 
 /* Bytes that are enough for this many members (at least 4), 2 services and 4 checks. */

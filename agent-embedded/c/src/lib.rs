@@ -173,12 +173,13 @@ struct State {
     servers: u16,
     room: u16,
     unsynced: u16,
+    denied: u16,
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn lictor_status(state: Option<&mut MaybeUninit<State>>) -> c_int {
     let Some(state) = state else { return Error::Invalid.log(&["lictor_status: state is NULL"]) as c_int };
-    let state = state.write(State { members: 0, servers: 0, room: 0, unsynced: 0 });
+    let state = state.write(State { members: 0, servers: 0, room: 0, unsynced: 0, denied: 0 });
     // Firmware may use this function to find out whether the agent runs, so that error is not logged.
     let found = with(|shared| {
         state.room = shared.room;
@@ -187,8 +188,12 @@ extern "C" fn lictor_status(state: Option<&mut MaybeUninit<State>>) -> c_int {
             state.servers += u16::from(member.is_server());
         }
         let local = shared.agent.local();
-        let synced = local.services().map(|it| it.in_sync()).chain(local.checks().map(|it| it.in_sync()));
-        state.unsynced = synced.filter(|is_synced| !is_synced).count() as u16;
+        let services = local.services().map(|it| (it.in_sync(), it.is_denied()));
+        // The core also marks a denied entry as in sync, so that it is not sent again at once.
+        for (in_sync, is_denied) in services.chain(local.checks().map(|it| (it.in_sync(), it.is_denied()))) {
+            state.unsynced += u16::from(is_denied || !in_sync);
+            state.denied += u16::from(is_denied);
+        }
     });
     code(found.ok_or(Error::Stopped))
 }

@@ -22,7 +22,7 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
     }
     let poller = with(|shared| shared.poller.take()).ok_or(Error::Stopped)?;
     let poller =
-        poller.ok_or_else(|| Error::Again.log(&["lictor_poll: a callback or a second task must not call it"]))?;
+        poller.ok_or_else(|| Error::Invalid.log(&["lictor_poll: a callback or a second task must not call it"]))?;
     let mut budget = BUDGET;
     loop {
         // Only the owner of the poller stops the agent, so it is always there.
