@@ -329,6 +329,7 @@ fn what_an_older_server_would_ignore_is_refused() {
     let query = json!({"Name": "q", "Service": {"Service": "a", "Failover": {"Targets": [{"Datacenter": "dc2"}]}}});
     for (request, body, name) in [
         ("PUT /v1/acl/token", json!({"TemplatedPolicies": [{"TemplateName": "builtin/dns"}]}), "TemplatedPolicies"),
+        ("PUT /v1/acl/policy", json!({"Name": "p", "Rules": "mesh = \"deny\""}), "the rule mesh"),
         ("PUT /v1/acl/binding-rule", json!({"BindType": "policy"}), "BindType"),
         ("PUT /v1/acl/bootstrap", json!({"BootstrapSecret": SECRET}), "BootstrapSecret"),
         ("GET /v1/catalog/services?filter=ServiceName==a", Value::Null, "a filter"),

@@ -32,6 +32,8 @@ impl Feature {
     pub const GET_OR_EMPTY: Self = Feature { name: "get-or-empty", since: (1, 14) };
     /// Intentions as configuration entries.
     pub const INTENTION_ENTRIES: Self = Feature { name: "service-intentions", since: (1, 9) };
+    /// The rule `mesh` of policies. An older server lets `operator` decide, even if `mesh` denies.
+    pub const MESH_RULE: Self = Feature { name: "the rule mesh", since: (1, 10) };
     /// The parameter `filter` of `/v1/catalog/services`.
     pub const SERVICES_FILTER: Self = Feature { name: "a filter for the list of services", since: (1, 14) };
     /// Templated policies of tokens and roles.

@@ -56,6 +56,9 @@ pub(super) async fn set(acls: AclCall<'_>) -> CallResult {
     args.datacenter.clone_from(&acls.tokens.primary);
     acls.change(&args, |state| {
         let policy = checked(args.policy.clone().unwrap_or_default(), state.acl())?;
+        if Rules::parse(&policy.rules, policy.syntax).is_ok_and(|rules| rules.mesh.is_some()) {
+            acls.call.require_feature(Feature::MESH_RULE)?;
+        }
         let id = policy.id.clone();
         let change = AclChange { policies: vec![policy], ..<_>::default() };
         Ok((change, move |state: &State| state.acl().policies.get(&id).map(|policy| (**policy).clone())))

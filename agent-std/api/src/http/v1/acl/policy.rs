@@ -1,6 +1,10 @@
 //! `/v1/acl/polic…`
 
-use agent_base::model::{AclListRequest, AclPoliciesReply, AclPolicy, AclPolicyReply, AclReadRequest, AclSetRequest};
+use agent_base::{
+    feature::Feature,
+    model::{AclListRequest, AclPoliciesReply, AclPolicy, AclPolicyReply, AclReadRequest, AclSetRequest},
+};
+use agent_rpc::acl::Rules;
 use serde_json::json;
 
 use super::{Api, ApiRequest, HttpError, Reply, Result, decoded, delete, settle};
@@ -52,6 +56,9 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::bad("Bad request: Cannot specify the ID when creating a new policy"));
     }
     settle("Policy ID", &ask.rest, &mut policy.id)?;
+    if Rules::parse(&policy.rules, policy.syntax).is_ok_and(|rules| rules.mesh.is_some()) {
+        api.require_feature(ask, Feature::MESH_RULE).await?;
+    }
     let request = AclSetRequest {
         datacenter: api.datacenter(ask),
         policy: Some(policy),
