@@ -235,6 +235,10 @@ fn entries_of_intentions_are_intentions() {
     let why =
         write("", r#"{ Name = "web", Permissions = [{ Action = "allow", HTTP { PathPrefix = "/a" } }] }"#).unwrap_err();
     assert!(why.contains("Sources[0].Permissions is not supported"), "{why}");
+    let both = json!({"Kind": "service-intentions", "Name": "db", "Meta": {"a": "1"},
+                      "Sources": [{"Name": "web", "Action": "allow", "LegacyMeta": {"b": "2"}}]});
+    let why = cluster.request("PUT", "/v1/config", &both.to_string()).unwrap_err().to_string();
+    assert!(why.contains("LegacyMeta cannot be combined with Meta"), "{why}");
     run(&cluster, "intention create -deny job db").unwrap();
     let entry = || cluster.get("/v1/config/service-intentions/db");
     let before = entry().unwrap();

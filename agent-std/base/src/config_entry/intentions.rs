@@ -53,6 +53,9 @@ impl ConfigEntry {
             if let Some(field) = ["LegacyID", "LegacyCreateTime", "LegacyUpdateTime"].into_iter().find(has) {
                 return Err(format!("{path}{field} must be omitted"));
             }
+            if has(&"LegacyMeta") && self.get("Meta").as_object().is_some_and(|meta| !meta.is_empty()) {
+                return Err(format!("{path}LegacyMeta cannot be combined with Meta: an intention has only one"));
+            }
             let name = text(&source["Name"]);
             if name.is_empty() {
                 return Err(format!("{path}Name is required"));

@@ -39,7 +39,7 @@ pub(super) fn append_arguments() -> impl Iterator<Item = Arg> {
         many("append-role-id", "Like -role-id, but keeps the token's other roles."),
         many("append-role-name", "Like -role-name, but keeps the token's other roles."),
         many("append-node-identity", "Like -node-identity, but keeps the token's other node identities."),
-        many("append-service-identity", "Like -service-identity, but keeps the token's other service identities."),
+        many("append-service-identity", "Like -service-identity, but keeps the token's identities of other services."),
     ];
     all.into_iter().map(flags::ours)
 }
