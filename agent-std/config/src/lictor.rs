@@ -8,38 +8,34 @@ use crate::schema::settings;
 settings! {
     /// Lictor's own settings.
     pub struct Lictor {
-        /// Announces this agent by multicast DNS, so that others [find it without an
+        /// Announces the agent by multicast DNS, so that others [can join without an
         /// address](servers.md#without-addresses).
         announce: bool;
-        /// A file for [refused and privileged requests](security.md#who-did-what). It is rotated like `log_file`.
+        /// File for the [audit log](security.md#who-did-what), rotated like `log_file`.
         audit_log: String;
-        /// Makes a server accept [the encrypted channel of boards](security.md#boards), whose key is a board's token. It
-        /// needs ACLs.
+        /// Makes a server accept [encrypted connections from boards](security.md#boards). Requires ACLs.
         board_channel: bool;
-        /// Makes the agent a [gateway for devices that sleep](sleeping-devices.md), even if the block is empty.
+        /// Makes the agent a gateway for [sleeping devices](sleeping-devices.md), even if empty.
         devices: Option<Devices>;
-        /// More names by which browsers may reach the agent, such as that of a proxy, if it
-        /// [serves the web UI only to its own machine](ui.md#who-may-do-what).
+        /// Additional [host names for the web UI](ui.md#who-may-do-what), such as a reverse proxy's.
         http_hosts: Vec<String> => reload;
-        /// Makes a server keep [dead boards](../boards/README.md#dead-boards) in the catalog, as critical, until they are
-        /// removed. Set it on all servers.
+        /// Keeps [dead boards](../boards/README.md#dead-boards) in the catalog as critical until removed. Set it on all
+        /// servers.
         keep_dead_boards: bool;
-        /// The [gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members with another label, or
-        /// without one, are ignored.
+        /// [Gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members without the same label are
+        /// ignored.
         label: String;
-        /// Makes a server send [alerts](alerts.md). Set it on all servers.
+        /// Sends [alerts](alerts.md). Set it on all servers; it has no effect on clients.
         notify: Option<Notify> => reload;
-        /// Makes the agent [the proxy of all its sidecars](mesh.md#the-agent-as-proxy), so that no process is needed for
-        /// each.
+        /// Runs [sidecar proxies inside the agent](mesh.md#the-agent-as-proxy).
         proxies: bool;
-        /// Number of calls per second that a server accepts from one address, except from other servers of the
-        /// datacenter. Further calls wait.
+        /// RPC calls per second that a server accepts from one address; further calls wait. The datacenter's servers
+        /// are exempt.
         rpc_calls_per_client: Option<NonZeroU32>
             => range(1, u32::MAX as i64, "Must be between 1 and 4294967295, or left out");
-        /// Makes the agent a member of [a plain Serf pool](consul-users.md#plain-serf-pools), without a catalog.
+        /// Joins a [plain Serf pool](consul-users.md#plain-serf-pools), without a catalog.
         serf_only: bool;
-        /// Hides everything in the web UI that changes something. This does not protect the API: anyone who can reach
-        /// it can still change everything.
+        /// Hides the web UI's editing controls. This does not protect the API.
         ui_read_only: bool => reload;
     }
 }
@@ -47,14 +43,13 @@ settings! {
 settings! {
     /// `lictor { devices { … } }`
     pub struct Devices {
-        /// The address to listen on. Only `0.0.0.0` or `::` also receives broadcasts.
+        /// Listen address. Only `0.0.0.0` or `::` receives broadcasts.
         address: String = "0.0.0.0".to_owned();
-        /// The URL of an [MQTT broker](sleeping-devices.md#devices-behind-an-mqtt-broker) whose devices are added to
-        /// the catalog, such as `mqtts://USER:PASSWORD@HOST`.
+        /// Broker URL for [MQTT devices](mqtt-devices.md), such as `mqtts://USER:PASSWORD@HOST`.
         mqtt: Secret;
-        /// Beginning of the topics on which these devices announce themselves.
+        /// MQTT discovery topic prefix.
         mqtt_prefix: String = "homeassistant".to_owned();
-        /// The UDP port to which devices report. 0 switches it off.
+        /// UDP port for device reports. 0 or -1 disables it.
         // A firewall can open it for them, while the port of gossip stays closed.
         port: i64 = 8304;
     }
@@ -63,15 +58,15 @@ settings! {
 settings! {
     /// `lictor { notify { … } }`
     pub struct Notify {
-        /// How long a problem must last before it is reported, from `1s` to `24h`.
+        /// How long a problem must last before an alert, from `1s` to `24h`.
         after: Duration = Duration::from_secs(30) => reload;
-        /// A program with its arguments that gets each message on its standard input, instead of `url`.
+        /// Program and arguments to run instead of calling `url`.
         args: Vec<Secret> => reload;
-        /// `json`, `text`, `slack` or `alertmanager`. By default, it [follows the URL](alerts.md#receivers).
+        /// `json`, `text`, `slack` or `alertmanager`. The default [depends on the URL](alerts.md#receivers).
         format: String => reload;
-        /// A URL that the leader calls [every minute](alerts.md#heartbeat). It is a secret.
+        /// URL for the [heartbeat](alerts.md#heartbeat).
         heartbeat_url: Secret => reload;
-        /// The URL that gets each message by POST. It is a secret.
+        /// URL that receives each alert by POST.
         url: Secret => reload;
     }
 }
@@ -82,15 +77,18 @@ mod tests {
 
     use crate::schema::{Block as _, Key, Shape};
 
-    const HEAD: &str = "# Lictor's own settings
+    const HEAD: &str = "# Config files and settings
 
-All settings that Consul does not have are in one block, such as `lictor { http_hosts = [\"lictor.example\"] }`. Consul refuses this
-block.
+The agent reads the config files given by `-config-file` and `-config-dir`: HCL (`.hcl`) or JSON (`.json`), alphabetically within a
+directory. Later values override earlier ones, and lists are appended. The packaged service reads `/etc/consul.d`, then `/etc/lictor`.
 
-`lictor reload` applies a change where the table says so. All others need a restart. For Consul's own settings, its documentation
-applies, with [these differences](consul-users.md#settings-without-effect).
+`lictor validate /etc/lictor` checks the files; pass all that the agent reads. `lictor reload` applies changes and lists those that need
+a restart. It skips and reports invalid services and checks, and then exits with 1.
 
-| setting | value | default | applied by | what it does |
+[Consul's settings](https://developer.hashicorp.com/consul/docs) apply, with [exceptions](consul-users.md#settings-without-effect).
+Lictor's own are in one block, which Consul rejects: `lictor { http_hosts = [\"lictor.example\"] }`.
+
+| setting | type | default | applied by | description |
 | --- | --- | --- | --- | --- |
 ";
 
@@ -102,11 +100,11 @@ applies, with [these differences](consul-users.md#settings-without-effect).
                 default.strip_prefix("Duration::from_secs(").map(|rest| format!("\"{}\"", rest.replace(')', "s")));
             let default = seconds.as_deref().unwrap_or(default);
             let (value, standard) = match key.shape {
-                Shape::Bool => ("`true` or `false`", "`false`"),
+                Shape::Bool => ("boolean", "`false`"),
                 Shape::Int => ("number", "–"),
-                Shape::List(_) => ("list of texts", "–"),
+                Shape::List(_) => ("string list", "–"),
                 Shape::Block(_) => ("block", "–"),
-                _ => ("text", "–"),
+                _ => ("string", "–"),
             };
             let range = key.range.map(|range| format!(", {} to {}", range.least, range.most)).unwrap_or_default();
             let default = if default.is_empty() { standard.to_owned() } else { format!("`{default}`") };
