@@ -18,7 +18,6 @@ use agent_tests::{
     peers::root,
 };
 
-const DOWNLOAD: &str = "it needs an internet download";
 const SYSTEMD: &str = "it needs systemd as the first process; the test starts the same program itself";
 const CONTAINERS: &str = "it needs a container engine";
 const PACKAGE: &str = "the test `package` installs one";
@@ -28,7 +27,6 @@ const RESOLVED: &str = "it needs systemd as the first process";
 const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
 const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
 const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
-const ITSELF: &str = "it runs this test";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
 const RULES: &str = "these are the rules of a policy, which the test `acls` uses";
 const IDS: &str = "the reader writes an ID or a secret of his own here";
@@ -149,6 +147,9 @@ const BACKUPS: Part = Part {
         ("", ShowsInstead("client-1", "lictor kv get -token-file=token/management-token app/port", "81")),
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
+        ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),
+        ("lictor snapshot inspect", Runs(ONE)),
+        ("lictor snapshot restore", Runs(ONE)),
     ],
 };
 
@@ -196,27 +197,8 @@ const PARTS: &[Part] = &[
             ("lictor members", Shows("server-1", "10.0.0.3:8301  alive")),
             ("lictor operator raft list-peers", Shows("server-1", "leader")),
             ("retry_join", IsValid("server-1")),
-            ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),
-            ("lictor snapshot inspect", Runs(ONE)),
-            ("lictor snapshot restore", Runs(ONE)),
             ("", Stops("lictor agent")),
             ("lictor operator raft recover -dry-run", Runs(ONE)),
-        ],
-    },
-    Part {
-        page: "README.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("git clone", Skips(DOWNLOAD)),
-            ("cargo xtask package", Skips(PACKAGE)),
-            ("sudo apt install", Skips(PACKAGE)),
-            ("cargo install", Skips(DOWNLOAD)),
-            ("lictor agent -dev", Starts(ONE)),
-            ("lictor status", Shows("server-1", "No check fails.")),
-            ("dig", Shows("server-1", "127.0.0.1")),
-            ("cargo xtask demo", Skips(BOARD)),
-            ("cargo xtask test", Skips(ITSELF)),
         ],
     },
     FIRST_SERVICE,
@@ -433,6 +415,7 @@ const PARTS: &[Part] = &[
             ("systemctl stop lictor", Skips(SYSTEMD)),
             ("systemctl enable --now lictor-dns.socket", Skips(UNITS)),
             ("systemctl start lictor", Skips(SYSTEMD)),
+            ("addresses {", Writes(ONE, "/etc/lictor/dns.hcl")),
             ("lictor snapshot save", Runs(ONE)),
             ("lictor operator raft list-peers", Shows("server-1", "leader")),
             ("apt install", Skips(PACKAGE)),
@@ -440,6 +423,8 @@ const PARTS: &[Part] = &[
             ("", StartsInstead(ONE, UNIT)),
             ("curl", Shows("server-1", "\"Healthy\": true")),
             ("lictor members -detailed", Shows("server-1", "lictor-")),
+            // The restart has also applied `dns.hcl`.
+            ("", ShowsInstead("server-1", "dig +short @10.0.0.1 -p 8600 consul.service.consul", "127.0.0.1")),
             ("tar", Skips(PACKAGE)),
             ("useradd", Skips("the machine has this user already")),
             ("install -d", Runs(ONE)),
@@ -625,7 +610,9 @@ fn every_page_with_commands_is_followed() {
     for path in pages {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let has_commands = blocks(&fs::read_to_string(&path).unwrap()).iter().any(|block| block.language.is_none());
-        assert!(!has_commands || PARTS.iter().any(|part| part.page == name), "{name} has commands that no test runs");
+        // The test `tutorial` follows that page, and the README.
+        let is_followed = name == "docs/tutorial.md" || PARTS.iter().any(|part| part.page == name);
+        assert!(!has_commands || is_followed, "{name} has commands that no test runs");
     }
 }
 
