@@ -8,7 +8,7 @@ use super::{
     build::{FEATURES, WORKSPACE},
     semver,
     skipped::{self, if_long},
-    systems,
+    systems, workflows,
 };
 use crate::{
     firmware,
@@ -82,6 +82,11 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         }
         ends.push(licences());
         ends.push(types());
+        ends.push(workflows::check());
+        // They check the links of the docs and the workflow's matrix. A whole run has them among its test programs.
+        if areas != Area::ALL {
+            ends.push(quietly("tests of xtask", &mut cargo(&["test", "--locked", "--package", "xtask", "--quiet"])));
+        }
     }
     if areas.contains(&Area::Core) {
         // Boards have fewer features. Gossip and the catalog must not depend on the others.

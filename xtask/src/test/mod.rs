@@ -15,6 +15,7 @@ mod programs;
 mod semver;
 mod skipped;
 mod systems;
+mod workflows;
 
 use std::{path::PathBuf, process::Command, sync::mpsc, thread};
 

@@ -1,0 +1,53 @@
+//! Checks the workflows of GitHub Actions with actionlint.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use super::{lints::quietly, skipped};
+use crate::shell::{self, Result};
+
+const FOLDER: &str = ".github/workflows";
+
+/// Runs actionlint, which checks the shell scripts with ShellCheck. A tool that is not installed is listed as skipped.
+///
+/// # Errors
+/// When a workflow has an error, or their directory cannot be read.
+pub fn check() -> Result<()> {
+    if shell::find("actionlint").is_none() {
+        skipped::impossible(format!("the workflows in {FOLDER}: actionlint is not installed"));
+        return Ok(());
+    }
+    if shell::find("shellcheck").is_none() {
+        skipped::impossible(format!("the shell scripts in {FOLDER}: shellcheck is not installed"));
+    }
+    // Without arguments, actionlint only finds the files in a git clone.
+    quietly("workflows", Command::new("actionlint").args(files()?).current_dir(shell::root()))
+}
+
+fn files() -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(shell::root().join(FOLDER));
+    let paths = entries.and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    paths.map_err(|error| format!("cannot read {FOLDER}: {error}").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test::areas::Area;
+
+    #[test]
+    fn the_matrix_has_exactly_all_areas() {
+        let workflow = fs::read_to_string(shell::root().join(FOLDER).join("test.yml")).unwrap();
+        let lists = workflow.lines().filter_map(|line| line.trim().strip_prefix("area: [")?.strip_suffix(']'));
+        let areas: Vec<&str> = lists.flat_map(|list| list.split(',')).map(str::trim).collect();
+        assert_eq!(areas, Area::ALL.map(Area::name));
+    }
+
+    #[test]
+    fn every_workflow_uses_the_rust_version_of_the_workspace() {
+        let image = format!("rust:{}-bookworm", env!("CARGO_PKG_RUST_VERSION"));
+        for name in ["test.yml", "release.yml"] {
+            let workflow = fs::read_to_string(shell::root().join(FOLDER).join(name)).unwrap();
+            assert!(workflow.contains(&image), "{name} does not use {image}");
+        }
+    }
+}
