@@ -143,7 +143,15 @@ const BACKUPS: Part = Part {
         ("", ShowsInstead("server-1", "lictor kv get app/port", "81")),
         ("", Instead(ONE, "curl -s 127.0.0.1:8500/v1/connect/ca/roots | grep -F $(cut -d'\"' -f4 cluster/roots)")),
         ("", ShowsInstead("server-1", "lictor members | grep client-1", "alive")),
-        ("", ShowsInstead("server-1", FOUND, "10.0.0.4")),
+        // A client that has missed both the outage and the election registers at its periodic sync, within two minutes.
+        (
+            "",
+            Instead(
+                ONE,
+                "timeout 180 sh -c 'until dig +short @127.0.0.1 -p 8600 web.service.consul | grep -x 10.0.0.4
+                 do sleep 0.5; done'",
+            ),
+        ),
         ("", ShowsInstead("client-1", "lictor kv get -token-file=token/management-token app/port", "81")),
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
