@@ -147,7 +147,7 @@ fn a_root_that_ends_soon_is_named_until_it_is_replaced() {
         // A command does not wait for the answer of a busy machine.
         wait::until("the warning", SETTLE_TIMEOUT, || {
             let ran = ours(command);
-            wait::check(ran.code == Some(0) && ran.err.contains("authority ends at 2"), || format!("{ran:?}"))
+            wait::check(ran.code == Some(0) && ran.err.contains("CA expires at 2"), || format!("{ran:?}"))
         })
         .unwrap();
     }

@@ -214,7 +214,7 @@ fn a_fleet_is_updated_in_stages_and_boards_catch_up() {
     assert!(!fleet.run("status", 0, &[]).contains("is wanted"));
 
     fleet.switch("b3", false);
-    fleet.run(&update(""), 1, &["b3: it is no member now\n2 of 3 boards have release 2; failed: 0, left out: 1"]);
+    fleet.run(&update(""), 1, &["b3: it is not a member now\n2 of 3 boards have release 2; failed: 0, left out: 1"]);
     let stored = ["firmware/pico-w/2/a/0000", "firmware/pico-w/2/b/0000", "updates/.wanted/pico-w"];
     assert_eq!(Vec::from_iter(fleet.keys().into_keys()), stored.map(|key| format!("lictor/{key}")));
 
@@ -305,14 +305,15 @@ fn the_boards_of_a_table_get_their_settings_under_the_same_lock() {
         &[],
     );
     let configure = format!("device configure -watch=0s -key={} -encrypt-file=gossip", fleet.owner.key().display());
-    fleet.run(&format!("{configure} boards"), 1, &["name its table by -each"]);
+    fleet.run(&format!("{configure} boards"), 1, &["pass its table with -each"]);
     fleet.run(&format!("{configure} -dry-run -each=boards.csv boards"), 0, &["Group 1: b1\nGroup 2: b3"]);
 
     let mut update = fleet.spawn(&format!("device update {}", fleet.sign("pico-w", 2, b"abc")));
     fleet.play_until("the first order", |fleet| fleet.boards["b1"].update == "2 trial");
     let waiting = fleet.spawn(&format!("{configure} -each=boards.csv boards"));
-    fleet
-        .play_until("the wait for the lock", |_| waiting.log().contains("to end: device update, release 2 for pico-w"));
+    fleet.play_until("the wait for the lock", |_| {
+        waiting.log().contains("to finish: device update, release 2 for pico-w")
+    });
     assert_eq!(fleet.boards["b1"].update, "2 trial");
     update.signal(Signal::INT).unwrap();
     fleet.ends(waiting, 0, &["All boards have the new settings: 2 of 2"]);

@@ -102,7 +102,7 @@ fn lose_late_panic() -> Result<()> {
     let status = site.cluster.manage(&["status"])?;
     wait::check(status.contains("release 2 went into a crash loop, and was rolled back to 1"), || status.clone())?;
     let error = site.update(2, Fault::PanicsAfterTrial).err().ok_or("the release was kept")?.to_string();
-    wait::check(error.contains("name it by -node"), || error.clone())?;
+    wait::check(error.contains("select it with -node"), || error.clone())?;
 
     // A sick board is repaired.
     site.board.set_celsius(50)?;

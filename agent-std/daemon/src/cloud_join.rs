@@ -56,13 +56,13 @@ enum NoAnswer {
     Missing,
     #[error("starting discover: {0}")]
     Start(io::Error),
-    #[error("discover ended with {0}: run it by hand to see why")]
+    #[error("discover exited with {0}: run it by hand to see why")]
     Failed(std::process::ExitStatus),
     #[error("discover has not answered in a minute")]
     Late,
     #[error("it knows no server")]
     Empty,
-    #[error("nobody else is announced in the network of {0}")]
+    #[error("no other agent is announced in the network of {0}")]
     Alone(IpAddr),
     /// A provider that needs no program.
     #[error("{0}")]

@@ -15,7 +15,8 @@ pub enum IdentityError {
     Invalid(&'static str),
     /// The ID on disk is not a UUID.
     #[error(
-        "{path} holds {text:?}, which is no node id: {why}; put the right one there, or delete the file to become a new node"
+        "{path} holds {text:?}, which is not a node ID: {why}; put the right one there, or delete the file to become \
+         a new node"
     )]
     Damaged {
         /// The file.

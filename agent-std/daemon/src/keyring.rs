@@ -54,8 +54,8 @@ pub enum KeyringError {
     },
     /// The file has more keys than we support. Consul's limit is higher.
     #[error(
-        "{path} has {count} keys, and this agent holds at most {most}: remove those that no member uses any more from the \
-         file, but keep the first one, which sends",
+        "{path} has {count} keys, and this agent holds at most {most}: remove those that no member uses any more from \
+         the file, but keep the first one, which is the primary key",
         most = MAX_KEYS
     )]
     TooMany {
@@ -186,7 +186,7 @@ impl Operation {
     /// # Errors
     /// The operation is unknown, or the key is not valid base64. The text contains no part of the key.
     fn new(name: &str, key: &str) -> Result<Self, String> {
-        let key = || decode_base64(key).map_err(|_| "the key is no base64; `keygen` makes one that is".to_owned());
+        let key = || decode_base64(key).map_err(|_| "the key is not base64; `keygen` generates a valid one".to_owned());
         match name {
             "list" => Ok(Operation::List),
             "install" => Ok(Operation::Install(key()?)),

@@ -13,7 +13,7 @@ pub const FILE: &str = "peers.json";
 /// Name of a file beside it with instructions for operators.
 const INFO: &str = "peers.info";
 const INFO_TEXT: &str = "\
-If a majority of this cluster's servers is lost for ever, the remaining servers cannot elect a leader. To recover:
+If a majority of this cluster's servers is permanently lost, the remaining servers cannot elect a leader. To recover:
 
 1. Stop the remaining servers. `lictor operator raft recover -dry-run -data-dir=DIR` shows what data each of them has.
    Continue with the server whose last entry has the greatest term and, if several have that term, the greatest index.
@@ -26,7 +26,7 @@ If a majority of this cluster's servers is lost for ever, the remaining servers 
      { \"id\": \"NODE-ID, from the file node-id in the data_dir\", \"address\": \"10.1.0.1:8300\", \"non_voter\": false }
    ]
 
-3. On every other server, delete the folder `raft` in its data_dir before you start it. The leader sends it all data. With
+3. On every other server, delete the directory `raft` in its data_dir before you start it. The leader sends it all data. With
    its old data, the server would still belong to the old cluster, and the new one would ignore it.
 ";
 
@@ -61,7 +61,7 @@ pub fn carry_out(folder: &Path, own: &raft::Server, disk: &Arc<dyn Disk>) -> Res
     let path = folder.join(FILE);
     let failed = |reason: String| RecoveryError::File { path: path.display().to_string(), reason };
     let wrong = |reason: String| {
-        failed(format!("{reason}; nothing was recovered. Mend the file, or remove it to start as before"))
+        failed(format!("{reason}; nothing was recovered. Fix the file, or remove it to start as before"))
     };
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,

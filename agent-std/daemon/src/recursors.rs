@@ -72,10 +72,10 @@ async fn look_up(recursors: &[Recursor], known: &mut Known) -> (Vec<SocketAddr>,
         all = false;
         match known.get(&(name.to_owned(), port)) {
             Some(last) => {
-                log::warn!("recursors: {name} is still asked at {last}, its last address: {why}");
+                log::warn!("recursors: {name} is still queried at {last}, its last address: {why}");
                 found.push(*last);
             }
-            None => log::warn!("recursors: {name} is not asked until its address is known: {why}"),
+            None => log::warn!("recursors: {name} is not queried until its address is known: {why}"),
         }
     }
     (found, all)

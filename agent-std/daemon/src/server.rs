@@ -136,7 +136,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
             agent.command(now, AgentCommand::SetTags(&tags)).map(drop)
         });
         if let Ok(Err(error)) = says.await {
-            log::warn!("the gossip tags of this server still announce that it begins a cluster: {error}");
+            log::warn!("the gossip tags of this server still announce that it bootstraps a cluster: {error}");
         }
     }
     if let Some(data_dir) = &config.data_dir {

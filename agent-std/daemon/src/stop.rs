@@ -96,7 +96,7 @@ impl StopParts<'_> {
             biased;
             () = end => true,
             () = again => {
-                log::warn!("told again to stop: the agent ends at once");
+                log::warn!("second signal to stop: the agent exits immediately");
                 false
             }
         }

@@ -74,7 +74,7 @@ impl Announcement {
         if value != self.value {
             match set(&self.handle, self.tag, value.to_owned()).await {
                 Ok(()) => value.clone_into(&mut self.value),
-                Err(error) => log_seldom!(warn, "other members cannot be told of {}={value:?}: {error}", self.tag),
+                Err(error) => log_seldom!(warn, "other members cannot be notified of {}={value:?}: {error}", self.tag),
             }
         }
         value == self.value

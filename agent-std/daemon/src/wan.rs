@@ -178,7 +178,7 @@ async fn drive(core: Core, seed: [u8; 32], sockets: Sockets, inbox: driver::Inbo
             pool.admit_only(&networks);
             driver::run::<PoolKind>(pool, clock, sockets, host, inbox).await;
         }
-        Err(error) => log::error!("the settings of the WAN pool do not work: {error}"),
+        Err(error) => log::error!("the configuration of the WAN pool is invalid: {error}"),
     }
 }
 

@@ -108,8 +108,9 @@ impl Rollout {
     fn resume(&mut self, name: &str, metadata: &Metadata) -> Option<State> {
         let release = self.plan.goal.release()?;
         if metadata.crash_loop == Some(release) && !self.plan.is_by_name {
-            let why =
-                format!("a crash loop of release {release} has rolled it back. To try that again, name it by -node");
+            let why = format!(
+                "a crash loop of release {release} has rolled it back. To try that again, select it with -node"
+            );
             return Some(State::Failed(why));
         }
         let before = self.baselines.get(name).filter(|before| before.to == Some(release))?;
@@ -166,18 +167,20 @@ impl Rollout {
             let why = if board.is_member {
                 "it accepts no updates: its settings have no update key"
             } else {
-                "it is no member now"
+                "it is not a member now"
             };
             return Err(why.to_owned());
         };
         let is_newer = goal.release().is_some_and(|release| metadata.release > release) && !metadata.status.is_trial();
         Err(match metadata.status {
-            _ if !board.is_member && goal.is_reached(&metadata) => format!("it is no member now. It had {goal} last"),
-            _ if !board.is_member => "it is no member now".to_owned(),
+            _ if !board.is_member && goal.is_reached(&metadata) => {
+                format!("it is not a member now. It had {goal} last")
+            }
+            _ if !board.is_member => "it is not a member now".to_owned(),
             _ if goal.is_reached(&metadata) => return Ok(false),
             // Only the board knows whether its emergency key has signed the release, which may then have any number.
             _ if is_newer && !self.plan.is_by_name => {
-                "it has a newer release: name it by -node if the emergency key has signed this one".to_owned()
+                "it has a newer release: select it with -node if the emergency key has signed this one".to_owned()
             }
             Status::Unreadable => {
                 "it cannot read its order: its token needs the rules that `device policy -updates` prints".to_owned()

@@ -113,10 +113,10 @@ impl Trial {
             }
             Progress::RolledBack => self.on_rollback(metadata.reset),
             Progress::Damaged => Verdict::Failed(format!(
-                "it says: damaged. Its flash may be worn out, a chunk may be missing in the store, or {NO_RIGHTS}"
+                "it reports: damaged. Its flash may be worn out, a chunk may be missing in the store, or {NO_RIGHTS}"
             )),
             Progress::Refused(Refusal::NotSigned) if metadata.everyday_key.is_some() => Verdict::OtherKeys,
-            Progress::Refused(why) => Verdict::Failed(format!("it says: refused: {}{}", why.as_str(), advice(why))),
+            Progress::Refused(why) => Verdict::Failed(format!("it reports: refused: {}{}", why.as_str(), advice(why))),
         }
     }
 
@@ -157,9 +157,7 @@ impl Trial {
             };
         }
         match self.absent > ROLLBACK {
-            true => {
-                Verdict::Failed("it has not come back: if it is not switched off, somebody must go there".to_owned())
-            }
+            true => Verdict::Failed("it has not come back: if it is not switched off, check it on site".to_owned()),
             false => Verdict::Wait("no answer: waiting up to 13 minutes for it to join, or to roll back"),
         }
     }
@@ -177,7 +175,7 @@ impl Trial {
             before.raise(board);
         }
         if self.before_trial > DOWNLOAD {
-            return Verdict::Failed("its download has not ended within 30 minutes".to_owned());
+            return Verdict::Failed("its download has not finished within 30 minutes".to_owned());
         }
         if progress == Progress::Loading {
             self.unread = Duration::ZERO;

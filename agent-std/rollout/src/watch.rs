@@ -44,7 +44,7 @@ impl Watch {
     pub fn judge(&mut self, elapsed: Duration, board: &Board, before: &Baseline, plan: &Plan) -> Condition {
         let Some(metadata) = board.metadata.filter(|_| board.is_member) else {
             self.absent += elapsed;
-            let why = if board.is_member { "it takes no updates any more" } else { "it does not answer" }.to_owned();
+            let why = if board.is_member { "it no longer accepts updates" } else { "it does not answer" }.to_owned();
             return if self.absent > ABSENCE { Condition::Failed(why) } else { Condition::Suspect(why) };
         };
         self.absent = Duration::ZERO;

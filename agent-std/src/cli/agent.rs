@@ -22,7 +22,7 @@ pub(super) const SPEC: Spec = Spec {
     path: "agent",
     synopsis: "Runs a {Name} agent",
     usage: "[options]",
-    about: "Runs the agent until it is told to stop.",
+    about: "Runs the agent in the foreground until it is stopped.",
     kind: CommandKind::Leaf { flags: agent_flags::add, run },
     ours: false,
 };

@@ -42,10 +42,10 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text("service", "string", "Only nodes with a service whose name matches."),
                 flags::switch("shell", "Run the command with a shell. The default is true."),
                 flags::text("tag", "string", "Only services with a tag that matches. Needs -service."),
-                flags::switch("verbose", "Say what happens."),
-                flags::text("wait", "duration", "End when nothing was heard for so long. The default is 2s."),
+                flags::switch("verbose", "Print details of the progress."),
+                flags::text("wait", "duration", "Exit after this long without a response. The default is 2s."),
                 flags::text("wait-repl", "duration", {
-                    "Time for the job to reach all servers before nodes are told. The default is 200ms."
+                    "Time for the job to reach all servers before nodes are notified. The default is 200ms."
                 }),
             ])
         },

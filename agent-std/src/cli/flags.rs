@@ -126,8 +126,11 @@ pub fn http(command: Command) -> Command {
 /// Adds groups H and S: the flags that say how to reach the agent, and which servers may answer.
 pub fn http_and_server(command: Command) -> Command {
     http(command)
-        .arg(text("datacenter", "value", "Datacenter to ask; the agent's own by default.").help_heading(HTTP))
-        .arg(switch("stale", "Let any server answer, not only the leader: faster, maybe old.").help_heading(HTTP))
+        .arg(text("datacenter", "value", "Datacenter to query. The default is the agent's own.").help_heading(HTTP))
+        .arg(
+            switch("stale", "Let any server answer, not only the leader. This is faster, but the data may be stale.")
+                .help_heading(HTTP),
+        )
 }
 
 /// Whether the boolean flag `name` was given and is true.
@@ -258,7 +261,7 @@ mod tests {
             ("device policy -gateway -updates=pico-w a", "-updates cannot be used with -gateway"),
             ("device update -canary=0 -", "-canary must be at least 1"),
             ("device update -most=0% -", "-most must be more than 0"),
-            ("device update -most=x -", "-most x: a number or per cent are needed"),
+            ("device update -most=x -", "-most x: a number or a percentage is needed"),
             ("device update -canary=3 -most=2 -", "-canary=3 is more than -most=2"),
         ] {
             let ran = run(line);

@@ -14,8 +14,8 @@ pub(super) const SPEC: Spec = Spec {
     path: "force-leave",
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
-    about: "Makes a failed member count as left, so that nobody tries to reach it again. A member that still lives will \
-            come back by itself. A dead board is also removed from the catalog.",
+    about: "Marks a failed member as left, so that the others stop trying to reconnect. A member that is still \
+            running rejoins by itself. A dead board is also removed from the catalog.",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).args([

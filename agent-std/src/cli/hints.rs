@@ -82,7 +82,7 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
         if spec.path == "agent" && ErrorKind::of(text) == ErrorKind::NoDataDir {
             let command = context.product.command();
             return Some(format!(
-                "name a folder for the agent's data with -data-dir=DIR, or start `{command} agent -dev` to try things \
+                "set the agent's data directory with -data-dir=DIR, or start `{command} agent -dev` to try things \
                  without one"
             ));
         }
@@ -90,22 +90,20 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
     let failed = context.terminal.failed.lock().ok()?.take()?;
     let command = context.product.command();
     match failed.kind {
-        ErrorKind::NotListening if failed.status == 0 => {
-            Some(format!(
-                "is an agent running there? `{command} agent -dev` starts one to try things. -http-addr or \
-                 CONSUL_HTTP_ADDR names the address of another one"
-            ))
-        }
+        ErrorKind::NotListening if failed.status == 0 => Some(format!(
+            "is an agent running there? `{command} agent -dev` starts one to try things. -http-addr or \
+                 CONSUL_HTTP_ADDR sets the address of another one"
+        )),
         ErrorKind::UnknownToken => {
             let mut hint = "the cluster does not know this token: see -token and CONSUL_HTTP_TOKEN".to_owned();
             if context.product == Product::Lictor {
                 hint += &format!(". A new cluster knows its tokens after `{command} acl enable`");
-                hint += &format!(", and `{command} status` names the servers that it is waiting for");
+                hint += &format!(", and `{command} status` lists the servers that it is waiting for");
             }
             Some(hint)
         }
         ErrorKind::Bootstrapped => Some(
-            "the first token exists already. If nobody has it any more, write the number of the reset index to the file \
+            "the first token exists already. If it is lost, write the number of the reset index to the file \
              acl-bootstrap-reset in the leader's data directory, and repeat this command"
                 .to_owned(),
         ),
@@ -113,19 +111,17 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
             let said = error_kind::missing_right(&failed.text).map(str::to_owned);
             let right = said.or_else(|| missing_right(&failed.method, &failed.path))?;
             let token = if failed.remote.token.is_some() { "the token lacks" } else { "this needs a token with" };
-            Some(format!("{token} the right {right}: see -token and CONSUL_HTTP_TOKEN"))
+            Some(format!("{token} the permission {right}: see -token and CONSUL_HTTP_TOKEN"))
         }
         ErrorKind::AclsOff if context.product == Product::Lictor => {
-            Some(format!("the cluster does not check tokens yet: `{command} acl enable` turns that on, step by step"))
+            Some(format!("the cluster does not check tokens yet: `{command} acl enable` enables ACLs, step by step"))
         }
-        ErrorKind::MeshOff => {
-            Some(format!(
-                "the service mesh is off: set `connect {{ enabled = true }}` on all servers, and restart them. \
-                 If they have it, `{command} status` names the setting that turns it off"
-            ))
-        }
+        ErrorKind::MeshOff => Some(format!(
+            "the service mesh is off: set `connect {{ enabled = true }}` on all servers, and restart them. If \
+                 they have it, `{command} status` shows the setting that disables it"
+        )),
         ErrorKind::DuplicateIntention => {
-            Some("-replace overwrites it. Write the names as they stand there".to_owned())
+            Some("-replace overwrites it. Use the names exactly as they are shown".to_owned())
         }
         ErrorKind::NoLeader => Some(missing_leader(&failed.remote)),
         ErrorKind::NoServers => {

@@ -28,7 +28,7 @@ pub(super) const SPEC: Spec = Spec {
                 flags::text("remove", "string", "Remove this key, which must not be the primary."),
                 flags::switch("list", "List the keys and how many members have them."),
                 flags::switch("list-primary", "List the keys that members encrypt with."),
-                flags::switch("local-only", "Only ask this datacenter. For lists only."),
+                flags::switch("local-only", "Only query this datacenter. For lists only."),
                 flags::text("relay-factor", "int", "Members that relay each answer, 0 to 5."),
                 flags::format(),
             ])

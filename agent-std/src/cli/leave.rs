@@ -13,7 +13,7 @@ pub(super) const SPEC: Spec = Spec {
     path: "leave",
     synopsis: "Gracefully leaves the {Name} cluster and shuts down",
     usage: "[options]",
-    about: "Makes the agent say goodbye to the pool and then shut down.",
+    about: "Makes the agent leave the cluster gracefully, and shut down.",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: false,
 };

@@ -34,7 +34,7 @@ pub(super) const SPEC: Spec = Spec {
                 )),
                 flags::text("segment", "string", "Only members of this network segment (Consul Enterprise)."),
                 flags::text("status", "string", "Only members whose status matches this regular expression."),
-                flags::switch("wan", "Show the servers of the WAN pool instead; asks a server."),
+                flags::switch("wan", "Show the servers of the WAN pool instead. The agent must be a server."),
                 flags::format(),
             ])
         },

@@ -41,8 +41,8 @@ pub(super) fn describe(servers: &ExpectedServers, folder: &Path) -> Option<Strin
 pub(super) fn bootstrap_warning(servers: &ExpectedServers) -> Option<String> {
     (servers.found.len() > 1 && !servers.bootstrapping.is_empty()).then(|| {
         format!(
-            "Warning: with bootstrap or bootstrap_expect = 1, a server that loses its data begins a second cluster. Update the \
-             config file at {}, and restart it",
+            "Warning: with bootstrap or bootstrap_expect = 1, a server that loses its data starts a second cluster. \
+             Update the config file at {}, and restart it",
             printable(&servers.bootstrapping.join(", "))
         )
     })

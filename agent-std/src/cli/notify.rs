@@ -16,8 +16,8 @@ pub(super) const GROUP: Spec = Spec {
     path: "notify",
     synopsis: "Tests the alerts that servers send",
     usage: "<subcommand> [options]",
-    about: "Servers send a message when a problem begins and when it ends, if their config files have a block such as \
-            lictor { notify { url = \"https://ntfy.sh/TOPIC\" } }.",
+    about: "Servers send an alert when a problem starts and when it is resolved, if their config files have a block \
+            such as lictor { notify { url = \"https://ntfy.sh/TOPIC\" } }.",
     kind: CommandKind::Group,
     ours: true,
 };
@@ -26,8 +26,9 @@ pub(super) const TEST: Spec = Spec {
     path: "notify test",
     synopsis: "Sends a test alert, and shows why it failed",
     usage: "[options]",
-    about: "Makes a server send one message to its receiver and call heartbeat_url, with the settings of its last start or \
-            reload. Run it on each server, because any of them may become the leader. It needs agent:write.\n\n\
+    about: "Makes a server send a test alert to its receiver and call heartbeat_url, with the settings of its last \
+            start or reload. Run it on each server, because any of them may become the leader. It needs the \
+            permission agent:write.\n\n\
             $ {cmd} notify test",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: true,
@@ -41,7 +42,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
     let answer = client.put("/v1/agent/notify/test", &[], "").map_err(|error| match error {
         ClientError::Status { status: 404, .. } => {
-            "This agent has no alerts: it is Consul's, or an older one".to_owned()
+            "This agent does not support alerts: it is a Consul agent, or an older version of Lictor".to_owned()
         }
         ClientError::Status { status: 500, body } => body,
         error => format!("Error sending a test alert: {error}"),

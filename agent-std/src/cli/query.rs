@@ -16,18 +16,19 @@ use super::{
 
 pub(super) const SPEC: Spec = Spec {
     path: "query",
-    synopsis: "Asks the members of the gossip pool",
+    synopsis: "Sends a query to the members of the gossip pool",
     usage: "[options] NAME [PAYLOAD]",
-    about: "Sends a query to all members, or to those that all filters leave, and shows who confirmed it and who had an \
-            answer: boards, and Serf agents with a handler. Takes a few seconds, more in large pools.\n\n$ {cmd} query -tag \
-            role=node -node board-7 temperature",
+    about: "Sends a query to all members, or to those that match all filters, and shows their acknowledgements and \
+            responses. Boards respond, and so do Serf agents with a handler. It takes a few seconds, more in large \
+            pools.\n\n\
+            $ {cmd} query -tag role=node -node board-7 temperature",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).args([
                 flags::list("node", "name", "Only this member. May be given several times."),
                 flags::list("tag", "key=regexp", "Only members whose tag matches. May be given up to 8 times."),
-                flags::switch("no-ack", "Members without an answer stay silent."),
-                flags::text("relay-factor", "int", "Members that relay each answer, 0 to 5."),
+                flags::switch("no-ack", "Do not request acknowledgements."),
+                flags::text("relay-factor", "int", "Number of members that relay each response, 0 to 5."),
                 flags::format(),
             ])
         },

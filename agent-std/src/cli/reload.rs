@@ -17,9 +17,9 @@ pub(super) const SPEC: Spec = Spec {
     path: "reload",
     synopsis: "Triggers the agent to reload configuration files",
     usage: "",
-    about: "Makes the agent read its configuration again, like the signal SIGHUP. Names the changed settings that only a \
-            restart applies. The exit code is 1 if a file, or a service or check in it, cannot be used. `{cmd} status` shows that \
-            as a problem until a reload succeeds.",
+    about: "Makes the agent reload its config files, like the signal SIGHUP. Lists the changed settings that need a \
+            restart. The exit code is 1 if a file, or a service or check in it, cannot be used. `{cmd} status` shows \
+            that as a problem until a reload succeeds.",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: false,
 };

@@ -45,7 +45,7 @@ pub(super) const REGISTER: Spec = Spec {
                     "A page of the service, such as / or http://10.0.0.5/health. The service is healthy while the page answers."
                 }),
                 flags::text("id", "string", "Id of the service; its name by default."),
-                flags::text("interval", "duration", "How often to ask for the page of -http. The default is 10s."),
+                flags::text("interval", "duration", "How often to request the URL of -http. The default is 10s."),
                 flags::text("kind", "string", "Kind of the service."),
                 flags::list("meta", "value", "Metadata, key=value. May be given several times."),
                 flags::text("name", "string", "Name of the service."),

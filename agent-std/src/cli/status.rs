@@ -22,11 +22,14 @@ use super::{
 
 pub(super) const SPEC: Spec = Spec {
     path: "status",
-    synopsis: "Shows the state of the cluster, and its problems with their causes",
+    synopsis: "Shows the health of the cluster, and the causes of problems",
     usage: "[options]",
-    about: "Shows the servers, how many nodes, services, boards and devices are healthy, and what is wrong. Checks that fail with \
-            the same output are one problem. The exit code is 1 if the cluster has no leader.\n\n$ {cmd} status\n\n\
-            For Nagios, Icinga or cron:\n\n$ {cmd} status -check",
+    about: "Shows the servers, how many nodes, services, boards and devices are healthy, and the current problems. \
+            Checks that fail with the same output are one problem. The exit code is 1 if the cluster has no \
+            leader.\n\n\
+            $ {cmd} status\n\n\
+            For Nagios, Icinga or cron:\n\n\
+            $ {cmd} status -check",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).arg(flags::format()).arg(flags::switch("check", {
@@ -44,7 +47,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of problems to ask for. The table shows fewer.
 const MOST_PROBLEMS: &str = "500";
 const NO_ANSWER: &str = "this agent gets no status from any server, so the state of the cluster is unknown";
-const NOT_BEGUN: &str = "There is no leader: the cluster has not begun, or has not added this server yet.";
+const NOT_BEGUN: &str = "There is no leader: the cluster has not bootstrapped, or has not added this server yet.";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -130,7 +133,7 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn ask(client: &Client) -> Result<Answers, String> {
     let failed = |error: ClientError| match error {
         ClientError::Status { status: 404, .. } => {
-            "The agent here is not Lictor's, and cannot answer this. See the commands members and catalog".to_owned()
+            "This agent is not a Lictor agent, and has no status. Use the commands members and catalog".to_owned()
         }
         ClientError::Status { status: 403, .. } => {
             format!("Error reading the status: {error}. Pass a valid token. A new cluster has none before `acl enable`")

@@ -17,14 +17,18 @@ pub(super) const SPEC: Spec = Spec {
     path: "validate",
     synopsis: "Validate config files/directories",
     usage: "[options] FILE_OR_DIRECTORY...",
-    about: "Reads configuration files as the agent would, merged, and says what is wrong. Give the complete set: data_dir \
-            must be among the settings.",
+    about: "Reads and merges config files as the agent would, and reports errors. Pass the complete set: the settings \
+            must include data_dir.",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
-                flags::text("config-format", "string", "Format of all files, whatever their suffix: hcl or json."),
+                flags::text(
+                    "config-format",
+                    "string",
+                    "Format of all config files, regardless of their extension: hcl or json.",
+                ),
                 flags::format(),
-                flags::switch("quiet", "Say nothing when all is well."),
+                flags::switch("quiet", "Print nothing if the configuration is valid."),
             ])
         },
         run,

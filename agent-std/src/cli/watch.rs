@@ -32,9 +32,9 @@ pub(super) const SPEC: Spec = Spec {
     path: "watch",
     synopsis: "Watch for changes in {Name}",
     usage: "[options] [child...]",
-    about: "Shows a view of the cluster as JSON and ends. With a child process it goes on: the child is run now and at every \
-            change, with the JSON on its standard input and the index in CONSUL_INDEX.\n\n$ {cmd} watch -type=service \
-            -service=web ./new-backends",
+    about: "Shows a view of the cluster as JSON and exits. With a child process it keeps running: the child is run \
+            now and at every change, with the JSON on its standard input and the index in CONSUL_INDEX.\n\n\
+            $ {cmd} watch -type=service -service=web ./new-backends",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([

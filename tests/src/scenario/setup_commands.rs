@@ -92,7 +92,7 @@ pub fn acls_refuse_only_what_was_listed() -> Result<()> {
     has(&step(&server, here.path())?, "Step 1 of 3")?;
     has(&step(&server, here.path())?, "enabled = false")?;
     restart(&mut server)?;
-    has(&failure(&mut enable(&server, elsewhere.path())?)?, "has begun with the folder")?;
+    has(&failure(&mut enable(&server, elsewhere.path())?)?, "was started with the directory")?;
 
     has(&step(&server, here.path())?, "Step 2 of 3")?;
     server.command("reload", &[])?;

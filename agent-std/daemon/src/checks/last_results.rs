@@ -133,7 +133,7 @@ impl LastResults {
             move || -> io::Result<()> { whole_file::write(&path, &serde_json::to_vec(&(FORMAT, boot_id(), results))?) };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
         if let Err(error) = written {
-            log::warn!("the results of checks are not kept for the next start: {error}");
+            log::warn!("the results of checks are not saved for the next start: {error}");
         }
     }
 

@@ -47,7 +47,7 @@ pub(super) async fn send(receiver: &Receiver, body: Body, security: &Security) -
             }
             Err(format!("the program has failed: {why}{}", quote(end, urls)))
         }
-        Err(_) => Err(format!("timeout: the program has not ended within {PROGRAM_TIMEOUT:?}")),
+        Err(_) => Err(format!("timeout: the program has not exited within {PROGRAM_TIMEOUT:?}")),
     }
 }
 

@@ -92,7 +92,7 @@ impl Callers {
         match self.judge(proxy, caller).await {
             Ok(Judgement { authorized: true, .. }) => Ok(admission),
             Ok(Judgement { reason, .. }) => Err(reason),
-            Err(error) => Err(format!("it cannot be judged: {error}")),
+            Err(error) => Err(format!("it cannot be authorized: {error}")),
         }
     }
 
@@ -175,7 +175,7 @@ impl Callers {
             let is_judged = || self.open().get(&caller.uri).is_some_and(|caller| caller.judged >= Some(change));
             let why = match self.judge(proxy, &caller).await {
                 Ok(Judgement { authorized: false, reason }) => reason,
-                Err(error) if is_last && !is_judged() => format!("it cannot be judged: {error}"),
+                Err(error) if is_last && !is_judged() => format!("it cannot be authorized: {error}"),
                 Ok(_) | Err(_) => continue,
             };
             self.close(proxy, &caller, &why);

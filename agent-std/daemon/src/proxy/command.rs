@@ -54,7 +54,7 @@ pub enum Source {
 /// Why it cannot start, or cannot remove its registration. All other failures are logged and tried again.
 pub fn run(agent: RemoteAgent, source: Source) -> Result<(), String> {
     if let Err(error) = raise_descriptor_limit(crate::DESCRIPTORS) {
-        log::debug!(target: LOG, "the limit of descriptors stays as it is: {error}");
+        log::debug!(target: LOG, "the limit of open files could not be raised: {error}");
     }
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(MAX_THREADS));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();

@@ -52,7 +52,7 @@ impl ExpectedServers {
             match cluster_of(pool, &config.datacenter, &Secret::default(), address).await {
                 Some(theirs) if theirs.is_empty() => continue,
                 Some(_) => log::info!("{name} belongs to a cluster already: waiting to be added by its leader"),
-                None => log::warn!("{name} does not say whether it belongs to a cluster: waiting for its answer"),
+                None => log::warn!("{name} has not reported whether it belongs to a cluster: waiting for its answer"),
             }
             return None;
         }
@@ -68,7 +68,7 @@ impl ExpectedServers {
         if self.seen != found || self.since.is_none() {
             if let Some(first) = first {
                 log::info!(
-                    "{} servers are here, {wanted} were expected: {} begins a cluster, unless there is one",
+                    "{} servers are here, {wanted} were expected: {} bootstraps a cluster, unless there is one",
                     found.len(),
                     first.name
                 );

@@ -56,8 +56,8 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
     let known = alive.len() + members.count_servers(&config.datacenter, MemberStatus::Failed);
     if known < expected {
         let text = format!(
-            "the cluster knows only {known} of {expected} expected servers. Start the others. If they were removed for good, \
-             repeat `lictor cluster create`, or lower bootstrap_expect"
+            "the cluster knows only {known} of {expected} expected servers. Start the others. If they were removed \
+             permanently, repeat `lictor cluster create`, or lower bootstrap_expect"
         );
         found.push(Finding::new(ProblemKind::Servers, "", text));
     }

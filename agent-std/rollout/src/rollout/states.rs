@@ -68,7 +68,7 @@ impl Rollout {
                 if is_back && (is_healthy || *back > SETTLE) {
                     *state = self.withdrawn(failure.take(), &format!(". It has {}", self.old(board)));
                 } else if *waited > ROLLBACK {
-                    *state = self.withdrawn(failure.take(), ". It has not rolled back in time: somebody must go there");
+                    *state = self.withdrawn(failure.take(), ". It has not rolled back in time: check it on site");
                 }
             }
             State::Watched(watch) => {
@@ -129,7 +129,7 @@ impl Rollout {
             Verdict::Off => {
                 self.actions.push(Action::Withdraw(name.to_owned()));
                 self.say(name, "skipped");
-                *state = State::Skipped("it went off before it had read its order".to_owned());
+                *state = State::Skipped("it went offline before it had read its order".to_owned());
                 return Note::Nothing;
             }
             Verdict::OtherKeys => {

@@ -199,9 +199,9 @@ fn only_a_power_cut_gets_another_order() {
 fn every_wait_has_a_limit() {
     let states: [(Change, &str); 4] = [
         (|_| {}, "it has not read its order within 3 minutes"),
-        (|fleet| fleet.says("b0", 16, Status::Loading(17)), "its download has not ended"),
+        (|fleet| fleet.says("b0", 16, Status::Loading(17)), "its download has not finished"),
         (|fleet| fleet.says("b0", 17, Status::Trial(17)), "it has not read its confirmation"),
-        (|fleet| fleet.board("b0").is_member = false, "it went off before it had read its order"),
+        (|fleet| fleet.board("b0").is_member = false, "it went offline before it had read its order"),
     ];
     for (state, why) in states {
         let mut fleet = Fleet::new(1, LIMITS);
@@ -220,7 +220,7 @@ fn boards_that_are_off_are_left_out_and_catch_up() {
     fleet.until_orders(1);
     fleet.board("b1").is_member = false;
     let summary = fleet.finish();
-    assert_eq!(summary.lines, ["b1: it is no member now"]);
+    assert_eq!(summary.lines, ["b1: it is not a member now"]);
     assert_eq!(summary.last_line, "3 of 4 boards have release 17; failed: 0, left out: 1");
     // Others may be off now.
     fleet.board("b0").is_member = false;

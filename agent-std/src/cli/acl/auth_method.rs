@@ -101,7 +101,11 @@ fn fields() -> [Arg; 9] {
         flags::text("kubernetes-ca-cert", "string", "Type kubernetes: CA certificate of the API server, or @file."),
         flags::text("kubernetes-host", "string", "Type kubernetes: address of the API server."),
         flags::text("kubernetes-service-account-jwt", "string", "Type kubernetes: token of a service account."),
-        flags::text("max-token-ttl", "duration", "How long the tokens of logins are valid; for ever by default."),
+        flags::text(
+            "max-token-ttl",
+            "duration",
+            "How long the tokens of logins are valid. By default they never expire.",
+        ),
         flags::text("token-locality", "string", "local or global: where the tokens of logins are known."),
         namespace(),
     ]

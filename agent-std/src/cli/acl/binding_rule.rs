@@ -85,7 +85,7 @@ pub(crate) const LIST: Spec = leaf(
 );
 
 fn id() -> Arg {
-    flags::text("id", "string", "Id of the binding rule, or its beginning if no other rule's id begins so.")
+    flags::text("id", "string", "ID of the binding rule, or a unique prefix of it.")
 }
 
 fn fields() -> [Arg; 6] {

@@ -31,9 +31,10 @@ pub(crate) const SET_AGENT_TOKEN: Spec = leaf(
         "acl set-agent-token",
         "Assign tokens for the Consul Agent's usage",
         "[options] TYPE TOKEN",
-        "Gives the agent a token of its own. TYPE is default (requests without a token), agent (the agent's own work), master \
-         or recovery (for the agent's API when no server answers), replication or dns. Without acl.enable_token_persistence it is lost when the \
-         agent ends.\n\n$ {cmd} acl set-agent-token default c4d0f8df-3aba-4ab6-a7a0-35b760dc29a1",
+        "Gives the agent a token of its own. TYPE is default (requests without a token), agent (the agent's own \
+         work), master or recovery (for the agent's API when no server answers), replication or dns. Without \
+         acl.enable_token_persistence it is lost when the agent exits.\n\n\
+         $ {cmd} acl set-agent-token default c4d0f8df-3aba-4ab6-a7a0-35b760dc29a1",
     ],
     flags::http_and_server,
     set_agent_token,

@@ -12,17 +12,16 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "acl check",
-    synopsis: "Says what a token may do, and which rule decided",
+    synopsis: "Checks a token's permission, and shows the rule that decides",
     usage: "[options] RESOURCE ACCESS [NAME]",
-    about: "Asks whether a token may do something: your own one (-token), or another one (-id). RESOURCE is acl, agent, event, \
-            intention, key, keyring, node, operator, query, service, session or snapshot; ACCESS is read or write, for keys also \
-            list and write-prefix. The exit code is 2 when it may not.\n\n$ {cmd} acl check -id 4be56c77 key write app/config",
+    about: "Checks whether a token has a permission: your own token (-token), or another one (-id). RESOURCE is acl, \
+            agent, event, intention, key, keyring, node, operator, query, service, session or snapshot; ACCESS is \
+            read or write, for keys also list and write-prefix. The exit code is 2 if the permission is denied.\n\n\
+            $ {cmd} acl check -id 4be56c77 key write app/config",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).args([
-                format(),
-                flags::text("id", "string", "Accessor id of the token to ask about, or its beginning."),
-            ])
+            flags::http_and_server(command)
+                .args([format(), flags::text("id", "string", "Accessor ID of the token to check, or a prefix of it.")])
         },
         run,
     },
@@ -34,7 +33,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let (resource, access, name) = match &args[..] {
         [resource, access] => (resource, access, ""),
         [resource, access, name] => (resource, access, name.as_str()),
-        _ => return Err(Failure::Usage("A resource, an access and mostly a name are needed.".to_owned())),
+        _ => {
+            return Err(Failure::Usage(
+                "Missing arguments: give RESOURCE and ACCESS, and for most resources a NAME.".to_owned(),
+            ));
+        }
     };
     Question::parse(resource, access, name).map_err(|error| error.to_string())?;
     let api = Api::connect(context, matches)?;
@@ -45,7 +48,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut query = vec![("resource", resource.as_str()), ("access", access), ("segment", name)];
     query.extend(subject.as_deref().map(|id| ("token", id)));
     let answer =
-        api.read("/v1/acl/check", &query).map_err(|error| format!("Error asking what the token may do: {error}"))?;
+        api.read("/v1/acl/check", &query).map_err(|error| format!("Error checking the permission: {error}"))?;
     let is_allowed = answer["Allow"] == true;
     print(context, matches, &answer, |_| {
         let verb = if is_allowed { "Allowed" } else { "Denied" };

@@ -19,12 +19,12 @@ pub(super) struct Links(Vec<(&'static str, Vec<Value>)>);
 /// Returns the flags. Only tokens can have roles.
 pub(super) fn arguments(has_roles: bool) -> impl Iterator<Item = Arg> {
     let roles =
-        [many("role-id", "Id of a role to link, or its beginning."), many("role-name", "Name of a role to link.")];
+        [many("role-id", "ID of a role to link, or a prefix of it."), many("role-name", "Name of a role to link.")];
     let common = [
-        many("policy-id", "Id of a policy to link, or its beginning."),
+        many("policy-id", "ID of a policy to link, or a prefix of it."),
         many("policy-name", "Name of a policy to link."),
-        many("node-identity", "Node that gets the rights of an agent, NODENAME:DATACENTER."),
-        many("service-identity", "Service that gets the rights of its instances, SERVICENAME[:DATACENTER,…]."),
+        many("node-identity", "Node that gets the permissions of an agent, NODENAME:DATACENTER."),
+        many("service-identity", "Service that gets the permissions of its instances, SERVICENAME[:DATACENTER,…]."),
         template_flag("templated-policy", "Name of a templated policy, such as builtin/service."),
         variable_flag(),
     ];

@@ -18,7 +18,7 @@ pub(crate) const LOGIN: Spec = leaf(
         "login",
         "Login to Consul using an auth method",
         "[options]",
-        "Exchanges the credentials of another system for a token, by an auth method. {cmd} logout ends it.\n\n\
+        "Exchanges the credentials of another system for a token, by an auth method. {cmd} logout revokes it.\n\n\
          $ {cmd} login -method jobs -bearer-token-file job.jwt -token-sink-file job.token",
     ],
     |command| {
@@ -39,7 +39,7 @@ pub(crate) const LOGOUT: Spec = leaf(
         "logout",
         "Destroy a Consul token created with login",
         "[options]",
-        "Ends the token of a login.\n\n$ {cmd} logout -token-file job.token",
+        "Revokes the token of a login.\n\n$ {cmd} logout -token-file job.token",
     ],
     flags::http_and_server,
     logout,

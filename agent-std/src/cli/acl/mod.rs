@@ -35,8 +35,11 @@ use super::{
 pub(super) const GROUP: Spec = group(
     "acl",
     "Interact with Consul's ACLs",
-    "Manages tokens, the policies and roles that give them rights, and the auth methods by which others get tokens.\n\n\
-     $ {cmd} acl bootstrap\n\n$ {cmd} acl policy create -name web -rules @web.hcl\n\n$ {cmd} acl token create -policy-name web",
+    "Manages tokens, the policies and roles that give them permissions, and the auth methods by which others get \
+     tokens.\n\n\
+     $ {cmd} acl bootstrap\n\n\
+     $ {cmd} acl policy create -name web -rules @web.hcl\n\n\
+     $ {cmd} acl token create -policy-name web",
 );
 
 const fn group(path: &'static str, synopsis: &'static str, about: &'static str) -> Spec {

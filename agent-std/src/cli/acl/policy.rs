@@ -69,7 +69,8 @@ pub(crate) const DELETE: Spec = leaf(
         "acl policy delete",
         "Delete an ACL policy",
         "[options]",
-        "Deletes a policy. Tokens and roles lose the rights that it gave them.\n\n$ {cmd} acl policy delete -name web",
+        "Deletes a policy. Tokens and roles lose the permissions that it gave them.\n\n\
+         $ {cmd} acl policy delete -name web",
     ],
     |command| flags::http_and_server(command).args(choice()),
     |context, matches| POLICY.delete(context, matches, MISSING),
@@ -84,7 +85,7 @@ pub(crate) const LIST: Spec = leaf(
 const MISSING: &str = "Must specify either the -id or -name parameters";
 
 fn id() -> Arg {
-    flags::text("id", "string", "Id of the policy, or its beginning if no other policy's id begins so.")
+    flags::text("id", "string", "ID of the policy, or a unique prefix of it.")
 }
 
 /// Returns the flags that select a policy.

@@ -76,7 +76,7 @@ pub(crate) const DELETE: Spec = leaf(
         "acl role delete",
         "Delete an ACL role",
         "[options]",
-        "Deletes a role. Tokens lose the rights that it gave them.\n\n$ {cmd} acl role delete -name shop",
+        "Deletes a role. Tokens lose the permissions that it gave them.\n\n$ {cmd} acl role delete -name shop",
     ],
     |command| flags::http_and_server(command).args(choice()),
     |context, matches| ROLE.delete(context, matches, "Must specify the -id or -name parameters"),
@@ -89,7 +89,7 @@ pub(crate) const LIST: Spec = leaf(
 );
 
 fn id() -> Arg {
-    flags::text("id", "string", "Id of the role, or its beginning if no other role's id begins so.")
+    flags::text("id", "string", "ID of the role, or a unique prefix of it.")
 }
 
 fn choice() -> [Arg; 3] {

@@ -21,7 +21,7 @@ const fn newer(spec: Spec) -> Spec {
 pub(crate) const GROUP: Spec = newer(group(
     "acl templated-policy",
     "Shows the built-in templates for ACL policies",
-    "Shows the templates that give tokens and roles their rights without a policy of your own.\n\n\
+    "Shows the templates that give tokens and roles their permissions without a policy of your own.\n\n\
      $ {cmd} acl token create -templated-policy builtin/service -var name:web",
 ));
 

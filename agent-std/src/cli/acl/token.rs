@@ -37,7 +37,11 @@ pub(crate) const CREATE: Spec = leaf(
         flags::http_and_server(command).args(shown()).args(links::arguments(true)).args([
             flags::text("accessor", "string", "Accessor id, a UUID; a random one by default."),
             flags::text("description", "string", "What the token is for."),
-            flags::text("expires-ttl", "duration", "How long the token is valid, e.g. 24h; for ever by default."),
+            flags::text(
+                "expires-ttl",
+                "duration",
+                "How long the token is valid, e.g. 24h. By default it never expires.",
+            ),
             flags::switch("local", "Known in this datacenter only."),
             flags::text("secret", "string", "Secret id, a UUID; a random one by default."),
             namespace(),
@@ -51,7 +55,8 @@ pub(crate) const CLONE: Spec = leaf(
         "acl token clone",
         "Clone an ACL token",
         "-id TOKEN [options]",
-        "Creates a token with the rights of another one.\n\n$ {cmd} acl token clone -id 4be56c77 -description \"second server\"",
+        "Creates a token with the permissions of another one.\n\n\
+         $ {cmd} acl token clone -id 4be56c77 -description \"second server\"",
     ],
     |command| {
         flags::http_and_server(command).args([
@@ -133,7 +138,7 @@ const MERGES: [(&str, &str, &str); 4] = [
 
 fn id() -> Arg {
     flags::text("id", "string", {
-        "Accessor id of the token, or its beginning if no other begins so; anonymous is that of requests without a token."
+        "Accessor ID of the token, or a unique prefix of it. anonymous is the token for requests without one."
     })
 }
 

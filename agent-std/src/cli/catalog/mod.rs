@@ -12,7 +12,7 @@ pub(super) const GROUP: Spec = Spec {
     path: "catalog",
     synopsis: "Interact with the catalog",
     usage: "<subcommand> [options] [args]",
-    about: "Asks the catalog: the servers' record of all nodes and services.\n\n$ {cmd} catalog nodes",
+    about: "Queries the catalog: the servers' record of all nodes and services.\n\n$ {cmd} catalog nodes",
     kind: CommandKind::Group,
     ours: false,
 };

@@ -26,32 +26,33 @@ use crate::cli::{
 
 pub(in crate::cli) const SPEC: Spec = Spec {
     path: "cluster create",
-    synopsis: "Writes certificates, keys, tokens and settings for each machine",
+    synopsis: "Generates certificates, keys, tokens and config files for each machine",
     usage: "[options]",
-    about: "Writes a folder for each machine of a new cluster, with everything that its agent needs for TLS, encrypted gossip \
-            and ACLs. Copy each folder to its machine and start the servers. Then {cmd} acl enable makes the tokens valid.\n\n\
+    about: "Writes a config directory for each machine of a new cluster, with everything that its agent needs for \
+            TLS, encrypted gossip and ACLs. Copy each directory to its machine and start the servers. Then {cmd} acl \
+            enable activates the tokens.\n\n\
             $ {cmd} cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3 -client=10.0.0.4\n\n\
-            To add, replace or remove machines, repeat the command on a running server, and list all machines that there are \
-            now. It takes the datacenter from the folder and the gossip key from the cluster. In existing files, it only updates \
-            bootstrap_expect, retry_join and encrypt.\n\n\
-            Servers get the file boards.hcl, which turns the encrypted channel for boards on. In a running cluster, copy it \
-            only after all servers are upgraded.",
+            To add, replace or remove machines, repeat the command on a running server, and list all current \
+            machines. It takes the datacenter from the cluster directory and the gossip key from the cluster. In \
+            existing files, it only updates bootstrap_expect, retry_join and encrypt.\n\n\
+            Servers get the file boards.hcl, which enables the encrypted channel for boards. In a running cluster, \
+            copy it only after all servers are upgraded.",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).args([
                 flags::switch("bootstrap", {
-                    "The servers that are no longer listed are gone for good, or have never run: let the listed ones begin \
-                     the cluster."
+                    "Let the listed servers bootstrap the cluster. Use it if those that are no longer listed are \
+                     permanently gone, or have never run."
                 }),
                 flags::list("client", "address", {
                     "A machine with a client: its address, or NAME=ADDRESS. May be given several times."
                 }),
                 flags::text("config-dir", "string", {
-                    "Where the files will be on each machine. The default is /etc/lictor."
+                    "The config directory on each machine. The default is /etc/lictor."
                 }),
-                flags::text("data-dir", "string", "Where the agents store their data. The default is /var/lib/lictor."),
+                flags::text("data-dir", "string", "The data directory on each machine. The default is /var/lib/lictor."),
                 flags::text("datacenter", "string", "The datacenter. The default is dc1."),
-                flags::text("dir", "string", "The folder to write to. The default is cluster."),
+                flags::text("dir", "string", "The cluster directory to write to. The default is cluster."),
                 flags::list("gateway", "name", {
                     "Make the server or client with this name or address a gateway for sleeping and MQTT devices. `acl enable` \
                      lets it write all nodes and services. May be given several times."
@@ -96,7 +97,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     if !folder.join(AUTHORITY).exists() {
         certificates::authority(context, &folder)?;
-        context.say(&format!("==> New cluster: {} has its own authority and gossip key", folder.display()));
+        context.say(&format!(
+            "==> New cluster: {} has its own certificate authority (CA) and gossip key",
+            folder.display()
+        ));
     }
     let (mut extended, mut needs_upgrade) = (Vec::new(), false);
     for machine in &machines {
@@ -126,11 +130,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     if !extended.is_empty() {
         let names = extended.join(", ");
-        context.say(&format!("\nAgents that run need their new files, and a restart, one at a time: {names}"));
+        context.say(&format!("\nRunning agents need their new files, and a restart, one at a time: {names}"));
     }
     context.say(&format!(
-        "\nCopy the content of each folder to {} on its machine, and start the servers. Then run this:\n\n    \
-         {} acl enable{}\n\nKeep {} safe: its other files give access to everything.",
+        "\nCopy the contents of each directory to {} on its machine, and start the servers. Then run this:\n\n    {} \
+         acl enable{}\n\n\
+         Keep {} safe: its other files give access to everything.",
         cluster.config_dir.display(),
         context.product.command(),
         if folder == Path::new(folder::DEFAULT) { String::new() } else { format!(" -dir={}", folder.display()) },
@@ -161,8 +166,8 @@ fn update_files(
         }
         if !is_listed(config) {
             context.say(&format!(
-                "==> {} is not listed. To remove that machine, run `{} leave` there if its agent has joined, stop the \
-                 agent for good, delete its config files and its data there, and then delete the folder",
+                "==> {} is not listed. To remove that machine, run `{} leave` there if its agent has joined, stop and \
+                 disable the agent, delete its config files and its data there, and then delete the directory",
                 folder.join(&config.name).display(),
                 context.product.command()
             ));
@@ -175,16 +180,17 @@ fn update_files(
 fn explain_changes(context: &mut Context<'_>, cluster: &Cluster, updated: &[String]) {
     if !updated.is_empty() {
         context.say(&format!(
-            "\nCopy the new agent.hcl to these machines, and restart them one at a time, before you start new machines. \
-             With the old file, one that loses its data may not find the cluster, or begin a second one: {}",
+            "\nCopy the new agent.hcl to these machines, and restart them one at a time, before you start new \
+             machines. With the old file, one that loses its data may not find the cluster, or bootstrap a second \
+             one: {}",
             updated.join(", ")
         ));
     }
     if !cluster.rivals.is_empty() {
         context.say(&format!(
-            "\nThe servers get bootstrap_expect = 0, so they only join the existing cluster. Former servers may still run on \
-             {}. When those have left and the listed ones have joined, repeat this command on a running server. If they are gone for good or have never run, repeat it \
-             with -bootstrap.",
+            "\nThe servers get bootstrap_expect = 0, so they only join the existing cluster. Former servers may still \
+             run on {}. When those have left and the listed ones have joined, repeat this command on a running \
+             server. If they are permanently gone or have never run, repeat it with -bootstrap.",
             shared::list(&cluster.rivals)
         ));
     }
@@ -194,8 +200,7 @@ fn explain_changes(context: &mut Context<'_>, cluster: &Cluster, updated: &[Stri
 fn machines(servers: &[String], clients: &[String], known: &[Config]) -> Result<Vec<Machine>, String> {
     if servers.is_empty() {
         return Err(
-            "Name the servers with -server=ADDRESS, also when you add a client: clients find the cluster through \
-                    them"
+            "List the servers with -server=ADDRESS, also when you add a client: clients find the cluster through them"
                 .to_owned(),
         );
     }
@@ -204,9 +209,9 @@ fn machines(servers: &[String], clients: &[String], known: &[Config]) -> Result<
         let mut numbers = 1..;
         for text in given {
             let (name, address) = text.split_once('=').map_or((None, text.as_str()), |(name, rest)| (Some(name), rest));
-            let address: IpAddr = address
-                .parse()
-                .map_err(|_| format!("-{kind}={text}: {address:?} is no IP address. Write ADDRESS or NAME=ADDRESS"))?;
+            let address: IpAddr = address.parse().map_err(|_| {
+                format!("-{kind}={text}: {address:?} is not an IP address. Write ADDRESS or NAME=ADDRESS")
+            })?;
             // A machine keeps its name, also if others are gone. A new one gets a number that nobody has had.
             let at_address = || known.iter().filter(|config| config.address == Some(address));
             let before = at_address().find(|config| config.is_server() == is_server).or_else(|| at_address().next());
@@ -220,14 +225,14 @@ fn machines(servers: &[String], clients: &[String], known: &[Config]) -> Result<
             };
             if let Some(other) = named(&name).and_then(|config| config.address).filter(|other| *other != address) {
                 return Err(format!(
-                    "-{kind}={text}: {name} has the address {other}. Choose another name, or delete the folder of {name} \
-                     if that machine is gone"
+                    "-{kind}={text}: {name} has the address {other}. Choose another name, or delete the directory of \
+                     {name} if that machine is gone"
                 ));
             }
             if named(&name).is_some_and(|config| config.is_server() != is_server) {
                 return Err(format!(
-                    "-{kind}={text}: {name} is no {kind}. To make it one, delete its folder and repeat this command. Then \
-                     replace all its config files on the machine"
+                    "-{kind}={text}: {name} is not a {kind}. To make it one, delete its directory and repeat this \
+                     command. Then replace all its config files on the machine"
                 ));
             }
             // The name is also that of a folder, and part of a DNS name.
@@ -259,7 +264,7 @@ fn gateways<'a>(given: &[String], machines: &'a [Machine]) -> Result<Vec<&'a Mac
         let is_it = |machine: &&Machine| machine.name.eq_ignore_ascii_case(text) || text.parse() == Ok(machine.address);
         machines.iter().find(is_it).ok_or_else(|| {
             let names = machines.iter().map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(", ");
-            format!("-gateway={text}: name one of the machines ({names}), or add one with -client=NAME=ADDRESS")
+            format!("-gateway={text}: choose one of the machines ({names}), or add one with -client=NAME=ADDRESS")
         })
     };
     given.iter().map(find).collect()
@@ -447,12 +452,12 @@ mod tests {
     fn refusals_name_their_cause() {
         let folder = tempfile::tempdir().unwrap();
         for (args, why) in [
-            (&["-client=10.0.0.4"][..], "Name the servers with -server=ADDRESS"),
-            (&["-server=web.example"], "-server=web.example: \"web.example\" is no IP address."),
+            (&["-client=10.0.0.4"][..], "List the servers with -server=ADDRESS"),
+            (&["-server=web.example"], "-server=web.example: \"web.example\" is not an IP address."),
             (&["-server=a/b=10.0.0.1"], "-server=a/b=10.0.0.1: use 1 to 63 letters, digits and dashes"),
             (&["-server=10.0.0.1", "-server=10.0.0.1"], "Two machines have the address 10.0.0.1"),
             (&["-server=a=10.0.0.1", "-client=A=10.0.0.2"], "Two machines are called A"),
-            (&["-server=10.0.0.1", "-gateway=gw"], "-gateway=gw: name one of the machines (server-1)"),
+            (&["-server=10.0.0.1", "-gateway=gw"], "-gateway=gw: choose one of the machines (server-1)"),
             (&["-server=10.0.0.1", "x"], "Too many arguments"),
         ] {
             let ran = create(folder.path(), args);

@@ -47,7 +47,7 @@ impl History {
 
     fn parse(text: &str) -> Result<History, String> {
         let mut history = History::default();
-        let address = |word: &str| word.parse().map_err(|_| format!("{word:?} is no IP address"));
+        let address = |word: &str| word.parse().map_err(|_| format!("{word:?} is not an IP address"));
         let addresses = |line: &str| line.split_whitespace().map(address).collect::<Result<Vec<IpAddr>, _>>();
         for line in text.lines() {
             match line.strip_prefix(FORMER) {
@@ -162,6 +162,6 @@ mod tests {
             History::parse("10.0.0.1\n# former: 10.0.0.2\n"),
             Ok(History([[first].into()].into(), [second].into()))
         );
-        assert_eq!(History::parse("10.0.0"), Err("\"10.0.0\" is no IP address".to_owned()));
+        assert_eq!(History::parse("10.0.0"), Err("\"10.0.0\" is not an IP address".to_owned()));
     }
 }

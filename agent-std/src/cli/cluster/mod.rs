@@ -13,9 +13,9 @@ use super::{CommandKind, Spec, context::Context};
 
 pub(super) const GROUP: Spec = Spec {
     path: "cluster",
-    synopsis: "Prepares a secure cluster, and renews its certificates",
+    synopsis: "Sets up a secure cluster, and renews its certificates",
     usage: "<subcommand> [options]",
-    about: "Writes everything that the machines of a new cluster need.\n\n\
+    about: "Generates the certificates, keys, tokens and config files for the machines of a new cluster.\n\n\
             $ {cmd} cluster create -server=10.0.0.1 -server=10.0.0.2 -server=10.0.0.3 -client=10.0.0.4",
     kind: CommandKind::Group,
     ours: true,

@@ -26,12 +26,11 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     path: "cluster renew",
     synopsis: "Renews the certificates of all machines",
     usage: "[options]",
-    about: "Writes new certificates to the folder that {cmd} cluster create has made. They are valid for five years. Nothing \
-            else changes, and agents with old and new certificates work together.\n\n$ {cmd} cluster renew",
+    about: "Writes new certificates to the cluster directory that {cmd} cluster create wrote. They expire after five \
+            years. Nothing else changes, and agents with old and new certificates work together.\n\n\
+            $ {cmd} cluster renew",
     kind: CommandKind::Leaf {
-        flags: |command| {
-            command.arg(flags::text("dir", "string", "The folder of the cluster. The default is cluster."))
-        },
+        flags: |command| command.arg(flags::text("dir", "string", "The cluster directory. The default is cluster.")),
         run,
     },
     ours: true,
@@ -47,7 +46,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let machines = folder::certified(&folder)?;
     if machines.is_empty() {
         return Err(format!(
-            "{} has no machine with a certificate. Give the folder that `{} cluster create` has made with -dir=DIR",
+            "{} has no machine with a certificate. Pass the directory that `{} cluster create` wrote with -dir=DIR",
             folder.display(),
             context.product.command()
         )
@@ -72,8 +71,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         ));
     }
     context.say(&format!(
-        "\nCopy the files *.pem of each folder to its machine, and reload the agent there, for example with `systemctl \
-         reload {}`. The order does not matter.",
+        "\nCopy the files *.pem of each directory to its machine, and reload the agent there, for example with \
+         `systemctl reload {}`. The order does not matter.",
         context.product.command()
     ));
     Ok(())

@@ -34,7 +34,7 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
     let variables = ["CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"];
     let mut running = Running::default();
     if configs.is_empty() {
-        let when = "for a folder without machines: this creates a new cluster";
+        let when = "for a directory without machines: this creates a new cluster";
         flags::warn_of_unused(context, matches, &["http-addr", "token", "token-file"], when);
     }
     if configs.is_empty() || !should_answer && variables.iter().all(|name| context.env(name).is_none()) {
@@ -45,8 +45,8 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
         && should_answer
     {
         context.complain(&format!(
-            "Warning: the gossip key is taken from the folder {}, because the cluster could not be queried. If the key has been \
-             rotated, repeat this command on a running server, or name one with -http-addr. {why}",
+            "Warning: the gossip key is taken from the directory {}, because the cluster could not be queried. If the \
+             key has been rotated, repeat this command on a running server, or select one with -http-addr. {why}",
             folder.display()
         ));
     }
@@ -61,7 +61,7 @@ fn read(admin: &Admin, configs: &[Config], running: &mut Running) -> Result<(), 
         })
     };
     if !admin.members()?.iter().any(is_ours) {
-        return Err("The agent sees no machine of this folder: it belongs to another cluster".to_owned());
+        return Err("The agent sees no machine of this directory: it belongs to another cluster".to_owned());
     }
     // Without a leader this fails, and the folder's history decides.
     if let Ok(raft) = admin.get("/v1/operator/raft/configuration") {

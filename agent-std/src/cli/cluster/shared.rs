@@ -82,7 +82,8 @@ impl Cluster {
         let rivals = history.rivals(&servers, &if is_forced { BTreeSet::new() } else { server_addresses.clone() });
         if is_forced && !rivals.is_empty() {
             return Err(format!(
-                "-bootstrap would begin a second cluster: this one is running, and has the servers {}. Leave the flag out",
+                "-bootstrap would start a second cluster: this one is running, and has the servers {}. Leave the flag \
+                 out",
                 list(&rivals)
             ));
         }
@@ -125,8 +126,8 @@ pub(super) fn datacenter(given: Option<&str>, machines: &[Machine], configs: &[C
     let datacenter = match (given, known) {
         (Some(given), Some(known)) if !given.eq_ignore_ascii_case(known) => {
             return Err(format!(
-                "-datacenter={given}: this cluster is in the datacenter {known}. Leave the flag out, or name a folder for \
-                 another cluster with -dir"
+                "-datacenter={given}: this cluster is in the datacenter {known}. Leave the flag out, or pass the \
+                 directory of another cluster with -dir"
             ));
         }
         _ => known.or(given).unwrap_or("dc1"),
@@ -134,7 +135,8 @@ pub(super) fn datacenter(given: Option<&str>, machines: &[Machine], configs: &[C
     agent_config::datacenter_name(datacenter)?;
     match configs.iter().filter(is_listed).find(|config| !config.is_in(datacenter)) {
         Some(Config { name, .. }) => Err(format!(
-            "{name} is not in the datacenter {datacenter}, and cannot join. Delete its folder, and repeat this command"
+            "{name} is not in the datacenter {datacenter}, and cannot join. Delete its directory, and repeat this \
+             command"
         )),
         None => Ok(datacenter.to_owned()),
     }

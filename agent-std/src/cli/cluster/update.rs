@@ -22,7 +22,7 @@ pub(super) fn of(config: &Config, is_listed: bool, cluster: &Cluster) -> Result<
     let path = config.path.display();
     let expect = if is_listed { cluster.bootstrap_expect } else { 0 };
     if config.values["bootstrap"] == true && expect != 1 {
-        return Err(format!("{path}: with `bootstrap = true`, this server could begin a second cluster. Remove it"));
+        return Err(format!("{path}: with `bootstrap = true`, this server could start a second cluster. Remove it"));
     }
     let wanted = [
         ("bootstrap_expect", json!(expect)),

@@ -19,8 +19,10 @@ pub(crate) const GROUP: Spec = Spec {
     path: "connect ca",
     synopsis: "Interact with the Consul Connect Certificate Authority (CA)",
     usage: "<subcommand> [options] [args]",
-    about: "Shows and changes the configuration of the authority that signs the certificates of services.\n\n\
-            $ {cmd} connect ca get-config > ca.json\n\n$ {cmd} connect ca set-config -config-file ca.json",
+    about: "Shows and changes the configuration of the certificate authority (CA) that signs the certificates of \
+            services.\n\n\
+            $ {cmd} connect ca get-config > ca.json\n\n\
+            $ {cmd} connect ca set-config -config-file ca.json",
     kind: CommandKind::Group,
     ours: false,
 };
@@ -29,7 +31,7 @@ pub(crate) const GET: Spec = Spec {
     path: "connect ca get-config",
     synopsis: "Display the current Connect Certificate Authority (CA) configuration",
     usage: "[options]",
-    about: "Shows the configuration of the authority as JSON. This needs the right operator:write.",
+    about: "Shows the configuration of the CA as JSON. This needs the permission operator:write.",
     kind: CommandKind::Leaf { flags: flags::http_and_server, run: get },
     ours: false,
 };
@@ -38,7 +40,7 @@ pub(crate) const SET: Spec = Spec {
     path: "connect ca set-config",
     synopsis: "Modify the current Connect CA configuration",
     usage: "[options] -config-file FILE",
-    about: "Replaces the whole configuration of the authority, so start from the output of get-config. Another PrivateKey \
+    about: "Replaces the whole configuration of the CA, so start from the output of get-config. Another PrivateKey \
             replaces the root, and then all certificates of services are renewed.\n\n\
             $ {cmd} connect ca set-config -config-file ca.json",
     kind: CommandKind::Leaf {
@@ -158,7 +160,7 @@ pub(crate) fn warn_of_end(context: &mut Context<'_>, client: &Client) {
     });
     if let Some(when) = ends.and_then(|ends| near_end(ends, GoTime::now())) {
         context.complain(&format!(
-            "Warning: the root certificate of the cluster's authority {when}. No certificate that it has signed is valid \
+            "Warning: the root certificate of the cluster's CA {when}. No certificate that it has signed is valid \
              after that. `{} connect ca set-config` replaces it",
             context.product.command()
         ));
@@ -168,9 +170,9 @@ pub(crate) fn warn_of_end(context: &mut Context<'_>, client: &Client) {
 /// Says when a certificate ends, if that is soon or in the past.
 fn near_end(ends: GoTime, now: GoTime) -> Option<String> {
     if ends <= now {
-        return Some(format!("has ended at {ends}"));
+        return Some(format!("expired at {ends}"));
     }
-    (ends <= now.plus(Duration::from_secs(WARNING_DAYS * 86_400).into())).then(|| format!("ends at {ends}"))
+    (ends <= now.plus(Duration::from_secs(WARNING_DAYS * 86_400).into())).then(|| format!("expires at {ends}"))
 }
 
 #[cfg(test)]
@@ -193,8 +195,8 @@ mod tests {
         let time = |text| GoTime::parse_rfc3339(text).unwrap();
         let at = |now| near_end(time("2030-01-31T12:00:00Z"), time(now));
         assert_eq!(at("2030-01-01T11:59:59Z"), None);
-        assert_eq!(at("2030-01-01T12:00:00Z").unwrap(), "ends at 2030-01-31T12:00:00Z");
-        assert_eq!(at("2030-02-01T00:00:00Z").unwrap(), "has ended at 2030-01-31T12:00:00Z");
+        assert_eq!(at("2030-01-01T12:00:00Z").unwrap(), "expires at 2030-01-31T12:00:00Z");
+        assert_eq!(at("2030-02-01T00:00:00Z").unwrap(), "expired at 2030-01-31T12:00:00Z");
     }
 
     #[test]

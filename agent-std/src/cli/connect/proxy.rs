@@ -18,13 +18,15 @@ pub(in crate::cli) const SPEC: Spec = Spec {
     path: "connect proxy",
     synopsis: "Runs a proxy of the service mesh",
     usage: "[options]",
-    about: "Speaks the mesh's TLS for a service that knows nothing of it, until it is told to stop. It passes on the \
-            callers that intentions allow, and offers each upstream on a local port. The token needs service:write \
-            for the service, and read access to its upstreams and their nodes.\n\nThe settings are those of a \
-            registered sidecar:\n\n$ {cmd} connect proxy -sidecar-for web\n\nOr flags give them. This calls db in the name of web, \
-            from port 9191:\n\n$ {cmd} connect proxy -service web -upstream db:9191\n\nThis lets others call db, which \
-            listens on port 5432:\n\n$ {cmd} connect proxy -service db -service-addr 127.0.0.1:5432 -listen :8443 \
-            -register",
+    about: "Runs a proxy that handles the mutual TLS of the service mesh for a service, until it is stopped. It \
+            forwards the connections that intentions allow, and offers each upstream on a local port. The token needs \
+            service:write for the service, and read access to its upstreams and their nodes.\n\n\
+            The settings are those of a registered sidecar:\n\n\
+            $ {cmd} connect proxy -sidecar-for web\n\n\
+            Or flags give them. This calls db in the name of web, from port 9191:\n\n\
+            $ {cmd} connect proxy -service web -upstream db:9191\n\n\
+            This lets others call db, which listens on port 5432:\n\n\
+            $ {cmd} connect proxy -service db -service-addr 127.0.0.1:5432 -listen :8443 -register",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).args([

@@ -20,19 +20,22 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device add",
-    synopsis: "Adds a device that sleeps",
+    synopsis: "Adds a sleeping device",
     usage: "[options] NAME",
-    about: "Allows the device NAME to report to gateways, and prints its key in base64. The device is not a member of the \
-            cluster: it wakes now and then, and reports with one datagram. With its first report it becomes a node with a health \
-            check and the services given here. Agents with the setting lictor { devices {} } are gateways.\n\n\
-            A device that was added before keeps its key. Its services and settings are replaced by those given here.\n\n\
+    about: "Allows the device NAME to report to gateways, and prints its key in base64. The device is not a member of \
+            the cluster: it wakes periodically, and reports with one datagram. With its first report it becomes a \
+            node with a health check and the services given here. Agents with the setting lictor { devices {} } are \
+            gateways.\n\n\
+            A device that was added before keeps its key. Its services and settings are replaced by those given \
+            here.\n\n\
             $ {cmd} device add -service=thermo:80 -out=kitchen.key kitchen",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
-                flags::list("service", "name[:port]", "A service that the device has. May be given several times."),
+                flags::list("service", "name[:port]", "A service of the device. May be given several times."),
                 flags::text("settings", "text", {
-                    "What gateways answer to its reports, for its firmware to read. At most 200 bytes."
+                    "Settings that gateways return in the response to each report, for the firmware to read. At most \
+                     200 bytes."
                 }),
                 flags::switch("new-key", "Replace the key of a device that was added before."),
                 flags::text("out", "file", {
@@ -49,7 +52,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = sleeping::name(matches)?;
     let services = flags::values(matches, "service").iter().map(|text| service(text)).collect::<Result<_, _>>()?;
     let mut new_key = [0; 32];
-    getrandom::fill(&mut new_key).map_err(|error| format!("Error making a key: {error}"))?;
+    getrandom::fill(&mut new_key).map_err(|error| format!("Error generating a key: {error}"))?;
     let settings = flags::value(matches, "settings").unwrap_or_default().to_owned();
     let mut record = Record { key: new_key, services, settings };
     record.check().map_err(|why| format!("Error in the options: {why}"))?;
@@ -65,8 +68,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     })?;
     let gateways = client.get::<Vec<Value>>(&format!("/v1/catalog/service/{SERVICE}"), &[]);
     if gateways.is_ok_and(|gateways| gateways.is_empty()) {
-        context
-            .hint("no agent hears devices yet: add lictor { devices {} } to the configuration of one, and restart it");
+        context.hint("no agent is a gateway yet: add lictor { devices {} } to the config file of one, and restart it");
     }
     let Some(out) = flags::value(matches, "out") else {
         context.say(&serde_json::to_value(ByteString(record.key.to_vec())).map_or(String::new(), text));
@@ -86,7 +88,7 @@ fn text(value: Value) -> String {
 /// Reads `NAME` or `NAME:PORT`.
 fn service(text: &str) -> Result<Service, String> {
     let (name, port) = text.split_once(':').unwrap_or((text, "0"));
-    let port = port.parse().map_err(|_| format!("invalid value {text:?} for flag -service: {port:?} is no port"))?;
+    let port = port.parse().map_err(|_| format!("invalid value {text:?} for flag -service: {port:?} is not a port"))?;
     Ok(Service { name: name.to_owned(), port, tags: Vec::new() })
 }
 
@@ -156,7 +158,7 @@ mod tests {
         let ran = |args: &[&str]| run_with(Product::Lictor, &[&["device", "add"], args].concat(), &[], "").err;
         assert_eq!(ran(&[]), "Missing NAME argument\n");
         assert!(ran(&["Kitchen"]).starts_with("\"Kitchen\" cannot be the name of a device"));
-        assert!(ran(&["-service=a:b", "k"]).contains("\"b\" is no port"));
+        assert!(ran(&["-service=a:b", "k"]).contains("\"b\" is not a port"));
         assert!(ran(&["-service=:1", "k"]).contains("a service needs a name"));
         assert!(ran(&[&format!("-settings={}", "x".repeat(201)), "k"]).contains("at most 200"));
     }

@@ -62,7 +62,10 @@ impl Admin {
     /// `folder` is missing, a token file cannot be read, or a flag is invalid.
     pub fn connect(context: &Context<'_>, matches: &ArgMatches, folder: Option<&Path>) -> Result<Self, String> {
         if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
-            return Err(format!("-cluster={}: there is no such folder. `cluster create` writes it", folder.display()));
+            return Err(format!(
+                "-cluster={}: there is no such directory. `cluster create` writes it",
+                folder.display()
+            ));
         }
         let file = folder.map(|folder| folder.join(MANAGEMENT)).filter(|file| file.exists());
         let own = Files::new(&mut std::io::empty()).text(file.map(|file| file.display().to_string()).as_deref())?;

@@ -20,14 +20,15 @@ pub(crate) const SPEC: Spec = Spec {
     path: "device admit",
     synopsis: "Lets the existing token of a board open the encrypted channel",
     usage: "[options] ACCESSOR_ID...",
-    about: "Adds the role lictor-board to tokens, and creates the role if it is missing. The tokens keep everything else. A board \
-            with such a token uses the encrypted channel without new settings, if its firmware has the channel.\n\n\
-            `{cmd} acl token list` shows the accessor IDs. The beginning of one is enough.\n\n\
+    about: "Adds the role lictor-board to tokens, and creates the role if it is missing. The tokens keep everything \
+            else. A board with such a token uses the encrypted channel without new settings, if its firmware has the \
+            channel.\n\n\
+            `{cmd} acl token list` shows the accessor IDs. A unique prefix is enough.\n\n\
             $ {cmd} device admit -cluster=cluster 4be56c77",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http(command).arg(flags::text("cluster", "folder", {
-                "Use the management token in this folder of `cluster create`."
+            flags::http(command).arg(flags::text("cluster", "directory", {
+                "Use the management token in this directory from `cluster create`."
             }))
         },
         run,

@@ -53,10 +53,10 @@ pub fn unreadable(error: &ClientError, command: &str) -> String {
         }
         ClientError::Status { status: 403, .. } => format!(
             "Error reading ACLs: {error}. In a new cluster, run `{command} acl enable` first. Otherwise, pass a \
-             management token: -cluster=FOLDER takes the one in that folder"
+             management token: -cluster=DIRECTORY takes the one in that directory"
         ),
         ClientError::Transport { .. } => {
-            format!("Error reading ACLs: {error}. Run this command on a server, or name one with -http-addr")
+            format!("Error reading ACLs: {error}. Run this command on a server, or select one with -http-addr")
         }
         _ => format!("Error reading ACLs: {error}"),
     }

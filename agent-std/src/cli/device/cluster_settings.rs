@@ -39,7 +39,7 @@ impl Folder {
         let all = folder::certified(path)?;
         let (_, datacenter) = all.iter().find(|(machine, _)| machine.is_server).ok_or_else(|| {
             format!(
-                "-cluster={}: it has no folder of a server. Name the folder that `cluster create` wrote",
+                "-cluster={}: it contains no server's directory. Pass the directory that `cluster create` wrote",
                 path.display()
             )
         })?;
@@ -60,8 +60,8 @@ impl Folder {
         let mut servers: Vec<&Member> = members.iter().filter(is_ours).collect();
         if servers.is_empty() {
             return Err(
-                "The agent sees no server of the folder in -cluster. It belongs to another cluster, or the token \
-                        may not read nodes: check -http-addr"
+                "The agent sees no server of the directory in -cluster. It belongs to another cluster, or the token \
+                 may not read nodes: check -http-addr"
                     .to_owned(),
             );
         }
@@ -101,7 +101,7 @@ pub fn gossip_keys(admin: &Admin) -> Result<String, String> {
         .list("/v1/operator/keyring", &query)
         .map_err(|error: ClientError| format!("Error reading the gossip keys, which only a server lists: {error}"))?;
     let keys = pools.into_iter().find(|pool| !pool.wan).and_then(ordered);
-    keys.ok_or_else(|| "Error reading the gossip keys: no member has named its primary key".to_owned())
+    keys.ok_or_else(|| "Error reading the gossip keys: no member has reported its primary key".to_owned())
 }
 
 /// During a rotation, members differ. The board then follows the majority, and gets the other keys as well.

@@ -30,34 +30,41 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device configure",
-    synopsis: "Sends new settings to boards over the network",
-    usage: "[options] IMAGE | -each=TABLE FOLDER",
-    about: "Sends IMAGE, which `{cmd} device provision -out` has written, to the board that it names. The board restarts with these \
-            settings. It keeps them only if it joins through one of their seeds, and all its services and checks are there and \
-            no worse than before. Otherwise it rolls back to its old settings, at the latest after ten minutes.\n\n\
-            The settings are signed with the private key for updates, and encrypted with the gossip key that the cluster has now. \
-            All settings are replaced, so IMAGE must also have those that stay, such as the keys for updates. For a board of \
-            `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass -cluster here too.\n\n\
-            With -each, all boards of a table get the images that `{cmd} device provision -each` has written into FOLDER, in \
-            groups as with `{cmd} device update`.\n\n\
-            Settings that require the encrypted channel are only sent if the firmware in both slots of the board can read them.\n\n\
+    synopsis: "Sends new settings to boards (remote configuration)",
+    usage: "[options] IMAGE | -each=TABLE DIRECTORY",
+    about: "Sends IMAGE, which `{cmd} device provision -out` has written, to the board whose name it contains. The \
+            board restarts with these settings. It keeps them only if it joins through one of their seeds, and all \
+            its services and checks are there and no worse than before. Otherwise it rolls back to its old settings, \
+            at the latest after ten minutes.\n\n\
+            The settings are signed with the private key for updates, and encrypted with the gossip key that the \
+            cluster has now. All settings are replaced, so IMAGE must also have those that stay, such as the keys for \
+            updates. For a board of `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass \
+            -cluster here too.\n\n\
+            With -each, all boards of a table get the images that `{cmd} device provision -each` has written into \
+            DIRECTORY, in groups as with `{cmd} device update`.\n\n\
+            Settings that require the encrypted channel are only sent if the firmware in both slots of the board can \
+            read them.\n\n\
             $ {cmd} device configure -cluster=cluster -key=release.key oven.img\n\
             $ {cmd} device configure -cluster=cluster -key=release.key -each=boards.csv boards\n\
             $ {cmd} device configure -key=release.key -encrypt-file=gossip.key board.img",
     kind: CommandKind::Leaf {
         flags: |command| {
-            stages::add(command, "How long a board must be healthy before it keeps the settings. The default is 30s.").args([
-                flags::text("key", "file", "The private key for updates, which `device key` has made."),
-                flags::text("encrypt-file", "file", "File with the gossip key that the cluster has now, in base64."),
-                flags::text("cluster", "folder", {
-                    "Use the management token in this folder of `cluster create`. Without -encrypt-file, ask the cluster for \
-                     its gossip key."
-                }),
-                flags::text("each", "file", "Table with a board on each line, as for `device provision`."),
-                flags::switch("allow-insecure", "Send settings that drop the board's token, or no longer require the channel."),
-                flags::switch("replace-key", "Send settings that no longer have the key of -key."),
-                flags::text("node", "name", "The board's name now, if IMAGE has another one."),
-            ])
+            stages::add(command, "How long a board must be healthy before it keeps the settings. The default is 30s.")
+                .args([
+                    flags::text("key", "file", "The private signing key for updates, from `device key`."),
+                    flags::text("encrypt-file", "file", "File with the current gossip key of the cluster, in base64."),
+                    flags::text("cluster", "directory", {
+                        "Use the management token in this directory from `cluster create`. Without \
+                     -encrypt-file, read the gossip key from the cluster."
+                    }),
+                    flags::text("each", "file", "Table with a board on each line, as for `device provision`."),
+                    flags::switch(
+                        "allow-insecure",
+                        "Send settings that drop the board's token, or no longer require the channel.",
+                    ),
+                    flags::switch("replace-key", "Send settings that no longer have the key of -key."),
+                    flags::text("node", "name", "The board's current name, if IMAGE has a different one."),
+                ])
         },
         run,
     },
@@ -122,7 +129,7 @@ impl Job for Configure {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let table = flags::value(matches, "each");
-    let missing = if table.is_some() { "Missing FOLDER argument" } else { "Missing IMAGE argument" };
+    let missing = if table.is_some() { "Missing DIRECTORY argument" } else { "Missing IMAGE argument" };
     let path = single(&flags::values(matches, "args"), missing)?;
     flags::excludes(matches, "each", &["node"])?;
     let needed =
@@ -133,7 +140,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut files = Files::new(context.input);
     let images = match table {
         Some(table) => each(&mut files, table, &path)?,
-        None if Path::new(&path).is_dir() => return Err(format!("{path} is a folder: name its table by -each").into()),
+        None if Path::new(&path).is_dir() => {
+            return Err(format!("{path} is a directory: pass its table with -each").into());
+        }
         None => BTreeMap::from([read(&mut files, &path, flags::value(matches, "node"))?]),
     };
     let key = key::read(key, &mut files)?;
@@ -174,7 +183,9 @@ fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String
     let bytes = files.read(path)?;
     let named = Settings::decode(&bytes).map_err(|error| format!("Error in {path}: {error}"))?.node_name.to_owned();
     if update_keys(&bytes).is_empty() {
-        return Err(format!("Error in {path}: it has no update key, so nobody could reach the board any more"));
+        return Err(format!(
+            "Error in {path}: it has no update key, so the board could not be updated or configured remotely any more"
+        ));
     }
     let node = node.unwrap_or(&named).to_owned();
     if node.is_empty() {
@@ -192,7 +203,7 @@ fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String
 fn each(files: &mut Files<'_>, table: &str, folder: &str) -> Result<BTreeMap<String, Image>, String> {
     if !Path::new(folder).is_dir() {
         return Err(format!(
-            "{folder} is no folder. With -each, name the one that `device provision -each -out` has written"
+            "{folder} is not a directory. With -each, pass the one that `device provision -each -out` has written"
         ));
     }
     let rows = table::read(&files.up_to(table, table::MOST)?, &serde_json::Map::new());
@@ -209,7 +220,7 @@ fn each(files: &mut Files<'_>, table: &str, folder: &str) -> Result<BTreeMap<Str
     // Devices that sleep take no settings over the network.
     match rows.iter().find(|row| row.key.is_some()) {
         Some(row) => {
-            Err(format!("Error in {table}: line {}: a device that sleeps only takes settings by cable", row.line))
+            Err(format!("Error in {table}: line {}: a sleeping device only takes settings by cable", row.line))
         }
         None => rows.into_iter().map(image).collect(),
     }
@@ -254,8 +265,8 @@ impl Configure {
             }
             if let Some(loss) = loss(&metadata, bytes) {
                 return Err(format!(
-                    "{node} would lose its {loss} with {path}. Make the image with `device provision -cluster=FOLDER \
-                     -keep-token`, or pass -allow-insecure"
+                    "{node} would lose its {loss} with {path}. Make the image with `device provision \
+                     -cluster=DIRECTORY -keep-token`, or pass -allow-insecure"
                 ));
             }
             // Older firmware does not say whether it has a token.

@@ -15,20 +15,17 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device credentials",
-    synopsis: "Makes the TLS credentials of a board from PEM files",
+    synopsis: "Creates the TLS credentials of a board from PEM files",
     usage: "[options]",
-    about: "Makes the image that a board's firmware reads its authority, certificate and key from, for RPC through TLS 1.3. \
-            Certificates and key are those that `consul tls` makes, on the curve P-256. \"-\" is standard input.\n\n\
+    about: "Creates the image from which a board's firmware reads its CA certificate, its own certificate and its \
+            key, for RPC over TLS 1.3. Certificates and key must use the curve P-256, like those from `{cmd} tls`. \
+            \"-\" is standard input.\n\n\
             $ {cmd} device credentials -ca-file=consul-agent-ca.pem -cert-file=dc1-client-consul-0.pem \
             -key-file=dc1-client-consul-0-key.pem -time-server=10.0.0.1:123 -out=board.tls",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
-                flags::text(
-                    "ca-file",
-                    "file",
-                    "Certificate of the authority that has signed the servers' ones itself.",
-                ),
+                flags::text("ca-file", "file", "Certificate of the CA that signed the servers' certificates directly."),
                 flags::text("cert-file", "file", "The board's own certificate, for servers with verify_incoming."),
                 flags::text("key-file", "file", "Its private key."),
                 flags::text(
@@ -39,7 +36,7 @@ pub(crate) const SPEC: Spec = Spec {
                 flags::text(
                     "time-server",
                     "ip:port",
-                    "Where the board asks for the time of day (SNTP), without which it trusts no certificate.",
+                    "SNTP server from which the board gets the time. Without the time, it trusts no certificate.",
                 ),
                 flags::text("out", "file", "Write the image here. It holds secrets: only its owner may read it."),
             ])
@@ -107,7 +104,7 @@ fn sec1_key(path: &str, pem: &[u8]) -> Result<Vec<u8>, String> {
 fn on_p256(path: &str, der: &[u8]) -> Result<Vec<u8>, String> {
     match der.windows(P256.len()).any(|bytes| bytes == P256) {
         true => Ok(der.to_vec()),
-        false => Err(format!("Error in {path}: its key is not on the curve P-256, the only one that boards compute")),
+        false => Err(format!("Error in {path}: its key is not on the curve P-256, the only one that boards support")),
     }
 }
 

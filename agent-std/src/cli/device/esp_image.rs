@@ -56,7 +56,8 @@ struct Segment {
 /// # Errors
 /// It is no firmware for `chip`. The text does not name the file.
 pub fn image(program: &[u8], chip: Chip) -> Result<Vec<u8>, String> {
-    let elf = ElfFile::<FileHeader32<Endianness>>::parse(program).map_err(|error| format!("no ELF file: {error}"))?;
+    let elf =
+        ElfFile::<FileHeader32<Endianness>>::parse(program).map_err(|error| format!("not an ELF file: {error}"))?;
     let is_in_flash = |segment: &Segment| {
         CODE.contains(&segment.address) || segment.address.wrapping_sub(chip.constants) < CODE.end - CODE.start
     };
@@ -104,8 +105,10 @@ fn segments(elf: &ElfFile<'_, FileHeader32<Endianness>>) -> Result<Vec<Segment>,
     for section in elf.elf_section_table().iter() {
         let is_loaded = section.sh_flags(endian) & SHF_ALLOC != 0 && section.sh_addr(endian) != 0;
         if is_loaded && [SHT_PROGBITS, SHT_INIT_ARRAY].contains(&section.sh_type(endian)) {
-            sections
-                .push((section.sh_addr(endian), section.data(endian, elf.data()).map_err(|_| "the file is cut off")?));
+            sections.push((
+                section.sh_addr(endian),
+                section.data(endian, elf.data()).map_err(|_| "the file is truncated")?,
+            ));
         }
     }
     sections.retain(|(_, bytes)| !bytes.is_empty());
@@ -215,7 +218,7 @@ pub(super) mod tests {
         let ram = (0..15).map(|number| (0x4080_0000 + number * 512, 256));
         let many: Vec<_> = [(0x4200_0020, 256), (0x4201_0020, 4)].into_iter().chain(ram).collect();
         assert!(why(&many, C6).contains("the boot loader takes 16"));
-        assert!(image(b"text", C3).unwrap_err().starts_with("no ELF file"));
+        assert!(image(b"text", C3).unwrap_err().starts_with("not an ELF file"));
     }
 
     #[test]

@@ -28,12 +28,13 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
     let given = match given {
         Some(path) => Path::new(path),
         None if Path::new(SUMS).is_file() => Path::new("."),
-        None => return Err("Missing FIRMWARE argument: an ELF file, or a folder with prebuilt firmware".to_owned()),
+        None => return Err("Missing FIRMWARE argument: an ELF file, or a directory with prebuilt firmware".to_owned()),
     };
     if !given.is_dir() {
         return Ok(given.to_owned());
     }
-    let board = board.ok_or("With a folder, name the board or your product by -board. Or give the path of a file")?;
+    let board =
+        board.ok_or("With a directory, specify the board or your product with -board. Or give the path of a file")?;
     // Cargo has built a product into this folder.
     if given.join(board).is_file() {
         return Ok(given.join(board));
@@ -62,7 +63,7 @@ pub fn check_name(board: &str) -> Result<(), String> {
     match Product::is_valid_name(board) {
         true => Ok(()),
         false => Err(format!(
-            "{board:?} is no name of a board or product: that has 1 to 20 letters, digits, hyphens and underscores"
+            "{board:?} is not a valid name of a board or product: use 1 to 20 letters, digits, hyphens and underscores"
         )),
     }
 }

@@ -17,11 +17,11 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device key",
-    synopsis: "Makes a key that signs firmware",
+    synopsis: "Generates a signing key for OTA updates",
     usage: "-out=FILE",
-    about: "Writes a new private key into FILE, which only its owner may read, and prints the public one. If the file already has \
-            a key, that one stays, and its public key is printed.\n\n\
-            Keep the private key safe: who has it can make releases, and without it there are none.\n\n\
+    about: "Writes a new private key into FILE, which only its owner may read, and prints the public one. If the file \
+            already has a key, that one stays, and its public key is printed.\n\n\
+            Keep the private key safe: anyone who has it can sign releases, and without it you cannot sign any.\n\n\
             $ {cmd} device key -out=release.key",
     kind: CommandKind::Leaf {
         flags: |command| command.arg(flags::text("out", "file", "The file of the private key.")),
@@ -60,7 +60,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 /// The text names the file and what is wrong.
 pub(super) fn read(path: &str, files: &mut Files<'_>) -> Result<Ed25519KeyPair, String> {
     let seed = seed(&files.text(Some(path))?).map_err(|why| format!("Error in {path}: {why}"))?;
-    Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is no private key"))
+    Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| format!("Error in {path}: it is not a private key"))
 }
 
 /// Returns a public key. `text` is that key, or the path of the private one, which proves that somebody has it.
@@ -87,7 +87,7 @@ pub(super) fn public(text: &str, files: &mut Files<'_>) -> Result<[u8; 32], Stri
 /// The file has one.
 pub(super) fn check_no_key(path: &str) -> Result<(), String> {
     match files::previous(path).is_some_and(|old| str::from_utf8(&old).is_ok_and(|text| seed(text).is_ok())) {
-        true => Err(format!("{path} has a key, which would be lost: name another file")),
+        true => Err(format!("{path} has a key, which would be lost: choose another file")),
         false => Ok(()),
     }
 }
@@ -98,7 +98,7 @@ pub(super) fn check_no_key(path: &str) -> Result<(), String> {
 /// The file has a key, or settings with their secrets.
 pub(super) fn check_replaceable(path: &str) -> Result<(), String> {
     if files::previous(path).is_some_and(|old| Settings::decode(&old).is_ok()) {
-        return Err(format!("{path} has the settings of a board, which would be lost: name another file"));
+        return Err(format!("{path} has the settings of a board, which would be lost: choose another file"));
     }
     check_no_key(path)
 }

@@ -32,16 +32,16 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device list",
-    synopsis: "Lists the boards of a datacenter, and devices that sleep",
+    synopsis: "Lists the boards and devices of a datacenter",
     usage: "[options]",
-    about: "Lists the nodes of a datacenter that are boards: what they are, which firmware they run, and what they last \
-            reported: why they started, how long they run, and what else the board tells, such as the release that it runs and what an update \
-            is doing. A board that no member reaches is \
-            missing, and then these are its last words. Otherwise its status is the worst of all its checks, as in `{cmd} status` \
-            and the web UI, and the causes are below the table.\n\n\
-            Devices that sleep follow, with the gateway that has heard them last, and the time within which they promise to report \
-            again. Those behind an MQTT broker are listed with the broker. Announcements on a broker that cannot be used come \
-            last, each with the reason.\n\n$ {cmd} device list",
+    about: "Lists the boards of a datacenter with their model, their firmware and their last report: the reason for \
+            the last restart, the uptime, and other details such as the release and the progress of an OTA update. A \
+            board that no member can reach is missing, and its last known values are shown. Otherwise its status is \
+            the worst of all its checks, as in `{cmd} status` and the web UI, and the causes are below the table.\n\n\
+            Sleeping devices follow, with the gateway that received their last report, and the deadline for the next \
+            one. MQTT devices are listed with their broker. Announcements on a broker that cannot be used come last, \
+            each with the reason.\n\n\
+            $ {cmd} device list",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([

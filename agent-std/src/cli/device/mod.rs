@@ -41,10 +41,11 @@ use super::{CommandKind, Spec};
 
 pub(super) const GROUP: Spec = Spec {
     path: "device",
-    synopsis: "Provisions, flashes and lists boards, and adds devices that sleep",
+    synopsis: "Provisions, flashes and updates boards, and manages devices",
     usage: "<subcommand> [options] [args]",
-    about: "Writes firmware and settings to boards, reads settings back, and lists the boards of a cluster. \
-            Adds and removes devices that are no members, because they sleep most of the time or are too small.",
+    about: "Manages boards and devices. A board is a microcontroller whose firmware runs an agent: provision it, \
+            flash it, and send it OTA updates and new settings. A device is a node without an agent, for which a \
+            gateway reports: a sleeping device or an MQTT device.",
     kind: CommandKind::Group,
     ours: true,
 };

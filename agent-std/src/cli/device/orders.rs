@@ -231,8 +231,10 @@ impl Cluster {
                 break NoLock::NotNow(format!("Another update is running, and holds {key}: {holder}"));
             }
             if !std::mem::replace(&mut has_said, true) {
-                context
-                    .say(&format!("Waiting up to {} s for another command to end: {holder}", LOCK_TIMEOUT.as_secs()));
+                context.say(&format!(
+                    "Waiting up to {} s for another command to finish: {holder}",
+                    LOCK_TIMEOUT.as_secs()
+                ));
             }
             sleep(POLL).await;
         };

@@ -18,12 +18,13 @@ pub(crate) const SPEC: Spec = Spec {
     path: "device policy",
     synopsis: "Prints the ACL rules that a board needs",
     usage: "[options] NODE",
-    about: "Prints the least rules with which the board NODE works in a cluster that refuses everything else: it registers its \
-            node, services and checks, and finds others by DNS. {cmd} device provision -cluster creates such a policy \
-            and the token by itself. In other clusters, a token with these rules goes to the board by -token-file.\n\n\
+    about: "Prints the minimal ACL rules that the board NODE needs in a cluster that denies by default: it registers \
+            its node, services and checks, and finds others by DNS. {cmd} device provision -cluster creates such a \
+            policy and the token by itself. In other clusters, pass a token with these rules to that command with \
+            -token-file.\n\n\
             $ {cmd} device policy board-1 | {cmd} acl policy create -name board-1 -rules -\n\n\
             $ {cmd} acl token create -policy-name board-1\n\n\
-            With -gateway, NODE is an agent to which devices that sleep report, and the rules are what it needs for them.\n\n\
+            With -gateway, NODE is a gateway for sleeping devices, and the rules are what it needs for them.\n\n\
             $ {cmd} device policy -gateway -prefix=sensor- -service=thermo gw-1",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -34,9 +35,10 @@ pub(crate) const SPEC: Spec = Spec {
                      for the firmware in boards/: service thermo, key thermo/message. With -gateway: a service of a device."
                 }),
                 flags::text("updates", "board", "Also print what NODE, a board or product of this name, needs for device update."),
-                flags::switch("gateway", "Print the rules of a gateway for devices that sleep."),
+                flags::switch("gateway", "Print the rules of a gateway for sleeping devices."),
                 flags::text("prefix", "prefix", {
-                    "With -gateway: how the names of all devices begin. Without it, the gateway may write every node."
+                    "With -gateway: the common prefix of all device names. Without it, the gateway may write every \
+                     node."
                 }),
             ])
         },
@@ -183,13 +185,13 @@ fn gateway(context: &mut Context<'_>, node: &str, prefix: &str, services: &[Stri
     context.say("# The nodes of its devices, and their services.");
     rule(context, "node_prefix", prefix, "write");
     services.iter().for_each(|service| rule(context, "service", service, "write"));
-    context.say("# What it knows about devices and other gateways.");
+    context.say("# The records of devices and other gateways.");
     rule(context, "key_prefix", KEYS, "read");
     if !prefix.is_empty() {
         rule(context, "node_prefix", "", "read");
     }
     rule(context, "service_prefix", "", "read");
-    context.say("# Its turns in reading an MQTT broker.");
+    context.say("# The locks that decide which gateway reads an MQTT broker.");
     rule(context, "key_prefix", LOCKS, "write");
     rule(context, "session", node, "write");
 }

@@ -20,18 +20,18 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device report",
-    synopsis: "Reports like a device that sleeps",
+    synopsis: "Sends a report as a sleeping device",
     usage: "[options] NAME [TEXT]",
-    about: "Sends one report of the device NAME to a gateway, for trials and for scripts. TEXT becomes the output of its health \
-            check. Prints the settings that {cmd} device add has given it.\n\n\
+    about: "Sends one report of the device NAME to a gateway, for tests and scripts. TEXT becomes the output of its \
+            health check. Prints the settings that {cmd} device add has given it.\n\n\
             $ {cmd} device report -key-file=kitchen.key -within=300s kitchen 'battery=83 temp=21.5'",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
                 flags::text("key-file", "file", "File with the key of the device. \"-\" is standard input."),
                 flags::text("within", "duration", {
-                    "When the device will report again at the latest, from 5s to 720h. It is critical then. With 0 the device leaves. \
-                     The default is 300s."
+                    "Deadline for the next report, from 5s to 720h. The device is critical if it misses the deadline. \
+                     With 0 the device leaves. The default is 300s."
                 }),
                 flags::text("status", "status", "passing (default), warning or critical."),
                 flags::text("gateway", "address", {
@@ -114,7 +114,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 /// Reads a key: its 32 bytes, or the text that `device add` prints.
 pub(super) fn key(file: &str, bytes: &[u8]) -> Result<Key, String> {
     let decoded = bytes.try_into().ok().or_else(|| decode_base64(bytes.trim_ascii()).ok()?.try_into().ok());
-    decoded.ok_or_else(|| format!("Error in {file}: it is no key of a device, which `device add` writes"))
+    decoded.ok_or_else(|| format!("Error in {file}: it is not a device key from `device add`"))
 }
 
 /// Reads a promise, and returns it in seconds.
@@ -170,7 +170,7 @@ mod tests {
     fn keys_are_bytes_or_base64() {
         assert_eq!(key("f", &[9; 32]), Ok([9; 32]));
         assert_eq!(key("f", b"AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n").unwrap()[31], 31);
-        assert!(key("f", b"led=off").unwrap_err().starts_with("Error in f: it is no key"));
+        assert!(key("f", b"led=off").unwrap_err().starts_with("Error in f: it is not a device key"));
     }
 
     #[test]
@@ -188,6 +188,6 @@ mod tests {
         let ran = |args: &[&str]| run_with(Product::Lictor, &[&["device", "report"], args].concat(), &[], "").err;
         assert_eq!(ran(&[]), "Missing NAME argument\n");
         assert!(ran(&["kitchen"]).starts_with("The flag -key-file is needed."));
-        assert!(ran(&["-key-file=-", "-status=ill", "kitchen"]).starts_with("Error in -: it is no key"));
+        assert!(ran(&["-key-file=-", "-status=ill", "kitchen"]).starts_with("Error in -: it is not a device key"));
     }
 }

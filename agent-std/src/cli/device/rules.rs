@@ -60,9 +60,9 @@ pub fn seeds(given: &[String]) -> Result<Vec<&str>, String> {
     let seeds = given.iter().flat_map(|text| text.split([',', ';', ' ', '\t', '\r', '\n', '\u{a0}']));
     let seeds: Vec<&str> = seeds.filter(|seed| !seed.is_empty()).collect();
     match seeds.iter().find(|seed| !is_place(seed)) {
-        Some(wrong) => {
-            Err(format!("seeds: {wrong:?} is no address or name of a member, such as 10.0.0.1 or consul.example:8301"))
-        }
+        Some(wrong) => Err(format!(
+            "seeds: {wrong:?} is not the address or name of a member, such as 10.0.0.1 or consul.example:8301"
+        )),
         None => Ok(seeds),
     }
 }

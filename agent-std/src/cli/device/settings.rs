@@ -246,7 +246,8 @@ fn read_update_keys(texts: &[String]) -> Result<Vec<[u8; 32]>, String> {
         let key = STANDARD.decode(text.trim()).ok().and_then(|key| key.try_into().ok());
         key.ok_or_else(|| {
             format!(
-                "the update key {text:?} is no public key: 32 bytes in base64. `device key -out=FILE` prints it again"
+                "the update key {text:?} is not a public key: 32 bytes in base64. `device key -out=FILE` prints it \
+                 again"
             )
         })
     };
@@ -389,7 +390,7 @@ mod tests {
             (r#"{"node_id": "7"}"#, "", "not a UUID"),
             (r#"{"seeds": ["a", "b", "c", "d", "e"]}"#, "", "more than 4 seeds"),
             (r#"{"country": "Germany"}"#, "", "two letters"),
-            (r#"{"update_keys": ["YQ=="]}"#, "", "\"YQ==\" is no public key"),
+            (r#"{"update_keys": ["YQ=="]}"#, "", "\"YQ==\" is not a public key"),
             ("{}", "?", "not base64"),
             ("{}", "YQ==", "16, 24 or 32 bytes"),
         ] {

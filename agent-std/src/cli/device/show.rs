@@ -23,8 +23,10 @@ pub(crate) const SPEC: Spec = Spec {
     path: "device show",
     synopsis: "Shows the settings or credentials in an image",
     usage: "[options] IMAGE",
-    about: "Reads an image that `{cmd} device provision` or `{cmd} device credentials` made, or a page that was read out of a board's flash, and shows what \
-            it says. Secrets are counted, never shown. \"-\" is standard input.\n\n$ {cmd} device show board.img",
+    about: "Reads an image that `{cmd} device provision` or `{cmd} device credentials` made, or a page that was read \
+            out of a board's flash, and shows its contents. Secrets are counted, never shown. \"-\" is standard \
+            input.\n\n\
+            $ {cmd} device show board.img",
     kind: CommandKind::Leaf { flags: |command| command.arg(flags::format()), run },
     ours: true,
 };

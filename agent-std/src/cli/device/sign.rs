@@ -22,22 +22,24 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device sign",
-    synopsis: "Makes a signed release of firmware",
-    usage: "[options] FOLDER",
-    about: "Signs the firmware that `cargo xtask firmware build` has written into FOLDER, for both slots of a board, and writes it \
-            into one file.\n\n\
-            For a product of your own, -board is the name in its firmware, -chip names its chip, and FOLDER is the one into \
-            which cargo has built it.\n\n\
-            Numbers of releases must grow. To go back, sign the old firmware with a new number.\n\n\
-            $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update target/firmware/pico-w\n\
-            $ {cmd} device sign -board=door -chip=rp2040 -release=2 -key=release.key -out=2.update target/thumbv6m-none-eabi/release",
+    synopsis: "Signs firmware as a release for OTA updates",
+    usage: "[options] DIRECTORY",
+    about: "Signs the firmware that `cargo xtask firmware build` has written into DIRECTORY, for both slots of a \
+            board, and writes it into one file.\n\n\
+            For a product of your own, -board is the name in its firmware, -chip names its chip, and DIRECTORY is the \
+            one into which cargo has built it.\n\n\
+            Release numbers must increase. To roll back, sign the old firmware with a new number.\n\n\
+            $ {cmd} device sign -board=pico-w -release=17 -key=release.key -out=pico-w-17.update \
+            target/firmware/pico-w\n\
+            $ {cmd} device sign -board=door -chip=rp2040 -release=2 -key=release.key -out=2.update \
+            target/thumbv6m-none-eabi/release",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
                 flags::text("board", "name", "The kind of board: one of Lictor's own, or with -chip your product."),
                 flags::text("chip", "name", "The chip of your product: rp2040, esp32c3, esp32c6 or stm32h743."),
                 flags::text("release", "number", "The number of the release, from 1."),
-                flags::text("key", "file", "The private key, which `device key` has made."),
+                flags::text("key", "file", "The private signing key, from `device key`."),
                 flags::text("next-key", "file", {
                     "The key that replaces the everyday key of boards that keep the release: the file of its private key, or \
                      the text of the public key."
@@ -76,7 +78,7 @@ enum Slots {
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let folder = single(&flags::values(matches, "args"), "Missing FOLDER argument")?;
+    let folder = single(&flags::values(matches, "args"), "Missing DIRECTORY argument")?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
     let (board, release, key, out) = (needed("board")?, needed("release")?, needed("key")?, needed("out")?);
@@ -148,7 +150,7 @@ impl<'a> Release<'a> {
     /// # Errors
     /// It is none, or it is damaged.
     pub fn read(bytes: &'a [u8]) -> Result<Self, &'static str> {
-        let ticket = Ticket::read(bytes).ok_or("it is no release that `device sign` has made")?;
+        let ticket = Ticket::read(bytes).ok_or("it is not a release from `device sign`")?;
         let release = Release { ticket, images: &bytes[Ticket::LEN..] };
         let is_whole = release.images().count() == ticket.images()
             && release.images().enumerate().all(|(slot, image)| describe(image) == ticket.image(slot));
@@ -211,9 +213,9 @@ fn paths(folder: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf;
     let mut all = [named("default"), named(board)].into_iter().chain(by_cargo);
     all.find(|paths| paths.iter().all(|path| path.is_file())).ok_or_else(|| {
         let advice = match BOARDS.iter().any(|(name, _)| *name == board) {
-            true => format!("`cargo xtask firmware build {board}` prints the path of a file in the right folder"),
+            true => format!("`cargo xtask firmware build {board}` prints the path of a file in the right directory"),
             false => format!(
-                "name the folder target/TARGET/release, in which `cargo build --release` writes the program {board}"
+                "pass the directory target/TARGET/release, in which `cargo build --release` writes the program {board}"
             ),
         };
         format!("{} has no firmware for both slots of the {board}: {advice}", folder.display())
@@ -222,11 +224,12 @@ fn paths(folder: &Path, board: &str, ends: [&str; 2], by_cargo: Option<[PathBuf;
 
 /// The bytes of an ELF file in the slot that begins at `start`.
 fn image(program: &[u8], start: u32, most: u32) -> Result<Vec<u8>, String> {
-    let elf = ElfFile::<FileHeader32<Endianness>>::parse(program).map_err(|error| format!("no ELF file: {error}"))?;
+    let elf =
+        ElfFile::<FileHeader32<Endianness>>::parse(program).map_err(|error| format!("not an ELF file: {error}"))?;
     let mut image = Vec::new();
     let mut starts_here = false;
     for header in elf.elf_program_headers().iter().filter(|header| header.p_type(elf.endian()) == PT_LOAD) {
-        let bytes = header.data(elf.endian(), program).map_err(|()| "the file is cut off")?;
+        let bytes = header.data(elf.endian(), program).map_err(|()| "the file is truncated")?;
         // The boot loader is in front of the slots, and is not part of a release.
         let Some(at) = header.p_paddr(elf.endian()).checked_sub(start).filter(|at| *at < most) else { continue };
         let (at, end) = (at as usize, at as usize + bytes.len());
@@ -353,7 +356,7 @@ mod tests {
         assert_eq!(image(&program, 0x1000_4000, 99).unwrap(), b"ab\xff\xffcd");
         assert!(image(&program, 0x1000_4000, 5).unwrap_err().contains("it has 6 bytes"));
         assert!(image(&program, 0x100f_f000, 99).unwrap_err().contains("not built for the slot at 0x100ff000"));
-        assert!(image(b"text", 0, 9).unwrap_err().starts_with("no ELF file"));
+        assert!(image(b"text", 0, 9).unwrap_err().starts_with("not an ELF file"));
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn change(
             Err(error) => return Err(format!("Error changing device {name}: {error}")),
         }
     }
-    Err(format!("Error changing device {name}: somebody else changes it at the same time: {last}"))
+    Err(format!("Error changing device {name}: another client is changing it at the same time: {last}"))
 }
 
 /// Whether a transaction has failed because somebody else has changed the same key or node. `body` is its answer.

@@ -15,7 +15,11 @@ const MAX_WATCH: Duration = Duration::from_secs(480);
 pub fn add(command: Command, watch: &'static str) -> Command {
     flags::http_and_server(command).args([
         flags::text("canary", "count", "Boards in the first group. The default is 1."),
-        flags::text("most", "count", "The most boards at once, as a number or in per cent. The default is 10%."),
+        flags::text(
+            "most",
+            "count",
+            "Maximum number of boards at once, as a number or a percentage. The default is 10%.",
+        ),
         flags::text("watch", "duration", watch),
         flags::text("pause", "duration", {
             "How long the finished boards are watched before each further group, such as 2h. The default is no pause."
@@ -47,7 +51,9 @@ pub fn plan(matches: &ArgMatches, goal: Goal, watch: &str) -> Result<Plan, Strin
     let (canary, tolerate) = (count("canary", 1)?, count("tolerate", 0)?);
     let (watch, pause) = (duration("watch", watch, watch)?, duration("pause", "0s", "30m or 48h")?);
     if watch > MAX_WATCH {
-        return Err("-watch: a board waits for 10 minutes, so 8m is the most. For longer stages, use -pause".to_owned());
+        return Err(
+            "-watch: a board waits for 10 minutes, so 8m is the maximum. For longer stages, use -pause".to_owned()
+        );
     }
     let most = most(flags::value(matches, "most").unwrap_or("10%"), canary)?;
     let (limits, ignored) = (Limits { canary, most, watch, pause, tolerate }, flags::values(matches, "ignore"));
@@ -63,7 +69,7 @@ fn most(text: &str, canary: usize) -> Result<Most, String> {
         Some(share) => share.parse().map(Most::Percent),
         None => text.parse().map(Most::Boards),
     };
-    match most.map_err(|_| format!("-most {text}: a number or per cent are needed"))? {
+    match most.map_err(|_| format!("-most {text}: a number or a percentage is needed"))? {
         _ if canary == 0 => Err("-canary must be at least 1".to_owned()),
         Most::Boards(0) | Most::Percent(0) => Err("-most must be more than 0".to_owned()),
         Most::Boards(count) if count < canary => Err(format!("-canary={canary} is more than -most={text}")),

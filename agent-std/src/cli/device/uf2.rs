@@ -27,7 +27,7 @@ pub fn file(firmware: &[u8], images: &[(u64, &[u8])]) -> Result<Vec<u8>, String>
     let elf = ElfFile::<FileHeader32<Endianness>>::parse(firmware).map_err(|error| error.to_string())?;
     let mut sectors = BTreeMap::new();
     for header in elf.elf_program_headers().iter().filter(|header| header.p_type(elf.endian()) == PT_LOAD) {
-        let bytes = header.data(elf.endian(), firmware).map_err(|()| "the file is cut off")?;
+        let bytes = header.data(elf.endian(), firmware).map_err(|()| "the file is truncated")?;
         place(&mut sectors, header.p_paddr(elf.endian()) as usize, bytes)?;
     }
     for (at, image) in images {

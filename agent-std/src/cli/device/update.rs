@@ -36,21 +36,22 @@ pub(crate) const SPEC: Spec = Spec {
     path: "device update",
     synopsis: "Updates the firmware of boards over the network (OTA)",
     usage: "[options] [FILE]",
-    about: "Brings the release in FILE, which `{cmd} device sign` has made, to all boards of its kind: first to one, then to two, \
-            four and so on. A board keeps the release only if it is a member, and all its services and checks are there and no \
-            worse than before. Otherwise it rolls back. Boards that have kept it are watched until the end: if one gets worse \
-            or crashes, the rollout stops.\n\n\
+    about: "Rolls out the release in FILE, from `{cmd} device sign`, to all boards of its kind: first to one, then to \
+            two, four and so on. A board keeps the release only if it is a member, and all its services and checks \
+            are there and no worse than before. Otherwise it rolls back. Boards that have kept it are watched until \
+            the end: if one gets worse or crashes, the rollout stops.\n\n\
             If this command is stopped, boards on trial roll back as well. Start it again, and it continues.\n\n\
-            A release that has reached all boards that were there is the wanted one for its kind. `{cmd} status` shows boards \
-            that lag behind it, and -follow updates them.\n\n\
-            The exit status is 0 if all boards have the release, and 1 if not. Then a line for each other board says why.\n\n\
+            A release that has reached all boards that were there is the wanted one for its kind. `{cmd} status` \
+            shows boards that lag behind it, and -follow updates them.\n\n\
+            The exit code is 0 if all boards have the release, and 1 if not. Then a line for each other board says \
+            why.\n\n\
             $ {cmd} device update pico-w-17.update\n\
             $ {cmd} device update -dry-run -pause=2h pico-w-17.update\n\
             $ {cmd} device update -follow",
     kind: CommandKind::Leaf {
         flags: |command| {
             stages::add(command, "How long a board must be healthy before it keeps the release. The default is 60s.").args([
-                flags::text("cluster", "folder", "Use the management token in this folder of `cluster create`."),
+                flags::text("cluster", "directory", "Use the management token in this directory from `cluster create`."),
                 flags::list("node", "name", {
                     "Only update this board, even if its release has a higher number. May be given several times."
                 }),

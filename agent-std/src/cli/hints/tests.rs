@@ -100,9 +100,9 @@ async fn refused_and_leaderless_requests() {
         tokio::task::spawn_blocking(move || hint(args, &[("CONSUL_HTTP_ADDR", &address)])).await.unwrap()
     };
     bench.cluster.answer("KVS.Get", Err(RpcError::endpoint("rpc error making call: Permission denied")));
-    let wanted = "this needs a token with the right key:read on a/b: see -token and CONSUL_HTTP_TOKEN";
+    let wanted = "this needs a token with the permission key:read on a/b: see -token and CONSUL_HTTP_TOKEN";
     assert_eq!(ask(&["kv", "get", "a/b"]).await, wanted);
-    assert!(ask(&["kv", "get", "-token=x", "a"]).await.starts_with("the token lacks the right key:read on a: "));
+    assert!(ask(&["kv", "get", "-token=x", "a"]).await.starts_with("the token lacks the permission key:read on a: "));
     bench.cluster.replies.lock().unwrap().clear();
     bench.cluster.answer("KVS.Get", Err(RpcError::NoLeader));
     assert!(ask(&["kv", "get", "a"]).await.starts_with("check retry_join on every server"));

@@ -24,9 +24,11 @@ pub(super) const GROUP: Spec = Spec {
     path: "intention",
     synopsis: "Interact with Connect service intentions",
     usage: "<subcommand> [options] [args]",
-    about: "Intentions say which service of the mesh may connect to which. This denies all callers of db, allows web, and \
-            asks whether web may call db:\n\n\
-            $ {cmd} intention create -deny '*' db\n\n$ {cmd} intention create web db\n\n$ {cmd} intention check web db",
+    about: "Intentions say which service of the mesh may connect to which. This denies all callers of db, allows web, \
+            and checks whether web may call db:\n\n\
+            $ {cmd} intention create -deny '*' db\n\n\
+            $ {cmd} intention create web db\n\n\
+            $ {cmd} intention check web db",
     kind: CommandKind::Group,
     ours: false,
 };

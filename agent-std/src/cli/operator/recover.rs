@@ -17,19 +17,24 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "operator raft recover",
-    synopsis: "Make a server the whole cluster when a majority is lost for ever",
+    synopsis: "Recovers a cluster that has permanently lost its quorum",
     usage: "[options] -data-dir=DIR",
-    about: "Gives a stopped server a new configuration, without the servers that will never come back. Works on its \
-            data_dir; no agent is asked. First say -dry-run, on every server that is left, and take the one with the \
-            greatest term and index of the last entry.\n\nWhat only the lost servers had is lost. Start all other servers \
-            without the folder raft in their data_dir afterwards.\n\n$ \
-            {cmd} operator raft recover -dry-run -data-dir=/var/lib/{cmd}",
+    about: "Gives a stopped server a new Raft configuration, without the servers that are permanently lost. It works \
+            on the server's data_dir, and contacts no agent. First run it with -dry-run on every remaining server, \
+            and choose the one whose last entry has the highest term and index.\n\n\
+            Data that only the lost servers had is lost. Afterwards, start all other servers without the directory \
+            raft in their data_dir.\n\n\
+            $ {cmd} operator raft recover -dry-run -data-dir=/var/lib/{cmd}",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
                 flags::text("data-dir", "value", "The stopped server's data_dir."),
-                flags::switch("dry-run", "Say what would be kept and lost, and change nothing."),
-                flags::text("node-id", "value", "Its node id, if it is configured; else it is in the data_dir."),
+                flags::switch("dry-run", "Show what would be kept and lost, and change nothing."),
+                flags::text(
+                    "node-id",
+                    "value",
+                    "Its node ID, if that is set in its configuration. By default it is read from the data_dir.",
+                ),
                 flags::text(
                     "peers",
                     "FILE",
@@ -103,7 +108,7 @@ fn report(found: &RecoveredData, after: &Servers, counts: &str) -> String {
         voters.map(|server| format!("{} ({})", server.name, server.address)).collect::<Vec<_>>().join(", ")
     };
     columns(&[
-        row(["Last entry", &format!("index {index}, term {term}; newest term heard of {}", found.term)]),
+        row(["Last entry", &format!("index {index}, term {term}; highest term seen {}", found.term)]),
         row(["Snapshot", &format!("index {}, term {}", found.snapshot.0, found.snapshot.1)]),
         row(["Kept", &format!("everything up to index {index}: {counts}")]),
         row([

@@ -27,15 +27,20 @@ pub(crate) const CREATE: Spec = Spec {
     path: "tls ca create",
     synopsis: "Create a new consul CA",
     usage: "[options]",
-    about: "Creates an authority in the files consul-agent-ca.pem, which all agents get, and consul-agent-ca-key.pem, which \
-            signs certificates: keep it safe, and off the agents.\n\n$ {cmd} tls ca create",
+    about: "Creates a certificate authority (CA) in the files consul-agent-ca.pem, which all agents get, and \
+            consul-agent-ca-key.pem, which signs certificates: keep it safe, and off the agents.\n\n\
+            $ {cmd} tls ca create",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([
                 flags::list("additional-name-constraint", "value", {
-                    "Domain in which the authority is valid, too. Needs -name-constraint. May be given several times."
+                    "Domain in which the CA is valid, too. Needs -name-constraint. May be given several times."
                 }),
-                flags::text("days", goflags::INT, "Days that the authority is valid. The default is 1825, five years."),
+                flags::text(
+                    "days",
+                    goflags::INT,
+                    "Days until the CA certificate expires. The default is 1825, five years.",
+                ),
                 flags::text(
                     "domain",
                     "string",

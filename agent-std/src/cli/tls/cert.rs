@@ -30,8 +30,9 @@ pub(crate) const CREATE: Spec = Spec {
     path: "tls cert create",
     synopsis: "Create a new certificate",
     usage: "[options]",
-    about: "Creates a certificate and its key, signed by the authority of {cmd} tls ca create. The files are named after \
-            datacenter, kind and domain, e.g. dc1-server-consul-0.pem.\n\n$ {cmd} tls cert create -server -dc=dc1\n\n\
+    about: "Creates a certificate and its key, signed by the CA from {cmd} tls ca create. The files are named after \
+            datacenter, kind and domain, e.g. dc1-server-consul-0.pem.\n\n\
+            $ {cmd} tls cert create -server -dc=dc1\n\n\
             $ {cmd} tls cert create -client",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -44,13 +45,13 @@ pub(crate) const CREATE: Spec = Spec {
                 flags::list("additional-ipaddress", "value", {
                     "One more address that it is valid for. May be given several times."
                 }),
-                flags::text("ca", "string", "The authority's certificate. The default is DOMAIN-agent-ca.pem."),
+                flags::text("ca", "string", "The CA's certificate. The default is DOMAIN-agent-ca.pem."),
                 flags::switch("cli", "For command lines."),
                 flags::switch("client", "For client agents."),
                 flags::text("days", goflags::INT, "Days that it is valid. The default is 365."),
                 flags::text("dc", "string", "The datacenter. The default is dc1."),
                 flags::text("domain", "string", "The cluster's domain. The default is consul."),
-                flags::text("key", "string", "The authority's key. The default is DOMAIN-agent-ca-key.pem."),
+                flags::text("key", "string", "The CA's key. The default is DOMAIN-agent-ca-key.pem."),
                 flags::text("node", "string", "The server's node name: valid for NODE.server.DC.DOMAIN, too."),
                 flags::switch("server", "For servers."),
             ])
@@ -167,11 +168,11 @@ fn names(kind: &str, dc: &str, domain: &str, node: Option<&str>, matches: &ArgMa
     let addresses = addresses.chain((kind != "cli").then(|| usual("127.0.0.1")));
     let names = names.map(|(text, is_usual)| match text.as_str().try_into() {
         Ok(name) => Ok(Name { name: SanType::DnsName(name), text, is_usual }),
-        Err(_) => Err(format!("{text:?} is no DNS name: write it in ASCII")),
+        Err(_) => Err(format!("{text:?} is not a DNS name: write it in ASCII")),
     });
     let addresses = addresses.map(|(text, is_usual)| match text.parse::<IpAddr>() {
         Ok(address) => Ok(Name { name: SanType::IpAddress(address), text, is_usual }),
-        Err(_) => Err(format!("-additional-ipaddress {text:?} is no IP address")),
+        Err(_) => Err(format!("-additional-ipaddress {text:?} is not an IP address")),
     });
     names.chain(addresses).collect()
 }

@@ -19,7 +19,8 @@ pub(super) const GROUP: Spec = Spec {
     path: "tls",
     synopsis: "Builtin helpers for creating CAs and certificates",
     usage: "<subcommand> <subcommand> [options]",
-    about: "Creates an authority, and certificates for agents that trust it.\n\n$ {cmd} tls ca create\n\n\
+    about: "Creates a certificate authority (CA), and certificates for agents that trust it.\n\n\
+            $ {cmd} tls ca create\n\n\
             $ {cmd} tls cert create -server",
     kind: CommandKind::Group,
     ours: false,

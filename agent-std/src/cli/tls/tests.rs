@@ -208,7 +208,7 @@ fn refusals_name_their_cause() {
     authority(folder, &[]).unwrap();
     refused(authority(folder, &[]), "consul-agent-ca.pem already exists.");
     refused(certificate(folder, &["-client", "-additional-ipaddress=999"]), {
-        "-additional-ipaddress \"999\" is no IP address"
+        "-additional-ipaddress \"999\" is not an IP address"
     });
     std::fs::write(folder.join("foreign"), FOREIGN).unwrap();
     refused(certificate(folder, &["-client", "-key=foreign"]), {

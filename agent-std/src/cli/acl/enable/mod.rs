@@ -42,15 +42,16 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "acl enable",
-    synopsis: "Turns ACLs on, step by step",
+    synopsis: "Enables ACLs, step by step",
     usage: "[options]",
-    about: "Makes the tokens of a new cluster valid, or turns ACLs on in a running one. It writes the settings of each agent to a \
-            folder, and says which agents to restart and what will be refused from then on. Repeat it until it says that ACLs \
-            are on.\n\n$ {cmd} acl enable",
+    about: "Activates the tokens of a new cluster, or enables ACLs in a running one. It writes a config file for each \
+            agent to the cluster directory, and lists the agents to restart and the requests that will be denied. \
+            Repeat it until it reports that ACLs are on.\n\n\
+            $ {cmd} acl enable",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).arg(flags::text("dir", "string", {
-                "The folder with the settings and tokens of the machines. The default is cluster."
+                "The cluster directory, with the config files and tokens of the machines. The default is cluster."
             }))
         },
         run,
@@ -191,7 +192,7 @@ fn wait_for_leader(context: &mut Context<'_>, api: &Api, folder: &Path) -> Resul
         let servers = api.read(missing_servers::PATH, &[]).ok().and_then(|answer| serde_json::from_value(answer).ok());
         let missing = servers.and_then(|servers| missing_servers::describe(&servers, folder));
         if began.elapsed() >= START_TIMEOUT {
-            let why = missing.unwrap_or_else(|| "The logs of the servers say why".to_owned());
+            let why = missing.unwrap_or_else(|| "See the logs of the servers for the cause".to_owned());
             return Err(format!("The cluster has no leader, so nothing was changed. {why}"));
         }
         if let Some(text) = missing.filter(|text| said.as_ref() != Some(text)) {
@@ -325,7 +326,7 @@ fn allows_by_default(api: &Api) -> Result<bool, String> {
         let question = [("resource", resource), ("access", "read"), ("segment", WOULD_REFUSE), ("token", ANONYMOUS)];
         let answer = api
             .read("/v1/acl/check", &question)
-            .map_err(|error| format!("Error asking for the default policy: {error}"))?;
+            .map_err(|error| format!("Error reading the default policy: {error}"))?;
         if text(&answer, "Policy") == "default" {
             return Ok(resource == "key" || answer["Allow"] == true);
         }
@@ -383,7 +384,7 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member],
             is_repeated = false;
         }
     }
-    let leader = api.read("/v1/status/leader", &[]).map_err(|error| format!("Error asking for the leader: {error}"))?;
+    let leader = api.read("/v1/status/leader", &[]).map_err(|error| format!("Error querying the leader: {error}"))?;
     let leader = leader.as_str().and_then(|address| address.rsplit_once(':')).map_or("", |(host, _)| host);
     let mut order: Vec<&Member> = members.iter().filter(|one| one.status == ALIVE).collect();
     // Servers first, and the leader as the last of them, so that there is only one election.
@@ -411,7 +412,8 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
     }
     if management.exists() {
         context.say(&format!(
-            "\nTo use the token that may do everything:\n\n    export CONSUL_HTTP_TOKEN_FILE={}\n    {command} members",
+            "\nTo use the management token, which has all permissions:\n\n    export CONSUL_HTTP_TOKEN_FILE={}\n    \
+             {command} members",
             std::path::absolute(&management).unwrap_or(management).display()
         ));
     }
@@ -445,8 +447,7 @@ fn saved(context: &mut Context<'_>, path: &Path) {
 
 fn copy_and<'a>(context: &mut Context<'_>, action: &str, names: impl Iterator<Item = &'a str>) {
     let names = names.collect::<Vec<_>>().join(", ");
-    context
-        .say(&format!("\nCopy the acl.hcl of each machine to its folder with settings, and {action}:\n\n    {names}"));
+    context.say(&format!("\nCopy the acl.hcl of each machine to its config directory, and {action}:\n\n    {names}"));
 }
 
 /// Explains why a step may have had no effect.

@@ -30,8 +30,9 @@ struct AgentToken {
 pub(super) fn check(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> Result<(), String> {
     let Some(why) = objection(api, folder, members, has_token)? else { return Ok(()) };
     Err(format!(
-        "{why}\n\nNothing was changed. Run this command where `cluster create` or the first `acl enable` has written the \
-         folder, or name that folder with -dir. -http-addr names another agent."
+        "{why}\n\n\
+         Nothing was changed. Run this command where `cluster create` or the first `acl enable` wrote the cluster \
+         directory, or pass that directory with -dir. -http-addr selects another agent."
     ))
 }
 
@@ -52,8 +53,8 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
             Ok(_) => return Ok(None),
             Err(ClientError::Status { status: 403, .. }) if !has_token => {
                 return Ok(Some(format!(
-                    "The cluster does not know the token in {}. Either the folder belongs to another cluster, or the \
-                     servers have lost their data: then restore a snapshot.",
+                    "The cluster does not know the token in {}. Either the directory belongs to another cluster, or \
+                     the servers have lost their data: then restore a snapshot.",
                     management.display()
                 )));
             }
@@ -63,7 +64,7 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
     let (names, configs) = (folder::machines(folder), folder::configs(folder)?);
     if !configs.is_empty() && !folder.join(GOSSIP_KEY).exists() && !folder.join("consul-agent-ca.pem").exists() {
         return Ok(Some(format!(
-            "{shown} has the files of machines, but is not the folder that `cluster create` wrote."
+            "{shown} has the files of machines, but is not the directory that `cluster create` wrote."
         )));
     }
     let mut secrets = Vec::new();
@@ -92,13 +93,14 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
     let is_wanted = !names.is_empty() || fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
     match api.with(ANONYMOUS_SECRET, Method::GET, &format!("/v1/kv/{WOULD_REFUSE}?raw=")) {
         Ok(path) if !is_wanted => Ok(Some(format!(
-            "`acl enable` has begun with the folder {}. If that is lost, create the empty folder {shown}.",
+            "`acl enable` was started with the directory {}. If that is lost, create the empty directory {shown}.",
             path_in(&path)
         ))),
         Err(ClientError::Status { status: 403, .. }) if !is_wanted || agent_has_token && !has_token => {
             Ok(Some(format!(
-                "The cluster denies by default already, and the folder {shown} does not have the tokens of its agents. If no \
-             other folder has them, begin with an empty one, and pass the management token if there is one."
+                "The cluster denies by default already, and the directory {shown} does not have the tokens of its \
+                 agents. If no other directory has them, start with an empty one, and pass the management token if \
+                 there is one."
             )))
         }
         Ok(_) | Err(ClientError::Status { status: 403 | 404, .. }) => Ok(None),

@@ -58,14 +58,15 @@ pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Resul
                  every program has done its usual work, such as a nightly job.\n"
             .to_owned(),
         false => format!(
-            "These programs will be refused. To prevent that, give them a token with the right that they need. Reads of \
-             nodes, services and lists return nothing instead:\n\n{}\n",
+            "These programs will be refused. To prevent that, give them a token with the permission that they need. \
+             Reads of nodes, services and lists return nothing instead:\n\n\
+             {}\n",
             table(&refused)
         ),
     };
     if !allowed.is_empty() {
         said += &format!(
-            "\nThese keep their access, because the policy programs-NODE has the right by now:\n\n{}\n",
+            "\nThese keep their access, because the policy programs-NODE now has the permission:\n\n{}\n",
             table(&allowed)
         );
     }

@@ -102,7 +102,7 @@ fn a_folder_that_an_earlier_release_has_grown_is_repaired() {
     folder.edit("s1", "bootstrap_expect = 3", "bootstrap_expect = 1 # mine");
     folder.edit("s1", ", \"10.0.0.2\", \"10.0.0.3\"]", ", \"mine.example\"]");
     let said = folder.create(&[1, 2, 3], &[]);
-    assert!(said.contains("begin a second one: s1\n"), "{said}");
+    assert!(said.contains("bootstrap a second one: s1\n"), "{said}");
     assert_eq!(folder.values("s1")["retry_join"], json!(["10.0.0.1", "10.0.0.2", "10.0.0.3", "mine.example"]));
     let text = fs::read_to_string(folder.0.path().join("s1/agent.hcl")).unwrap();
     assert!(text.contains("bootstrap_expect = 3 # mine"));
@@ -119,7 +119,7 @@ fn a_new_machine_gets_the_settings_of_its_cluster() {
     for (flags, why) in [
         (&["-datacenter=dc1"][..], "this cluster is in the datacenter home"),
         (&["-data-dir=/other"], "only applies to new machines"),
-        (&["-server=10.0.0.9"], "web is no server"),
+        (&["-server=10.0.0.9"], "web is not a server"),
     ] {
         let ran = folder.run(&[1], flags);
         assert!(ran.err.contains(why), "{ran:?}");

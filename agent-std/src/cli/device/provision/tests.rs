@@ -46,7 +46,7 @@ fn a_device_that_sleeps_has_a_key_of_its_own() {
         assert_eq!((device.name, device.key[0]), (name, first));
     }
     let ran = run_with(Product::Lictor, &["device", "provision", &one, &key, "-encrypt-file=x", "-"], &[], "{}");
-    assert!(ran.err.starts_with("-key-file is for devices that sleep"), "{ran:?}");
+    assert!(ran.err.starts_with("-key-file is for sleeping devices"), "{ran:?}");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn each_board_of_a_table_gets_an_image() {
     .unwrap();
     let (each, out) = (format!("-each={}", path("boards.csv")), format!("-out={}", path("images")));
     let ran = run_with(Product::Lictor, &["device", "provision", &each, &out, "-"], &[], r#"{"wifi": "barn"}"#);
-    assert_eq!((ran.code, ran.err.as_str()), (0, "Warning: these columns have no meaning here: Room\n"), "{ran:?}");
+    assert_eq!((ran.code, ran.err.as_str()), (0, "Warning: these columns are ignored: Room\n"), "{ran:?}");
     let shown = run_with(Product::Lictor, &["device", "show", &path("images/north.img")], &[], "");
     assert!(shown.out.contains("north") && shown.out.contains("barn"), "{shown:?}");
 
@@ -105,8 +105,8 @@ fn an_image_that_cannot_work_is_not_written() {
         (&["-each=FILE"], table("door-2,"), "line 3: there is no key"),
         (&["-each=FILE"], table(&format!("door-2,{KEY}")), "line 3: it has the same key as line 2"),
         (&["-each=FILE"], table(&format!("Door 2,{other}")), "line 3: \"Door 2\" cannot be the name"),
-        (&["-each=FILE"], table("door-2,AAECAwQFBgcICQoLDA0ODw=="), "line 3: it is no key of a device"),
-        (&["-each=FILE"], table("door-2,AAECAwQFBgcICQoLDA0ODxAREhMUFRYX"), "line 3: it is no key of a device"),
+        (&["-each=FILE"], table("door-2,AAECAwQFBgcICQoLDA0ODw=="), "line 3: it is not a device key"),
+        (&["-each=FILE"], table("door-2,AAECAwQFBgcICQoLDA0ODxAREhMUFRYX"), "line 3: it is not a device key"),
     ] {
         let (code, messages, is_written) = provision(flags, &content);
         assert!(code == 1 && messages.contains(why) && !is_written, "{content}: {messages}");
@@ -137,7 +137,7 @@ fn a_flag_without_effect_is_refused() {
         (&["-cluster=OUT", "-encrypt-file=FILE", "oven"], "remove -encrypt-file"),
         (&["-cluster=OUT", "-replace", "-keep-token", "oven"], "choose one"),
         (&["-cluster=OUT", "-service=thermo:80", "oven"], "the name of one service"),
-        (&["-cluster=OUT", "oven"], "there is no such folder"),
+        (&["-cluster=OUT", "oven"], "there is no such directory"),
         (&["-each=FILE", "-advertise=127.0.0.2:8301"], "advertise is a column"),
     ] {
         let (code, messages, is_written) = provision(flags, "");
