@@ -1,8 +1,9 @@
-//! `device remove`: removes a board with its token, or a device that sleeps.
+//! `device remove`: removes a board with its token, or a sleeping or MQTT device.
 
 use std::path::Path;
 
-use agent_devices::{KEYS, is_name};
+use agent_base::text::one_line;
+use agent_devices::{BROKER, KEYS, is_name};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
@@ -21,17 +22,20 @@ use crate::cli::{
 
 pub(crate) const SPEC: Spec = Spec {
     path: "device remove",
-    synopsis: "Removes a board, or a device that sleeps",
+    synopsis: "Removes a board or a device",
     usage: "[options] NAME",
-    about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. Switch \
-            the board off first. It still has the gossip key, so it stays a member while it runs.\n\n\
-            For a device that sleeps: removes its node, and what {cmd} device add has written for it. Its key is worthless then.\n\n\
+    about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. \
+            Switch the board off first. It still has the gossip key, so it stays a member while it runs.\n\n\
+            For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
+            key.\n\n\
+            For an MQTT device: deletes its node. The device returns as long as its retained announcement is on the \
+            broker. To delete an announcement, publish an empty retained message to its topic.\n\n\
             $ {cmd} device remove -cluster=cluster oven\n\
             $ {cmd} device remove kitchen",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).arg(flags::text("cluster", "folder", {
-                "Use the management token in this folder of `cluster create`."
+            flags::http_and_server(command).arg(flags::text("cluster", "directory", {
+                "Use the management token in this directory from `cluster create`."
             }))
         },
         run,
@@ -42,8 +46,20 @@ pub(crate) const SPEC: Spec = Spec {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
     let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
-    if is_name(&name) && remove_sleeping(&admin.client, &name)? {
+    let removed = if is_name(&name) { remove_device(&admin.client, &name)? } else { None };
+    if let Some(device) = removed {
         context.say(&format!("Removed device: {name}"));
+        if let Some(broker) = device.broker {
+            context.complain(&format!(
+                "Warning: {name} returns as long as its retained announcement is on the MQTT broker {}. To delete an \
+                 announcement, publish an empty retained message to its topic:\n\n    \
+                 mosquitto_pub -h HOST -r -n -t TOPIC\n\n\
+                 This lists the announcements with their topics, if mqtt_prefix is the default:\n\n    \
+                 mosquitto_sub -h HOST -v --retained-only -W 3 -t 'homeassistant/#' -t 'tasmota/discovery/#'\n\n\
+                 A device that is still running announces itself again, so disable its MQTT discovery first.",
+                one_line(&broker)
+            ));
+        }
         return Ok(());
     }
     let mut nodes = Nodes::read(&admin)?;
@@ -98,11 +114,19 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     Ok(())
 }
 
-/// Removes a sleeping device. Returns whether there was one.
-fn remove_sleeping(client: &Client, name: &str) -> Result<bool, String> {
+/// A device that was removed.
+struct RemovedDevice {
+    /// The broker of an MQTT device.
+    broker: Option<String>,
+}
+
+/// Removes a sleeping device or an MQTT device. Returns `None` if there was none.
+fn remove_device(client: &Client, name: &str) -> Result<Option<RemovedDevice>, String> {
     let mut is_missing = false;
+    let mut broker = None;
     let removed = sleeping::change(client, name, |known| {
         let node = known.node.as_ref().and_then(|found| found.node.as_ref()).filter(|_| !known.is_foreign());
+        broker = node.and_then(|node| node.meta.as_ref()?.get(BROKER)).map(ToString::to_string);
         let record = known
             .record
             .as_ref()
@@ -118,5 +142,5 @@ fn remove_sleeping(client: &Client, name: &str) -> Result<bool, String> {
             operations => Ok(operations.into()),
         }
     });
-    if is_missing { Ok(false) } else { removed.map(|()| true) }
+    if is_missing { Ok(None) } else { removed.map(|()| Some(RemovedDevice { broker })) }
 }
