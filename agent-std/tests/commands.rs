@@ -3,6 +3,7 @@
 //! They also make cargo build the program together with all tests. A build of its own would compile most crates again.
 
 use agent_api::testing::Bench;
+use agent_std::cli::{CommandKind, commands};
 use serde_json::json;
 use tokio::process::Command;
 
@@ -69,6 +70,73 @@ async fn commands_use_the_api() {
     assert!(command(&bench, &["event", "-name=x", "p"]).await.1.starts_with("Event ID: "));
     bench.cluster.answer("Catalog.ListServices", Ok(json!({"Services": {"web": ["b", "a"]}})));
     assert_eq!(command(&bench, &["catalog", "services", "-tags"]).await, out("web  a,b\n"));
+}
+
+/// Runs the program under this name, without an agent. Returns its exit code, its output and its errors.
+#[expect(clippy::unwrap_used, reason = "a test may panic")]
+async fn run_as(name: &str, args: &[&str]) -> (i32, String, String) {
+    let ran = Command::new(env!("CARGO_BIN_EXE_lictor")).arg0(name).args(args).env_clear().output().await.unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (ran.status.code().unwrap(), text(ran.stdout), text(ran.stderr))
+}
+
+#[tokio::test]
+async fn under_the_name_consul_the_list_of_commands_is_unchanged() {
+    let list = include_str!("consul-help.txt").to_owned();
+    assert_eq!(run_as("consul", &["-h"]).await, (0, list.clone(), String::new()));
+    assert_eq!(run_as("consul", &[]).await, (127, String::new(), list));
+}
+
+#[tokio::test]
+async fn help_starts_with_the_common_commands_and_ends_with_first_steps() {
+    let (code, help, errors) = run_as("lictor", &["-h"]).await;
+    assert_eq!((code, errors.as_str()), (0, ""));
+    let first: Vec<&str> = help.lines().skip(2).take(5).filter_map(|line| line.split_whitespace().next()).collect();
+    assert_eq!(first, ["Common", "status", "agent", "cluster", "device"]);
+    assert!(help.contains("\nFirst steps:\n    lictor agent -dev "), "{help}");
+    assert_eq!(run_as("lictor", &[]).await, (127, String::new(), help));
+}
+
+#[tokio::test]
+async fn every_command_is_in_exactly_one_group() {
+    let help = run_as("lictor", &["-h"]).await.1;
+    let (groups, _) = help.split_once("First steps:").unwrap();
+    let mut listed: Vec<&str> =
+        groups.lines().filter_map(|line| line.strip_prefix("    ")?.split(' ').next()).collect();
+    let mut all: Vec<&str> = commands().iter().map(|spec| spec.path).filter(|path| !path.contains(' ')).collect();
+    listed.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(listed, all);
+    assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
+}
+
+#[tokio::test]
+async fn summaries_only_mention_consul_under_that_name() {
+    let help = run_as("lictor", &["-h"]).await.1;
+    assert!(!help.contains("Consul"), "{help}");
+    for group in commands().iter().filter(|spec| matches!(spec.kind, CommandKind::Group)) {
+        let args: Vec<&str> = group.path.split(' ').chain(["-h"]).collect();
+        let help = run_as("lictor", &args).await.1;
+        let (_, list) = help.split_once("\nSubcommands:\n").unwrap();
+        assert!(!list.contains("Consul"), "{help}");
+    }
+    let help = run_as("consul", &["snapshot", "-h"]).await.1;
+    assert!(help.contains("Saves snapshot of Consul server state"), "{help}");
+}
+
+#[tokio::test]
+async fn removing_an_mqtt_device_explains_how_to_delete_its_announcement() {
+    for (meta, is_mqtt) in [(json!({"device": "mqtt", "broker": "mq:1883"}), true), (json!({"device": "udp"}), false)] {
+        let bench = Bench::start().await;
+        let node = json!({"Node": "lamp", "Address": "10.0.0.5", "Meta": meta, "ModifyIndex": 8});
+        bench.cluster.answer("KVS.Get", Ok(json!({})));
+        bench.cluster.answer("Catalog.NodeServices", Ok(json!({"NodeServices": {"Node": node}})));
+        bench.cluster.answer("Txn.Apply", Ok(json!({})));
+        let (code, out, err) = command(&bench, &["device", "remove", "lamp"]).await;
+        assert_eq!((code, out.as_str()), (0, "Removed device: lamp\n"), "{err}");
+        assert_eq!(err.contains("retained announcement is on the MQTT broker mq:1883"), is_mqtt, "{err}");
+        assert_eq!(err.contains("mosquitto_pub -h HOST -r -n -t TOPIC"), is_mqtt, "{err}");
+    }
 }
 
 #[tokio::test]

@@ -15,10 +15,10 @@ use super::{
 
 pub(super) const SPEC: Spec = Spec {
     path: "configtest",
-    synopsis: "Validate config file",
+    synopsis: "Checks partial config files, for old start scripts",
     usage: "[options]",
-    about: "Checks configuration files by themselves, as old start scripts do. Says nothing when they are fine. For a complete \
-            configuration use validate.\n\n$ {cmd} configtest -config-dir=/etc/consul.d",
+    about: "Checks config files by themselves, as old start scripts do. Prints nothing if they are valid. For a \
+            complete configuration use validate.\n\n$ {cmd} configtest -config-dir=/etc/consul.d",
     kind: CommandKind::Leaf {
         flags: |command| {
             command.args([

@@ -7,9 +7,10 @@ use agent_base::product::Product;
 use clap::{Arg, Command};
 
 use super::{
-    CommandKind, Spec, commands,
+    CommandKind, Spec, commands, find,
     flags::{HTTP, OWN},
     goflags,
+    overview::{FIRST_STEPS, GROUPS, summary},
 };
 
 /// Maximum width of help texts. Consul's texts have the same width.
@@ -17,9 +18,18 @@ const WIDTH: usize = 72;
 
 /// Returns the list of commands. It is printed if there is no command, or an unknown one.
 pub fn overview(product: Product) -> String {
-    let mut text = product.fill("Usage: {cmd} [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n");
-    list(&mut text, product, "");
-    text.push('\n');
+    let mut text = product.fill("Usage: {cmd} [--version] [--help] <command> [<args>]\n\n");
+    match product {
+        Product::Consul => {
+            text.push_str("Available commands are:\n");
+            list(&mut text, product, "");
+            text.push('\n');
+        }
+        Product::Lictor => {
+            groups(&mut text);
+            text.push_str(FIRST_STEPS);
+        }
+    }
     text
 }
 
@@ -69,6 +79,18 @@ pub fn plain(product: Product, command: &Command) -> String {
     text
 }
 
+/// Appends all top-level commands in their groups, with aligned descriptions.
+fn groups(text: &mut String) {
+    let width = GROUPS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "{heading}:");
+        for spec in names.iter().filter_map(|name| find(name)) {
+            let _ = writeln!(text, "    {:width$}    {}", spec.path, Product::Lictor.fill(summary(spec)));
+        }
+        text.push('\n');
+    }
+}
+
 /// Appends the commands directly below `parent`, with aligned descriptions.
 fn list(text: &mut String, product: Product, parent: &str) {
     let below = |spec: &&Spec| match spec.path.rsplit_once(' ') {
@@ -81,7 +103,8 @@ fn list(text: &mut String, product: Product, parent: &str) {
     let last = |spec: &Spec| spec.path.rsplit(' ').next().unwrap_or(spec.path);
     let width = specs.iter().map(|spec| last(spec).len()).max().unwrap_or(0);
     for spec in specs {
-        let _ = writeln!(text, "    {:width$}    {}", last(spec), product.fill(spec.synopsis));
+        let description = if product == Product::Lictor { summary(spec) } else { spec.synopsis };
+        let _ = writeln!(text, "    {:width$}    {}", last(spec), product.fill(description));
     }
 }
 
@@ -141,19 +164,6 @@ fn wrap(text: &mut String, prose: &str, indent: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::find;
-
-    #[test]
-    fn the_overview_aligns_and_hides_what_is_ours() {
-        let consul = overview(Product::Consul);
-        assert!(
-            consul.starts_with("Usage: consul [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n")
-        );
-        assert!(consul.contains("\n    keygen         Generates"), "{consul}");
-        assert!(!consul.contains("    completion"));
-        assert!(overview(Product::Lictor).contains("    completion     "));
-        assert!(!consul.contains("    kv get"), "only the first level");
-    }
 
     #[test]
     fn a_leaf_lists_its_flags_by_group() {
