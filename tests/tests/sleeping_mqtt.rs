@@ -283,4 +283,23 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     lists(&cluster, &both).unwrap();
     both.iter().for_each(|topic| broker.write(topic, "").unwrap());
     lists(&cluster, &[]).unwrap();
+
+    // The meter dies, and the gateway may not write that.
+    let tokens = cluster.get("/v1/acl/tokens").unwrap();
+    let token = list(&tokens).iter().find(|token| token["Policies"][0]["Name"] == "agent-client-1").unwrap();
+    let id = format!("-id={}", text(token, "AccessorID"));
+    let deny = r#"-rules=node "datchik-1" { policy = "read" }"#;
+    cluster.manage(&["acl", "policy", "create", "-name=read-only", deny]).unwrap();
+    cluster.manage(&["acl", "token", "update", &id, "-append-policy-name=read-only"]).unwrap();
+    let shows_refusal = |is_wanted: bool| {
+        wait::until("the refusal in the status", SETTLE_TIMEOUT, || {
+            let status = cluster.manage(&["status"])?;
+            wait::check(status.contains("node:datchik-1") == is_wanted, || status)
+        })
+    };
+    broker.write("meter", "offline").unwrap();
+    shows_refusal(true).unwrap();
+    cluster.manage(&["acl", "policy", "delete", "-name=read-only"]).unwrap();
+    shows_refusal(false).unwrap();
+    wait::until("the dead meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "critical")).unwrap();
 }

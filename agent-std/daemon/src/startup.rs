@@ -267,9 +267,9 @@ impl Startup {
         };
         match config.mqtt.clone() {
             Some(broker) => {
-                let (is_lost, changes) = watch::channel(false);
+                let (problems, changes) = watch::channel(agent_devices::BrokerProblems::default());
                 tasks.spawn(announce_broker(changes, gossip.lan.clone()));
-                tasks.spawn(agent_devices::read_broker(parts.clone(), broker, self.security.clone(), is_lost))
+                tasks.spawn(agent_devices::read_broker(parts.clone(), broker, self.security.clone(), problems))
             }
             None => tasks.spawn(agent_devices::watch_abandoned(parts.clone())),
         };
@@ -318,11 +318,13 @@ async fn rebalance(client: Arc<Client>) {
     }
 }
 
-/// Tells the other members while the gateway cannot connect to its MQTT broker.
-async fn announce_broker(mut is_lost: watch::Receiver<bool>, handle: Handle<AgentKind>) {
-    let mut tag = Announcement::new(tags::NO_BROKER, handle);
-    while is_lost.changed().await.is_ok() {
-        let is_lost = *is_lost.borrow_and_update();
-        tag.set_if(is_lost).await;
+/// Announces to the other members why the gateway's MQTT devices are out of date.
+async fn announce_broker(mut changes: watch::Receiver<agent_devices::BrokerProblems>, handle: Handle<AgentKind>) {
+    let mut lost = Announcement::new(tags::NO_BROKER, handle.clone());
+    let mut refused = Announcement::new(tags::MQTT_DENIED, handle);
+    while changes.changed().await.is_ok() {
+        let problems = changes.borrow_and_update().clone();
+        lost.set_if(problems.is_lost).await;
+        refused.set(&problems.refused).await;
     }
 }

@@ -386,7 +386,9 @@ impl Gateway {
             }
             Err(WriteError::Node) if change.entry.index == 0 && device.conflicts > 0 => {
                 // The catalog was read since, and has no device of this name.
-                if device.conflicts == 1 {
+                if device.conflicts == 1 && self.own.reads_broker {
+                    log::info!("another node is called {name}, so the MQTT device gets a longer name");
+                } else if device.conflicts == 1 {
                     log::error!("device {name} cannot be registered: another node has its name");
                 }
                 device.conflicts += 1;
@@ -407,7 +409,7 @@ impl Gateway {
                 self.answers.retain(|answer| answer.device.as_deref() != Some(name));
                 if may_log(&mut self.complaints.refused_write, now) {
                     log::error!(
-                        "device {name} cannot be written: {why}. `lictor device policy -gateway` shows the rights"
+                        "device {name} cannot be written: {why}. `lictor device policy -gateway` shows the permissions"
                     );
                 }
             }

@@ -32,7 +32,7 @@ mod tests;
 pub use catalog::{
     AREA, BROKER, CHECK, DEVICE, DISPLAY_NAME, GATEWAY, IDENTIFIER, MANUFACTURER, MODEL, MQTT, UDP, WITHIN,
 };
-pub use mqtt::{LOCKS, UNUSABLE, Unusable, UnusableList, read_broker, watch_abandoned};
+pub use mqtt::{BrokerProblems, LOCKS, UNUSABLE, Unusable, UnusableList, read_broker, watch_abandoned};
 pub use record::{KEYS, MAX_SERVICES, Record, Service, is_name};
 pub use run::{Parts, run};
 pub use stats::Stats;

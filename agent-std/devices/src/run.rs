@@ -397,7 +397,8 @@ fn refusal(errors: &[TxnError]) -> WriteError {
     if errors.iter().any(|error| ErrorKind::of(&error.what) == ErrorKind::KeyChanged) {
         return WriteError::Record;
     }
-    let texts: Vec<&str> = errors.iter().map(|error| error.what.as_str()).collect();
+    let mut texts: Vec<&str> = errors.iter().map(|error| error.what.as_str()).collect();
+    texts.dedup();
     WriteError::Refused(texts.join(", "))
 }
 

@@ -30,6 +30,8 @@ pub const SPLIT: &str = "split";
 pub const NO_LEADER: &str = "no_leader";
 /// A gateway cannot connect to its MQTT broker.
 pub const NO_BROKER: &str = "no_broker";
+/// One of the things that a gateway's token may not write for its MQTT devices: `node:NAME` or `key:PREFIX`.
+pub const MQTT_DENIED: &str = "mqtt_denied";
 /// A server has a receiver for alerts: [`YES`], which is no problem, or [`FAILING`].
 pub const NOTIFY: &str = "notify";
 /// The leader cannot call `heartbeat_url`.
@@ -73,6 +75,13 @@ pub fn findings<'a>(node: &str, tags: impl Iterator<Item = (&'a str, &'a str)>) 
                 let text = "it cannot connect to its MQTT broker, so the states of the devices there are out of date. \
                             Its log says why";
                 new(ProblemKind::Broker, text)
+            }
+            (MQTT_DENIED, _) => {
+                let text = format!(
+                    "its `agent` token may not write {value}, so MQTT devices are missing or show an outdated status. \
+                     `lictor device policy -gateway` prints the rules that it needs"
+                );
+                new(ProblemKind::Broker, &text)
             }
             (NOTIFY, FAILING) => {
                 new(ProblemKind::Delivery, "it cannot deliver alerts. `lictor notify test` on that server shows why")

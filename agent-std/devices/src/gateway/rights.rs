@@ -30,6 +30,11 @@ impl Gateway {
         self.is_powerless() || self.devices.get(name).is_some_and(|device| device.is_refused)
     }
 
+    /// Returns the devices whose last change the servers have refused, by name.
+    pub fn refused_nodes(&self) -> impl Iterator<Item = &str> {
+        self.devices.iter().filter(|(_, device)| device.is_refused).map(|(name, _)| &**name)
+    }
+
     /// The servers do not know the token.
     pub fn read_refused(&mut self, now: Duration) {
         self.rights.is_refused = true;

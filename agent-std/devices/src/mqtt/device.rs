@@ -26,6 +26,8 @@ use crate::{
 
 /// A broker that is stopped writes the last wills of all devices just before it ends the connections.
 const LAST_WILL_TIME: Duration = Duration::from_secs(2);
+/// Devices send their availability within a second or two of their announcement.
+const SILENT_TIME: Duration = Duration::from_secs(10);
 
 /// The time since the gateway's start, and the time of day.
 #[derive(Clone, Copy)]
@@ -67,6 +69,8 @@ pub(super) struct Device {
     news: Option<bool>,
     /// Before this time, that it is off may only mean that the broker restarts.
     doubtful_until: Duration,
+    /// The broker has restarted since the device was last available, and the device had its time to reconnect.
+    has_had_grace: bool,
     /// When the broker was first asked about it.
     since: Duration,
     /// The broker had time enough to say how the device is, so what is missing now is unknown.
@@ -100,13 +104,16 @@ pub(super) struct Device {
 impl Device {
     /// Returns a device that has just announced itself.
     pub fn new(now: Duration) -> Self {
-        Device { since: now, doubtful_until: now + OVERDUE_TIME, ..Device::default() }
+        Device { since: now, doubtful_until: now + LAST_WILL_TIME, ..Device::default() }
     }
 
     /// The connection to the broker has ended, and it says everything again.
     pub fn begin_anew(&mut self, now: Duration, is_critical: bool) {
         self.since = now;
-        self.doubtful_until = now + OVERDUE_TIME;
+        // A connection that breaks again and again must not hide a failure for ever.
+        if !std::mem::replace(&mut self.has_had_grace, true) {
+            self.doubtful_until = now + OVERDUE_TIME;
+        }
         self.is_overdue = false;
         self.is_confirmed = false;
         self.is_undecided = true;
@@ -130,6 +137,11 @@ impl Device {
     pub fn has_spoken(&self) -> bool {
         let has_state = self.last_state.is_some() || self.has_retained_state || self.sleep.is_some();
         has_state || self.is_overdue || self.has_waited || self.health.is_some() && !self.readings.is_empty()
+    }
+
+    /// Whether users begin to miss the device, because it has said nothing since its announcement.
+    pub fn is_silent(&self, now: Duration) -> bool {
+        !self.has_spoken() && !self.is_elsewhere && now >= self.since + SILENT_TIME
     }
 
     fn is_asleep(&self) -> bool {
@@ -219,10 +231,10 @@ impl Device {
     }
 
     /// Evaluates anew after its announcements have changed. Other devices may have the same topics, so the broker does not
-    /// send their messages again.
-    pub fn consider(&mut self, date: SystemTime, topics: &Subscriptions) {
+    /// send their messages again. See [`Readings::retain`] for `unowned`.
+    pub fn consider(&mut self, date: SystemTime, topics: &Subscriptions, unowned: &mut HashSet<String>) {
         let sources: HashSet<_> = self.members.values().flat_map(|member| member.entity.sources()).collect();
-        self.readings.retain(&sources);
+        self.readings.retain(&sources, unowned);
         self.uses_clock = sources.iter().any(|source| source.template.as_ref().is_some_and(Template::uses_clock));
         for source in sources {
             if !source.is_readable() {
@@ -277,6 +289,7 @@ impl Device {
         self.has_steady_entity = steady.any(|entity| entity.sources().any(|source| !topics.is_shared(&source.topic)));
         let has_changed = health != self.health;
         self.health = health;
+        self.has_had_grace &= !self.is_available();
         has_changed
     }
 

@@ -33,15 +33,17 @@ pub(super) struct Lock<'a> {
 }
 
 impl<'a> Lock<'a> {
-    /// Waits until `node` has the lock `key`.
-    pub async fn acquire(cluster: &'a Cluster, node: &str, key: String) -> Self {
+    /// Waits until `node` has the lock `key`. `on_answer` learns whether the servers refuse the token.
+    pub async fn acquire(cluster: &'a Cluster, node: &str, key: String, on_answer: impl Fn(bool)) -> Self {
         let (mut index, mut is_explained) = (0, false);
         loop {
-            match try_to_acquire(cluster, node, &key, &mut index).await {
+            let attempt = try_to_acquire(cluster, node, &key, &mut index).await;
+            on_answer(attempt.as_ref().is_err_and(|why| why.kind() == ErrorKind::Denied));
+            match attempt {
                 Ok(Some(session)) => return Lock { cluster, key, session },
                 Ok(None) => {}
                 Err(why) if why.kind() == ErrorKind::Denied && !is_explained => {
-                    log::error!("{key} cannot be locked: {why}. `lictor device policy -gateway` shows the rights");
+                    log::error!("{key} cannot be locked: {why}. `lictor device policy -gateway` shows the permissions");
                     is_explained = true;
                 }
                 // The agent is not in the catalog yet, or there is no leader.

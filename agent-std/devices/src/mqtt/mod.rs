@@ -85,18 +85,42 @@ const GREETING: (&str, &str) = ("homeassistant/status", "online");
 /// A connection that ends so soon after the greeting has probably ended because of it.
 const OFFENCE_TIME: Duration = Duration::from_secs(3);
 
+/// Why the catalog's MQTT devices are out of date. The gateway cannot write it there, so its agent announces it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BrokerProblems {
+    /// The last attempt to connect to the broker has failed.
+    pub is_lost: bool,
+    /// What the gateway's token may not write: `node:NAME` or `key:PREFIX`. Empty if nothing is refused.
+    pub refused: String,
+}
+
+/// Changes the problems, and wakes the receivers only if they differ.
+fn update(problems: &watch::Sender<BrokerProblems>, change: impl FnOnce(&mut BrokerProblems)) {
+    problems.send_if_modified(|problems| {
+        let before = problems.clone();
+        change(problems);
+        *problems != before
+    });
+}
+
+/// Returns [`BrokerProblems::refused`] for the lock and the list of unusable announcements.
+fn refused_keys(is_refused: bool) -> String {
+    if is_refused { format!("key:{LOCKS}") } else { String::new() }
+}
+
 /// Adds the devices of a broker to the catalog, whenever this gateway has the lock. It never ends by itself.
-/// `is_lost` says whether its last attempt to connect to the broker has failed.
-pub async fn read_broker(parts: Parts, broker: Broker, security: Security, is_lost: watch::Sender<bool>) {
+pub async fn read_broker(parts: Parts, broker: Broker, security: Security, problems: watch::Sender<BrokerProblems>) {
     let place = place(&broker, parts.address);
     let cluster = cluster(&parts, &place);
     loop {
-        let mut acquiring = std::pin::pin!(Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}")));
+        let on_answer = |is_refused| update(&problems, |it| it.refused = refused_keys(is_refused));
+        let mut acquiring =
+            std::pin::pin!(Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}"), on_answer));
         let lock = match timeout_at(Instant::now() + TURN_PAUSE, &mut acquiring).await {
             Ok(lock) => lock,
             Err(_) => {
                 // Another gateway has the lock, and announces it if it fails, too.
-                is_lost.send_replace(false);
+                update(&problems, |it| it.is_lost = false);
                 acquiring.await
             }
         };
@@ -105,7 +129,7 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, is_lo
         reader.publisher = Some(Publisher::new(&cluster, lock.session(), &place));
         tokio::select! {
             why = lock.lost() => log::warn!("this agent does not read the MQTT broker {place} any more: {why}"),
-            () = reader.read(&broker, &security, &is_lost) => lock.release().await,
+            () = reader.read(&broker, &security, &problems) => lock.release().await,
         }
         parts.stats.mqtt_devices.store(0, Relaxed);
         sleep(TURN_PAUSE).await;
@@ -186,17 +210,17 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the broker until it could not be reached for some time.
-    async fn read(mut self, broker: &Broker, security: &Security, is_lost: &watch::Sender<bool>) {
+    async fn read(mut self, broker: &Broker, security: &Security, problems: &watch::Sender<BrokerProblems>) {
         let place = broker.address();
         self.finish().await;
         let mut announced = Announced::new(&broker.prefix);
         let mut last = Instant::now();
         loop {
-            match self.connect(broker, security, last + PATIENCE, is_lost).await {
+            match self.connect(broker, security, last + PATIENCE, problems).await {
                 Ok(connection) => {
-                    is_lost.send_replace(false);
+                    update(problems, |it| it.is_lost = false);
                     self.gateway.begin_anew(self.start.elapsed());
-                    let why = self.listen(connection, &mut announced, &broker.prefix).await;
+                    let why = self.listen(connection, &mut announced, &broker.prefix, problems).await;
                     log::warn!("the connection to the MQTT broker {place} has ended: {why}");
                     last = Instant::now();
                     sleep(RETRY_PAUSE).await;
@@ -217,7 +241,7 @@ impl<'a> Reader<'a> {
         broker: &Broker,
         security: &Security,
         until: Instant,
-        is_lost: &watch::Sender<bool>,
+        problems: &watch::Sender<BrokerProblems>,
     ) -> Result<Connection, String> {
         let mut why = String::new();
         loop {
@@ -225,7 +249,7 @@ impl<'a> Reader<'a> {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) if error != why => {
                     log::warn!("connecting to the MQTT broker {}: {error}", broker.address());
-                    is_lost.send_replace(true);
+                    update(problems, |it| it.is_lost = true);
                     why = error;
                 }
                 Ok(Err(_)) => {}
@@ -238,9 +262,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Passes on what the broker says. Returns why the connection has ended.
-    async fn listen(&mut self, mut connection: Connection, announced: &mut Announced, prefix: &str) -> String {
+    async fn listen(
+        &mut self,
+        mut connection: Connection,
+        announced: &mut Announced,
+        prefix: &str,
+        problems: &watch::Sender<BrokerProblems>,
+    ) -> String {
         let mut greeted = None;
-        let why = match self.hear(&mut connection, announced, prefix, &mut greeted).await {
+        let why = match self.hear(&mut connection, announced, prefix, &mut greeted, problems).await {
             Ok(never) => match never {},
             Err(why) => why,
         };
@@ -256,6 +286,7 @@ impl<'a> Reader<'a> {
         announced: &mut Announced,
         prefix: &str,
         greeted: &mut Option<Instant>,
+        problems: &watch::Sender<BrokerProblems>,
     ) -> Result<std::convert::Infallible, String> {
         let address = if connection.address.is_loopback() { self.parts.address } else { connection.address };
         let since = self.start.elapsed();
@@ -327,7 +358,12 @@ impl<'a> Reader<'a> {
                 continue;
             }
             if let Some(publisher) = &mut self.publisher {
-                publisher.poll(now, || announced.unusable(&self.gateway));
+                let is_refused = publisher.is_refused();
+                publisher.poll(now, || {
+                    let node = announced.refused_node(&self.gateway).map(|node| format!("node:{node}"));
+                    update(problems, |it| it.refused = node.unwrap_or_else(|| refused_keys(is_refused)));
+                    announced.unusable(now, &self.gateway)
+                });
             }
             for Report { node, said, is_alive } in announced.reports(now, &self.gateway) {
                 self.gateway.take_report(now, &node, said, is_alive);

@@ -21,6 +21,7 @@ pub(super) struct Publisher {
     /// What was last logged and sent to the servers.
     list: UnusableList,
     is_stored: bool,
+    is_refused: bool,
     write: JoinSet<Result<bool, RpcError>>,
     due: Duration,
 }
@@ -34,15 +35,32 @@ impl Publisher {
             key: format!("{LOCKS}{place}{UNUSABLE}"),
             list: UnusableList::default(),
             is_stored: false,
+            is_refused: false,
             write: JoinSet::new(),
             due: Duration::ZERO,
         }
     }
 
+    /// Whether the token may not write the list, which is then out of date.
+    pub fn is_refused(&self) -> bool {
+        self.is_refused
+    }
+
     /// Writes the list if it has changed, or if the last attempt has failed. Call it every second.
     pub fn poll(&mut self, now: Duration, current: impl FnOnce() -> UnusableList) {
         match self.write.try_join_next() {
-            Some(Ok(Ok(is_stored))) => self.is_stored = is_stored,
+            Some(Ok(Ok(is_stored))) => {
+                self.is_stored = is_stored;
+                self.is_refused = false;
+            }
+            Some(Ok(Err(why))) if why.is_denied() => {
+                if !std::mem::replace(&mut self.is_refused, true) {
+                    log::error!(
+                        "{} cannot be written: {why}. `lictor device policy -gateway` shows the permissions",
+                        self.key
+                    );
+                }
+            }
             Some(failed) => log::debug!("{} is not written yet: {failed:?}", self.key),
             None => {}
         }

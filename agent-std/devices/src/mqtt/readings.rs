@@ -13,6 +13,8 @@ use super::availability::{Reading, Source, Verdict};
 
 /// Separates stale topics in the metadata. No topic contains it.
 const SEPARATOR: &str = "+";
+/// Maximum number of stale topics that no device has. Each has at most 1 KB.
+const MAX_UNOWNED: usize = crate::gateway::MAX_DEVICES;
 
 #[derive(Default)]
 pub(super) struct Readings {
@@ -64,10 +66,19 @@ impl Readings {
         self.by_source.values_mut().for_each(|reading| reading.is_former = true);
     }
 
-    /// Forgets all sources but these.
-    pub fn retain(&mut self, sources: &HashSet<&Arc<Source>>) {
+    /// Forgets all sources but these. Stale topics that are not needed any more move to `unowned`, and come back from
+    /// there, so that deleting and repeating an announcement revives nothing.
+    pub fn retain(&mut self, sources: &HashSet<&Arc<Source>>, unowned: &mut HashSet<String>) {
         self.by_source.retain(|source, _| sources.contains(source));
-        self.stale.retain(|topic| sources.iter().any(|source| source.topic == *topic));
+        let unneeded = self.stale.extract_if(.., |topic| sources.iter().all(|source| source.topic != *topic));
+        let unneeded: Vec<String> = unneeded.collect();
+        let room = MAX_UNOWNED.saturating_sub(unowned.len());
+        unowned.extend(unneeded.into_iter().take(room));
+        for source in sources {
+            if unowned.remove(&source.topic) {
+                self.restore(&source.topic);
+            }
+        }
     }
 
     /// Returns the stale topics as the node's metadata has them.

@@ -149,7 +149,6 @@ fn a_broker_that_is_stopped_makes_no_device_critical() {
     // That one is off when another gateway takes over.
     bench.kept.insert("0x01/status".to_owned(), "offline".to_owned());
     bench.take_over();
-    bench.pass(120);
     assert_eq!(bench.nodes()[0].1, Status::Critical);
 }
 
@@ -459,7 +458,7 @@ proptest! {
             }
             bench.pass(seconds);
         }
-        // What a new gateway finds to be off may only come back late.
+        // A device that has never spoken gets its node late.
         bench.pass(125);
         let mut wanted: Vec<_> = (0..3).filter(|device| is_announced[*device]).map(|device| online[device]).collect();
         let is_online = |status: Status| (status != Status::Warning).then_some(status == Status::Passing);
@@ -512,12 +511,13 @@ async fn without_the_broker_its_devices_are_critical_after_a_minute() {
     let cluster = cluster(&parts, "127.0.0.1:1");
     // Nobody listens on this port.
     let broker = Broker::parse("mqtt://lictor:xyzzy@127.0.0.1:1", "").unwrap();
-    let (start, is_lost) = (Instant::now(), watch::Sender::new(false));
-    Reader::new(&parts, &cluster, "127.0.0.1:1").read(&broker, &Security::default(), &is_lost).await;
+    let (start, problems) = (Instant::now(), watch::Sender::default());
+    Reader::new(&parts, &cluster, "127.0.0.1:1").read(&broker, &Security::default(), &problems).await;
     assert!((60..70).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
     let change = changes.recv().await.unwrap().ops.unwrap();
     let check = change.into_iter().find_map(|operation| operation.check).unwrap().check;
     assert_eq!((check.node.as_str(), check.status.as_str()), ("lamp", "warning"));
     assert!(check.output.starts_with("unknown: the MQTT broker 127.0.0.1:1 cannot be reached: "), "{}", check.output);
-    assert!(!check.output.contains("xyzzy") && *is_lost.borrow());
+    assert!(!check.output.contains("xyzzy"));
+    assert!(problems.borrow().is_lost);
 }

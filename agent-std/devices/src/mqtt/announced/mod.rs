@@ -69,6 +69,8 @@ pub(crate) struct Announced {
     owners: HashMap<Arc<str>, Owned>,
     reasons: Reasons,
     topics: Subscriptions,
+    /// Topics of deleted announcements whose retained "available" is outdated.
+    stale: HashSet<String>,
     /// The devices' nodes.
     nodes: HashMap<Box<str>, Arc<str>>,
     /// Names that nodes of others have.
@@ -93,6 +95,7 @@ impl Announced {
             owners: HashMap::new(),
             reasons: Reasons::default(),
             topics: Subscriptions::default(),
+            stale: HashSet::new(),
             nodes: HashMap::new(),
             taken: HashSet::new(),
             number: 0,
@@ -120,10 +123,11 @@ impl Announced {
         wanted.filter(|topic| asked.insert(*topic)).for_each(|topic| self.topics.request(topic.to_owned()));
     }
 
-    /// Returns the topics of all announcements.
+    /// Returns the topics of all announcements, also of those with a level too few or too many.
     pub fn filters(&self) -> Vec<String> {
         let (prefix, tasmota) = (&self.prefix, tasmota::PREFIX);
-        vec![format!("{prefix}+/+{CONFIG}"), format!("{prefix}+/+/+{CONFIG}"), format!("{tasmota}+{CONFIG}")]
+        let filters = ["+/+", "+/+/+", "+", "+/+/+/+"].map(|levels| format!("{prefix}{levels}{CONFIG}"));
+        filters.into_iter().chain([format!("{tasmota}+{CONFIG}")]).collect()
     }
 
     /// Returns the topics to subscribe to since the last call. Some are subscribed to again, for their retained messages.
@@ -192,7 +196,7 @@ impl Announced {
     }
 
     /// Returns the announcements that give no node, or not with all their entities.
-    pub fn unusable(&self, catalog: &Gateway) -> UnusableList {
+    pub fn unusable(&self, now: Duration, catalog: &Gateway) -> UnusableList {
         let of_devices = self.devices.iter().filter_map(|(id, device)| {
             let (topic, _) = device.members.keys().next()?;
             let name = if device.about.name.is_empty() { &**id } else { &*device.about.name };
@@ -201,6 +205,10 @@ impl Announced {
                     format!("no entity of the device {name:?} has an availability topic or `expire_after`")
                 }
                 Some(node) if catalog.is_refused(node) => format!("the gateway's token may not write the node {node}"),
+                None if device.is_silent(now) => {
+                    let topic = device.wanted_topics().next().unwrap_or_default();
+                    format!("the device {name:?} has no node yet, because there was no message on {topic}")
+                }
                 _ => return None,
             };
             Some((&**topic, why))

@@ -29,6 +29,11 @@ impl Announced {
         self.nodes.contains_key(node)
     }
 
+    /// Returns one of the nodes that the servers refuse to change.
+    pub fn refused_node(&self, catalog: &Gateway) -> Option<&str> {
+        catalog.refused_nodes().find_map(|node| self.nodes.get_key_value(node)).map(|(node, _)| &**node)
+    }
+
     /// Returns the number of devices with a node.
     pub fn len(&self) -> usize {
         self.nodes.len()
@@ -59,7 +64,7 @@ impl Announced {
         let Some(device) = self.devices.get_mut(id) else { return Vec::new() };
         device.changed = None;
         subscribe(device, id, &mut self.topics);
-        device.consider(clock.date, &self.topics);
+        device.consider(clock.date, &self.topics, &mut self.stale);
         let known: Vec<&str> = device.ids.iter().flat_map(|id| catalog.nodes_of(id)).collect();
         let has_other_name = describe(device, &known, catalog);
         if !device.is_watched() && device.node.is_none() && !device.members.is_empty() {

@@ -34,6 +34,8 @@ enum Format<'a> {
     /// With the platform.
     HomeAssistant(&'a str),
     Tasmota,
+    /// The topic has too few or too many levels.
+    Misplaced,
 }
 
 impl Announced {
@@ -50,7 +52,8 @@ impl Announced {
             return Some(Format::Tasmota);
         }
         let mut levels = levels(&self.prefix)?;
-        levels.next().filter(|_| (1..=2).contains(&levels.count())).map(Format::HomeAssistant)
+        let platform = levels.next()?;
+        Some(if (1..=2).contains(&levels.count()) { Format::HomeAssistant(platform) } else { Format::Misplaced })
     }
 
     /// Takes a message if it is an announcement. `number` is `None` if it is retained.
@@ -58,6 +61,9 @@ impl Announced {
         let parsed = match self.format(topic) {
             None => return,
             Some(_) if payload.is_empty() => Ok(Some(Announcement::default())),
+            Some(Format::Misplaced) => {
+                Err(format!("its topic is not {}PLATFORM/[NODE_ID/]OBJECT_ID{CONFIG}", self.prefix))
+            }
             Some(Format::Tasmota) => tasmota::parse(payload).map(Some),
             Some(Format::HomeAssistant(platform)) => discovery::parse(platform, payload),
         };

@@ -1,7 +1,7 @@
 //! Builds entities from messages in the format of Home Assistant's MQTT discovery, with its abbreviations, defaults
 //! and types. One message describes one entity, or all components of a device.
 //!
-//! Only the keys on which identity and availability depend are read and checked. `docs/mqtt-devices.md` lists the
+//! Only the keys on which identity and availability depend are read and checked. `docs/reference/mqtt.md` lists the
 //! differences from Home Assistant, and the test `home_assistant` compares both.
 
 mod device;

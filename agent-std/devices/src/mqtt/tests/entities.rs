@@ -16,7 +16,7 @@ fn announce(bench: &mut Bench, key: &str, topics: &[&str], more: Value) {
 }
 
 fn unusable(bench: &Bench) -> Vec<String> {
-    let list = bench.announced.unusable(&bench.gateway).announcements;
+    let list = bench.announced.unusable(bench.now, &bench.gateway).announcements;
     list.iter().map(|one| format!("{}: {}", one.topic.trim_start_matches("homeassistant/"), one.reason)).collect()
 }
 

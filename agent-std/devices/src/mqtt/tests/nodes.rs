@@ -84,3 +84,26 @@ proptest! {
         prop_assert_eq!(nodes(&bench), before);
     }
 }
+
+#[test]
+fn misplaced_announcements_and_silent_devices_are_listed() {
+    let mut bench = Bench::new();
+    let listed = |bench: &Bench| -> Vec<String> {
+        let list = bench.announced.unusable(bench.now, &bench.gateway);
+        list.announcements.into_iter().map(|one| one.reason).collect()
+    };
+    for topic in ["homeassistant/lamp/config", "homeassistant/light/a/b/c/config"] {
+        assert!(bench.announced.filters().iter().any(|filter| rumqttc::matches(topic, filter)));
+        bench.write(topic, super::entity("Lamp", "a"));
+        assert_eq!(listed(&bench), ["its topic is not homeassistant/PLATFORM/[NODE_ID/]OBJECT_ID/config"]);
+        bench.write(topic, "");
+    }
+    bench.write(super::LAMP, super::entity("Lamp", "a"));
+    bench.pass(5);
+    assert_eq!(listed(&bench), [""; 0]);
+    bench.pass(10);
+    assert_eq!(listed(&bench), ["the device \"Lamp\" has no node yet, because there was no message on a/status"]);
+    bench.write("a/status", "online");
+    bench.pass(2);
+    assert_eq!(listed(&bench), [""; 0]);
+}

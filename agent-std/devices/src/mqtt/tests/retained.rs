@@ -151,3 +151,35 @@ fn a_heartbeat_that_has_stopped_is_critical() {
     bench.write("beat", bench.now.as_secs());
     assert_eq!(bench.status("host"), Some(Passing));
 }
+
+#[test]
+fn a_broker_that_restarts_again_and_again_hides_no_failure() {
+    let mut bench = lamp();
+    bench.write("a/status", "offline");
+    for _ in 0..3 {
+        bench.reconnect();
+        bench.pass(50);
+    }
+    assert_eq!(bench.status("lamp"), Some(Critical));
+    // Once it was back, it has time to reconnect again.
+    bench.write("a/status", "online");
+    bench.write("a/status", "offline");
+    bench.reconnect();
+    bench.pass(50);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+}
+
+#[test]
+fn an_announcement_that_is_deleted_and_repeated_revives_nothing() {
+    let mut bench = lamp();
+    bench.tell("a/status", "offline", false);
+    bench.pass(2);
+    bench.write(LAMP, "");
+    bench.pass(2);
+    assert_eq!(bench.status("lamp"), None);
+    bench.write(LAMP, entity("Lamp", "a"));
+    bench.pass(2);
+    stays_critical(&mut bench, "lamp");
+    bench.write("a/status", "online");
+    assert_eq!(bench.status("lamp"), Some(Passing));
+}

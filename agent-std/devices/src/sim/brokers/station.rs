@@ -132,6 +132,11 @@ impl World {
                 return;
             }
             State::Connecting(_) if self.brokers[number / 2].is_up => {
+                let broker = &mut self.brokers[number / 2];
+                if station.announced.len() == 0 && now < broker.starts_at + OVERDUE_TIME {
+                    // A new gateway believes the last wills of devices that have not reconnected yet.
+                    broker.excused = broker.excused.max(now + super::CALM);
+                }
                 station.state = State::Listening(now, false);
                 station.gateway.begin_anew(time);
                 station.topics.clear();
