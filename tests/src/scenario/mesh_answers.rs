@@ -48,7 +48,7 @@ fn recorded(file: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&fs::read(root().join("tests/vectors/mesh").join(file))?)?)
 }
 
-/// Returns the status and the reply of Lictor where it differs on purpose. `docs/mesh.md` gives the reasons.
+/// Returns the status and the reply of Lictor where it differs on purpose. `docs/reference/mesh.md` gives the reasons.
 fn of_lictor(case: &Value) -> Option<(u64, Value)> {
     let mut reply = case["reply"].clone();
     match (text(case, "name"), text(case, "request")) {

@@ -10,7 +10,7 @@ use crate::shell::{self, Result, step_quietly};
 
 /// The user of the program. Its data belongs to it.
 const USER: &str = "65532";
-/// The ports of `docs/servers.md`.
+/// The ports of `docs/reference/servers.md`.
 const PORTS: [&str; 8] =
     ["8300/tcp", "8301/tcp", "8301/udp", "8302/tcp", "8302/udp", "8500/tcp", "8600/tcp", "8600/udp"];
 

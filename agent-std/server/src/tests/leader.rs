@@ -140,7 +140,7 @@ async fn a_read_of_a_client_ends_if_its_only_server_hangs() {
     assert!(matches!(read, Err(RpcError::Broken(_))), "{read:?}");
 }
 
-/// Tests the table in `docs/servers.md` on one server.
+/// Tests the table in `docs/reference/servers.md` on one server.
 #[tokio::test(start_paused = true)]
 async fn every_read_mode_does_only_the_checks_that_it_needs() {
     use std::sync::atomic::Ordering::Relaxed;
