@@ -13,7 +13,7 @@ enum { GOOD, FAILS, REPEATS };
 
 static const char *own;
 static char last_line[256], saved[LICTOR_SAVED_SIZE];
-static int passed, failed, is_locked, entropy = GOOD, saves;
+static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines;
 static size_t saved_size;
 /* It wraps around during the test. */
 static uint32_t millis = 0u - 1500;
@@ -36,7 +36,11 @@ static void expect(int wanted, const char *words, int got, const char *call) {
 uint32_t lictor_port_millis(void) { return millis; }
 int lictor_port_address(uint8_t ip[4]) { return (void)ip, LICTOR_AGAIN; }
 void lictor_port_panic(void) { printf("panic: %s\n", last_line), exit(1); }
-void lictor_port_log(int level, const char *line) { (void)level, snprintf(last_line, sizeof last_line, "%s", line); }
+
+void lictor_port_log(int level, const char *line) {
+    rude_lines += level == 1 && strstr(line, "rude: the result is not LICTOR_PASSING") == line;
+    snprintf(last_line, sizeof last_line, "%s", line);
+}
 
 void lictor_port_lock(void) {
     if (is_locked++) printf("the lock is nested\n"), exit(1);
@@ -94,6 +98,15 @@ static int save(const void *bytes, size_t size, void *arg) {
     memcpy(saved, bytes, saved_size = size);
     saves++;
     return LICTOR_OK;
+}
+
+/* lictor_start calls it, and it may use the agent like every other callback. */
+static int save_and_call(const void *bytes, size_t size, void *arg) {
+    lictor_state state;
+    WORKS(lictor_status(&state));
+    WORKS(lictor_service("early", 1, NULL));
+    EXPECT(LICTOR_STOPPED, "", lictor_poll(0));
+    return save(bytes, size, arg);
 }
 
 static int cannot_save(const void *bytes, size_t size, void *arg) { return (void)bytes, (void)size, (void)arg, -1; }
@@ -205,6 +218,10 @@ static void wrong_calls(char *memory, size_t size) {
     EXPECT(LICTOR_INVALID, "empty", lictor_watch("", changed, NULL));
     EXPECT(LICTOR_INVALID, "128 bytes", lictor_watch(letters(129), changed, NULL));
     WORKS(lictor_watch(NULL, NULL, NULL));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_check(NULL, "board", 5, count, NULL));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_check_ttl(NULL, "board", 5));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_report("board", LICTOR_CRITICAL, NULL));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_remove_check("board"));
 
     WORKS(lictor_service("a", 1, NULL));
     WORKS(lictor_service("b", 1, ""));
@@ -224,7 +241,9 @@ static void wrong_calls(char *memory, size_t size) {
     WORKS(lictor_check("b", "replaced", 1, count, &runs[2]));
     WORKS(lictor_check("b", "replaced", 1, count, &runs[3]));
     EXPECT(LICTOR_FULL, "checks", lictor_check_ttl(NULL, "fifth", 1));
+    rude_lines = 0;
     CHECK(run_for(3500) >= 0);
+    CHECK(rude_lines == 1);
     CHECK(runs[0] == 0 && runs[2] == 0);
     CHECK(runs[1] >= 4); /* a first run that fails is repeated early */
     CHECK(runs[3] == 4);
@@ -254,6 +273,19 @@ static void saved_state(char *memory, size_t size) {
     leave();
     EXPECT(LICTOR_OK, "could not save", START(.name = "a", .join = join, .save = cannot_save));
     leave();
+    WORKS(START(.name = "a", .join = join, .save = save_and_call));
+    WORKS(lictor_remove_service("early"));
+    leave();
+}
+
+static void names_outside_of_dns(char *memory, size_t size) {
+    EXPECT(LICTOR_OK, "a b: this name will not be discoverable", START(.name = "a b", .join = own));
+    EXPECT(LICTOR_OK, "a.b: this name will not be discoverable", lictor_service("a.b", 1, NULL));
+    WORKS(lictor_service("Door-1", 1, NULL));
+    CHECK(!last_line[0]);
+    leave();
+    EXPECT(LICTOR_OK, "not be discoverable", START(.name = letters(64), .join = own));
+    leave();
 }
 
 int main(int count, char **arguments) {
@@ -266,6 +298,7 @@ int main(int count, char **arguments) {
     little_memory();
     for (int round = 0; round < 2; round++) wrong_calls(memory + 1, size);
     saved_state(memory + 1, size);
+    names_outside_of_dns(memory + 1, size);
     free(memory);
     without_an_agent();
     printf("%d calls were right, and %d wrong\n", passed, failed);

@@ -26,6 +26,7 @@ static void found(int result, const lictor_address *at, void *arg) {
     else say("found no %s (%d)", name, result);
     /* Goes on until the servers are gone. */
     if (!strcmp(name, "mqtt") && result == LICTOR_OK) lictor_find("mqtt", found, "mqtt");
+    if (!strcmp(name, "absent")) lictor_find("absent", found, "absent");
 }
 
 /* The value of the watched key is an order. */
@@ -38,6 +39,7 @@ static void obey(const char *value, size_t size, void *arg) {
     if (!strcmp(value, "find")) lictor_find("mqtt", found, "once");
     if (!strcmp(value, "search")) lictor_find("mqtt", found, "mqtt");
     if (!strcmp(value, "miss")) lictor_find("nothing", found, "nothing");
+    if (!strcmp(value, "insist")) lictor_find("absent", found, "absent");
     if (!strcmp(value, "renew")) trial_renew_lease();
     if (!strcmp(value, "overflow")) lictor_check_ttl("no-such-service", "lost", 10);
     if (!strcmp(value, "foreign")) lictor_service("vault", 8200, NULL);

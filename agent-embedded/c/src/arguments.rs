@@ -3,9 +3,18 @@
 use core::ffi::{CStr, c_char, c_int, c_uint};
 
 use agent_core::{checks::Health, time::Duration};
+use agent_embedded::report;
 use heapless::Vec;
 
-use crate::error::{Error, Result};
+use crate::{
+    error::{Error, Result},
+    logging,
+};
+
+/// The error for a result of a check that [`health`] does not know.
+pub const NO_HEALTH: &str = "the result is not LICTOR_PASSING, _WARNING or _CRITICAL";
+/// The error for a check with the ID of the library's own.
+pub const RESERVED: &str = "the check ID board is reserved for the library";
 
 /// The bytes of a string of C. NULL has none.
 ///
@@ -37,6 +46,18 @@ pub unsafe fn name<'a>(given: *const c_char, what: &str) -> Result<&'a str> {
     }
 }
 
+/// The ID of one of the firmware's checks.
+///
+/// # Safety
+/// As for [`bytes`].
+pub unsafe fn check_id<'a>(given: *const c_char) -> Result<&'a str> {
+    // SAFETY: the caller's promise.
+    match unsafe { name(given, "the ID of a check") }? {
+        report::CHECK => Err(Error::Invalid.log(&[RESERVED])),
+        id => Ok(id),
+    }
+}
+
 /// The items of a list, without the spaces around them. `None`: there are more than `N`.
 pub fn list<'a, const N: usize>(text: &'a str, separators: &[u8]) -> Option<Vec<&'a str, N>> {
     let mut items = Vec::new();
@@ -56,13 +77,20 @@ pub fn interval(id: &str, seconds: c_uint) -> Result<Duration> {
     }
 }
 
-/// The result of the check `id`.
-pub fn health(id: &str, code: c_int) -> Result<Health> {
+/// The result of a check. `None`: see [`NO_HEALTH`].
+pub fn health(code: c_int) -> Option<Health> {
     match code {
-        0 => Ok(Health::Passing),
-        1 => Ok(Health::Warning),
-        2 => Ok(Health::Critical),
-        _ => Err(Error::Invalid.log(&[id, ": the result is not LICTOR_PASSING, _WARNING or _CRITICAL"])),
+        0 => Some(Health::Passing),
+        1 => Some(Health::Warning),
+        2 => Some(Health::Critical),
+        _ => None,
+    }
+}
+
+/// Warns if the name of a node or service is not a DNS label, as `lictor agent` does. It still works in the catalog.
+pub fn warn_unless_dns_label(name: &str) {
+    if name.len() > 63 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        logging::warn(&[name, ": this name will not be discoverable via DNS: use 1 to 63 letters, digits and dashes"]);
     }
 }
 

@@ -142,6 +142,7 @@ impl Config {
 impl Plan<'_> {
     /// Warns about what is valid, but probably not what the user wants.
     pub fn warn(&self) {
+        arguments::warn_unless_dns_label(self.settings.node_name);
         if self.has_more {
             logging::warn(&["the static address, Wi-Fi network and update keys in the settings have no effect here"]);
         }

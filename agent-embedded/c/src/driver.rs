@@ -9,7 +9,7 @@ use agent_core::{
     pool::MAX_DATAGRAM,
     time::{Duration, Instant},
 };
-use agent_embedded::report::{Report, Reset};
+use agent_embedded::report::{CHECK, Report, Reset};
 use heapless::{String, Vec};
 
 use crate::{
@@ -35,7 +35,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// What only the task in `lictor_poll` uses.
 pub struct Poller {
-    /// A datagram, or a value for the callback of the watch.
+    /// A datagram, a value for the callback of the watch, or the name of the check that runs.
     pub packet: &'static mut [u8; MAX_DATAGRAM],
     pub streams: &'static mut [Option<Stream>; STREAMS],
     pub store: &'static mut Store,
@@ -45,6 +45,7 @@ pub struct Poller {
     pub address: Option<Ipv4Addr>,
     pub address_due: Instant,
     pub reset: Reset,
+    pub is_low_bandwidth: bool,
     /// The socket that was read last, so that a flood on one does not starve the others.
     pub turn: usize,
     /// The last attempt to open a socket has failed, which was logged.
@@ -60,7 +61,8 @@ pub struct Sockets {
 
 /// Work that has to be done without the lock.
 pub enum Next {
-    Check(CheckId, Callback<CheckFn>),
+    /// The name of the check is in `packet`, and has this length.
+    Check(CheckId, usize, Callback<CheckFn>),
     /// The value is in `packet`, and has this length.
     Value(Option<usize>, Callback<ValueFn>),
     Found(Found),
@@ -173,8 +175,8 @@ impl Poller {
                     self.change(id, |stream| stream.close(now));
                 }
                 Output::RunCheck { id, check, .. } if check.key == BOARD_KEY => self.report(agent, now, id),
-                Output::RunCheck { id, .. } => match shared.checks.get(id.index()) {
-                    Some(Some(callback)) => return Err(Next::Check(id, *callback)),
+                Output::RunCheck { id, check, .. } => match shared.checks.get(id.index()) {
+                    Some(Some(callback)) => return Err(Next::Check(id, self.keep(check.id.as_bytes()), *callback)),
                     // It is a probe in the page of settings.
                     _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
                 },
@@ -271,6 +273,12 @@ impl Poller {
         // A report never has more bytes.
         let _ =
             Report { reset: self.reset, uptime, writes: self.store.writes(), rssi: None, hour: None }.write(&mut text);
+        // A change of the output waits for minutes before it is synced, unless the check had none. The report is rounded,
+        // so it changes rarely, and need not wait.
+        let has_changed = agent.local().check(CHECK).is_some_and(|check| check.output() != text.as_str());
+        if has_changed && !self.is_low_bandwidth {
+            agent.handle_check(now, id, Health::Passing, "");
+        }
         agent.handle_check(now, id, Health::Passing, &text);
     }
 

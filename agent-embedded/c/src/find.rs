@@ -6,7 +6,7 @@ use core::{
 };
 
 use agent_core::{
-    agent::{Agent, Endpoint, FindError, Finder},
+    agent::{Agent, Endpoint, FindError, Finder, SyncProblem},
     time::{Duration, Instant},
 };
 use heapless::String;
@@ -84,7 +84,15 @@ impl Searches {
         }
         let Poll::Ready(result) = search.result else { return None };
         let result = result.map_err(|why| {
-            logging::warn(&[&search.service, ": ", why.as_str()]);
+            // The finder cannot tell a server that refuses the connection from one that does not answer.
+            let reason = match (why, agent.sync_problem()) {
+                (FindError::NoServer, Some(SyncProblem::TokenRefused)) => FindError::Refused.as_str(),
+                (FindError::NoServer, Some(SyncProblem::NoToken)) => "the servers require a token",
+                (FindError::NoServer, Some(SyncProblem::TlsRequired)) => "the servers require TLS",
+                (FindError::NoServer, Some(SyncProblem::NoChannel)) => "no server offers the encrypted channel",
+                _ => why.as_str(),
+            };
+            logging::warn(&[&search.service, ": ", reason]);
             match why {
                 FindError::NoServer => Error::Again,
                 FindError::Refused => Error::Refused,

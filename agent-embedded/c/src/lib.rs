@@ -29,12 +29,12 @@ use core::{
 };
 
 use agent_core::{
-    agent::Command,
+    agent::{Command, SyncProblem},
     local::{CheckDef, ServiceDef},
     pool::MemberStatus,
 };
 
-use arguments::{Output, interval, name, text};
+use arguments::{NO_HEALTH, Output, check_id, interval, name, text};
 use error::{Error, Result, code};
 use find::FoundFn;
 use shared::{Callback, CheckFn, Shared, ValueFn, with};
@@ -78,7 +78,9 @@ unsafe extern "C" fn lictor_service(service: *const c_char, port: u16, tags: *co
         let (service, tags) = unsafe { (name(service, "the name of a service")?, text(tags, "tags")?) };
         let tags = arguments::list::<8>(tags, b",");
         let tags = tags.ok_or_else(|| Error::Invalid.log(&[service, ": a service has at most 8 tags"]))?;
-        shared.command(service, Command::Register(&ServiceDef { tags: &tags, ..ServiceDef::new(service, port) }))
+        shared.command(service, Command::Register(&ServiceDef { tags: &tags, ..ServiceDef::new(service, port) }))?;
+        arguments::warn_unless_dns_label(service);
+        Ok(())
     })
 }
 
@@ -92,7 +94,7 @@ unsafe extern "C" fn lictor_check(
 ) -> c_int {
     register(|shared| {
         // SAFETY: the header's contract.
-        let (service_id, id) = unsafe { (text(service, "the name of a service")?, name(id, "the ID of a check")?) };
+        let (service_id, id) = unsafe { (text(service, "the name of a service")?, check_id(id)?) };
         let function = run.ok_or_else(|| Error::Invalid.log(&[id, ": the function of the check is NULL"]))?;
         let check = CheckDef { service_id, ..CheckDef::host(id, 0, interval(id, seconds)?) };
         shared.register_check(&check, Some(Callback { function, arg }))
@@ -103,7 +105,7 @@ unsafe extern "C" fn lictor_check(
 unsafe extern "C" fn lictor_check_ttl(service: *const c_char, id: *const c_char, seconds: c_uint) -> c_int {
     register(|shared| {
         // SAFETY: the header's contract.
-        let (service_id, id) = unsafe { (text(service, "the name of a service")?, name(id, "the ID of a check")?) };
+        let (service_id, id) = unsafe { (text(service, "the name of a service")?, check_id(id)?) };
         shared.register_check(&CheckDef { service_id, ..CheckDef::ttl(id, interval(id, seconds)?) }, None)
     })
 }
@@ -112,8 +114,8 @@ unsafe extern "C" fn lictor_check_ttl(service: *const c_char, id: *const c_char,
 unsafe extern "C" fn lictor_report(id: *const c_char, health: c_int, output: *const c_char) -> c_int {
     call(|shared| {
         // SAFETY: the header's contract.
-        let (id, mut output) = unsafe { (name(id, "the ID of a check")?, Output::of(arguments::bytes(output))) };
-        let health = arguments::health(id, health)?;
+        let (id, mut output) = unsafe { (check_id(id)?, Output::of(arguments::bytes(output))) };
+        let health = arguments::health(health).ok_or_else(|| Error::Invalid.log(&[id, ": ", NO_HEALTH]))?;
         shared.command(id, Command::UpdateTtl { id, health, output: output.text() })
     })
 }
@@ -131,7 +133,7 @@ unsafe extern "C" fn lictor_remove_service(service: *const c_char) -> c_int {
 unsafe extern "C" fn lictor_remove_check(id: *const c_char) -> c_int {
     call(|shared| {
         // SAFETY: the header's contract.
-        let id = unsafe { name(id, "the ID of a check") }?;
+        let id = unsafe { check_id(id) }?;
         shared.command(id, Command::DeregisterCheck { id })
     })
 }
@@ -189,8 +191,11 @@ extern "C" fn lictor_status(state: Option<&mut MaybeUninit<State>>) -> c_int {
         }
         let local = shared.agent.local();
         let services = local.services().map(|it| (it.in_sync(), it.is_denied()));
+        // Without a valid token, the agent can neither read nor write any entry of the catalog.
+        let is_locked_out = matches!(shared.agent.sync_problem(), Some(SyncProblem::TokenRefused));
         // The core also marks a denied entry as in sync, so that it is not sent again at once.
         for (in_sync, is_denied) in services.chain(local.checks().map(|it| (it.in_sync(), it.is_denied()))) {
+            let is_denied = is_denied || is_locked_out;
             state.unsynced += u16::from(is_denied || !in_sync);
             state.denied += u16::from(is_denied);
         }

@@ -5,10 +5,10 @@ use core::{ffi::c_int, ptr, task::Poll};
 use agent_core::{agent::CheckId, checks::Health};
 
 use crate::{
-    arguments::{self, Output},
+    arguments::{self, NO_HEALTH, Output},
     driver::{Next, Poller},
     error::{Error, Result},
-    port,
+    logging, port,
     shared::{self, Callback, CheckFn, with},
 };
 
@@ -20,14 +20,14 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
     if wait_ms < 0 {
         return Err(Error::Invalid.log(&["lictor_poll: wait_ms is negative"]));
     }
-    let poller = with(|shared| shared.poller.take()).ok_or(Error::Stopped)?;
-    let poller =
-        poller.ok_or_else(|| Error::Invalid.log(&["lictor_poll: a callback or a second task must not call it"]))?;
+    let poller = shared::take_poller()?;
     let mut budget = BUDGET;
     loop {
         // Only the owner of the poller stops the agent, so it is always there.
         match with(|shared| poller.work(shared, &mut budget)).ok_or(Error::Stopped)? {
-            Next::Check(id, callback) => run_check(id, callback),
+            Next::Check(id, len, callback) => {
+                run_check(id, str::from_utf8(&poller.packet[..len]).unwrap_or_default(), callback);
+            }
             Next::Value(len, Callback { function, arg }) => {
                 let value = if len.is_some() { poller.packet.as_ptr() } else { ptr::null() };
                 // SAFETY: the firmware has given this function for this purpose.
@@ -56,12 +56,23 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
 }
 
 #[inline(never)] // keeps the text off the caller's stack
-fn run_check(id: CheckId, callback: Callback<CheckFn>) {
+fn run_check(id: CheckId, name: &str, callback: Callback<CheckFn>) {
     let mut output = Output::of(&[]);
     // SAFETY: the firmware has given this function for this purpose.
     let code = unsafe { (callback.function)(output.0.as_mut_ptr().cast(), output.0.len(), callback.arg) };
-    let health = arguments::health("the function of a check", code).unwrap_or(Health::Critical);
-    with(|shared| shared.agent.handle_check(shared.clock.now(), id, health, output.text()));
+    with(|shared| {
+        let (health, text) = match arguments::health(code) {
+            Some(health) => (health, output.text()),
+            None => {
+                // The output shows whether the last run had this error too. It is only logged once in a row.
+                if shared.agent.local().check(name).is_none_or(|check| check.output() != NO_HEALTH) {
+                    logging::error(&[name, ": ", NO_HEALTH]);
+                }
+                (Health::Critical, NO_HEALTH)
+            }
+        };
+        shared.agent.handle_check(shared.clock.now(), id, health, text);
+    });
 }
 
 /// Closes all sockets, and gives the memory back to the firmware.

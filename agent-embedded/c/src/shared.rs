@@ -45,6 +45,8 @@ pub struct Shared {
 enum Phase {
     Stopped,
     Starting,
+    /// `lictor_start` calls `save`. The agent accepts calls, but must not send anything before that has returned.
+    Saving(&'static mut Shared),
     Running(&'static mut Shared),
 }
 
@@ -63,12 +65,21 @@ fn locked<R>(work: impl FnOnce(&mut Phase) -> R) -> R {
 /// Runs `work` with the lock. `None`: no agent runs.
 pub fn with<R>(work: impl FnOnce(&mut Shared) -> R) -> Option<R> {
     locked(|phase| match phase {
-        Phase::Running(shared) => Some(work(shared)),
+        Phase::Saving(shared) | Phase::Running(shared) => Some(work(shared)),
         Phase::Stopped | Phase::Starting => None,
     })
 }
 
-/// Runs `start` without the lock, unless there is an agent already, and shares its result.
+/// Takes the poller for a call of `lictor_poll`, which has to put it back.
+pub fn take_poller() -> Result<&'static mut Poller> {
+    let poller = locked(|phase| match phase {
+        Phase::Running(shared) => Ok(shared.poller.take()),
+        Phase::Stopped | Phase::Starting | Phase::Saving(_) => Err(Error::Stopped),
+    })?;
+    poller.ok_or_else(|| Error::Invalid.log(&["lictor_poll: a callback or a second task must not call it"]))
+}
+
+/// Runs `start` without the lock, unless there is an agent already. Then shares its result, and saves the state.
 pub fn launch(start: impl FnOnce() -> Result<&'static mut Shared>) -> Result<()> {
     locked(|phase| {
         if !matches!(phase, Phase::Stopped) {
@@ -83,17 +94,30 @@ pub fn launch(start: impl FnOnce() -> Result<&'static mut Shared>) -> Result<()>
         Ok(())
     })?;
     let started = start();
-    locked(|phase| {
+    let mut poller = locked(|phase| {
         *phase = Phase::Stopped;
-        started.map(|shared| *phase = Phase::Running(shared))
-    })
+        let shared = started?;
+        let poller = shared.poller.take();
+        *phase = Phase::Saving(shared);
+        Ok(poller)
+    })?;
+    if let Some(poller) = &mut poller {
+        poller.store.note_start();
+    }
+    locked(|phase| {
+        if let Phase::Saving(shared) = core::mem::replace(phase, Phase::Stopped) {
+            shared.poller = poller;
+            *phase = Phase::Running(shared);
+        }
+    });
+    Ok(())
 }
 
 /// Runs `last` with the lock, and then forgets the agent.
 pub fn stop<R>(last: impl FnOnce(&mut Shared) -> Option<R>) -> Option<R> {
     locked(|phase| match core::mem::replace(phase, Phase::Stopped) {
         Phase::Running(shared) => last(shared),
-        Phase::Stopped | Phase::Starting => None,
+        Phase::Stopped | Phase::Starting | Phase::Saving(_) => None,
     })
 }
 

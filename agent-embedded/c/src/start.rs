@@ -5,7 +5,7 @@
 use core::{mem::MaybeUninit, net::Ipv4Addr};
 
 use agent_core::{
-    agent::{Agent, ChannelMode, ChannelSlot, Command},
+    agent::{Agent, ChannelMode, ChannelSlot, Command, CommandError},
     checks::Health,
     config::{Config as AgentConfig, ConfigError},
     local::CheckDef,
@@ -19,6 +19,7 @@ use agent_embedded::{
 };
 
 use crate::{
+    arguments::{self, RESERVED},
     config::{Config, Plan},
     driver::{BOARD_KEY, Poller, Sockets},
     error::{Error, Result},
@@ -69,7 +70,6 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     if plan.save.is_some() {
         agent.hold_keys();
     }
-    store.note_start();
     Ok(make_driver(driver, agent, store, sockets, fixed_address.is_none().then_some(own), plan, &mut lent))
 }
 
@@ -156,7 +156,21 @@ fn register(agent: &mut Agent<'_>, settings: &Settings<'_>) {
         logging::error(&["settings: ", name, " was refused: ", why]);
         is_complete = false;
     };
-    register_all(settings.registrations, |command| agent.command(Instant::ZERO, command), refuse);
+    let command = |command: Command<'_>| {
+        let checks = match command {
+            Command::Register(service) => {
+                arguments::warn_unless_dns_label(service.name);
+                service.checks
+            }
+            Command::RegisterCheck(check) => core::slice::from_ref(check),
+            _ => &[],
+        };
+        if checks.iter().any(|check| check.id == report::CHECK) {
+            return Err(CommandError::Invalid(RESERVED));
+        }
+        agent.command(Instant::ZERO, command)
+    };
+    register_all(settings.registrations, command, refuse);
     if !is_complete {
         agent.mark_incomplete();
     }
@@ -182,6 +196,7 @@ fn make_driver(
         address,
         address_due: if address.is_some() { Instant::ZERO } else { Instant::END },
         reset: plan.reset,
+        is_low_bandwidth: plan.settings.low_bandwidth,
         turn: 0,
         lacks_socket: false,
     });
