@@ -10,14 +10,17 @@ use std::{
 };
 
 use agent_core::rand::Rng;
+use agent_embedded::{provision::Settings, saving::BURST};
 use agent_tests::{
     Result,
-    c_device::{self, Device, NAME, TIMEOUT, Trial, run, source},
+    c_device::{self, Device, KEY, NAME, TIMEOUT, Trial, run, source},
+    http::{list, text},
     ports::Network,
     process::Process,
     secure_cluster::SecureCluster,
     wait, xtask,
 };
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -129,6 +132,27 @@ fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
 }
 
 #[test]
+#[ignore = "it waits for a minute of uptime"]
+fn a_device_updates_its_uptime_and_notices_that_its_token_is_deleted() {
+    with_trial(|cluster, launch, address| {
+        let trial = Trial::start(cluster, launch, address)?;
+        // If it were deferred like other outputs, the catalog would skip this value.
+        trial.is_listed(&[("/Report/uptime", "1m")])?;
+
+        trial.order("insist")?;
+        trial.device.says("found no absent")?;
+        let tokens = cluster.get("/v1/acl/tokens")?;
+        let token = list(&tokens).iter().find(|token| text(token, "Description") == format!("board {NAME}"));
+        let accessor = text(token.ok_or_else(|| tokens.to_string())?, "AccessorID");
+        cluster.request("DELETE", &format!("/v1/acl/token/{accessor}"), "")?;
+        // They are its service, its two checks, and the library's check.
+        trial.device.says(" 4 unsynced, 4 denied")?;
+        trial.device.says("absent: the servers refuse the token")
+    })
+    .unwrap();
+}
+
+#[test]
 #[ignore = "the quick run has no time for a third cluster"]
 fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
     with_trial(|cluster, launch, address| {
@@ -137,12 +161,14 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
         let settings = json!({ "name": NAME, "checks": [
             { "id": "door", "name": "door", "tcp": target, "interval": "1s" },
             { "id": "probe", "name": "probe", "args": ["0"], "interval": "1s" },
+            { "id": "board", "name": "board", "ttl": "1s" },
             { "id": "web", "name": "web", "http": "http://127.0.0.1:1/", "interval": "1s" },
         ] });
         fs::write(cluster.path("kitchen.json"), settings.to_string())?;
         cluster.run(&["device", "provision", "-cluster=cluster", "-watch-key=order", "-out=page", "kitchen.json"])?;
         let mut device = Device::start(launch, &fs::read(cluster.path("page"))?, &[])?;
         device.says("settings: web was refused")?;
+        device.says("settings: board was refused: the check ID board is reserved")?;
         wait::until("the open port", TIMEOUT, || cluster.shows_check(NAME, "door", "passing"))?;
         wait::until("the probe", TIMEOUT, || {
             let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
@@ -166,6 +192,87 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
     .unwrap();
 }
 
+/// The program `storage.c` in a secure cluster. Its `save` works, hangs or fails on command.
+struct Storage {
+    _device: Process,
+    cluster: SecureCluster,
+    folder: TempDir,
+    /// The gossip key that the cluster has begun with, in base64.
+    first_key: String,
+}
+
+impl Storage {
+    fn start() -> Result<Self> {
+        let folder = compile(&[source("storage.c")], &["posix.c", "sockets.c"])?;
+        // The device must never count as failed while it hangs, because `keyring` skips such members.
+        let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 1000 } }))?;
+        cluster.enable_acls()?;
+        let page = cluster.provision(NAME, &[])?;
+        let first_key = STANDARD.encode(Settings::decode(&page)?.keys[0]);
+        let mut command = Command::new(folder.path().join("program"));
+        command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
+        command.current_dir(folder.path());
+        let device = Process::start("the device", command, &folder.path().join("log"))?;
+        wait::until("the device", TIMEOUT, || cluster.shows_check(NAME, "board", "passing"))?;
+        Ok(Storage { _device: device, cluster, folder, first_key })
+    }
+
+    /// Runs `keyring` until it succeeds. On a busy machine, an answer may come too late.
+    fn change(&self, action: &str, key: &str) -> Result<()> {
+        wait::until(action, TIMEOUT, || self.cluster.manage(&["keyring", &format!("-{action}={key}")]).map(drop))
+    }
+
+    /// Runs `keyring` while `save` has this fault, until the device has got to it. No attempt may succeed.
+    fn refuses(&self, fault: &str, action: &str, key: &str) -> Result<()> {
+        let (switch, sign) = (self.folder.path().join(fault), self.folder.path().join("reached"));
+        fs::write(&switch, "")?;
+        let has_succeeded = wait::until(fault, TIMEOUT, || {
+            let is_ok = self.cluster.manage(&["keyring", &format!("-{action}={key}")]).is_ok();
+            wait::check(is_ok || sign.exists(), || "save was not called".into()).map(|()| is_ok)
+        })?;
+        wait::check(!has_succeeded, || format!("-{action} has succeeded, although save {fault}"))?;
+        fs::remove_file(switch)?;
+        Ok(fs::remove_file(sign)?)
+    }
+
+    /// Which of `keys` a power cut would leave in the storage, the primary one first.
+    fn stored<'k>(&self, keys: &[&'k str]) -> Result<Vec<&'k str>> {
+        let state = fs::read(self.folder.path().join("state"))?;
+        let mut found = Vec::new();
+        for key in keys {
+            let bytes = STANDARD.decode(key)?;
+            found.extend(state.windows(bytes.len()).position(|part| part == bytes).map(|at| (at, *key)));
+        }
+        found.sort_unstable();
+        Ok(found.into_iter().map(|(_, key)| key).collect())
+    }
+}
+
+#[test]
+fn a_change_of_the_keys_is_only_confirmed_after_save_has_returned() {
+    let storage = Storage::start().unwrap();
+    let (old, new) = (storage.first_key.as_str(), KEY);
+    for (action, key, stored) in [("install", new, &[old, new][..]), ("use", new, &[new, old]), ("remove", old, &[new])]
+    {
+        storage.refuses("hangs", action, key).unwrap();
+        storage.change(action, key).unwrap();
+        assert_eq!(storage.stored(&[old, new]).unwrap(), stored, "after -{action}");
+    }
+}
+
+#[test]
+fn a_removed_key_is_gone_also_if_a_failed_save_has_stored_it() {
+    let storage = Storage::start().unwrap();
+    // Each query takes a write from the day's budget. While that lasts, any query would overwrite the key.
+    for _ in 0..BURST {
+        storage.change("remove", KEY).unwrap();
+    }
+    storage.refuses("fails", "install", KEY).unwrap();
+    assert_eq!(storage.stored(&[KEY]).unwrap(), [KEY]);
+    storage.change("remove", KEY).unwrap();
+    assert!(storage.stored(&[KEY]).unwrap().is_empty());
+}
+
 /// Consul 1.8.7 has no channel. With `require_channel`, the device must not fall back to plain text.
 #[test]
 #[ignore = "it waits until the device reports its problem"]
@@ -173,7 +280,7 @@ fn a_device_that_requires_the_channel_does_not_call_consul() {
     let program = compile(&[source("requires.c")], &["posix.c", "sockets.c"]).unwrap();
     let consul = c_device::start_consul().unwrap();
     let mut command = valgrind(&program);
-    command.args([consul.network.address(2).to_string(), consul.gossip().to_string()]).arg(c_device::KEY);
+    command.args([consul.network.address(2).to_string(), consul.gossip().to_string()]).arg(KEY);
     let _device = Process::start("the device", command, &program.path().join("log")).unwrap();
     wait::until("its problem", TIMEOUT, || {
         let members = consul.http.get("/v1/agent/members")?.to_string();

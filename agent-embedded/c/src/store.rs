@@ -37,12 +37,17 @@ pub struct Store {
     pub due: Instant,
     /// Successful calls of the callback.
     writes: u32,
+    /// A request to change the keys waits for [`Store::save`].
+    has_request: bool,
+    /// The last call of the callback has failed, so the storage may contain its bytes instead of `record`.
+    is_uncertain: bool,
 }
 
 impl Store {
     /// A store without any state.
     pub fn new(settings: &Settings<'_>, callback: Option<Callback<SaveFn>>) -> Self {
-        Store { saver: Saver::new(settings), record: Record::default(), callback, due: Instant::END, writes: 0 }
+        let (saver, record) = (Saver::new(settings), Record::default());
+        Store { saver, record, callback, due: Instant::END, writes: 0, has_request: false, is_uncertain: false }
     }
 
     /// Returns the state in `bytes`. Nothing is written before [`Store::note_start`], so that a start that fails again
@@ -76,6 +81,7 @@ impl Store {
 
     /// The agent has reported an event, so its state may have changed.
     pub fn on_event(&mut self, now: Instant, has_new_keys: bool) {
+        self.has_request |= has_new_keys;
         match self.callback {
             Some(_) if has_new_keys => self.due = now,
             Some(_) => self.due = self.due.min(now + COLLECT),
@@ -92,12 +98,20 @@ impl Store {
         let (Some(callback), Some(live)) = (self.callback, shared::with(|shared| saving::live(shared.agent))) else {
             return;
         };
-        let saved = self.saver.save(self.record.clone(), &live, now, |record| {
+        let mut saved = self.saver.save(self.record.clone(), &live, now, |record| {
+            self.is_uncertain = true;
             write(callback, record)?;
+            self.is_uncertain = false;
             self.record = record.clone();
             self.writes = self.writes.wrapping_add(1);
             Ok(())
         });
+        // The saver sees no change in the removal of a key whose installation has failed, but the storage may have that key.
+        if core::mem::take(&mut self.has_request) && self.is_uncertain && saved.is_ok() {
+            saved = write(callback, &self.record);
+            self.is_uncertain = saved.is_err();
+            self.writes = self.writes.wrapping_add(saved.is_ok().into());
+        }
         shared::with(|shared| shared.agent.keys_kept(saved));
     }
 }
