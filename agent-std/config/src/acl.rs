@@ -188,7 +188,7 @@ impl Keys {
         // `acl_datacenter` switches ACLs on, even if it is empty.
         let enabled = block.enabled.unwrap_or(self.acl_datacenter.is_some());
         if enabled && block.msp_disable_bootstrap {
-            let why = "the first client that asks gets the first token. Set acl.tokens.initial_management instead";
+            let why = "the first caller gets the first token. Set acl.tokens.initial_management instead";
             return Err(format!("config key acl.msp_disable_bootstrap is not implemented yet by lictor: {why}"));
         }
         if enabled && !block.tokens.managed_service_provider.is_empty() {

@@ -307,8 +307,8 @@ settings! {
         key("auto_reload_config", Bool).warn(ON, "a changed file counts after `reload`"),
         key("cache", Block(&[
             key("entry_fetch_max_burst", Int)
-                .warn(|value, _| is_on(value) && *value != 2, "the agent's cache asks servers as often as it is asked"),
-            key("entry_fetch_rate", Shape::Float).warn(ON, "the agent's cache asks servers as often as it is asked"),
+                .warn(|value, _| is_on(value) && *value != 2, "the agent's cache has no rate limit"),
+            key("entry_fetch_rate", Shape::Float).warn(ON, "the agent's cache has no rate limit"),
         ])),
         ignored("check_deregister_interval_min", Text),
         ignored("check_reap_interval", Text),
@@ -343,7 +343,7 @@ settings! {
         ])),
         ignored("revision", Text),
         key("rpc", Block(&[key("enable_streaming", Bool)
-            .warn(|value, context| is_on(value) && context.server, "clients ask, they are sent no streams")])),
+            .warn(|value, context| is_on(value) && context.server, "clients send queries and receive no streams")])),
         not_yet("segment", "\"\""),
         not_yet("segments", "[]"),
         key("server_rejoin_age_max", Text).warn(ON, "a server starts however long it was off"),

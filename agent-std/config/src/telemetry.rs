@@ -119,7 +119,7 @@ fn without_effect(written: &Map<String, Value>) -> Vec<String> {
     }
     let certificate = written.get("certificate").and_then(Value::as_object);
     if certificate.is_some_and(|block| block.get("enabled") != Some(&Value::Bool(false)) && !block.is_empty()) {
-        let text = "telemetry.certificate has no effect: nobody is warned of certificates that end soon";
+        let text = "telemetry.certificate has no effect: `lictor status` reports certificates that expire soon";
         warnings.push(text.to_owned());
     }
     warnings

@@ -284,7 +284,7 @@ impl Gateway {
                 continue;
             }
             let record = match row.value {
-                _ if !is_name(name) => Err("its name is no label of DNS in lower case".to_owned()),
+                _ if !is_name(name) => Err("its name is not a lowercase DNS label".to_owned()),
                 _ if known.len() == MAX_DEVICES => {
                     refused.get_or_insert(name.to_owned());
                     continue;

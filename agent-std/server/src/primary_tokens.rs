@@ -95,14 +95,14 @@ impl Shared {
             Ok(Err(error)) => {
                 log_seldom!(
                     warn,
-                    "the primary datacenter {} cannot return the rights of a token: {error}",
+                    "the primary datacenter {} cannot return the permissions of a token: {error}",
                     acls.primary
                 )
             }
             Err(_) => {
                 log_seldom!(
                     warn,
-                    "the primary datacenter {} does not return the rights of a token in time",
+                    "the primary datacenter {} does not return the permissions of a token in time",
                     acls.primary
                 )
             }
@@ -153,7 +153,7 @@ impl Shared {
         if let Err(error) = acls.cache_token(&token, policies, roles) {
             // The primary datacenter has answered, so the down policy does not apply. It could allow what the invalid
             // ACL policy denies.
-            log::warn!("a token of the primary datacenter {} has no rights here: {error}", acls.primary);
+            log::warn!("a token of the primary datacenter {} has no permissions here: {error}", acls.primary);
             acls.cache_denial(secret);
         }
         Ok(true)

@@ -51,9 +51,10 @@ fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> 
              If it has both, `lictor status` names the setting that turns its mesh off",
             member.name
         )),
-        None if unknown == Unknown::Waits => {
-            Err(format!("the server {:?} is no member, so it is unknown whether it has the service mesh", server.name))
-        }
+        None if unknown == Unknown::Waits => Err(format!(
+            "the server {:?} is not a member, so it is unknown whether it has the service mesh",
+            server.name
+        )),
         _ => Ok(()),
     })
 }

@@ -131,14 +131,14 @@ async fn both_sides_report_why_a_connection_fails() {
         (
             authority.security("server", strict()),
             stranger.security("client", strict()),
-            { "by an authority that is not trusted here" },
-            "does not trust the authority of our certificate",
+            { "by a CA that is not trusted here" },
+            "does not trust the CA of our certificate",
         ),
         (
             authority.security("server", strict()),
             authority.security("client", mixed),
-            { "does not trust the authority of our certificate" },
-            "by an authority that is not trusted here",
+            { "does not trust the CA of our certificate" },
+            "by a CA that is not trusted here",
         ),
         (
             authority.security("dc2", strict()),
@@ -232,7 +232,7 @@ async fn certificates_of_the_cluster_are_for_clients() {
         .unwrap();
     client.show(&issued.cert_pem, key.into(), false).unwrap();
     let why = bench.ping(&pool(&client)).await.unwrap_err();
-    assert!(why.contains("does not trust the authority of our certificate"), "{why}");
+    assert!(why.contains("does not trust the CA of our certificate"), "{why}");
     bench.security.trust(vec![cluster.certificate.0.clone().into()]).unwrap();
     bench.ping(&pool(&client)).await.unwrap();
     let mut stream = client.raft_connector(HOME)(bench.address).await.unwrap();

@@ -139,7 +139,7 @@ impl Found {
         }
         let rights = programs.entry(entry.program.clone()).or_default();
         if rights.len() >= MAX_RIGHTS && !rights.contains_key(&entry.needs) {
-            (entry.needs, entry.of_default_token) = ("more rights than can be listed".to_owned(), None);
+            (entry.needs, entry.of_default_token) = ("more permissions than can be listed".to_owned(), None);
         }
         let Entry { program, needs, .. } = &*entry;
         let next = rights.entry(needs.clone()).or_insert_with(|| {
@@ -251,7 +251,7 @@ mod tests {
         for number in 0..MAX_RIGHTS {
             assert_eq!(add("busy", &number.to_string()), format!("busy {number}"));
         }
-        assert_eq!(add("busy", "last"), "busy more rights than can be listed");
+        assert_eq!(add("busy", "last"), "busy more permissions than can be listed");
         for number in 1..MAX_PROGRAMS {
             assert_eq!(add(&number.to_string(), "key"), format!("{number} key"));
         }

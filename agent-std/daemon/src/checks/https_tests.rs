@@ -76,10 +76,7 @@ async fn the_api_is_served_over_https() {
             WebOptions { name: None, ..right() },
             "its certificate is for server.dc1.consul, localhost, and not for 127.0.0.1",
         ),
-        (
-            WebOptions { ca_file: Some(&certificate), ..right() },
-            "by an authority that is not trusted here: see -ca-file",
-        ),
+        (WebOptions { ca_file: Some(&certificate), ..right() }, "by a CA that is not trusted here: see -ca-file"),
     ] {
         let said = web.get("/v1/status/leader", &options).await.unwrap_err();
         assert!(said.contains(why), "{said}");
@@ -136,7 +133,7 @@ async fn keys_for_logins_are_fetched_from_their_own_server_only() {
     };
     assert!(fetch("/v1/status/leader", &ca).await.unwrap().contains("8300"));
     let refused = fetch("/v1/status/leader", &other).await.unwrap_err();
-    assert!(refused.contains("an authority that is not trusted here: see JWKSCACert"), "{refused}");
+    assert!(refused.contains("a CA that is not trusted here: see JWKSCACert"), "{refused}");
     let redirected = fetch("/v1//status/leader", &ca).await.unwrap_err();
     assert!(redirected.starts_with("301 Moved Permanently: redirects are not followed"), "{redirected}");
     assert_eq!(fetch("/nothing", &ca).await, Err("404 Not Found".to_owned()));

@@ -43,9 +43,7 @@ impl Gateway {
             }),
             Refusal::Promise(name, within) => (&self.stats.malformed, &mut logged.promise, {
                 let shortest = PROMISE.start();
-                format!(
-                    "device {name} promises to report within {within} s: use {shortest} s to 30 days. This is ignored"
-                )
+                format!("device {name} has a deadline of {within} s: use {shortest} s to 30 days. This is ignored")
             }),
         };
         count(counter);

@@ -172,7 +172,7 @@ impl Connection {
             match packet {
                 Packet::Publish(message) => messages.push(message),
                 Packet::SubAck(answer) if answer.return_codes.contains(&SubscribeReasonCode::Failure) => {
-                    log::warn!("the MQTT broker refuses to send some topics: its user may need more rights");
+                    log::warn!("the MQTT broker refuses some subscriptions: its user may need more permissions");
                 }
                 Packet::PingResp => {
                     self.pings = self.pings.saturating_sub(1);

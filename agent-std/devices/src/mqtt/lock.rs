@@ -72,7 +72,7 @@ impl<'a> Lock<'a> {
             }
             match read(cluster, key, 0).await {
                 Ok((_, Some(entry))) if entry.session == *session => {}
-                Ok(_) => return format!("somebody has changed the key {key}"),
+                Ok(_) => return format!("the key {key} was changed"),
                 Err(error) => log::debug!("reading {key}: {error}"),
             }
         }

@@ -227,7 +227,7 @@ impl<'a> Reader<'a> {
                 }
                 Err(why) => {
                     let why = format!("the MQTT broker {place} cannot be reached: {why}");
-                    log::error!("nobody knows how the devices behind a broker are: {why}");
+                    log::error!("the status of MQTT devices is unknown: {why}");
                     self.gateway.give_up(self.start.elapsed(), &format!("unknown: {why}"), |_| true);
                     return self.finish().await;
                 }

@@ -54,7 +54,8 @@ impl Publisher {
                 self.is_refused = false;
             }
             Some(Ok(Err(why))) if why.is_denied() => {
-                if !std::mem::replace(&mut self.is_refused, true) {
+                let is_new = !std::mem::replace(&mut self.is_refused, true);
+                if is_new {
                     log::error!(
                         "{} cannot be written: {why}. `lictor device policy -gateway` shows the permissions",
                         self.key

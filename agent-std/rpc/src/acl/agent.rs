@@ -231,7 +231,7 @@ impl TokenCache {
             Ok(answer) = of_any_server => Ok(answer),
         };
         if let Err(error) = &unconfirmed {
-            log_seldom!(warn, "no server answers which rights a token has, so acl.down_policy applies: {error}");
+            log_seldom!(warn, "no server can resolve a token, so acl.down_policy applies: {error}");
         }
         self.keep(secret, asked, |last| self.without_leader(last, unconfirmed.map(|(says, _)| says)))
     }
@@ -317,7 +317,7 @@ impl TokenCache {
             // The servers have answered, so the down policy does not apply. It could allow what the invalid ACL policy
             // denies.
             Err(error) if error.kind() == ErrorKind::InvalidPolicy => {
-                log::warn!("a token has no rights on this agent: {error}");
+                log::warn!("a token has no permissions on this agent: {error}");
                 Ok((self.nothing_but(AclDefault::Deny), ttl))
             }
             Err(error) if error.kind() == ErrorKind::UnknownToken => Ok((TokenRights::Nothing, ttl)),

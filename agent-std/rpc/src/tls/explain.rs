@@ -54,7 +54,7 @@ impl Words {
         let Words { own, .. } = self;
         match alert {
             AlertDescription::UnknownCA => {
-                format!("it does not trust the authority of our certificate: compare its ca_file with {own}")
+                format!("it does not trust the CA of our certificate: compare its ca_file with {own}")
             }
             // This alert also stands for a certificate that has not begun.
             AlertDescription::CertificateExpired => {
@@ -83,7 +83,7 @@ impl Words {
         match error {
             CertificateError::UnknownIssuer => {
                 let Words { authorities, .. } = self;
-                format!("its certificate was issued by an authority that is not trusted here: see {authorities}")
+                format!("its certificate was issued by a CA that is not trusted here: see {authorities}")
             }
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 "its certificate has expired: renew it, or compare the clocks".to_owned()
@@ -104,7 +104,7 @@ impl Words {
             }
             CertificateError::Other(OtherError(cause)) if cause.is::<AuthorityExpired>() => {
                 let Words { authorities, .. } = self;
-                format!("the authority that issued its certificate has expired: renew both, see {authorities}")
+                format!("the CA that issued its certificate has expired: renew both, see {authorities}")
             }
             CertificateError::BadSignature => {
                 "a signature does not fit to its certificate, or the key has less than 2048 bits".to_owned()

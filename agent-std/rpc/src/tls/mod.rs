@@ -180,7 +180,7 @@ impl LoadedSettings {
         let https = if tls.https == tls.internal_rpc { rpc.clone() } else { Files::read(&tls.https, warnings)? };
         check_rules(&tls.https, &https, tls.auto_encrypt.tls)?;
         if !tls.listen.is_empty() && https.own.is_none() && !tls.auto_encrypt.tls {
-            warnings.push("ports.https is on, but nobody can connect without cert_file and key_file".to_owned());
+            warnings.push("ports.https is on, but no client can connect without cert_file and key_file".to_owned());
         }
         if tls.auto_encrypt.allow_tls && rpc.own.is_none() {
             warnings.push("auto_encrypt.allow_tls has no effect without cert_file and key_file".to_owned());

@@ -64,7 +64,7 @@ pub struct Presented<'a> {
 
 /// The authority has expired, although the certificate itself has not.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the authority that issued it has expired")]
+#[error("the CA that issued it has expired")]
 pub struct AuthorityExpired;
 
 impl Roots {

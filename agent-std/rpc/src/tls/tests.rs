@@ -94,7 +94,7 @@ async fn expired_authorities_are_refused() {
     let old = Authority::until("old", 2020);
     old.sign("server", &["server.dc1.consul"], testing::SERVER, 2090);
     let why = meet(&old.settings("server", serde_json::json!({})).tls.https, Verify::Chain, &TLS13).await.unwrap_err();
-    assert!(why.contains("the authority that issued its certificate has expired"), "{why}");
+    assert!(why.contains("the CA that issued its certificate has expired"), "{why}");
 }
 
 #[test]

@@ -135,7 +135,7 @@ impl WebTls {
             Ok(name) => name,
             // An address is not sent to the server.
             Err(_) if self.skip_verify => ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()),
-            Err(_) => return Err(format!("tls: {name:?} is no name that a certificate can have")),
+            Err(_) => return Err(format!("tls: {name:?} is not a valid name for a certificate")),
         };
         let stream = Hooked { stream, hook: Received::default() };
         let connected = TlsConnector::from(self.config.clone()).connect(name, stream).into_fallible().await;
@@ -212,7 +212,7 @@ fn system_authorities() -> Result<Arc<Roots>, String> {
         let _ = roots.add(certificate);
     }
     if roots.is_empty() {
-        return Err("tls: this machine knows no authorities: install ca-certificates, or name a CA file".to_owned());
+        return Err("tls: this machine has no trusted CAs: install ca-certificates, or name a CA file".to_owned());
     }
     Ok(Arc::new(roots))
 }

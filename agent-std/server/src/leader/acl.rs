@@ -120,7 +120,7 @@ fn missing(state: &State, acls: &ServerTokens) -> AclChange {
         }
         let initial = acls.settings.tokens.initial_management.expose();
         if !initial.is_empty() && acl.token(initial).is_none() {
-            log::info!("created a token with all rights from acl.tokens.initial_management");
+            log::info!("created a management token from acl.tokens.initial_management");
             change.tokens.push(acl_builtin::manager("Master Token", initial.to_owned()));
             change.bootstrap = (state.bootstrap_index() == 0).then_some(0);
         }

@@ -68,7 +68,7 @@ impl Leader {
             return Ok(());
         }
         let node = &entry.node;
-        log::info!(target: LOG, "board is no member, marking health critical: member={}", node.node);
+        log::info!(target: LOG, "board is not a member, marking health critical: member={}", node.node);
         self.register(RegisterRequest {
             id: node.id.clone(),
             node: node.node.clone(),

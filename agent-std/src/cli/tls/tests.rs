@@ -189,7 +189,7 @@ fn constraints_may_allow_addresses_and_exclude_names() {
 
     foreign_authority(folder, constraints, 1);
     let Err(Failure::Text(why)) = certificate(folder, &["-server"]) else { panic!("the authority has expired") };
-    assert!(why.contains("the authority that issued its certificate has expired"), "{why}");
+    assert!(why.contains("the CA that issued its certificate has expired"), "{why}");
 }
 
 #[test]

@@ -199,7 +199,7 @@ fn explain(error: &io::Error) -> String {
             };
         }
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "its certificate is not from the authority of this mesh"
+            "its certificate is not from the CA of this mesh"
         }
         Some(Error::NoCertificatesPresented) => "it presented no certificate",
         Some(Error::PeerIncompatible(_) | Error::AlertReceived(AlertDescription::ProtocolVersion)) => {

@@ -66,7 +66,7 @@ async fn handshakes_name_the_caller_or_the_cause() {
     assert_eq!(call(&web, &db, "DB").await.unwrap(), "web");
     assert_eq!(call(&web, &db, "api").await.unwrap_err(), "its certificate is for db in dc1, not for api in dc1");
     let stranger = tls(&authority, foreign.leaf("web", 2090));
-    assert_eq!(call(&stranger, &db, "db").await.unwrap_err(), "its certificate is not from the authority of this mesh");
+    assert_eq!(call(&stranger, &db, "db").await.unwrap_err(), "its certificate is not from the CA of this mesh");
     let old = tls(&authority, authority.leaf("web", 2020));
     assert!(web.leaf.is_valid() && !old.leaf.is_valid());
     assert!(call(&old, &db, "db").await.unwrap_err().starts_with("its certificate has expired"));
