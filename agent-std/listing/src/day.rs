@@ -19,6 +19,8 @@ const SLICES: u32 = 96;
 pub struct Day {
     /// End of the last slice, in Unix milliseconds.
     end: u64,
+    /// When the oldest of the added checks was registered, in Unix milliseconds. Earlier slices are empty.
+    begin: u64,
     /// Length of a slice in milliseconds.
     slice: u64,
     critical: Vec<u32>,
@@ -31,7 +33,8 @@ impl Day {
     /// 24 hours without nodes. `now` is in Unix milliseconds.
     pub fn ending(now: u64) -> Self {
         let none = || vec![0; SLICES as usize];
-        Day { end: (now / SLICE + 1) * SLICE, slice: SLICE, critical: none(), warning: none(), unknown: none() }
+        let end = (now / SLICE + 1) * SLICE;
+        Day { end, begin: now, slice: SLICE, critical: none(), warning: none(), unknown: none() }
     }
 
     /// Adds a node. `past` returns the periods of a check, the oldest first: when each began in Unix milliseconds, and
@@ -47,6 +50,7 @@ impl Day {
                 check.id() != SERF_HEALTH && (is_node_maintained || is_maintained(node, check.service_id()));
             let mut periods = past(*check).into_iter().peekable();
             while let Some((from, status)) = periods.next() {
+                self.begin = self.begin.min(from);
                 let Some((until, _)) = periods.peek().copied().or((!is_excused).then_some((self.end, None))) else {
                     continue;
                 };

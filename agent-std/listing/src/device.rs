@@ -23,6 +23,9 @@ pub const CHECK: &str = "device";
 /// The output of the check of a device that has broken its promise begins with this, and with the time of its last report.
 pub const LATE: &str = "no report since ";
 
+/// Node metadata in which an MQTT device describes itself.
+pub(crate) const ABOUT: [&str; 4] = ["display_name", "manufacturer", "model", "area"];
+
 /// What the web UI shows about a device.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -37,6 +40,9 @@ pub(super) struct Row<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     last: &'a str,
     report: BTreeMap<&'a str, &'a str>,
+    /// The metadata of [`ABOUT`] that it has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    about: BTreeMap<&'static str, &'a str>,
 }
 
 impl<'a> Row<'a> {
@@ -50,6 +56,7 @@ impl<'a> Row<'a> {
             within: meta(WITHIN).parse().unwrap_or_default(),
             last,
             report: reported(output).collect(),
+            about: ABOUT.into_iter().map(|key| (key, meta(key))).filter(|(_, value)| !value.is_empty()).collect(),
         }
     }
 }

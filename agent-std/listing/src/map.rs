@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use agent_base::model::{CRITICAL, PASSING, WARNING};
 use serde::Serialize;
 
-use super::rows::Item;
+use super::{kinds::NodeKind, rows::Item};
 
 /// Maximum number of groups. More would be no overview.
 const MOST_GROUPS: usize = 100;
@@ -17,12 +17,14 @@ const FEW: usize = 24;
 const PLACES: [&str; 8] = ["rack", "zone", "availability_zone", "az", "room", "site", "location", "region"];
 /// Groups nodes by the beginning of their names: up to the first digit.
 const BY_NAME: &str = "name";
+/// Groups nodes by their kinds. No metadata key contains a space.
+const BY_KIND: &str = "node kind";
 
 /// All nodes in groups.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Map<'a> {
-    /// The metadata key whose values are the groups, or `name`.
+    /// The metadata key whose values are the groups, `name` or `node kind`.
     by: &'a str,
     /// The other keys that would make good groups.
     keys: Vec<&'a str>,
@@ -41,12 +43,17 @@ struct Group<'a> {
 }
 
 impl<'a> Map<'a> {
-    /// Groups nodes by a metadata key, or by `name`. If `by` is neither, the best key is chosen. `nodes` are
-    /// sorted by name.
+    /// Groups nodes by a metadata key, by `name` or by `node kind`. If `by` is none of these, a place is chosen, or the
+    /// kind if there are boards or devices. `nodes` are sorted by name.
     pub fn new(nodes: &[Item<'a>], by: &str) -> Self {
         let keys = keys(nodes);
         let place = || PLACES.into_iter().find_map(|place| keys.iter().copied().find(|key| *key == place));
-        let by = keys.iter().copied().find(|key| *key == by).or_else(|| if by == BY_NAME { None } else { place() });
+        let kind = || nodes.iter().filter_map(NodeKind::of).any(NodeKind::is_embedded).then_some(BY_KIND);
+        let by = match by {
+            BY_NAME => None,
+            BY_KIND => Some(BY_KIND),
+            _ => keys.iter().copied().find(|key| *key == by).or_else(place).or_else(kind),
+        };
         let names: BTreeSet<&str> = nodes.iter().map(|node| beginning(node.name)).collect();
         let has_names = nodes.len() > FEW && names.len() <= MOST_GROUPS;
         let mut groups: BTreeMap<&str, Group<'_>> = BTreeMap::new();
@@ -54,6 +61,7 @@ impl<'a> Map<'a> {
         let mut named = 0;
         for node in nodes {
             let name = match by {
+                Some(BY_KIND) => NodeKind::of(node).map_or("", Into::into),
                 Some(key) => node.meta(key).unwrap_or_default(),
                 None if has_names => beginning(node.name),
                 None => "",

@@ -1,6 +1,6 @@
 //! The overview: problems, and the latest changes.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::HashSet};
 
 use agent_base::{
     listed::CheckView,
@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Day, Finding, Health, MOST_ROWS,
+    kinds::Kinds,
     map::Map,
     problems::{Problem, problems},
+    progress::{Progress, rollouts},
     rows::{Counts, ListingKind, Since, count, severity},
 };
 
@@ -19,6 +21,8 @@ use super::{
 const PROBLEMS: u64 = 20;
 /// Minimum number of problems whose history is read to find the latest ones.
 const DATED: usize = 100;
+/// Up to this number of nodes, the map shows each one with its name and its kind.
+const TILES: usize = 40;
 /// Maximum number of changes in the overview.
 pub const CHANGES: u64 = 50;
 
@@ -47,6 +51,11 @@ pub struct Overview<'a> {
     changes: Option<Vec<CheckTransition>>,
     #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     map: Option<Map<'a>>,
+    /// The kinds of nodes and the unfinished rollouts come with the map.
+    #[serde(skip_serializing_if = "Kinds::is_empty", skip_deserializing)]
+    kinds: Kinds<'a>,
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    rollouts: Vec<Progress<'a>>,
     /// The last 24 hours, if the request asks for them and the servers know them.
     #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
     pub day: Option<Day>,
@@ -69,6 +78,10 @@ impl<'a> Overview<'a> {
         // is only used to select the checks whose history is read.
         problems.sort_by_key(|problem| Reverse((severity(problem.status), problem.down > 0, problem.newest)));
         problems.truncate(DATED.max(most));
+        let mapped = if asked.by.is_some() { &all[..] } else { &[] };
+        let mut kinds = Kinds::count(mapped);
+        let named: HashSet<&str> = problems.iter().filter_map(|problem| problem.nodes.first().copied()).collect();
+        mapped.iter().filter(|node| all.len() <= TILES || named.contains(node.name)).for_each(|node| kinds.name(node));
         Overview {
             nodes: count(&all),
             services: count(&services),
@@ -80,6 +93,8 @@ impl<'a> Overview<'a> {
             hidden: health.is_partial,
             changes: None,
             map: asked.by.as_ref().map(|by| Map::new(&all, by)),
+            kinds,
+            rollouts: rollouts(mapped),
             day: None,
             most,
         }

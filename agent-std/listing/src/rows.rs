@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Finding, Health, ProblemKind, device,
+    kinds::{Kinds, NodeKind},
+    progress::{Progress, rollouts},
     registration::UNREGISTERED,
     search::{Field, Search, Searched},
 };
@@ -34,6 +36,8 @@ const TAGS: usize = 10;
 /// Maximum number of checks whose history determines a row's date. A service can have thousands of failing checks,
 /// which have usually failed at the same time.
 const DATED: usize = 10;
+/// Maximum length of the reason in a row, in bytes.
+const REASON: usize = 200;
 
 /// The status of what is in maintenance: nobody is sent there, and that is intended.
 pub const MAINTENANCE: &str = "maintenance";
@@ -212,7 +216,7 @@ pub struct Item<'a> {
     /// Number of instances whose last known state is healthy, but cannot be updated.
     pub unknown: usize,
     /// The findings of a node.
-    findings: &'a [Finding],
+    pub(crate) findings: &'a [Finding],
     /// Number of instances in maintenance. For a node it is 1 if the node itself is.
     maintained: usize,
     /// Whether it is a node that the others do not reach.
@@ -306,6 +310,7 @@ impl Searched for Item<'_> {
         match field {
             Field::Board | Field::Firmware | Field::Reset => self.board_property(field).is_some_and(test),
             Field::Status => test(self.status()),
+            Field::Kind => NodeKind::of(self).is_some_and(|kind| test(kind.into())),
             Field::Tag => services.any(|service| service.any_tag(&mut |tag| test(tag))),
             Field::Service => services.any(|service| test(service.name())),
             Field::Node => match self.node {
@@ -318,7 +323,10 @@ impl Searched for Item<'_> {
                 of_node.is_some_and(|value| test(value)) || of_services.any(|value| test(value))
             }
             Field::Any => match self.node {
-                Some(node) => test(node.name) || test(node.id) || test(node.address),
+                Some(node) => {
+                    let about = device::ABOUT.into_iter().filter_map(|key| self.meta(key));
+                    [node.name, node.id, node.address].into_iter().chain(about).any(test)
+                }
                 None => {
                     let has = |service: ServiceView<'_>, test: &mut dyn FnMut(&str) -> bool| {
                         test(service.id()) || test(service.address()) || service.any_tag(&mut |tag| test(tag))
@@ -418,6 +426,9 @@ struct Row<'a> {
     /// What is wrong with a node besides its checks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     findings: Vec<&'a str>,
+    /// The output of the worst check of a board or device that is not passing.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    reason: &'a str,
     #[serde(flatten)]
     more: More<'a>,
     #[serde(skip)]
@@ -479,6 +490,12 @@ pub struct Page<'a> {
     /// Number of boards by the values of the fields in `GROUPS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<[BTreeMap<String, usize>; 3]>,
+    /// The kinds of the nodes that match the search.
+    #[serde(skip_serializing_if = "Kinds::is_empty")]
+    kinds: Kinds<'a>,
+    /// The unfinished rollouts, in the list of boards. The search does not change them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rollouts: Vec<Progress<'a>>,
     rows: Vec<Row<'a>>,
 }
 
@@ -488,8 +505,10 @@ impl<'a> Page<'a> {
         let kind = wish.kind;
         let mut items = health.items(kind);
         let total = items.len();
+        let rollouts = if kind == ListingKind::Boards { rollouts(&items) } else { Vec::new() };
         items.retain(|item| wish.search.matches(item));
         let counts = count(&items);
+        let mut kinds = Kinds::count(&items);
         let groups = (kind == ListingKind::Boards).then(|| {
             GROUPS.map(|field| {
                 let mut numbers = BTreeMap::new();
@@ -513,9 +532,9 @@ impl<'a> Page<'a> {
             items.reverse();
         }
         let matched = items.len();
-        let rows = items.into_iter().skip(wish.offset).take(wish.limit);
+        let rows = items.into_iter().skip(wish.offset).take(wish.limit).inspect(|item| kinds.name(item));
         let rows = rows.map(|item| item.into_row(kind, wish.leader)).collect();
-        Page { total, matched, counts, history: false, hidden: health.is_partial, groups, rows }
+        Page { total, matched, counts, history: false, hidden: health.is_partial, groups, kinds, rollouts, rows }
     }
 
     /// Returns the nodes whose history [`Page::date`] needs.
@@ -541,7 +560,9 @@ impl<'a> Item<'a> {
     fn into_row(self, kind: ListingKind, leader: &str) -> Row<'a> {
         let status = self.status();
         let causes = |check: &CheckView<'_>| status != MAINTENANCE || is_maintenance(check.id());
-        let worst = self.checks(severity(status)).filter(causes).take(DATED).collect();
+        let worst: Vec<_> = self.checks(severity(status)).filter(causes).take(DATED).collect();
+        let has_reason = status != PASSING && matches!(kind, ListingKind::Boards | ListingKind::Devices);
+        let reason = worst.first().filter(|_| has_reason).map_or("", |check| check.output());
         let more = match self.node {
             Some(node) if kind == ListingKind::Boards => {
                 let meta = |key: &str| node.meta.and_then(|meta| meta.get(key)).map_or("", String::as_str);
@@ -594,6 +615,7 @@ impl<'a> Item<'a> {
             failed: self.failed,
             problem: self.registration_problem().unwrap_or_default(),
             findings: self.findings.iter().map(|finding| finding.text.as_str()).collect(),
+            reason: &reason[..reason.floor_char_boundary(REASON)],
             more,
             worst,
         }

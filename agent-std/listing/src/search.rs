@@ -16,6 +16,8 @@ pub enum Field {
     Node,
     /// Service names.
     Service,
+    /// Kind of a node, such as `server` or `mqtt`.
+    Kind,
     /// Type of a board.
     Board,
     /// Version of a board's firmware.
@@ -112,6 +114,7 @@ fn word((text, quote_at): (String, usize)) -> Option<Word> {
             "tag" => Field::Tag,
             "node" => Field::Node,
             "service" => Field::Service,
+            "kind" => Field::Kind,
             "board" => Field::Board,
             "firmware" => Field::Firmware,
             "reset" => Field::Reset,

@@ -92,3 +92,56 @@ fn an_agent_adds_what_the_server_has_not_seen() {
         serde_json::from_str(&add_findings(&page, vec![finding("known"), finding("new")]).unwrap()).unwrap();
     assert_eq!((&page["ProblemCount"], &page["Problems"][0]["Output"]), (&json!(2), &json!("new")));
 }
+
+/// Returns the overview as the web UI requests it.
+fn overview(nodes: &[NodeInfo]) -> Value {
+    let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
+    let request = ListingRequest { by: Some("auto".into()), ..ListingRequest::default() };
+    serde_json::to_value(Overview::new(&Health::new(&views, Vec::new(), false), &request)).unwrap()
+}
+
+#[test]
+fn each_node_has_one_kind() {
+    let agent = json!({"consul-network-segment": "", "board": "raspberry-pi"});
+    let found = overview(&[
+        node("a", agent.clone(), &["consul"], &[]),
+        node("b", agent, &[], &[]),
+        node("c", json!({}), &[], &[("serfHealth", "", "passing", "")]),
+        node("d", json!({"board": "pico-w"}), &[], &[]),
+        node("e", json!({"lictor-unregistered": "1"}), &[], &[]),
+        node("f", json!({"device": "udp"}), &[], &[]),
+        node("g", json!({"device": "mqtt"}), &[], &[]),
+        node("h", json!({}), &[], &[]),
+    ]);
+    let kinds = json!({
+        "a": "server", "b": "client", "c": "client", "d": "board", "e": "board", "f": "sleeping", "g": "mqtt", "h": "external",
+    });
+    assert_eq!(found["Kinds"]["Nodes"], kinds);
+    assert_eq!(found["Kinds"]["Counts"]["board"]["passing"], 2);
+    assert_eq!(found["Map"]["By"], "node kind");
+}
+
+#[test]
+fn a_rollout_only_counts_live_boards_with_the_confirmed_release_as_updated() {
+    let board = |model: &str, mut meta: Value, status: &str| {
+        meta["board"] = json!(model);
+        node(&format!("{meta}{status}"), meta, &[], &[("serfHealth", "", status, "")])
+    };
+    let found = overview(&[
+        board("a", json!({"release": "17"}), "passing"),
+        board("a", json!({"release": "17"}), "critical"),
+        board("a", json!({"release": "17", "update": "17 trial"}), "passing"),
+        board("a", json!({"release": "17", "crashes": "2"}), "passing"),
+        board("a", json!({"release": "16", "update": "17 loading"}), "passing"),
+        board("a", json!({"release": "16", "update": "17 refused: too long"}), "passing"),
+        board("a", json!({"release": "16", "crash_loop": "17"}), "passing"),
+        board("a", json!({"release": "15", "update": "16 returned"}), "passing"),
+        // This rollout has reached all boards that it can reach.
+        board("b", json!({"release": "3"}), "passing"),
+        board("b", json!({"release": "2"}), "critical"),
+    ]);
+    let progress = json!({
+        "Board": "a", "Release": 17, "Updated": 1, "Trial": 1, "Downloading": 1, "Failed": 3, "Unreachable": 1, "Pending": 1,
+    });
+    assert_eq!(found["Rollouts"], json!([progress]));
+}

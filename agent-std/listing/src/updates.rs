@@ -12,7 +12,7 @@ use agent_rollout::Wanted;
 use crate::{Finding, ProblemKind, rows::has_failed};
 
 /// So many crashes in a row are a problem. A single one only shows in `device list`.
-const CRASHES: u8 = 2;
+pub(crate) const CRASHES: u8 = 2;
 
 /// Returns what a board says about its updates. `None`: the node takes none.
 pub fn metadata(node: &NodeView<'_>) -> Option<Metadata> {
