@@ -1,5 +1,5 @@
-//! Compresses the files of the web UI with gzip, and leaves out the comments of scripts. The program contains only the
-//! compressed files, which take a quarter of the space. Browsers ask for this format.
+//! Compresses the files of the web UI with gzip, and leaves out the comments and the indentation of scripts. The program
+//! contains only the compressed files, which take a quarter of the space. Browsers ask for this format.
 
 use std::{
     env,
@@ -37,7 +37,8 @@ fn compress(folder: &Path, target: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Empties the lines that only contain a comment. The other lines keep their numbers, which browsers show with errors.
+/// Empties the lines that only contain a comment, and removes type annotations and indentation. Lines keep their numbers,
+/// which browsers show with errors. Scripts must not have strings that span several lines.
 fn without_comments(script: &str) -> String {
     let mut is_inside = false;
     let mut out = String::with_capacity(script.len());
@@ -47,7 +48,14 @@ fn without_comments(script: &str) -> String {
         let begins = text.starts_with("/**") && text.find("*/").is_none_or(|end| end + 2 == text.len());
         let is_comment = is_inside || begins || text.starts_with("//");
         is_inside = (is_inside || begins) && !text.ends_with("*/");
-        out.push_str(if is_comment { "" } else { line });
+        let mut rest = if is_comment { "" } else { text };
+        while let Some((code, annotated)) = rest.split_once("/** @type ")
+            && let Some((_, after)) = annotated.split_once("*/")
+        {
+            out.push_str(code);
+            rest = after.trim_start();
+        }
+        out.push_str(rest);
         out.push('\n');
     }
     out
