@@ -56,7 +56,7 @@ fn the_keyboard_is_enough() {
     browser.wait("return document.querySelector('dialog') !== null").unwrap();
     reach("Deregister");
     press(ENTER);
-    browser.sees(&["n2 is not in the catalog any more"]).unwrap();
+    browser.sees(&["n2 is not in the catalog"]).unwrap();
     wait::until("the end of n2", Duration::from_secs(10), || {
         let left = http.get("/v1/catalog/node/n2")?;
         wait::check(left.is_null(), || left.to_string())

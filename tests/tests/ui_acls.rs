@@ -162,7 +162,7 @@ fn are_made_changed_and_deleted(kind: Program) {
     browser.fill(".editor", "changed").unwrap();
     browser.click("Save").unwrap();
     browser
-        .wait("return document.querySelector('dialog')?.textContent.includes('the right key:write on app/a')")
+        .wait("return document.querySelector('dialog')?.textContent.includes('the permission key:write on app/a')")
         .unwrap();
     browser.click("Close").unwrap();
     browser.fill(".editor", "hello").unwrap();
@@ -376,7 +376,7 @@ fn intentions_are_edited_and_explained(kind: Program) {
     };
 
     open("intentions");
-    browser.sees(&["ACLs are on: log in", "could not find out"]).unwrap();
+    browser.sees(&["ACLs are on: log in", "could not be determined"]).unwrap();
     fill("token", ROOT);
     browser.click("Log in").unwrap();
     browser.sees(&["There are no intentions", "connections are denied."]).unwrap();
@@ -391,7 +391,7 @@ fn intentions_are_edited_and_explained(kind: Program) {
     let order = browser.run("return [...document.querySelectorAll('tbody a')].map((one) => one.textContent)").unwrap();
     assert_eq!(order, json!(["web → db", "* → db", format!("{MARKUP} → *")]));
 
-    ask("db", "web", &["db may not call web.", "No intention fits, so the default applies."]);
+    ask("db", "web", &["db may not call web.", "No intention matches, so the default applies."]);
     ask(MARKUP, "db", &["may not call db.", "This intention decides: * → db"]);
     ask("web", "db", &["web may call db.", "This intention decides: web → db"]);
     assert_eq!(browser.run("return document.images.length").unwrap(), json!(0));

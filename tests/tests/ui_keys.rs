@@ -33,7 +33,7 @@ fn many_and_odd_keys_are_no_surprise() {
     };
 
     open("/binary/edit");
-    browser.sees(&["3 bytes", "This value is no text", "ff 00 01"]).unwrap();
+    browser.sees(&["3 bytes", "This value is not text", "ff 00 01"]).unwrap();
     open("/large/edit");
     browser.sees(&["524,288 bytes"]).unwrap();
     browser.fill(".editor", &format!("x{}", &large[1..])).unwrap();
@@ -47,8 +47,8 @@ fn many_and_odd_keys_are_no_surprise() {
     browser.click("Copy…").unwrap();
     browser.fill("dialog input.wide", "copy/many").unwrap();
     browser.click("Copy").unwrap();
-    browser.wait("return document.querySelector('dialog')?.textContent.includes('no one transaction')").unwrap();
-    browser.click("Go on").unwrap();
+    browser.wait("return document.querySelector('dialog')?.textContent.includes('not atomic')").unwrap();
+    browser.click("Continue").unwrap();
     keys("copy/", KEYS);
 
     // To delete this many keys, the user has to type the name of their folder.

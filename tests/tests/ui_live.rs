@@ -111,7 +111,7 @@ fn back_leads_to_the_same_place() {
     browser.ends_well(http, &[]).unwrap();
 }
 
-/// The checks of some nodes have changed in the last 20 hours. This test also takes a screenshot for `docs/ui.md`.
+/// The checks of some nodes have changed in the last 20 hours.
 #[test]
 fn a_day_is_seen_at_a_glance() {
     const SERVICES: [&str; 8] = ["api", "auth", "billing", "cache", "mail", "queue", "search", "web"];
@@ -173,6 +173,5 @@ fn a_day_is_seen_at_a_glance() {
     assert_eq!(browser.run("return document.querySelectorAll('.bar rect').length").unwrap(), json!(6 + 1));
     browser.open(&agent.http, "/ui/dc1/nodes/n15").unwrap();
     browser.wait("return document.querySelector('.item[open] tbody tr') !== null").unwrap();
-    browser.keep_picture("ui-node").unwrap();
     browser.ends_well(&agent.http, &[]).unwrap();
 }

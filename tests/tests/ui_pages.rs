@@ -62,10 +62,10 @@ fn each_address_has_its_page() {
         ("dc1/nodes/n1/health-checks", &["HTTP check"]),
         ("dc1/nodes/n1/service-instances", &["web-1"]),
         ("dc1/nodes/n1/round-trip-time", &["Not known yet."]),
-        (&*format!("dc1/nodes/{id}"), &["lictor-1", "Serf Health Status"]),
+        (&*format!("dc1/nodes/{id}"), &["lictor-1", "Agent liveness"]),
         ("dc1/nodes/gone", &["gone is not in the catalog"]),
-        ("dc1/boards", &["No node of this datacenter is a board"]),
-        ("dc1/devices", &["No device reports to a gateway"]),
+        ("dc1/boards", &["There are no boards"]),
+        ("dc1/devices", &["There are no devices"]),
         ("dc1/kv", &["app/", "1 key"]),
         ("dc1/kv/app/", &["greeting", "5 bytes"]),
         ("dc1/kv/app/greeting/edit", &["5 bytes", "Save"]),
@@ -144,15 +144,15 @@ fn keys_are_changed() {
     // A value that another client writes while the user types is not overwritten.
     browser.fill(".editor", "mine").unwrap();
     http.put("/v1/kv/app/greeting", "theirs").unwrap();
-    browser.sees(&["Somebody else has changed this key.", "- theirs", "+ mine"]).unwrap();
+    browser.sees(&["Someone else has changed this key.", "- theirs", "+ mine"]).unwrap();
     browser.click("Use theirs").unwrap();
     browser.wait("return document.querySelector('.editor').value === 'theirs'").unwrap();
 
     // If another client deletes the key, the text of the user stays.
     browser.fill(".editor", "mine").unwrap();
     http.delete("/v1/kv/app/greeting").unwrap();
-    browser.sees(&["Somebody else has deleted this key."]).unwrap();
-    browser.click("Write mine").unwrap();
+    browser.sees(&["Someone else has deleted this key."]).unwrap();
+    browser.click("Keep mine").unwrap();
     browser.sees(&["Saved."]).unwrap();
     becomes("app/greeting", Some("mine"));
     browser.confirm("Delete…").unwrap();
@@ -185,7 +185,7 @@ fn keys_are_changed() {
     browser.fill("dialog input.wide", "app/b/x").unwrap();
     browser.click("Move").unwrap();
     // Existing keys are only replaced after a confirmation.
-    browser.wait("return document.querySelector('dialog')?.textContent.includes('is there already')").unwrap();
+    browser.wait("return document.querySelector('dialog')?.textContent.includes('already exists')").unwrap();
     browser.click("Close").unwrap();
     assert_eq!(value("app/greeting").as_deref(), Some("theirs"));
     browser.click("Move…").unwrap();
@@ -255,11 +255,11 @@ fn what_has_gone_is_removed() {
         browser.sees(&["Deregister"]).unwrap();
         browser.confirm("Deregister").unwrap();
         gone(left);
-        browser.sees(&["is not in the catalog any more"]).unwrap();
+        browser.sees(&["is not in the catalog"]).unwrap();
     }
     // Nodes that are alive cannot be removed here, because their agents would register them again.
     browser.open(http, "/ui/dc1/nodes/lictor-1").unwrap();
-    browser.sees(&["Serf Health Status", "Start maintenance"]).unwrap();
+    browser.sees(&["Agent liveness", "Start maintenance"]).unwrap();
     assert!(!browser.text().unwrap().contains("Deregister"));
     browser.click("Start maintenance").unwrap();
     browser.fill("dialog input", "new disks").unwrap();
@@ -309,7 +309,7 @@ fn a_failed_member_is_made_to_leave() {
     browser.open(&server.http, "/ui/dc1/nodes/lictor-2").unwrap();
     browser.confirm("Force leave").unwrap();
     seen(Status::Left);
-    browser.sees(&["lictor-2 is not in the catalog any more"]).unwrap();
+    browser.sees(&["lictor-2 is not in the catalog"]).unwrap();
     browser.ends_well(&server.http, FAILED).unwrap();
 }
 
@@ -329,13 +329,18 @@ fn devices_are_shown_with_their_reports() {
     }
     let browser = Browser::start().unwrap();
     browser.open(http, "/ui/dc1/devices").unwrap();
+    // Without a gateway, nothing is known about the last report.
+    browser.sees(&["3 devices", "no gateway"]).unwrap();
+    assert!(!browser.text().unwrap().contains("less than"));
+    http.put("/v1/catalog/register", r#"{"Node": "gw-1", "Address": "10.0.0.8"}"#).unwrap();
     browser
         .sees(&["3 devices", "83", "less than 5 min ago", "within 5 min", "gw-1", "▲ 9", "overdue", "mq:1883"])
         .unwrap();
     browser.fill("main input[type=search]", "meta.broker:mq").unwrap();
     browser.sees(&["1 of 3 devices", "lamp"]).unwrap();
     browser.open(http, "/ui/dc1/overview").unwrap();
-    browser.click("3 devices").unwrap();
+    browser.sees(&["2 sleeping devices", "1 MQTT device"]).unwrap();
+    browser.click("Devices").unwrap();
     browser.sees(&["less than 5 min ago"]).unwrap();
 }
 
@@ -355,8 +360,8 @@ fn boards_are_found_by_what_they_report() {
     let browser = Browser::start().unwrap();
     let open = |path: &str| browser.open(http, &format!("/ui/{path}")).unwrap();
     open("dc1/boards");
-    browser.sees(&["2 boards", "4m", "▲ watchdog", "-81 dBm", "500k", "700k"]).unwrap();
-    browser.click("0.3.9 1").unwrap();
+    browser.sees(&["2 boards", "4 min", "▲ watchdog", "-81 dBm", "500k", "700k"]).unwrap();
+    browser.click("0.3.9 (1)").unwrap();
     browser.sees(&["1 of 2 boards"]).unwrap();
     browser.click("Save search").unwrap();
     open("dc1/boards");
@@ -368,7 +373,7 @@ fn boards_are_found_by_what_they_report() {
     browser.sees(&["2 boards"]).unwrap();
     open("settings");
     browser.sees(&["Saved searches", "firmware:0.3.9"]).unwrap();
-    browser.click("Forget").unwrap();
+    browser.click("Remove").unwrap();
     browser.wait("return !document.body.innerText.includes('Saved searches')").unwrap();
     browser.ends_well(http, &[]).unwrap();
 }

@@ -51,11 +51,11 @@ fn causes_are_shown_at_once() {
     browser.sees(&["3 services affected, 1 of them down", "jobs-7 0 of 1 healthy", "api 6 of 7 healthy"]).unwrap();
     browser.sees(&["1 down", "2 degraded", "1 critical"]).unwrap();
     browser.open(&http, "/ui/dc1/nodes/app-7").unwrap();
-    browser.sees(&["does not answer", "passing, last known"]).unwrap();
+    browser.sees(&["not responding", "passing, last known"]).unwrap();
 
     // Every page says this, also one without data of the cluster.
     browser.open(&http, "/ui/settings").unwrap();
-    browser.sees(&["Colours"]).unwrap();
+    browser.sees(&["Theme"]).unwrap();
     agents[1..3].iter_mut().for_each(|agent| agent.kill().unwrap());
     let killed = Instant::now();
     browser.sees(&["No leader since"]).unwrap();
@@ -69,7 +69,7 @@ fn causes_are_shown_at_once() {
     .unwrap();
     browser.click("Overview").unwrap();
     browser.sees(&["✖ no leader", "How to recover", "jobs-7 0 of 1 healthy", "Last contact"]).unwrap();
-    browser.keep_picture("ui-no-leader").unwrap();
+    browser.keep_picture("no-leader").unwrap();
 
     agents[1..3].iter_mut().for_each(|agent| agent.restart().unwrap());
     browser

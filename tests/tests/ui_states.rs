@@ -23,11 +23,11 @@ fn a_page_outlives_its_agent() {
     browser.open(&agent.http, "/ui/dc1/nodes/n1").unwrap();
     browser.sees(&["what it last said"]).unwrap();
     agent.kill().unwrap();
-    browser.sees(&["connection lost", "The agent does not answer.", "old.", "what it last said"]).unwrap();
+    browser.sees(&["connection lost", "The agent is not responding.", "Last updated", "what it last said"]).unwrap();
     assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
     agent.restart().unwrap();
     browser.sees(&["● live", "what it last said"]).unwrap();
-    browser.wait("return !document.body.innerText.includes('does not answer')").unwrap();
+    browser.wait("return !document.body.innerText.includes('not responding')").unwrap();
     browser.ends_well(&agent.http, FAILED).unwrap();
 }
 
@@ -101,7 +101,7 @@ fn without_a_leader_pages_only_show() {
     {
         browser.open(&http, &format!("/ui/dc1/{path}")).unwrap();
         browser
-            .sees(&["No leader since", "Failed: lictor-2, lictor-3.", "How to recover", "old."])
+            .sees(&["No leader since", "Failed: lictor-2, lictor-3.", "How to recover", "Last updated"])
             .unwrap_or_else(|error| panic!("{path}: {error}"));
         browser.sees(texts).unwrap_or_else(|error| panic!("{path}: {error}"));
         let disabled = format!(
@@ -111,7 +111,7 @@ fn without_a_leader_pages_only_show() {
     }
     assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
     browser.open(&http, "/ui/dc1/overview").unwrap();
-    browser.sees(&["No leader since", "what it last said", "does not answer"]).unwrap();
+    browser.sees(&["No leader since", "what it last said", "not responding"]).unwrap();
     agents[1..].iter_mut().for_each(|agent| agent.restart().unwrap());
     agents[0].ready().unwrap();
     browser.open(&http, "/ui/dc1/nodes").unwrap();
@@ -151,13 +151,13 @@ fn behind_consuls_servers_only_the_history_is_missing() {
     register(&agent.http, "n1", "critical", "refused").unwrap();
     let browser = Browser::start().unwrap();
     for (path, texts) in [
-        ("overview", &["HTTP check", "refused", "keep no history"][..]),
-        ("services", &["web", "0 of 1 healthy", "keep no history"]),
+        ("overview", &["HTTP check", "refused", "history is not available"][..]),
+        ("services", &["web", "0 of 1 healthy", "history is not available"]),
         ("nodes", &["n1", "consul-1", "lictor-2", "leader"]),
-        ("nodes/n1", &["HTTP check", "refused", "keep no history"]),
-        ("services/web", &["web-1", "refused", "keep no history"]),
-        ("boards", &["No node of this datacenter is a board"]),
-        ("kv", &["The store has no keys"]),
+        ("nodes/n1", &["HTTP check", "refused", "history is not available"]),
+        ("services/web", &["web-1", "refused", "history is not available"]),
+        ("boards", &["There are no boards"]),
+        ("kv", &["There are no keys"]),
         ("search?filter=web", &["web", "0 of 1 healthy"]),
     ] {
         browser.open(&agent.http, &format!("/ui/dc1/{path}")).unwrap();
@@ -166,7 +166,7 @@ fn behind_consuls_servers_only_the_history_is_missing() {
     // Changes also go through Consul's servers.
     browser.open(&agent.http, "/ui/dc1/nodes/n1").unwrap();
     browser.confirm("Deregister").unwrap();
-    browser.sees(&["n1 is not in the catalog any more"]).unwrap();
+    browser.sees(&["n1 is not in the catalog"]).unwrap();
     browser.ends_well(&agent.http, FAILED).unwrap();
 }
 

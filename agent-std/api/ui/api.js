@@ -80,6 +80,13 @@ export const chosen = {
     stored(() => (value ? localStorage.setItem(`lictor:${name}`, value) : localStorage.removeItem(`lictor:${name}`))),
 };
 
+/** Applies the chosen theme. Without a choice, the system's theme applies. */
+export function applyTheme() {
+  const theme = chosen.get('theme');
+  if (theme) document.documentElement.dataset.theme = theme;
+  else delete document.documentElement.dataset.theme;
+}
+
 /**
  * @typedef {{value: any, index: number, leader: boolean, contact: number, date: number}} Answer
  *   `value`: null after a 404; `leader`: whether there is a leader; `contact`: milliseconds since the server last heard from the

@@ -43,5 +43,5 @@ function step(event, target) {
 
 function help() {
   const keys = say.shortcuts.map(([key, what]) => h('div', { key }, h('dt', null, h('kbd', null, key)), h('dd', null, what)));
-  dialog('Keys', h('dl', { class: 'facts' }, keys), ['Close']);
+  dialog('Keyboard shortcuts', h('dl', { class: 'facts' }, keys), ['Close']);
 }

@@ -1,13 +1,12 @@
 // Opens the page for the current address, keeps its data up to date, and draws it. Start reading here.
 
-import { Failure, agent, call, chosen, isAnonymous, onTokenChange, token } from './api.js';
+import { Failure, agent, applyTheme, call, chosen, isAnonymous, onTokenChange, token } from './api.js';
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
 import { announce, attempt, logIn, manual, path } from './parts.js';
 import { moment, say, span, titles } from './text.js';
 import { failed, notice } from './states.js';
-import { applyTheme } from './page/settings.js';
 import { find, load, names } from './routes.js';
 
 /**
@@ -51,6 +50,8 @@ const TICK = 10_000;
 const LEADER = 2000;
 /** Milliseconds since the last contact with a leader that stand for “never”: a server has just started. */
 const NEVER = 1e11;
+/** Milliseconds after which the menu is checked again for boards, devices and the mesh. */
+const MENU = 60_000;
 /** Milliseconds in which something can be undone. */
 const UNDO = 30_000;
 
@@ -65,8 +66,10 @@ let state = { received: 0, began: 0 };
 /** @type {string[]} */
 let datacenters = [];
 /** Pages that the menu only has if there is something on them. Most clusters have none of it. */
-const RARE = ['intentions', 'boards', 'devices'];
+const RARE = ['boards', 'devices', 'intentions'];
 const filled = new Set(RARE.filter((name) => chosen.get(name) === 'yes'));
+/** For which datacenter and token these pages were last counted, and when. */
+let probed = { key: '', at: 0 };
 /** What the agent knows about the servers while there is no leader. @type {{Since: number, Failed: string[]} | undefined} */
 let leaderless;
 /** Number of opened pages. It is the key of the main element, so each page begins with new elements. */
@@ -138,6 +141,8 @@ function open(keep, written) {
         // Only the overview has this field. The settings may have changed since the page was loaded.
         agent.readOnly = answer.value?.ReadOnly ?? agent.readOnly;
         Object.assign(state, { answer, received: Date.now(), failure: undefined });
+        // These requests take as long as the one for the page's own data, so they are sent after it.
+        updateMenu(answer.value);
         const asks = own.more && answer.value !== null;
         if (!asks || own.early) draw();
         if (asks) ask();
@@ -158,7 +163,32 @@ function open(keep, written) {
     setTimeout(draw, LONG);
   } else {
     stop = () => {};
+    updateMenu();
     draw();
+  }
+}
+
+/** Finds out which of the rare pages have content, also after a login or a failed request. @param {any} [data] of the page */
+function updateMenu(data) {
+  const note = (/** @type {string} */ name, /** @type {boolean} */ isFilled) => {
+    filled[isFilled ? 'add' : 'delete'](name);
+    chosen.set(name, isFilled ? 'yes' : '');
+  };
+  const kinds = data?.Kinds?.Counts;
+  if (kinds?.board) note('boards', true);
+  if (kinds?.sleeping || kinds?.mqtt) note('devices', true);
+  const key = `${view.dc} ${token.get()}`;
+  if (probed.key === key && Date.now() - probed.at < MENU) return;
+  const own = (probed = { key, at: Date.now() });
+  for (const name of RARE) {
+    read(`internal/ui/list/${name === 'intentions' ? 'mesh' : name}`, { limit: 1, stale: '1' }).then(({ Total: total, Enabled: enabled, Hidden: hidden }) => {
+      // An answer that ACLs have filtered does not prove that there is nothing.
+      if (own !== probed || (!total && hidden)) return;
+      note(name, total > 0 || enabled);
+      draw();
+    }, (error) => {
+      if (error.status !== 403) own.at = 0;
+    });
   }
 }
 
@@ -229,7 +259,7 @@ function connection() {
 
 function header() {
   const entry = (/** @type {string} */ name) =>
-    h('a', { href: link([view.dc, name]), 'aria-current': page.menu === name && 'page' }, titles[name]);
+    h('a', { key: name, href: link([view.dc, name]), 'aria-current': page.menu === name && 'page' }, titles[name]);
   const choose = (/** @type {any} */ { target }) => {
     go(link([target.value, 'overview']));
     // The user may have chosen to stay on this page, because of unsaved text.
@@ -244,7 +274,7 @@ function header() {
     all.length > 1
       ? h('select', { 'aria-label': 'Datacenter', onchange: choose }, all.map((name) => h('option', { key: name, value: name, selected: name === view.dc }, name)))
       : h('strong', { class: 'dc' }, view.dc),
-    h('nav', { 'aria-label': 'Pages' }, entry('overview'), entry('services'), entry('nodes'), entry('kv'), (token.get() || page.menu === 'acls') && entry('acls'), ...RARE.map((name) => (filled.has(name) || page.menu === name) && entry(name))),
+    h('nav', { 'aria-label': 'Pages' }, entry('overview'), entry('services'), entry('nodes'), RARE.map((name) => (filled.has(name) || page.menu === name) && entry(name)), entry('kv'), (token.get() || page.menu === 'acls') && entry('acls')),
     h('form', { role: 'search', onsubmit: findAll }, h('input', { type: 'search', name: 'text', maxlength: 256, onfocus: suggest, placeholder: titles.search, 'aria-label': titles.search, autocomplete: 'off', role: 'combobox', 'aria-expanded': `${Boolean(results)}`, 'aria-controls': 'results', 'aria-autocomplete': 'list' }), results),
     h('span', { class: 'connection' }, agent.readOnly && h('span', { class: 'dim' }, say.readOnly, ' '), connection()),
     h('a', { href: link(['settings']), 'aria-current': page.menu === 'settings' && 'page' }, titles.settings),
@@ -292,7 +322,7 @@ function undoNotice() {
 /** Explains errors and missing leaders, above the content. */
 function problem() {
   const { answer, failure, received } = state;
-  const age = (/** @type {number} */ more) => (answer ? say.age(span(more + Date.now() - received)) : '');
+  const age = (/** @type {number} */ more) => (answer ? say.age(span(Math.max(1000, more + Date.now() - received))) : '');
   const why = view.frozen && notice(
     [h('strong', null, say.noLeader(leaderless?.Since ? moment(leaderless.Since, view.now()) : '')), leaderless?.Failed.length ? [' ', say.failedServers(leaderless.Failed)] : [' ', say.perhapsCutOff]],
     [manual('servers.md#recovering-from-the-loss-of-a-majority', say.recover), '. ', answer && (answer.leader || answer.contact < NEVER) && age(answer.leader ? 0 : answer.contact)],
@@ -395,13 +425,3 @@ call('catalog/datacenters').then(({ value }) => {
   datacenters = value;
   draw();
 }, () => {});
-// This request takes as long as the one for the page's own data, so it is sent later.
-setTimeout(() => {
-  for (const name of RARE) {
-    call(`internal/ui/list/${name === 'intentions' ? 'mesh' : name}`, { limit: 1, stale: '1' }).then(({ value }) => {
-      filled[value.Total > 0 || value.Enabled ? 'add' : 'delete'](name);
-      chosen.set(name, filled.has(name) ? 'yes' : '');
-      draw();
-    }, () => {});
-  }
-}, LONG);

@@ -34,6 +34,18 @@ export const hasFailed = (checks) => checks.some(({ CheckID, Status }) => CheckI
 /** Why a live node cannot register, if the leader has found that. @param {any[]} checks @returns {string | undefined} */
 export const registrationProblem = (checks) => checks.find(({ CheckID, Status }) => CheckID === ALIVE && Status === 'warning')?.Output;
 
+/** The name of a check. Consul's name for the check of gossip means nothing to most users. @param {{CheckID: string, Name: string}} check */
+export const checkName = ({ CheckID, Name }) => (CheckID === ALIVE ? say.liveness : short(Name || CheckID));
+
+/** Stands for a missing value in a table. Narrow screens leave its cell out. */
+export const none = () => h('span', { class: 'dim none' }, '–');
+
+/** A cell with the label that it needs on narrow screens, which have no column heads. @param {string} label @param {any} value */
+export const labelled = (label, value) => (value ? [h('span', { class: 'unit' }, label, ' '), value] : none());
+
+/** The DNS name of a node or service. Undefined if the name is not valid in DNS. @param {import('./main.js').View} view @param {'node' | 'service'} kind @param {string} name */
+export const dnsName = (view, kind, name) => ((kind === 'node' ? /^[\w-]{1,63}(\.[\w-]{1,63})*$/ : /^[\w-]{1,63}$/).test(name) ? `${name}.${kind}.${view.dc === agent.dc ? '' : `${view.dc}.`}${agent.domain.replace(/\.$/, '')}` : undefined);
+
 /** The status of a node in a list. @param {any} row */
 export const nodeStatus = (row) => status(row.Status, row.Failed ? say.nodeFailed : row.Problem && say.cannotRegister);
 
@@ -48,8 +60,11 @@ export function worst(checks, instance) {
 /** How many instances of a service are healthy. @param {string} name its status @param {number} healthy @param {number} all @param {number} [unknown] */
 export const health = (name, healthy, all, unknown) => status(name, name === 'warning' && healthy === all ? say.warned(all) : say.healthy(healthy, all) + (unknown ? say.unknown(unknown) : ''));
 
-/** The row of a node or service in its list, which has its status. Null if it cannot be read. @param {import('./main.js').View} view @param {'nodes' | 'services'} kind @param {string} name */
-export const listed = (view, kind, name) => view.read(`internal/ui/list/${kind}`, { q: `"${name.split('"')[0].slice(0, NAME)}"`, limit: 5, stale: '1' }).then(({ Rows }) => Rows.find((/** @type {any} */ row) => row.Name === name), () => null);
+/** The row of a node or service in its list, which has its status. Null if it cannot be read. @param {import('./main.js').View} view @param {'nodes' | 'services' | 'devices'} kind @param {string} name */
+export const listed = (view, kind, name) => view.read(`internal/ui/list/${kind}`, { q: `"${name.split('"')[0].slice(0, NAME)}"`, limit: 5, stale: '1' }).then(({ Rows, Kinds }) => {
+  const row = Rows.find((/** @type {any} */ row) => row.Name === name);
+  return row && { ...row, Kinds };
+}, () => null);
 
 /** A status as colour, shape and word. @param {string} name @param {any} [text] replaces the word */
 export function status(name, text) {
@@ -76,7 +91,7 @@ export function output(text) {
   const rest = text.slice(OUTPUT);
   // A long output scrolls on small screens. The keyboard can only scroll what has the focus.
   const part = (/** @type {string} */ text) => h('pre', { tabindex: (text.length > 500 || text.split('\n').length > 15) && '0' }, text);
-  return h('div', { class: 'output' }, part(text.slice(0, OUTPUT).trimEnd()), copyButton('the output'), rest && h('details', null, h('summary', null, 'more'), part(rest)));
+  return h('div', { class: 'output' }, part(text.slice(0, OUTPUT).trimEnd()), rest && h('details', null, h('summary', null, 'more'), part(rest)));
 }
 
 /** Number of lines, and of characters, of an output in a table. */
@@ -101,7 +116,7 @@ export function brief(view, key, text) {
 
 /** How long ago something was. @param {number} at Unix milliseconds, or 0 if unknown @param {number} now @param {any} [registered] whether something has been wrong since it was registered */
 export function since(at, now, registered) {
-  const time = at ? h('time', { datetime: new Date(at).toISOString(), title: exact(at) }, span(now - at)) : h('span', { class: 'dim' }, '–');
+  const time = at ? h('time', { datetime: new Date(at).toISOString(), title: exact(at) }, span(now - at)) : none();
   return registered ? h('span', { class: 'registered' }, h('span', { class: 'dim' }, say.registered), ' ', time) : time;
 }
 
@@ -163,6 +178,9 @@ export function facts(...groups) {
   const entries = groups.flatMap((pairs) => Object.entries(pairs ?? {})).filter(([, value]) => value || value === 0);
   return h('dl', { class: 'facts' }, entries.map(([name, value]) => h('div', null, h('dt', null, short(name)), h('dd', null, typeof value === 'string' ? short(value) : value))));
 }
+
+/** The most important facts of a page, as a card. The second group has the wide ones. @param {(Record<string, any> | null | undefined)[]} groups */
+export const profile = (...groups) => h('div', { class: 'card profile', key: 'profile' }, groups.map((pairs) => Object.values(pairs ?? {}).some(Boolean) && facts(pairs)));
 
 /** The first ten tags. @param {string[] | null | undefined} names @param {number} [count] number of all tags, if `names` has only some */
 export function tags(names, count) {
@@ -228,12 +246,14 @@ export function instability(changes, now) {
   return text && status('warning', text);
 }
 
-/** The ends of the bars below. */
-export const axis = () => h('div', { class: 'axis', 'aria-hidden': 'true' }, h('span', null, say.dayAgo), h('span', null, 'now'));
+/** When the bars of a page begin: with the oldest known change, but between a minute and a day ago. @param {Change[]} history @param {number} now */
+export const beginning = (history, now) => Math.max(now - DAY, history.reduce((oldest, one) => Math.min(oldest, one.UnixMillis), now - 60_000));
 
-/** The last 24 hours of one check as a bar with one segment per status. @param {Change[]} changes the newest first @param {number} now */
-export function historyBar(changes, now) {
-  const begin = now - DAY;
+/** The ends of the bars below. @param {number} begin @param {number} now */
+export const axis = (begin, now) => h('div', { class: 'axis', 'aria-hidden': 'true' }, h('span', null, now - begin >= DAY ? '24 h' : span(now - begin), ' ago'), h('span', null, 'now'));
+
+/** The history of one check as a bar with one segment per status. @param {Change[]} changes the newest first @param {number} begin @param {number} now @param {boolean} isOld whether its status is only the last known one */
+export function historyBar(changes, begin, now, isOld) {
   let end = now;
   const periods = [];
   // The status before the oldest change is unknown, so there is no segment. The registration counts as a change.
@@ -243,10 +263,10 @@ export function historyBar(changes, now) {
     end = Math.min(end, at);
     if (end <= begin) break;
   }
-  const place = (/** @type {number} */ at) => ((at - begin) / DAY) * 1000;
+  const place = (/** @type {number} */ at) => ((at - begin) / (now - begin)) * 1000;
   return h(
     'svg',
-    { class: 'bar', viewBox: '0 0 1000 16', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+    { class: isOld ? 'bar old' : 'bar', viewBox: '0 0 1000 16', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
     // The worst ones are drawn last, so that longer ones do not hide them.
     periods.sort((a, b) => severity(a.state) - severity(b.state)).map(({ from, end, state }) => {
       const level = severity(state);

@@ -8,7 +8,6 @@ import nodes from './page/nodes.js';
 import overview from './page/overview.js';
 import service from './page/service.js';
 import services from './page/services.js';
-import settings from './page/settings.js';
 
 /** @typedef {import('./main.js').Page} Page @typedef {import('./main.js').View} View */
 
@@ -24,6 +23,7 @@ const LATER = {
   queries: () => import('./later/queries.js'),
   search: () => import('./later/search.js'),
   sessions: () => import('./later/sessions.js'),
+  settings: () => import('./later/settings.js'),
   suggest: () => import('./later/suggest.js'),
 };
 /** The loaded ones. @type {Record<string, any>} */
@@ -48,7 +48,7 @@ function decoded(name) {
 export function find(view) {
   const [dc, kind, name, ...rest] = names();
   if (!dc) return [agent.dc, 'overview'];
-  if (dc === 'settings' || dc === 'setting') return settings(view);
+  if (dc === 'settings' || dc === 'setting') return later(view, 'settings', titles.settings, (make) => make(view));
   switch (kind) {
     case undefined:
       return [dc, 'overview'];

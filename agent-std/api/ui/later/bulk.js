@@ -70,7 +70,7 @@ function batches(groups) {
 export async function transact(view, groups) {
   const all = batches(groups);
   if (all.length > 1) {
-    if ((await dialog('Many keys', h('p', null, say.manyRequests(all.length)), ['Go on', 'Cancel'])) !== 'Go on') return false;
+    if ((await dialog('Many keys', h('p', null, say.manyRequests(all.length)), ['Continue', 'Cancel'])) !== 'Continue') return false;
   }
   for (const [at, operations] of all.entries()) {
     await write(view, operations).catch((error) => {

@@ -1,41 +1,34 @@
-// The list of devices that sleep, or that are behind an MQTT broker.
+// The list of sleeping devices and MQTT devices.
 
 import { h } from '../dom.js';
-import { short, since, status } from '../parts.js';
+import { kindOf, named, readings, reports } from '../kinds.js';
+import { labelled, short, since, status } from '../parts.js';
 import { empty } from '../states.js';
-import { say, span } from '../text.js';
-import { listing } from '../page/lists.js';
-
-/** Percent below which a battery should be changed soon. */
-const LOW = 15;
-
-/** Some devices send the sign, too. @param {string} battery */
-const percent = (battery) => (/^[\d.]+$/.test(battery) ? `${battery} %` : short(battery));
+import { say } from '../text.js';
+import { kindChips, listing } from '../page/lists.js';
 
 /** @param {import('../main.js').View} view */
 export default function devices(view) {
-  const unknown = () => h('span', { class: 'dim' }, '–');
-  const heads = /** @type {[string, string?][]} */ ([['Node', 'Name'], ['Status', 'Status'], ['Since'], ['Battery'], ['Last report'], ['Next report'], ['Gateway'], ['Address']]);
+  const heads = /** @type {[string, string?][]} */ ([['Device', 'Name'], ['Status', 'Status'], ['Since'], ['Battery'], ['Last report'], ['Next report'], ['Gateway or broker'], ['Address']]);
   return listing(
     view,
     'devices',
     heads,
-    (row) => {
-      const { battery } = row.Report;
-      const promise = row.Within && span(row.Within * 1000);
-      // The catalog is not written for each report, so the promise says how old the last one can be.
-      const last = row.Last ? [since(Date.parse(row.Last), view.now()), ' ago'] : promise ? `less than ${promise} ago` : unknown();
+    (row, data) => {
+      const [last, next] = reports(row, view);
+      const { display_name: name, manufacturer, model, area } = row.About ?? {};
       return [
-        h('a', { href: view.link([view.dc, 'nodes', row.Name]) }, short(row.Name)),
-        status(row.Status),
+        named(view, kindOf(data, row.Name), row.Name, null, [name, [manufacturer, model].join(' ').trim(), area].filter(Boolean).join(' · ')),
+        [status(row.Status), row.Reason && h('span', { class: 'help' }, row.Last ? say.missed : row.Reason)],
         since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
-        !battery ? unknown() : parseFloat(battery) < LOW ? status('warning', percent(battery)) : percent(battery),
-        last,
-        row.Last ? 'overdue' : promise ? `within ${promise}` : unknown(),
-        short(row.Gateway),
-        short(row.Address),
+        labelled('battery', readings(row.Report).battery),
+        labelled('last report', last),
+        labelled('next', next),
+        labelled('via', short(row.Gateway)),
+        h('code', null, short(row.Address)),
       ];
     },
     empty(view, say.noDevices, 'lictor device add NAME'),
+    kindChips(view),
   );
 }

@@ -141,7 +141,7 @@ export default function key(view, name, isNew) {
       'div',
       { class: 'notice', key: 'conflict' },
       h('p', { role: 'alert' }, entry ? say.keyChanged : say.keyDeleted),
-      h('div', { class: 'bar-of-buttons' }, entry && h('button', { type: 'button', onclick: () => (replaceText(entry), view.draw()) }, 'Use theirs'), h('button', { type: 'button', onclick: overwrite }, 'Write mine')),
+      h('div', { class: 'bar-of-buttons' }, entry && h('button', { type: 'button', onclick: () => (replaceText(entry), view.draw()) }, 'Use theirs'), h('button', { type: 'button', onclick: overwrite }, 'Keep mine')),
       entry && h('details', null, h('summary', null, 'Show difference'), h('pre', { class: 'difference', tabindex: '0' }, difference(content(entry).text ?? '', local.typed).map(([sign, line], at) => h('div', { key: `${at}`, class: sign === '-' ? 'critical' : sign === '+' ? 'passing' : '' }, `${sign} ${line}`)))),
     );
   };

@@ -19,7 +19,7 @@ export default function queries(view) {
     draw(all) {
       if (!all.length) return empty(view, [say.noQueries, ' ', manual('prepared-queries.md', say.manual)]);
       all.sort((/** @type {any} */ a, /** @type {any} */ b) => (a.Name || a.ID).localeCompare(b.Name || b.ID));
-      return firstRows(all, 'queries', view, (rows) => table(titles.queries, ['Name', 'Service', 'Tags', 'Elsewhere', 'DNS', ''], rows, (one) => one.ID, (one) => [
+      return firstRows(all, 'queries', view, (rows) => table(titles.queries, ['Name', 'Service', 'Tags', 'Failover', 'DNS', ''], rows, (one) => one.ID, (one) => [
         short(one.Name || one.ID),
         h('a', { href: view.link([view.dc, 'services', one.Service.Service]) }, short(one.Service.Service)),
         one.Service.Tags?.length ? tags(one.Service.Tags) : none,

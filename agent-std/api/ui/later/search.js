@@ -2,6 +2,7 @@
 
 import { Failure } from '../api.js';
 import { h } from '../dom.js';
+import { kindOf, named } from '../kinds.js';
 import { health, nodeStatus, short, since, table } from '../parts.js';
 import { counted, number, say, titles } from '../text.js';
 import { address, isPlain } from './folder.js';
@@ -40,7 +41,7 @@ export default function search(view) {
     table(titles[kind], heads, data.Rows, (row) => row.Name ?? row.Key, cells, { class: `rows found ${kind}` }),
     data.Matched > data.Rows.length && h('p', null, h('a', { href: view.link([view.dc, kind], { filter: text }) }, `all ${number(data.Matched)}`)),
   );
-  const item = (/** @type {string} */ kind) => (/** @type {any} */ row) => [h('a', { href: view.link([view.dc, kind, row.Name]) }, short(row.Name)), row.Instances ? health(row.Status, row.Healthy, row.Instances) : nodeStatus(row), since(row.Since, view.now())];
+  const item = (/** @type {any} */ data) => (/** @type {any} */ row) => [named(view, row.Instances ? 'service' : kindOf(data, row.Name), row.Name), row.Instances ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : nodeStatus(row), since(row.Since, view.now())];
 
   // What is called like the text is further up.
   const nearest = (/** @type {any} */ data) => Math.min(5, ...(data?.Rows ?? []).map((/** @type {any} */ row) => distance(row.Name ?? row.Key, text)));
@@ -57,8 +58,8 @@ export default function search(view) {
         h('div', { class: 'tools' }, searchField(view, text, titles.search)),
         text && [
           /** @type {[any, any][]} */ ([
-          [services, found('services', services, heads, item('services'))],
-          [nodes, found('nodes', nodes, heads, item('nodes'))],
+          [services, found('services', services, heads, item(services))],
+          [nodes, found('nodes', nodes, heads, item(nodes))],
           [keys, found('kv', keys, ['Name', 'Size'], (row) => [keyAddress(view, row.Key) ? h('a', { href: keyAddress(view, row.Key) }, short(row.Key)) : short(row.Key), row.Size === undefined ? '–' : counted(row.Size, 'byte')])],
           ]).sort(([a], [b]) => nearest(a) - nearest(b)).map(([, part]) => part),
           !all.some((data) => data?.Matched) && h('p', { key: 'none' }, say.noMatch),

@@ -1,6 +1,7 @@
 // Results below the search field while the user types: nodes, services and keys, those that begin with the text first.
 
 import { h } from '../dom.js';
+import { KINDS, icon, kindOf } from '../kinds.js';
 import { announce, short, status } from '../parts.js';
 import { counted, say, titles } from '../text.js';
 import { WORDS } from '../page/services.js';
@@ -19,13 +20,13 @@ const ALL = 10;
  */
 export default function suggest(field, view, show) {
   let [typing, chosen] = [0, -1];
-  /** @type {{name: string, kind: string, href: string, status?: any}[]} */
+  /** @type {{name: string, kind: string, href: string, icon?: any, status?: any}[]} */
   let found = [];
   const draw = () => {
     if (chosen < 0) field.removeAttribute('aria-activedescendant');
     else field.setAttribute('aria-activedescendant', `result-${chosen}`);
     show(found.length > 0 && h('ul', { id: 'results', role: 'listbox', 'aria-label': titles.search, key: 'results' }, found.map((one, at) =>
-      h('li', { key: one.href, id: `result-${at}`, role: 'option', 'aria-selected': `${at === chosen}`, onclick: () => open(one.href) }, h('span', null, one.status, ' ', short(one.name)), h('span', { class: 'dim' }, one.kind)))));
+      h('li', { key: one.href, id: `result-${at}`, role: 'option', 'aria-selected': `${at === chosen}`, onclick: () => open(one.href) }, h('span', null, one.icon, short(one.name)), h('span', { class: 'dim' }, one.kind, ' ', one.status)))));
   };
   const end = () => {
     clearTimeout(typing);
@@ -42,10 +43,13 @@ export default function suggest(field, view, show) {
     const [services, nodes, keys] = text ? await Promise.all(['services', 'nodes', 'keys'].map((kind) => read(ask, kind, text, EACH))) : [];
     // The user may have typed more in the meantime.
     if (field.value.trim() !== text) return;
-    const item = (/** @type {string} */ kind, /** @type {string} */ label, /** @type {Record<string, string>} */ words = titles) => (/** @type {any} */ row) => ({ name: row.Name, kind: row.Status === 'passing' ? label : `${label}, ${words[row.Status] ?? row.Status}`, href: link([dc, kind, row.Name]), status: status(row.Status, ' ') });
+    const item = (/** @type {any} */ row, /** @type {string | undefined} */ kind) => {
+      const [page, label, words] = kind === 'service' ? ['services', kind, WORDS] : ['nodes', KINDS[kind ?? '']?.[0] ?? 'node', titles];
+      return { name: row.Name, kind: row.Status === 'passing' ? label : `${label}, ${/** @type {any} */ (words)[row.Status] ?? row.Status}`, href: link([dc, page, row.Name]), icon: icon(kind, true), status: status(row.Status, ' ') };
+    };
     found = [
-      ...(nodes?.Rows ?? []).map(item('nodes', 'node')),
-      ...(services?.Rows ?? []).map(item('services', 'service', WORDS)),
+      ...(nodes?.Rows ?? []).map((/** @type {any} */ row) => item(row, kindOf(nodes, row.Name))),
+      ...(services?.Rows ?? []).map((/** @type {any} */ row) => item(row, 'service')),
       ...(keys?.Rows ?? []).map((/** @type {any} */ { Key: name }) => ({ name, kind: 'key', href: keyAddress(view(), name) })).filter((/** @type {any} */ { href }) => href),
     ].sort((a, b) => distance(a.name, text) - distance(b.name, text)).slice(0, ALL);
     chosen = -1;

@@ -1,27 +1,31 @@
 // The last 24 hours of the overview: how many nodes had problems at which time, and what happened then.
 
 import { h } from '../dom.js';
-import { status } from '../parts.js';
 import { hour, say } from '../text.js';
 
 /** Number of changes that are shown of one time. */
 const CHANGES = 50;
 
+/** Minimum number of slices in the chart. */
+const FEWEST = 4;
+
 /** How much narrower bars are on each side, so that users who do not see the colours can tell them apart. @type {Record<string, number>} */
 const margins = { critical: 0.05, warning: 0.2, unknown: 0 };
 
-/** @typedef {{End: number, Slice: number, Critical: number[], Warning: number[], Unknown: number[]}} Day */
+/** @typedef {{End: number, Begin?: number, Slice: number, Critical: number[], Warning: number[], Unknown: number[]}} Day */
 
-/** @param {Day} day @param {import('../main.js').View} view @param {(changes: any[]) => any} table */
-export function day(day, view, table) {
-  const { End: end, Slice: slice, Critical: critical, Warning: warning, Unknown: unknown } = day;
+/** @param {Day} day @param {boolean} isPartial whether it may lack problems @param {import('../main.js').View} view @param {(changes: any[]) => any} table */
+export function day(day, isPartial, view, table) {
+  const { End: end, Slice: slice } = day;
   const { local } = view;
-  const count = critical.length;
+  // On the first day, the chart only covers the time that is known.
+  const count = Math.min(day.Critical.length, Math.max(FEWEST, Math.ceil((end - (day.Begin ?? 0)) / slice)));
+  const [critical, warning, unknown] = [day.Critical, day.Warning, day.Unknown].map((numbers) => numbers.slice(-count));
   const begins = (/** @type {number} */ at) => end - (count - at) * slice;
   const known = critical.map((number, at) => number + warning[at]);
   const worst = known.indexOf(Math.max(...known));
   const most = Math.max(...known.map((number, at) => number + unknown[at]));
-  if (!most) return h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), h('p', { class: 'good' }, status('passing', say.quietDay)));
+  if (!most) return h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), h('p', { class: 'dim' }, isPartial ? say.noneSeen : say.quietDay));
   /** What was wrong at that time. @param {number} at */
   const text = (at) => say.nodesThen(critical[at], warning[at], unknown[at]);
   const time = (/** @type {number} */ at) => `${hour(begins(at))}–${at === count - 1 ? 'now' : hour(begins(at + 1))}`;
@@ -37,11 +41,13 @@ export function day(day, view, table) {
     view.draw();
   };
   const chosen = local.from === undefined ? -1 : count - Math.round((end - local.from) / slice);
-  const bar = (/** @type {number} */ at, /** @type {string} */ name, /** @type {number} */ below, /** @type {number} */ number) => number > 0 && h('rect', { key: `${name} ${at}`, class: name, x: at + margins[name], width: 1 - 2 * margins[name], y: most - below - number, height: number });
+  // A few slices would make blocks instead of bars.
+  const wide = Math.min(1, count / 24);
+  const bar = (/** @type {number} */ at, /** @type {string} */ name, /** @type {number} */ below, /** @type {number} */ number) => number > 0 && h('rect', { key: `${name} ${at}`, class: name, x: at + 0.5 - wide * (0.5 - margins[name]), width: wide * (1 - 2 * margins[name]), y: most - below - number, height: number });
   return h(
     'section',
     { 'aria-labelledby': 'day', key: 'day' },
-    h('div', { class: 'head' }, h('h2', { id: 'day' }, say.lastDay), h('span', { class: 'dim' }, say.worst(hour(begins(worst)), say.nodesThen(critical[worst], warning[worst], 0)))),
+    h('div', { class: 'head' }, h('h2', { id: 'day' }, count < day.Critical.length ? say.problemsSince(hour(begins(0))) : say.lastDay), h('span', { class: 'dim' }, say.worst(hour(begins(worst)), say.nodesThen(critical[worst], warning[worst], 0)))),
     h(
       'div',
       { class: 'day' },

@@ -2,6 +2,7 @@
 
 import { chosen as stored, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
+import { census, icon, rollouts } from '../kinds.js';
 import { ROWS, STATUSES, announce, historyNote, short, status, table, troubles } from '../parts.js';
 import { partial } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
@@ -32,6 +33,15 @@ export function searchField(view, search, label, props) {
 }
 let typing = 0;
 
+/** A button that sets or clears a search. @param {import('../main.js').View} view @param {(text: string) => void} search @param {string} text @param {any} label */
+export function searchChip(view, search, text, label) {
+  const on = view.query.get('filter') === text;
+  return h('button', { type: 'button', key: text, 'aria-pressed': `${on}`, onclick: () => search(on ? '' : text) }, label);
+}
+
+/** Buttons that select one kind of node. @param {import('../main.js').View} view @returns {(data: any, search: (text: string) => void) => any} */
+export const kindChips = (view) => (data, search) => h('div', { class: 'tools chips', role: 'group', 'aria-label': 'Kind', key: 'kinds' }, census(data).map(([kind, text]) => searchChip(view, search, `kind:${kind}`, [icon(kind, true), text])));
+
 /** Buttons for the other pages of a table. @param {import('../main.js').View} view @param {number} page from 1 @param {number} rows in all */
 export function pager(view, page, rows) {
   const last = Math.ceil(rows / ROWS);
@@ -45,7 +55,7 @@ export function pager(view, page, rows) {
  * @param {'services' | 'nodes' | 'boards' | 'devices'} kind
  * @param {[string, string?][]} heads titles of the columns, each with its name in the API if the list
  *   can be sorted by it
- * @param {(row: any) => any[]} cells
+ * @param {(row: any, data: any) => any[]} cells
  * @param {any} none shown instead of an empty list
  * @param {(data: any, search: (text: string) => void) => any} [above] further elements above the table
  * @param {Record<string, string>} [words] other words for statuses
@@ -85,8 +95,8 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
     return h(
       'div',
       { class: 'chips', role: 'group', 'aria-label': 'Status' },
-      chip('', `all ${number(all)}`, chosen.length === 0),
-      STATUSES.filter((name) => name in data.Counts).map((name) => chip(name, status(name, `${number(data.Counts[name])} ${words[name] ?? titles[name] ?? name}`), chosen.includes(name))),
+      chip('', `All (${number(all)})`, chosen.length === 0),
+      STATUSES.filter((name) => data.Counts[name] || (name in data.Counts && chosen.includes(name))).map((name) => chip(name, status(name, `${number(data.Counts[name])} ${words[name] ?? titles[name] ?? name}`), chosen.includes(name))),
     );
   };
 
@@ -106,6 +116,7 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
       };
       announce(STATUSES.filter((name) => name in data.Counts).map((name) => `${data.Counts[name]} ${words[name] ?? titles[name] ?? name}`).join(', '), true);
       return [
+        rollouts(data.Rollouts, view),
         h('div', { class: 'tools' }, searchField(view, search, `Search ${kind}`, { placeholder: say.example }), filter(data), search && !saved.includes(search) && h('button', { type: 'button', onclick: saveSearch, key: 'keep' }, 'Save search'), moved > 0 && h('button', { type: 'button', onclick: release, key: 'moved' }, say.changed(moved))),
         saved.length > 0 && h('div', { class: 'chips', role: 'group', 'aria-label': 'Saved searches', key: 'saved' }, h('span', { class: 'dim' }, 'Saved:'), saved.map((text) => h('button', { type: 'button', key: text, 'aria-pressed': `${text === search}`, onclick: () => searchFor(text === search ? '' : text) }, short(text)))),
         data.Hidden && partial(),
@@ -113,7 +124,7 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
         troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
-          : table(titles[kind], heads.map(head), rows, (row) => row.Name, cells, { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
+          : table(titles[kind], heads.map(head), rows, (row) => row.Name, (row) => cells(row, data), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
         h('p', { class: 'dim count', key: 'count' }, data.Matched === data.Total ? counted(data.Total, kind.slice(0, -1)) : `${number(data.Matched)} of ${counted(data.Total, kind.slice(0, -1))}`),
         pager(view, page, data.Matched),
         !data.History && historyNote(false),

@@ -2,6 +2,7 @@
 
 import { chosen } from '../api.js';
 import { h } from '../dom.js';
+import { KINDS, icon, kindOf } from '../kinds.js';
 import { short, status, tally } from '../parts.js';
 import { counted, say, titles, visible } from '../text.js';
 
@@ -13,6 +14,9 @@ const [SMALLEST, LARGEST, AREA] = [4, 17, 200];
 const WORDS = { p: 'passing', w: 'warning', m: 'maintenance', c: 'critical', f: 'failed' };
 /** What is drawn in larger squares, for users who do not see the colours. It begins in the middle of the square. */
 const MARKS = { w: 'm-3 2.5h6l-3-5z', m: 'm0-3l3 3l-3 3l-3-3z', c: 'm-2.5-2.5l5 5m0-5l-5 5', f: 'm-2.5-2.5l5 5m0-5l-5 5' };
+
+/** Stands for the kinds of nodes where a metadata key is expected. */
+export const BY_KIND = 'node kind';
 
 /** @typedef {{Name: string, Nodes: string, Names: string[]}} Group */
 
@@ -40,19 +44,22 @@ function hint({ clientX: x, clientY: y }, text) {
   element.style.top = `${y + 16}px`;
 }
 
-/** @param {{By: string, Keys: string[], Groups: Group[]}} data @param {import('../main.js').View} view */
-export function map(data, view) {
-  const { By: by, Keys: keys } = data;
+/** @param {{Map: {By: string, Keys: string[], Groups: Group[]}, Kinds?: object}} overview @param {import('../main.js').View} view */
+export function map(overview, view) {
+  const { By: by, Keys: keys, Groups: all } = overview.Map;
+  const byKind = by === BY_KIND;
+  const label = (/** @type {string} */ key) => (key === BY_KIND ? 'kind' : key);
+  const place = (/** @type {Group} */ { Name: name }) => (byKind ? Object.keys(KINDS).indexOf(name) : Number(!name));
   // Nodes without this piece of metadata come last.
-  const groups = [...data.Groups].sort((a, b) => Number(!a.Name) - Number(!b.Name) || a.Name.localeCompare(b.Name, undefined, { numeric: true }));
+  const groups = [...all].sort((a, b) => place(a) - place(b) || a.Name.localeCompare(b.Name, undefined, { numeric: true }));
   const total = groups.reduce((sum, { Nodes }) => sum + Nodes.length, 0);
   const choose = (/** @type {any} */ { target }) => {
     chosen.set('by', target.value);
     view.set({});
   };
-  const option = (/** @type {string} */ name) => h('option', { key: name, value: name, selected: name === by }, name);
+  const option = (/** @type {string} */ name) => h('option', { key: name, value: name, selected: name === by }, label(name));
   // A window that is not shown has no width.
-  const room = Math.min(Math.max(document.documentElement.clientWidth, 320), 1280) - 32;
+  const room = Math.min(Math.max(document.documentElement.clientWidth, 320), 1200) - (isNarrow() ? 66 : 90);
   const large = groups.filter(({ Nodes }) => Nodes.length > total / 10).length;
   const size = Math.min(LARGEST, Math.max(SMALLEST, Math.floor(Math.sqrt((room * (isNarrow() ? AREA / 2 : AREA)) / total))));
   return h(
@@ -61,11 +68,11 @@ export function map(data, view) {
     h(
       'div',
       { class: 'head' },
-      h('h2', { id: 'map' }, titles.nodes, groups.length > 1 && ` by ${by}`),
-      keys.length > 0 && h('label', { class: 'dim' }, say.groupBy, ' ', h('select', { onchange: choose }, [...keys, 'name'].map(option))),
+      h('h2', { id: 'map' }, titles.nodes, groups.length > 1 && ` by ${label(by)}`),
+      total > 1 && h('label', { class: 'dim' }, say.groupBy, ' ', h('select', { onchange: choose }, [...keys, ...(overview.Kinds ? [BY_KIND] : []), 'name'].map(option))),
     ),
-    h('ul', { class: total > FEW ? 'map' : 'map few' }, groups.map((group) => {
-      const search = by === 'name' ? `node:${group.Name}` : `meta.${by}:"${group.Name}"`;
+    h('ul', { class: total > FEW ? 'card map' : 'card map few' }, groups.map((group) => {
+      const search = byKind ? `kind:${group.Name}` : by === 'name' ? `node:${group.Name}` : `meta.${by}:"${group.Name}"`;
       const list = view.link([view.dc, 'nodes'], group.Name ? { filter: search } : {});
       /** @type {Record<string, number>} */
       const counts = {};
@@ -73,15 +80,15 @@ export function map(data, view) {
       return h(
         'li',
         { key: group.Name },
-        groups.length > 1 && h('a', { class: 'group', href: list }, h('strong', null, group.Name ? short(group.Name) : `no ${by}`), ' ', h('span', { class: 'dim' }, counted(group.Nodes.length, 'node')), ' ', Object.keys(counts).length > 0 && tally(counts)),
-        total > FEW ? squares(group, size, columns(group.Nodes.length, size, room, large), list, view) : h('ul', { class: 'tiles' }, group.Names.map((name, at) => tile(name, group.Nodes[at], view))),
+        groups.length > 1 && h('a', { class: 'group', href: list }, byKind ? h('strong', null, total > FEW && icon(group.Name, true), counted(group.Nodes.length, KINDS[group.Name]?.[0] ?? 'node')) : [h('strong', null, group.Name ? short(group.Name) : `no ${by}`), ' ', h('span', { class: 'dim' }, counted(group.Nodes.length, 'node'))], ' ', total > FEW && Object.keys(counts).length > 0 && tally(counts)),
+        total > FEW ? squares(group, size, columns(group.Nodes.length, size, room, large), list, view) : h('ul', { class: 'tiles' }, group.Names.map((name, at) => tile(name, group.Nodes[at], kindOf(overview, name), view))),
       );
     })),
   );
 }
 
-/** @param {string} name @param {string} letter @param {import('../main.js').View} view */
-const tile = (name, letter, view) => h('li', { key: name }, h('a', { class: `tile ${WORDS[letter]}`, href: view.link([view.dc, 'nodes', name]) }, status(statusOf(letter), short(name)), letter !== 'p' && h('span', { class: 'hidden' }, ` ${inWords(letter)}`)));
+/** @param {string} name @param {string} letter @param {string | undefined} kind @param {import('../main.js').View} view */
+const tile = (name, letter, kind, view) => h('li', { key: name }, h('a', { class: `tile ${WORDS[letter]}`, href: view.link([view.dc, 'nodes', name]) }, icon(kind), h('span', null, short(name)), status(statusOf(letter), ' '), letter !== 'p' && h('span', { class: 'hidden' }, ` ${inWords(letter)}`)));
 
 /**
  * Number of squares in a row. Up to four large groups are beside each other, if there is room for their names.

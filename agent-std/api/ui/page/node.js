@@ -1,8 +1,9 @@
-// One node: its checks with their history, its services, and buttons to remove it or to start maintenance.
+// One node: its profile, its checks with their history, its services, and buttons to remove it or to start maintenance.
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { MAINTENANCE, action, axis, historyBar, changes, copied, facts, hasFailed, historyNote, instability, item, listed, output, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { KINDS, icon, kindOf, readings, release, reported, reports, update } from '../kinds.js';
+import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { leader } from './nodes.js';
 import { checkStatus, historyOrNull } from './service.js';
@@ -64,7 +65,7 @@ export default function node(view, name, tab) {
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
       const isOther = lives && data.Node !== agent.node && view.dc === agent.dc;
-      const [history, leads, members, [there], [here], member, unapplied, row] = await Promise.all([
+      const [history, leads, members, [there], [here], member, unapplied, row, device] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
@@ -75,10 +76,11 @@ export default function node(view, name, tab) {
         // Settings that were reloaded and have no effect yet. An agent only knows its own.
         data.Node === agent.node && view.dc === agent.dc ? view.read('agent/self').then(({ Stats }) => Stats.agent?.restart_needed_for, () => '') : '',
         listed(view, 'nodes', data.Node),
+        data.Meta?.device && listed(view, 'devices', data.Node),
       ]);
-      return { history, leads, members, member, unapplied, row, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { history, leads, members, member, unapplied, row, device, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { history, leads, members, member, unapplied, row, away }) {
+    draw(data, { history, leads, members, member, unapplied, row, device, away }) {
       const isDead = hasFailed(data.Checks);
       // Consul's servers do not write this into the catalog, so gossip counts too.
       const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
@@ -86,36 +88,68 @@ export default function node(view, name, tab) {
       const trouble = member?.Trouble || row?.Findings?.join('; ') || problem;
       const checks = [...data.Checks].sort((a, b) => severity(statusOf(b)) - severity(statusOf(a)) || a.Name.localeCompare(b.Name));
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
+      const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
+      const isDevice = kind === 'mqtt' || kind === 'sleeping';
+      const isMember = data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
+      const begin = beginning(history ?? [], view.now());
+      const dns = dnsName(view, 'node', data.Node);
+      const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: h('code', null, short(data.Address)) };
+      const isOld = isDead || problem || device?.Last;
       return [
-        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), h('code', null, data.Address), member?.Version && h('span', null, member.Version), leading && leader(), away && h('span', { class: 'dim' }, say.distance(milliseconds(away))), buttons(data, members, view)),
+        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && buttons(data, members, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        section('checks', `Checks ${number(checks.length)}`, checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
-        section('services', `Services ${number(data.Services.length)}`, firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
+        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Version: kind !== 'board' && member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
+        section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
+        data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
           status(level(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID))),
           h('a', { href: view.link([view.dc, 'services', one.Service, 'instances', data.Node, one.ID]) }, short(one.ID)),
           h('span', { class: 'fixed' }, one.Port || '–'),
           tags(one.Tags),
         ], { class: 'rows instances' })), { open: true }),
-        section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
-        section('trips', 'Round trips', loaded('trips', (found) => trips(found, data.Node, view)), when('trips', () => view.read('coordinate/nodes', { stale: '1' }))),
-        data.Node !== agent.node && !agent.readOnly && data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth') && section('maintenance', 'Maintenance', [h('p', null, say.maintenance), h('p', null, copied('lictor maint -enable -reason="…"')), h('p', null, copied('lictor maint -disable'))]),
+        (!isDevice || opened === 'sessions') && section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
+        (isMember || opened === 'trips') && section('trips', 'Round-trip times', loaded('trips', (found) => trips(found, data.Node, view)), when('trips', () => view.read('coordinate/nodes', { stale: '1' }))),
+        data.Node !== agent.node && !agent.readOnly && isMember && kind !== 'board' && section('maintenance', 'Maintenance', [h('p', null, say.maintenance), h('p', null, copied('lictor maint -enable -reason="…"')), h('p', null, copied('lictor maint -disable'))]),
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),
+        // Its gateway would register a device again.
+        isDevice && !agent.readOnly && section('remove', 'Remove this device', [h('p', null, kind === 'mqtt' ? say.removeMqtt : say.removeSleeping), dns && copied(`lictor device remove ${data.Node}`)]),
       ];
     },
   };
 }
 
-/** @param {any} one @param {any[] | null} history @param {import('../main.js').View} view @param {boolean} isOld whether the node does not answer, or cannot register */
-function check(one, history, view, isOld) {
+const badge = (/** @type {number} */ count) => h('span', { class: 'badge' }, number(count));
+
+/** What a board or device has reported in the output of its check with this ID. @param {any} data @param {string} id */
+const report = (data, id) => reported(data.Checks.find((/** @type {any} */ one) => one.CheckID === id)?.Output);
+
+/** The profile of a board. What every board should report is never left out. @param {any} data */
+function boardFacts(data) {
+  const meta = data.Meta ?? {};
+  const { uptime, reset, signal, battery } = readings(report(data, 'board'));
+  const unknown = h('span', { class: 'dim' }, 'unknown');
+  return { Model: meta.board ?? unknown, Firmware: [meta.firmware ? short(meta.firmware) : unknown, h('span', { class: 'help' }, release(meta.release))], Uptime: uptime ?? unknown, 'Last restart': reset ?? unknown, Signal: signal, Battery: battery, 'OTA update': update(meta.update) };
+}
+
+/** The profile of a device. @param {any} data @param {any} row in the list of devices @param {import('../main.js').View} view */
+function deviceFacts(data, row, view) {
+  const { display_name: name, manufacturer, model, area } = data.Meta;
+  const pairs = report(data, 'device');
+  const { uptime, reset, signal, battery } = readings(pairs);
+  const [last, next] = row ? reports(row, view) : [];
+  return { Name: name, Manufacturer: manufacturer, Model: model ?? pairs.model, Area: area, Firmware: pairs.firmware, Uptime: uptime, 'Last restart': reset, Signal: signal, Battery: battery, 'Last report': last, 'Next report': next };
+}
+
+/** @param {any} one @param {any[] | null} history @param {number} begin of its bar @param {import('../main.js').View} view @param {boolean} isOld whether the node does not answer, or cannot register */
+function check(one, history, begin, view, isOld) {
   const own = history?.filter((change) => change.CheckID === one.CheckID) ?? [];
   const isBad = severity(one.Status) > 1;
   const silent = silence(one);
   return item(view, one.CheckID, isBad && (!isOld || one.CheckID === 'serfHealth'), [
     checkStatus(one, isOld),
-    h('span', { class: 'grow' }, h('strong', null, short(one.Name || one.CheckID)), one.ServiceName && h('span', { class: 'dim' }, ' of ', short(one.ServiceName)), ' ', instability(own, view.now())),
-    history && historyBar(own, view.now()),
+    h('span', { class: 'grow' }, h('strong', null, checkName(one)), one.ServiceName && h('span', { class: 'dim' }, ' of ', short(one.ServiceName)), ' ', instability(own, view.now())),
+    history && historyBar(own, begin, view.now(), isOld && one.CheckID !== 'serfHealth'),
     since(own[0]?.UnixMillis ?? 0, view.now(), isBad && own[0]?.From === ''),
   ], () => [
     one.Notes && h('p', { class: 'dim' }, short(one.Notes)),
@@ -145,7 +179,7 @@ function buttons(data, members, view) {
 /** @param {any[]} found @param {import('../main.js').View} view @param {boolean} [all] whether they are those of all nodes */
 export function sessions(found, view, all) {
   if (!found.length) return h('p', { class: 'dim' }, say.noSessions);
-  return table('Sessions', ['Session', 'Name', all && 'Node', 'TTL', 'When it ends', ''].filter((head) => head !== false), found, (one) => one.ID, (one) => [
+  return table('Sessions', ['Session', 'Name', all && 'Node', 'TTL', 'On expiry', ''].filter((head) => head !== false), found, (one) => one.ID, (one) => [
     h('code', null, one.ID),
     short(one.Name) || '–',
     ...(all ? [h('a', { href: view.link([view.dc, 'nodes', one.Node]) }, short(one.Node))] : []),

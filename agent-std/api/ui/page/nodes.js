@@ -1,10 +1,11 @@
 // The list of nodes.
 
 import { h } from '../dom.js';
-import { nodeStatus, short, since, tally } from '../parts.js';
+import { KINDS, kindOf, named } from '../kinds.js';
+import { nodeStatus, none, since, tally } from '../parts.js';
 import { unseen } from '../states.js';
 import { number } from '../text.js';
-import { listing } from './lists.js';
+import { kindChips, listing } from './lists.js';
 
 /** @param {import('../main.js').View} view */
 export default function nodes(view) {
@@ -13,15 +14,16 @@ export default function nodes(view) {
     view,
     'nodes',
     heads,
-    (row) => [
-      [h('a', { href: view.link([view.dc, 'nodes', row.Name]) }, short(row.Name)), row.Leader && leader()],
+    (row, data) => [
+      named(view, kindOf(data, row.Name), row.Name, row.Leader && leader(), KINDS[kindOf(data, row.Name) ?? '']?.[0]),
       nodeStatus(row),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
-      [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')],
+      row.Services ? [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')] : none(),
       tally(row.Checks),
       h('code', null, row.Address),
     ],
     unseen(view),
+    kindChips(view),
   );
 }
 

@@ -2,11 +2,12 @@
 
 import { Failure, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { STATUSES, announce, brief, changes, historyNote, logIn, short, silence, since, status, table } from '../parts.js';
+import { census, icon, kindOf, rollouts } from '../kinds.js';
+import { STATUSES, announce, brief, changes, checkName, historyNote, logIn, none, short, silence, since, status, table } from '../parts.js';
 import { partial, unseen } from '../states.js';
 import { counted, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
-import { grouping, isNarrow, map } from './map.js';
+import { BY_KIND, grouping, map } from './map.js';
 import { leader } from './nodes.js';
 import { WORDS } from './services.js';
 
@@ -14,7 +15,7 @@ import { WORDS } from './services.js';
 const LATE = /[1-9][\d.]*s/;
 
 /** Number of changes that are shown at first. */
-const FIRST = 15;
+const FIRST = 10;
 /** Maximum number of problems on the page. */
 const MOST = 500;
 
@@ -22,15 +23,18 @@ const MOST = 500;
 
 /** @param {View} view @returns {import('../main.js').Page} */
 export default function overview(view) {
-  const numbers = (/** @type {'services' | 'nodes' | 'boards' | 'devices'} */ kind, /** @type {any} */ counts, /** @type {Record<string, string>} */ words = {}) => {
+  const numbers = (/** @type {'services' | 'nodes'} */ kind, /** @type {any} */ data, /** @type {Record<string, string>} */ words = {}) => {
+    const counts = data[titles[kind]];
     const all = STATUSES.reduce((sum, name) => sum + (counts[name] ?? 0), 0);
     const bad = STATUSES.filter((name) => name !== 'passing' && counts[name]);
     return h(
       'li',
-      { key: kind },
+      { class: 'card', key: kind },
       h('a', { href: view.link([view.dc, kind]), class: 'big' }, counted(all, kind.slice(0, -1))),
       bad.map((name) => h('a', { key: name, href: view.link([view.dc, kind], { status: name }) }, status(name, `${number(counts[name])} ${words[name] ?? titles[name] ?? name}`))),
-      !bad.length && status('passing', `all ${words.passing ?? 'passing'}`),
+      all > 0 && !bad.length && (data.Hidden || view.frozen ? h('span', { class: 'dim' }, say.noneKnown) : status('passing', `all ${words.passing ?? 'passing'}`)),
+      // A map by kind has these numbers itself.
+      kind === 'nodes' && data.Map?.By !== BY_KIND && h('span', { class: 'legend' }, census(data).map(([name, text]) => h('a', { key: name, href: view.link([view.dc, kind], { filter: `kind:${name}` }) }, icon(name, true), text))),
     );
   };
 
@@ -50,31 +54,30 @@ export default function overview(view) {
       if (!STATUSES.some((name) => data.Nodes[name])) return unseen(view);
       const { critical, warning } = data.Checks;
       announce(`${counted(critical, 'critical check')}, ${counted(warning, 'warning')}`, true);
-      // On a phone, the causes come before the past.
       const past = data.Day
-        ? day(data.Day, view, (all) => latest(all, view))
+        ? day(data.Day, data.Hidden || view.frozen, view, (all) => latest(all, view))
         : data.Changes === null && h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), historyNote(false));
       return [
         data.Hidden && partial(),
         isAnonymous() && h('p', { class: 'dim', key: 'anonymous' }, say.notLoggedIn, ' ', h('button', { type: 'button', class: 'quiet', onclick: () => logIn(view) }, 'Log in')),
-        h('ul', { class: 'numbers' }, numbers('services', data.Services, WORDS), numbers('nodes', data.Nodes), STATUSES.some((name) => data.Boards[name]) && numbers('boards', data.Boards), STATUSES.some((name) => data.Devices?.[name]) && numbers('devices', data.Devices)),
-        data.Map && map(data.Map, view),
-        !isNarrow() && past,
         h(
           'section',
           { 'aria-labelledby': 'problems', key: 'problems' },
-          h('h2', { id: 'problems' }, 'Problems'),
+          h('h2', { id: 'problems' }, 'Problems', data.ProblemCount > 0 && [' ', h('span', { class: 'badge' }, number(data.ProblemCount))]),
           data.ProblemCount === 0
-            ? data.Hidden || view.frozen ? h('p', { class: 'dim' }, say.noneSeen) : h('p', { class: 'good' }, status('passing', say.allPass))
-            : table('Problems', ['What', 'Status', 'Since', 'Cause'], data.Problems, keyOf, (one) => problem(one, view), { class: 'rows problems' }),
+            ? data.Hidden || view.frozen ? h('p', { class: 'card dim' }, say.noneSeen) : h('p', { class: 'card' }, status('passing', say.allPass))
+            : h('div', { class: 'card flush' }, table('Problems', ['Affected', 'Status', 'Since', 'Cause'], data.Problems, keyOf, (one) => problem(one, data, view), { class: 'rows problems' })),
           data.ProblemCount > data.Problems.length && h('p', { class: 'dim' }, say.latest(data.Problems.length, data.ProblemCount), ' ', data.Problems.length < MOST && h('a', { href: view.link([view.dc, 'overview'], { problems: 'all' }) }, say.allProblems)),
         ),
-        isNarrow() && past,
+        rollouts(data.Rollouts, view),
+        h('ul', { class: 'numbers', key: 'numbers' }, numbers('services', data, WORDS), numbers('nodes', data)),
+        data.Map && map(data, view),
+        past,
         more && servers(more, view),
         data.Changes && h(
           'section',
           { 'aria-labelledby': 'changes', key: 'changes' },
-          h('h2', { id: 'changes' }, 'Changes'),
+          h('h2', { id: 'changes' }, 'Recent changes'),
           data.Changes.length === 0 ? h('p', { class: 'dim' }, say.noChanges) : latest(data.Changes, view),
         ),
       ];
@@ -101,8 +104,8 @@ async function autopilot(view) {
 
 const keyOf = (/** @type {any} */ one) => [one.Kind, one.ServiceName, one.Name, one.Status, one.Kind === 'check' && one.ServiceName ? '' : one.Nodes[0], one.Output].join(' ');
 
-/** The cells of a problem. @param {any} one @param {View} view */
-function problem(one, view) {
+/** The cells of a problem. @param {any} one @param {any} data the overview @param {View} view */
+function problem(one, data, view) {
   const node = (/** @type {string} */ name) => h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name));
   const service = (/** @type {string} */ name) => h('a', { key: name, href: view.link([view.dc, 'services', name]) }, short(name));
   const joined = (/** @type {any[]} */ parts, /** @type {number} */ all) => [parts.map((part, at) => [at > 0 && ', ', part]), all > parts.length && say.others(all - parts.length)];
@@ -111,13 +114,12 @@ function problem(one, view) {
   const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' && silence(one);
   return [
-    h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster),
+    h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : undefined), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),
     since(one.Since, view.now(), one.Registered),
     [
-      (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes]),
+      (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes], one.Kind === 'check' && one.ServiceName && own?.Healthy < own?.Instances && h('span', { class: 'dim' }, ' · ', say.healthy(own.Healthy, own.Instances))),
       silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output)),
-      one.Kind === 'check' && one.ServiceName && own && h('p', { class: 'dim' }, say.healthy(own.Healthy, own.Instances)),
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
     ],
   ];
@@ -129,20 +131,19 @@ function servers({ health: known, members }, view) {
   if (!rows.length) return null;
   const last = Math.max(...rows.map((/** @type {any} */ one) => one.LastIndex ?? 0));
   const version = (/** @type {any} */ one) => members?.Rows.find((/** @type {any} */ member) => member.Name === one.Name)?.Version || one.Version;
-  const none = h('span', { class: 'dim' }, '–');
   const versions = Object.entries(members?.Versions ?? {});
   return h(
     'section',
     { 'aria-labelledby': 'servers', key: 'servers' },
-    h('h2', { id: 'servers' }, 'Servers'),
-    table('Servers', ['Name', 'Status', 'Version', 'Last contact', 'Data'], rows, (one) => one.Name, (one) => [
+    h('div', { class: 'head' }, h('h2', { id: 'servers' }, 'Server quorum'), !view.frozen && known && h('span', { class: 'dim' }, say.tolerance(known.FailureTolerance))),
+    table('Servers', ['Server', 'Raft', 'Version', 'Last contact', 'Log'], rows, (one) => one.Name, (one) => [
       [h('a', { href: view.link([view.dc, 'nodes', one.Name]) }, short(one.Name)), one.Leader && leader()],
-      status(one.Healthy ? 'passing' : 'critical', one.Healthy ? 'healthy' : one.StableSince ? say.unhealthy(span(view.now() - Date.parse(one.StableSince))) : say.nodeFailed),
+      // This is not the status of its node, whose checks may fail. Gossip only knows whether a server is alive.
+      one.Healthy ? (one.StableSince ? 'in sync' : 'alive') : status('critical', one.StableSince ? say.unhealthy(span(view.now() - Date.parse(one.StableSince))) : say.nodeFailed),
       version(one),
-      one.Leader || !one.LastContact || one.LastContact.startsWith('-') ? none : LATE.test(one.LastContact) ? status('warning', one.LastContact.replace(/(\.\d)\d+/, '$1')) : h('span', { class: 'fixed' }, one.LastContact.replace(/\.\d+/, '')),
-      one.LastIndex ? say.behind(last - one.LastIndex) : none,
+      one.Leader || !one.LastContact || one.LastContact.startsWith('-') ? none() : LATE.test(one.LastContact) ? status('warning', one.LastContact.replace(/(\.\d)\d+/, '$1')) : h('span', { class: 'fixed' }, one.LastContact.replace(/\.\d+/, '')),
+      one.LastIndex ? say.behind(last - one.LastIndex) : none(),
     ], { class: 'rows servers' }),
-    !view.frozen && known && h('p', { class: 'dim' }, say.tolerance(known.FailureTolerance)),
     versions.length > 0 && h('p', { class: 'dim' }, say.versions, ' ', versions.map(([name, count]) => `${name} ${say.onNodes(count)}`).join(', ')),
   );
 }
@@ -152,5 +153,5 @@ const latest = (all, view) =>
   changes(view, all, (one) => [
     one.ServiceName && [h('a', { href: view.link([view.dc, 'services', one.ServiceName]) }, short(one.ServiceName)), h('span', { class: 'dim' }, ' on ')],
     h('a', { href: view.link([view.dc, 'nodes', one.Node]) }, short(one.Node)),
-    h('span', { class: 'dim' }, ` ${one.Name || one.CheckID}`),
+    h('span', { class: 'dim' }, ' ', checkName(one)),
   ], FIRST);

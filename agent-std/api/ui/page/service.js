@@ -1,8 +1,8 @@
-// One service, or one of its instances: checks, changes, intentions and DNS names.
+// One service, or one of its instances: its DNS name, checks, changes and intentions.
 
 import { Failure, agent, chosen, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { action, axis, historyBar, changes, copied, facts, historyNote, instability, item, listed, output, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
+import { action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
 
@@ -14,6 +14,8 @@ const DATED = 50;
 const REFRESH = 15_000;
 /** Number of failing instances that are open at first. */
 const OPEN = 3;
+/** Number of changes that are shown at first. */
+const CHANGES = 5;
 
 /** Changes of checks. `null`: the servers store no history. @param {Promise<any>} read */
 export const historyOrNull = (read) =>
@@ -58,8 +60,8 @@ export default function service(view, name, only, opened) {
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
       if (!instances.length) return isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name));
-      const domain = agent.domain.replace(/\.$/, '');
-      const dns = `${name}.service.${view.dc === agent.dc ? '' : `${view.dc}.`}${domain}`;
+      const dns = dnsName(view, 'service', name);
+      const dig = dns && agent.dns && `dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`;
       const known = history?.filter((/** @type {any} */ one) => one.From && (!only || instances.some((/** @type {any} */ own) => own.Node.Node === one.Node && ['', own.Service.ID].includes(one.ServiceID))));
       const healthy = instances.filter((/** @type {any} */ one) => ['passing', 'warning'].includes(one.status)).length;
       // A service only counts as down if none of its instances is healthy.
@@ -69,10 +71,10 @@ export default function service(view, name, only, opened) {
       return [
         h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc)),
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
+        profile(null, { 'DNS name': dns ? copied(dns) : say.noDns, 'Look it up': dig && copied(dig) }),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
-        section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, short(one.Name)), ' on ', short(one.Node)]) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),
+        section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, checkName(one)), ' on ', short(one.Node)], CHANGES) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),
         rules && (rules.length > 0 || opened === 'intentions') && section('intentions', titles.intentions, rules.length ? intentionTable(view, rules) : h('p', { class: 'dim' }, say.noIntentionsHere), { open: true }),
-        section('dns', 'DNS', [h('p', null, copied(dns)), agent.dns && h('p', null, copied(`dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`))], { open: opened === 'dns' }),
       ];
     },
   };
@@ -133,31 +135,33 @@ function instance(one, history, view, name, isAlone, open, isGone) {
   const address = own.Address || node.Address;
   const shown = address.includes(':') ? `[${address}]` : address;
   const changed = history?.filter((change) => change.Node === node.Node && ['', own.ID].includes(change.ServiceID));
+  const begin = beginning(changed ?? [], view.now());
+  const { Passing: passing = 1, Warning: warning = 1 } = own.Weights ?? {};
   const last = changed?.find((change) => statusOf({ CheckID: change.CheckID, Status: change.To }) === one.status);
   return item(view, `${node.Node} ${own.ID}`, open, [status(one.status), h('span', { class: 'grow' }, h('strong', null, short(own.ID)), h('span', { class: 'dim' }, ' on '), short(node.Node)), h('code', null, own.Port ? `${shown}:${own.Port}` : shown), since(last?.UnixMillis ?? 0, view.now(), last?.From === '' && one.status !== 'passing')], () => [
-    tags(own.Tags),
     hasFailed(checks) && h('p', { class: 'dim' }, say.deadNode),
-    history && axis(),
-    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, view, hasFailed(checks) || Boolean(registrationProblem(checks)))),
+    history && axis(begin, view.now()),
+    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, begin, isAlone, view, hasFailed(checks) || Boolean(registrationProblem(checks)))),
     facts({
       Node: h('a', { href: view.link([view.dc, 'nodes', node.Node]) }, short(node.Node)),
-      Instance: !isAlone && h('a', { href: view.link([view.dc, 'services', name, 'instances', node.Node, own.ID]) }, 'a page of its own'),
-      Weights: own.Weights && `${own.Weights.Passing} passing, ${own.Weights.Warning} warning`,
+      Instance: !isAlone && h('a', { href: view.link([view.dc, 'services', name, 'instances', node.Node, own.ID]) }, short(own.ID)),
+      Weights: (isAlone || passing !== 1 || warning !== 1) && `${passing} passing, ${warning} warning`,
+      Tags: own.Tags?.length ? tags(own.Tags) : null,
     }, own.Meta),
     isGone && h('p', null, action('Deregister', say.removeInstance(node.Node, own.ID), () => view.read('catalog/deregister', {}, { method: 'PUT', body: { Datacenter: view.dc, Node: node.Node, ServiceID: own.ID } }), view)),
   ]);
 }
 
-/** A check with its last 24 hours and its output. @param {any} check @param {any[] | null | undefined} history @param {import('../main.js').View} view @param {boolean} isOld whether its node does not answer, or cannot register */
-function checkRow(check, history, view, isOld) {
+/** A check with its history. @param {any} check @param {any[] | null | undefined} history @param {number} begin of its bar @param {boolean} isAlone whether its output is also shown if it passes @param {import('../main.js').View} view @param {boolean} isOld whether its node does not answer, or cannot register */
+function checkRow(check, history, begin, isAlone, view, isOld) {
   const own = history?.filter((change) => change.Node === check.Node && change.CheckID === check.CheckID) ?? [];
   const silent = silence(check);
   return h(
     'div',
     { class: 'check', key: check.CheckID },
-    h('div', { class: 'line' }, h('span', { class: 'grow' }, checkStatus(check, isOld), ' ', h('strong', null, short(check.Name || check.CheckID)), ' ', own.length > 0 && h('span', { class: 'dim' }, own[0].From && 'for ', since(own[0].UnixMillis, view.now(), !own[0].From && check.Status !== 'passing')), ' ', instability(own, view.now())), own.length > 0 && historyBar(own, view.now())),
+    h('div', { class: 'line' }, h('span', { class: 'grow' }, checkStatus(check, isOld), ' ', h('strong', null, checkName(check)), ' ', own.length > 0 && h('span', { class: 'dim' }, own[0].From && 'for ', since(own[0].UnixMillis, view.now(), !own[0].From && check.Status !== 'passing')), ' ', instability(own, view.now())), own.length > 0 && historyBar(own, begin, view.now(), isOld && check.CheckID !== 'serfHealth')),
     check.Notes && h('p', { class: 'dim' }, short(check.Notes)),
-    silent ? h('p', null, silent) : output(check.Output),
+    silent ? h('p', null, silent) : (isAlone || check.Status !== 'passing') && output(check.Output),
   );
 }
 
@@ -171,5 +175,5 @@ function dashboard(name, dc) {
   /** @type {Record<string, string>} */
   const values = { 'Service.Name': name, Datacenter: dc };
   const address = template.replace(/\{\{\s*([\w.]+)\s*\}\}/g, (_, /** @type {string} */ key) => encodeURIComponent(values[key] ?? ''));
-  return h('a', { href: address, target: '_blank', rel: 'noopener noreferrer' }, 'dashboard');
+  return h('a', { href: address, target: '_blank', rel: 'noopener noreferrer' }, 'Open dashboard');
 }

@@ -1,7 +1,8 @@
 // The list of services.
 
 import { h } from '../dom.js';
-import { health, short, since, tags, tally } from '../parts.js';
+import { named } from '../kinds.js';
+import { health, since, tags, tally } from '../parts.js';
 import { empty } from '../states.js';
 import { number, say, titles } from '../text.js';
 import { listing } from './lists.js';
@@ -17,7 +18,7 @@ export default function services(view) {
     'services',
     heads,
     (row) => [
-      h('a', { href: view.link([view.dc, 'services', row.Name]) }, short(row.Name)),
+      named(view, 'service', row.Name),
       health(row.Status, row.Healthy, row.Instances, row.Unknown),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       [number(row.Nodes), h('span', { class: 'unit' }, row.Nodes === 1 ? ' node' : ' nodes')],

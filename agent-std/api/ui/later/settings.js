@@ -1,18 +1,11 @@
 // Settings. All of them are stored in this browser.
 
-import { chosen, token } from '../api.js';
+import { applyTheme, chosen, token } from '../api.js';
 import { h } from '../dom.js';
 import { announce, manual, short } from '../parts.js';
 import { tokenField } from '../states.js';
 import { say, titles } from '../text.js';
-import { keepSearches, searches } from './lists.js';
-
-/** Applies the chosen colours. Without a choice, those of the system apply. */
-export function applyTheme() {
-  const theme = chosen.get('theme');
-  if (theme) document.documentElement.dataset.theme = theme;
-  else delete document.documentElement.dataset.theme;
-}
+import { keepSearches, searches } from '../page/lists.js';
 
 /** @param {import('../main.js').View} view @returns {import('../main.js').Page} */
 export default function settings(view) {
@@ -41,9 +34,9 @@ export default function settings(view) {
     menu: 'settings',
     draw: () => [
       h('section', null, h('h2', null, 'Access'), h('p', null, token.get() ? say.hasToken(token.remembered()) : say.noToken), view.local.open ? [h('p', { class: 'notice' }, say.open), h('p', null, manual('security.md#tokens-and-policies', say.aboutAcls))] : h('p', null, h('a', { href: view.link([view.dc, 'acls']) }, 'Tokens, policies and roles')), tokenField(view)),
-      h('fieldset', null, h('legend', null, 'Colours'), theme('', 'as the system'), theme('light', 'light'), theme('dark', 'dark')),
+      h('fieldset', null, h('legend', null, 'Theme'), theme('', 'System'), theme('light', 'Light'), theme('dark', 'Dark')),
       h('fieldset', null, h('legend', null, 'Keyboard'), h('label', { class: 'check' }, h('input', { type: 'checkbox', checked: chosen.get('keys') !== 'off', onchange: (/** @type {any} */ event) => keep('keys', event.target.checked ? '' : 'off') }), ' ', say.oneKey)),
-      saved.length > 0 && h('section', { key: 'saved' }, h('h2', null, 'Saved searches'), h('ul', null, saved.map((one) => h('li', { key: `${one.kind} ${one.text}`, class: 'bar-of-buttons' }, titles[one.kind], ': ', h('code', null, short(one.text)), h('button', { type: 'button', onclick: () => forget(one), 'aria-label': `Forget ${one.text}` }, 'Forget'))))),
+      saved.length > 0 && h('section', { key: 'saved' }, h('h2', null, 'Saved searches'), h('ul', null, saved.map((one) => h('li', { key: `${one.kind} ${one.text}`, class: 'bar-of-buttons' }, titles[one.kind], ': ', h('code', null, short(one.text)), h('button', { type: 'button', onclick: () => forget(one), 'aria-label': `Remove ${one.text}` }, 'Remove'))))),
       h('section', null, h('h2', null, 'Dashboard'), h('label', null, say.dashboard, ' ', h('input', { type: 'url', class: 'wide', value: chosen.get('dashboard'), placeholder: 'https://dashboard.example/service?name={{Service.Name}}', onchange: (/** @type {any} */ event) => keep('dashboard', event.target.value.trim()) }))),
     ],
   };
