@@ -1,5 +1,7 @@
 //! Runs the commands of the documentation as they are printed, on machines of their own.
 
+mod output;
+
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
@@ -10,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use output::has_lines;
 use rustix::process::Signal;
 
 use crate::{
@@ -43,6 +46,11 @@ pub enum Step {
     Shows(&'static str, &'static str),
     /// Runs the command on a machine until it succeeds and prints nothing.
     ShowsNothing(&'static str),
+    /// Runs the command on a machine until it prints the block that follows it on the page, as [`has_lines`] compares
+    /// them. Its exit code does not count.
+    Prints(&'static str),
+    /// The block is output that the reader sees elsewhere. Runs this command on a machine until it prints the block.
+    IsPrintedBy(&'static str, &'static str),
     /// Runs the command once on each of these machines. It must succeed.
     Runs(&'static [&'static str]),
     /// Starts the command on these machines. It runs until the end of the page, or until it is stopped.
@@ -112,7 +120,8 @@ pub fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// Returns the commands and files of a page. A command may have several lines, if each but the last ends with `\`.
+/// Returns the commands and files of a page. A command may have several lines, if each but the last ends with `\`, or
+/// if it has a here-document that ends with `EOF`.
 fn items(page: &str) -> Vec<Block> {
     let mut items = Vec::new();
     for block in blocks(page) {
@@ -127,7 +136,7 @@ fn items(page: &str) -> Vec<Block> {
                 first = block.line + index;
             }
             command += line;
-            if line.ends_with('\\') {
+            if line.ends_with('\\') || (command.contains("<<EOF") && line != "EOF") {
                 command.push('\n');
             } else {
                 items.push(Block { line: first, language: None, text: std::mem::take(&mut command) });
@@ -209,7 +218,14 @@ impl Part {
                     format!("{place}: expected {words:?}, found {text:?}: update the steps of this page").into()
                 );
             }
-            take(&mut machines, &text, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
+            let output = match step {
+                Step::Prints(_) => {
+                    let next = items.next().filter(|item| item.language.is_some());
+                    next.ok_or_else(|| format!("{place}: no output follows {text:?}"))?.text
+                }
+                _ => String::new(),
+            };
+            take(&mut machines, &text, &output, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
             if let Step::Skips(why) = step {
                 crate::skip::step(&format!("{place}: `{}`: {why}", text.lines().next().unwrap_or_default()));
             }
@@ -223,13 +239,16 @@ impl Part {
     }
 }
 
-fn take(all: &mut BTreeMap<String, Machine>, text: &str, step: Step) -> Result<()> {
+/// Takes a step. `text` is its command or file, and `output` is what the page shows for [`Step::Prints`].
+fn take(all: &mut BTreeMap<String, Machine>, text: &str, output: &str, step: Step) -> Result<()> {
     let mut each = |names: &[&str], work: &mut dyn FnMut(&mut Machine) -> Result<()>| {
         names.iter().try_for_each(|name| work(all.get_mut(*name).ok_or_else(|| format!("no machine {name}"))?))
     };
     match step {
         Step::Shows(name, words) => each(&[name], &mut |machine| machine.shows(text, |out| out.contains(words))),
         Step::ShowsNothing(name) => each(&[name], &mut |machine| machine.shows(text, str::is_empty)),
+        Step::Prints(name) => each(&[name], &mut |machine| machine.prints(text, output)),
+        Step::IsPrintedBy(name, command) => each(&[name], &mut |machine| machine.prints(command, text)),
         Step::Runs(names) => each(names, &mut |machine| machine.run(text)),
         Step::Starts(names) => each(names, &mut |machine| machine.start(text)),
         Step::Writes(names, path) => each(names, &mut |machine| machine.write(path, text)),
@@ -298,6 +317,13 @@ impl Machine {
     }
 
     fn run(&mut self, text: &str) -> Result<()> {
+        if let Some((name, _)) = text.strip_prefix("export ").and_then(|rest| rest.split_once("=$(")) {
+            // Later commands get the value, so that the command in it runs only once.
+            let (_, value, err) = self.output(&format!("{text}\nprintf %s \"${name}\""))?;
+            wait::check(!value.is_empty(), || format!("{name} is empty: {err}"))?;
+            self.exports += &format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
+            return Ok(());
+        }
         let (succeeded, out, err) = self.output(text)?;
         wait::check(succeeded, || format!("{out}{err}"))?;
         if text.starts_with("export ") {
@@ -310,6 +336,16 @@ impl Machine {
         wait::until("the right output", STEP_TIMEOUT, || {
             let (succeeded, out, err) = self.output(text)?;
             wait::check(succeeded && is_right(out.trim()), || format!("{out}{err}"))
+        })
+    }
+
+    fn prints(&mut self, text: &str, lines: &str) -> Result<()> {
+        wait::until("the output on the page", STEP_TIMEOUT, || {
+            let (_, out, err) = self.output(text)?;
+            let printed = out + &err;
+            has_lines(&printed, lines)?;
+            println!("{}$ {text}\n{printed}", self.name);
+            Ok(())
         })
     }
 
@@ -376,5 +412,12 @@ mod tests {
         let json = Some("json".to_owned());
         let line = |number, text: &str| (number, None, text.to_owned());
         assert_eq!(found, [line(3, "a -x \\\n  -y"), line(5, "b"), line(9, "c"), (11, json, "{}\n".into())]);
+    }
+
+    #[test]
+    fn a_here_document_is_part_of_its_command() {
+        let found: Vec<_> =
+            items("```sh\ncat > a <<EOF\nb\n\nEOF\nc\n```\n").into_iter().map(|item| item.text).collect();
+        assert_eq!(found, ["cat > a <<EOF\nb\n\nEOF", "c"]);
     }
 }
