@@ -139,6 +139,7 @@ pub const PROGRAMS: &[Program] = &[
     program("server_recovery", Servers, 60),
     program("systemd_unit", Cli, 20),
     program("tls_peers", Peers, 60),
+    program("tutorial", Boards, 90),
     program("ui_access", Cli, 30),
     program("ui_acls", Cli, 30),
     // It measures times.
