@@ -144,7 +144,7 @@ mod tests {
                 Field::Node => &["n17"],
                 Field::Service | Field::Board | Field::Firmware | Field::Reset => &[],
                 Field::Meta(key) if key == "rack" => &["b:1"],
-                Field::Meta(_) => &[],
+                Field::Kind | Field::Meta(_) => &[],
             };
             texts.iter().any(|text| test(text))
         }
