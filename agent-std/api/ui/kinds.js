@@ -15,7 +15,11 @@ export const KINDS = {
   mqtt: ['MQTT device', 'M4 4a16 16 0 0 1 16 16M4 11a9 9 0 0 1 9 9M4 18a2 2 0 0 1 2 2H4z'],
   external: ['external node', 'M10 5H4v15h15v-6M14 3h7v7M21 3l-9 9'],
 };
-const SERVICE = 'M12 2l9 5v10l-9 5l-9-5V7zM3 7l9 5l9-5M12 12v10';
+/** The same for what is not one node. @type {Record<string, [string, string]>} */
+const OTHERS = {
+  service: ['service', 'M12 2l9 5v10l-9 5l-9-5V7zM3 7l9 5l9-5M12 12v10'],
+  nodes: ['nodes', 'M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z'],
+};
 
 /** Signal strength in dBm below which packets are lost. */
 const WEAK = -80;
@@ -24,10 +28,10 @@ const LOW = 15;
 /** Restart reasons that indicate a failure. */
 const BAD = /^(watchdog|brown-out|panic)/;
 
-/** The icon of a kind or of a `service`. Older servers send no kinds. @param {string | undefined} kind @param {boolean} [silent] whether the text beside it names the kind */
+/** The icon of a kind, of a `service` or of several `nodes`. Older servers send no kinds. @param {string | undefined} kind @param {boolean} [silent] whether the text beside it names the kind */
 export function icon(kind, silent) {
-  const [name, d] = kind === 'service' ? [kind, SERVICE] : KINDS[kind ?? ''] ?? [];
-  return d && h('svg', { class: `icon is-${kind}`, viewBox: '0 0 24 24', ...(silent ? { 'aria-hidden': 'true' } : { role: 'img', 'aria-label': name }) }, h('path', { d }));
+  const [name, d] = OTHERS[kind ?? ''] ?? KINDS[kind ?? ''] ?? [];
+  return d && h('svg', { class: 'icon', viewBox: '0 0 24 24', ...(silent ? { 'aria-hidden': 'true' } : { role: 'img', 'aria-label': name }) }, h('path', { d }));
 }
 
 /** The kind of a node in a response. @param {any} data @param {string} name @returns {string | undefined} */

@@ -71,7 +71,7 @@ export function map(overview, view) {
       h('h2', { id: 'map' }, titles.nodes, groups.length > 1 && ` by ${label(by)}`),
       total > 1 && h('label', { class: 'dim' }, say.groupBy, ' ', h('select', { onchange: choose }, [...keys, ...(overview.Kinds ? [BY_KIND] : []), 'name'].map(option))),
     ),
-    h('ul', { class: total > FEW ? 'card map' : 'card map few' }, groups.map((group) => {
+    h('ul', { class: total <= FEW ? 'card map few' : byKind ? 'card map stacked' : 'card map' }, groups.map((group) => {
       const search = byKind ? `kind:${group.Name}` : by === 'name' ? `node:${group.Name}` : `meta.${by}:"${group.Name}"`;
       const list = view.link([view.dc, 'nodes'], group.Name ? { filter: search } : {});
       /** @type {Record<string, number>} */

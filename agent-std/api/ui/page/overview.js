@@ -114,7 +114,7 @@ function problem(one, data, view) {
   const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' && silence(one);
   return [
-    h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : undefined), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
+    h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),
     since(one.Since, view.now(), one.Registered),
     [
