@@ -48,7 +48,10 @@ pub(super) fn append_arguments() -> impl Iterator<Item = Arg> {
 pub(super) fn template_arguments() -> [Arg; 2] {
     [
         template_flag("append-templated-policy", "Name of a templated policy to add."),
-        template_flag("replace-templated-policy", "Name of a templated policy that replaces all others."),
+        template_flag(
+            "replace-templated-policy",
+            "Name of a templated policy that replaces all others. An empty name removes them all.",
+        ),
     ]
 }
 
@@ -81,11 +84,17 @@ pub(super) fn variables(given: &[String], flag: &str, separator: char) -> Result
     }
 }
 
+/// Whether `-replace-templated-policy` is given, even with an empty name.
+pub(super) fn replaces_templates(matches: &ArgMatches) -> bool {
+    !values(matches, "replace-templated-policy").is_empty()
+}
+
 fn templates(matches: &ArgMatches) -> Result<Vec<Value>, String> {
     let names = ["", "append-", "replace-"].map(|prefix| values(matches, &format!("{prefix}templated-policy")));
     match (&names.concat()[..], variables(&values(matches, "var"), "var", ':')?) {
         ([], None) => Ok(Vec::new()),
         ([], Some(_)) => Err("-var needs a templated policy".to_owned()),
+        ([name], None) if name.is_empty() && replaces_templates(matches) => Ok(Vec::new()),
         ([name], variables) => Ok(vec![json!({ "TemplateName": name, "TemplateVariables": variables })]),
         _ => Err("Give one templated policy at a time, and add others with -append-templated-policy".to_owned()),
     }

@@ -154,7 +154,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             role[field] = value.into();
         }
     }
-    let replaces = |field: &str| field == links::TEMPLATES && flags::is_given(matches, "replace-templated-policy");
+    let replaces = |field: &str| field == links::TEMPLATES && links::replaces_templates(matches);
     links.apply(&mut role, |field| merges && !replaces(field));
     Links::read(&api, matches, "append-")?.apply(&mut role, |_| true);
     let role = api.put(&ROLE.path(&id), &role).map_err(|error| format!("Error updating role {id:?}: {error}"))?;

@@ -93,7 +93,7 @@ pub(crate) const UPDATE: Spec = leaf(
         "-id TOKEN [options]",
         "Changes a token. Its policies, roles and identities are replaced by the given ones, or joined with them where a \
          -merge flag says so. With -accessor-id, an -append flag or a templated policy, the kinds that no flag names stay \
-         as they are.\n\n$ {cmd} acl token update -id 4be56c77 -merge-policies -policy-name db",
+         as they are. Only their own flags change templated policies.\n\n$ {cmd} acl token update -id 4be56c77 -merge-policies -policy-name db",
     ],
     |command| {
         let merges = MERGES.map(|(flag, _, help)| flags::switch(flag, help));
@@ -220,11 +220,18 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let (links, appended) = (Links::read(&api, matches, "")?, Links::read(&api, matches, "append-")?);
     // Consul 1.8.7 removes the kinds of links that no flag names, and versions with these flags keep them.
-    let is_newer = flags::is_given(matches, "accessor-id") || !appended.is_empty() || !links.lacks(links::TEMPLATES);
+    let replaces_templates = links::replaces_templates(matches) || !links.lacks(links::TEMPLATES);
+    let is_newer = flags::is_given(matches, "accessor-id") || !appended.is_empty() || replaces_templates;
     let merges = |field: &str| MERGES.iter().any(|(flag, merged, _)| *merged == field && flags::is_on(matches, flag));
-    links.apply(&mut token, |field| merges(field) || links.lacks(field) && (is_newer || field == links::TEMPLATES));
+    links.apply(&mut token, |field| match field {
+        links::TEMPLATES => !replaces_templates,
+        _ => merges(field) || links.lacks(field) && is_newer,
+    });
     appended.apply(&mut token, |_| true);
     let token = api.put(&TOKEN.path(&id), &token).map_err(|error| format!("Failed to update token {id}: {error}"))?;
+    if !is_newer && token[links::TEMPLATES].as_array().is_some_and(|kept| !kept.is_empty()) {
+        context.complain("Warning: the token keeps its templated policies. -replace-templated-policy='' removes them.");
+    }
     print(context, matches, &token, |meta| show::token(&token, false, meta))
 }
 
