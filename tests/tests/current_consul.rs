@@ -112,6 +112,12 @@ fn templated_policies_give_rights_on_all_agents_and_after_a_restore() {
         agent.request("GET", "/v1/acl/tokens", secret, "").unwrap();
         assert!(agent.request("PUT", "/v1/kv/a", secret, "").is_err());
     }
+
+    let said = run(&cluster, &format!("acl token update -id={id} -role-name=db")).unwrap();
+    assert!(said.contains("keeps its templated policies"), "{said}");
+    let bare = token(&cluster, &format!("update -id={id} -replace-templated-policy="));
+    assert_eq!(["Roles", "TemplatedPolicies"].map(|kind| list(&bare[kind]).len()), [1, 0]);
+    assert!(!may_register(&cluster.servers[0], secret, "web"));
 }
 
 #[test]
@@ -240,6 +246,8 @@ fn entries_of_intentions_are_intentions() {
     let why = cluster.request("PUT", "/v1/config", &both.to_string()).unwrap_err().to_string();
     assert!(why.contains("LegacyMeta cannot be combined with Meta"), "{why}");
     run(&cluster, "intention create -deny job db").unwrap();
+    assert!(run(&cluster, "intention create -deny team/job shop").unwrap().contains("never matches"));
+    run(&cluster, "intention delete team/job shop").unwrap();
     let entry = || cluster.get("/v1/config/service-intentions/db");
     let before = entry().unwrap();
     assert_eq!(list(&before["Sources"]).iter().map(|it| text(it, "Name")).collect::<Vec<_>>(), ["job", "web", "*"]);

@@ -117,6 +117,21 @@ impl RawCheck {
             warnings
                 .push("failures_before_warning has no effect: it is higher than failures_before_critical".to_owned());
         }
+        let targets = [
+            ("http", &self.http),
+            ("tcp", &self.tcp),
+            ("grpc", &self.grpc),
+            ("h2ping", &self.h2ping),
+            ("udp", &self.udp),
+            ("os_service", &self.os_service),
+        ];
+        let given = targets.into_iter().filter(|(_, target)| target.as_ref().is_some_and(|it| !it.trim().is_empty()));
+        let has_args = self.args.as_ref().is_some_and(|args| !args.is_empty());
+        let mut given = given.map(|(name, _)| name).chain(has_args.then_some("args"));
+        if let Some(used) = given.next() {
+            warnings
+                .extend(given.map(|other| format!("{other} has no effect beside {used}: make it a check of its own")));
+        }
         warnings
     }
 

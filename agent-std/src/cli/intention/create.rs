@@ -78,6 +78,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let client = Client::connect(context, matches)?;
     for intention in intentions {
         write(context, &client, &intention, flags::is_on(matches, "replace"))?;
+        if let Some(namespace) = foreign_namespace(&intention) {
+            context.complain(&format!(
+                "Warning: this intention never matches: {namespace:?} is read as a namespace, and no service is in it"
+            ));
+            continue;
+        }
         // Only people read hints, so scripts do not pay for the requests.
         if context.terminal.has_hints
             && let Some(hint) = surprise(context, &client, &intention)
@@ -202,14 +208,14 @@ fn parse(bytes: &[u8]) -> Result<Intention, String> {
     Ok(intention)
 }
 
+/// Returns a namespace of the intention in which no service can be.
+fn foreign_namespace(new: &Intention) -> Option<&String> {
+    let is_foreign = |namespace: &&String| !["", DEFAULT, ALL].contains(&namespace.as_str());
+    [&new.source_namespace, &new.destination_namespace].into_iter().find(is_foreign)
+}
+
 /// Returns why a new intention does less than people expect, if that is certain.
 fn surprise(context: &Context<'_>, client: &Client, new: &Intention) -> Option<String> {
-    let is_foreign = |namespace: &&String| !["", DEFAULT, ALL].contains(&namespace.as_str());
-    if let Some(namespace) = [&new.source_namespace, &new.destination_namespace].into_iter().find(is_foreign) {
-        return Some(format!(
-            "this intention never matches: {namespace:?} is read as a namespace, and no service is in it"
-        ));
-    }
     if new.destination_name == ALL {
         return overruled(new, &all(client).ok()?);
     }

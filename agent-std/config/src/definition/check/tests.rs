@@ -43,6 +43,14 @@ fn fields_for_runs_have_no_effect_on_an_alias_check() {
 }
 
 #[test]
+fn a_second_target_gets_a_warning() {
+    let raw: RawCheck =
+        serde_json::from_str(r#"{"name":"a","udp":"x:1","tcp":"x:1","http":"","interval":"1s"}"#).unwrap();
+    assert_eq!(raw.warnings(), ["udp has no effect beside tcp: make it a check of its own"]);
+    assert!(matches!(raw.resolve(None, None).unwrap().kind, CheckKind::Tcp { .. }));
+}
+
+#[test]
 fn checks_run_once_a_second_at_most() {
     for (interval, used, warnings) in [("10", 1, 1), ("\"999ms\"", 1, 1), ("\"1s\"", 1, 0), ("\"2s\"", 2, 0)] {
         let text = format!(r#"{{"name":"a","tcp":"x:1","interval":{interval}}}"#);
