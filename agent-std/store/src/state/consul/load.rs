@@ -91,6 +91,13 @@ impl State {
     }
 }
 
+/// Returns the kind of a configuration entry that cannot be decoded. It is the first value in the record's byte string.
+fn entry_kind(value: &[u8]) -> Option<String> {
+    let ByteString(bytes) = msgpack::from_record(value).ok()?;
+    let len = Boundary::default().find(&bytes).ok()??;
+    msgpack::from_record(bytes.get(..len)?).ok()
+}
+
 /// Reads msgpack values one after the other, each with its kind in front.
 struct Values<'a> {
     from: &'a mut dyn Read,
@@ -235,9 +242,13 @@ impl Loading {
             // It is stored without being decoded, so that an archive for Consul contains it again.
             let has_intentions =
                 value.windows(SERVICE_INTENTIONS.len()).any(|part| part == SERVICE_INTENTIONS.as_bytes());
-            let name = if has_intentions { Idle::NEWER_INTENTIONS } else { "configuration entry of a later version" };
+            let name = match entry_kind(value) {
+                _ if has_intentions => Idle::NEWER_INTENTIONS.to_owned(),
+                Some(kind) => format!("configuration entry of the kind {kind}"),
+                None => "configuration entry of a later version".to_owned(),
+            };
             self.opaque.push(OpaqueRecord { kind: CONFIG_ENTRY, value: ByteString(value.to_vec()) });
-            return count(&mut self.idle.kept, name);
+            return count(&mut self.idle.kept, &name);
         };
         for field in ConfigEntryRequest::left_out(value) {
             self.idle.skip_given(&format!("an entry of the kind {}", entry.kind()), &field);

@@ -169,7 +169,7 @@ fn entries_stored_without_decoding_are_used() {
     let store = Store::default();
     store.restore(&mut &image[..]).unwrap();
     let (archive, idle) = State::read_consul(&mut &bytes(&before)[..], 1).unwrap();
-    assert_eq!(idle.kept, Counts::from([("configuration entry of a later version".to_owned(), 1)]));
+    assert_eq!(idle.kept, Counts::from([("configuration entry of the kind api-gateway".to_owned(), 1)]));
     // Only a restore gives intentions their effect.
     for (state, kept) in [(&*store.state(), &opaque[2..]), (&archive, &opaque[2..3])] {
         let kinds: Vec<&str> = state.config_entries("").map(|entry| entry.kind()).collect();
