@@ -2,6 +2,7 @@
 //! Queries change them on all members.
 
 use std::{
+    collections::HashSet,
     fs, io,
     path::{Path, PathBuf},
 };
@@ -238,10 +239,15 @@ async fn request<K: MachineKind>(
     let mut payload = vec![0; Writer::measure(emit)];
     emit(&mut Writer::new(&mut payload));
     let alive = |status| matches!(status, MemberStatus::Alive | MemberStatus::Leaving);
-    let nodes =
-        handle.with(move |machine, _| machine.pool().members().filter(|member| alive(member.status)).count()).await?;
+    let members: HashSet<String> = handle
+        .with(move |machine, _| {
+            let members = machine.pool().members().filter(|member| alive(member.status));
+            members.map(|member| member.name.to_owned()).collect()
+        })
+        .await?;
+    let nodes = members.len();
     let answers = handle
-        .ask(nodes, move |machine, now| {
+        .ask(Some(&members), move |machine, now| {
             let filters = Filters::NONE;
             machine.command(now, Command::Query { name, payload: &payload, filters, ack: false, relay_factor })
         })

@@ -26,7 +26,7 @@ pub async fn ask(handle: &Handle<AgentKind>, question: Question) -> Result<Answe
     };
     let mut answers = Answers::default();
     // We cannot know how many members will answer.
-    for answer in handle.ask(usize::MAX, query).await? {
+    for answer in handle.ask(None, query).await? {
         match answer.payload {
             None => answers.acks.push(answer.from),
             Some(payload) => drop(answers.responses.insert(answer.from, ByteString(payload))),

@@ -128,20 +128,20 @@ impl<K: MachineKind> Handle<K> {
         finished.await.map_err(|_| CommandFailed::Stopped(Stopped))
     }
 
-    /// Sends a query to the members, which `command` starts. Returns the answers and acknowledgements: after `expected`
-    /// of them, or when no more can arrive.
+    /// Sends a query to the members, which `command` starts. Returns the answers and acknowledgements when no more can
+    /// arrive. With the names of `members`, it returns only theirs, as soon as all of them have answered.
     ///
     /// # Errors
     /// The machine refused it, or the loop ended first.
     pub async fn ask(
         &self,
-        expected: usize,
+        members: Option<&HashSet<String>>,
         command: impl for<'m> FnOnce(&mut K::Machine<'m>, time::Instant) -> Result<Ticket, CommandError> + Send + 'static,
     ) -> Result<Vec<QueryAnswer>, CommandFailed> {
         // The number of members and the timeout of the query limit what is queued here.
-        let (sender, mut answers) = mpsc::unbounded_channel();
+        let (sender, answers) = mpsc::unbounded_channel();
         let (reply, result) = oneshot::channel();
-        let (outcome, mut finished) = oneshot::channel();
+        let (outcome, finished) = oneshot::channel();
         let job: MachineJob<K> = Box::new(move |machine, now| {
             let accepted = command(machine, now);
             let waiter = accepted.ok().map(|ticket| Waiter { ticket, outcome, answers: Some(sender) });
@@ -150,22 +150,7 @@ impl<K: MachineKind> Handle<K> {
         });
         self.jobs.send(job).await.map_err(|_| Stopped)?;
         result.await.map_err(|_| Stopped)??;
-        let mut heard: Vec<QueryAnswer> = Vec::new();
-        while heard.len() < expected {
-            tokio::select! {
-                biased;
-                Some(answer) = answers.recv() => {
-                    // A member may send an acknowledgement and an answer, and other members may relay copies of both.
-                    // Count each of them once.
-                    let same = |known: &QueryAnswer| (&known.from, known.payload.is_some()) == (&answer.from, answer.payload.is_some());
-                    if !heard.iter().any(same) {
-                        heard.push(answer);
-                    }
-                }
-                _ = &mut finished => break,
-            }
-        }
-        Ok(heard)
+        Ok(collect(members, answers, finished).await)
     }
 
     /// Subscribes to all events from now on. A subscriber that is too slow learns how many events it has missed, and
@@ -177,5 +162,47 @@ impl<K: MachineKind> Handle<K> {
     /// Number of datagrams that the socket has not accepted since the start.
     pub fn unsent(&self) -> u64 {
         self.unsent.load(Ordering::Relaxed)
+    }
+}
+
+/// Collects the answers of a query, as [`Handle::ask`] says.
+async fn collect<T>(
+    members: Option<&HashSet<String>>,
+    mut answers: mpsc::UnboundedReceiver<QueryAnswer>,
+    mut finished: oneshot::Receiver<T>,
+) -> Vec<QueryAnswer> {
+    let mut heard: Vec<QueryAnswer> = Vec::new();
+    while members.is_none_or(|members| heard.len() < members.len()) {
+        tokio::select! {
+            biased;
+            Some(answer) = answers.recv() => {
+                // A member that has just left, or that seems failed, may still answer. It must not count for another one.
+                let is_wanted = members.is_none_or(|members| members.contains(&answer.from));
+                // A member may send an acknowledgement and an answer, and other members may relay copies of both.
+                // Count each of them once.
+                let same = |known: &QueryAnswer| (&known.from, known.payload.is_some()) == (&answer.from, answer.payload.is_some());
+                if is_wanted && !heard.iter().any(same) {
+                    heard.push(answer);
+                }
+            }
+            _ = &mut finished => break,
+        }
+    }
+    heard
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_answer_of_a_member_that_has_left_does_not_replace_another() {
+        let (sender, answers) = mpsc::unbounded_channel();
+        let (_outcome, finished) = oneshot::channel::<()>();
+        for from in ["server", "left", "server", "board"] {
+            sender.send(QueryAnswer { from: from.into(), payload: Some(Vec::new()) }).unwrap();
+        }
+        let heard = collect(Some(&["server".into(), "board".into()].into()), answers, finished).await;
+        assert_eq!(heard.iter().map(|answer| answer.from.as_str()).collect::<Vec<_>>(), ["server", "board"]);
     }
 }
