@@ -65,8 +65,8 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
              `lictor device remove -h`"
         }
         Some(SyncProblem::Incomplete) => {
-            "its firmware has refused a service or check. It has no room for it, or lacks a feature: read its log, and \
-             remove services or checks from its settings"
+            "its firmware has refused a service or check. The definition is invalid, there is no room for it, or a feature \
+             is missing. Its log has the reason: correct its firmware or settings, and restart it"
         }
         _ => {
             // The value comes from a peer, and the text is printed on terminals.
