@@ -143,6 +143,12 @@ fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
 fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) -> Result<()> {
     let Processor { target, tools: (prefix, package), .. } = processor;
     packages::ensure(&[*package])?;
+    // All variants pass through one file, so a second task must not build another one in between.
+    let lock = root().join(FOLDER).join("lock");
+    let locked = fs::create_dir_all(root().join(FOLDER)).and_then(|()| fs::File::create(&lock));
+    let _locked = locked
+        .and_then(|file| file.lock().map(|()| file))
+        .map_err(|error| format!("cannot lock {}: {error}", lock.display()))?;
     step(&format!("lib{name}.a for {}", processor.name), &mut cargo("build", target, features)?)?;
     let built = root().join(FOLDER).join("cargo").join(target).join("release/liblictor.a");
     let folder = files.join("lib").join(&processor.name);
