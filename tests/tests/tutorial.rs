@@ -58,8 +58,6 @@ const TERMINATE: &str = "kill $(cat /run/lictor.pid)";
 const STATE: &str = "echo $(grep -E '^(State|Threads):' /proc/$(cat /run/lictor.pid)/status).";
 /// Prints the address of the leader, once the agent has started and knows it.
 const LEADER: &str = "curl -s http://127.0.0.1:8500/v1/status/leader";
-/// The page's advice for a gateway that registered its service before `acl enable` had given it the permission.
-const RELOAD_IF_REFUSED: &str = "lictor status > status; grep -q 'token refused' status && lictor reload; cat status";
 /// Runs `lictor-backup.service`.
 const BACKUP: &str = concat!(
     "unit=",
@@ -142,7 +140,6 @@ const TUTORIAL: Part = Part {
         ("", ShowsInstead("server-1", LEADER, ":8300")),
         ("lictor acl enable", Prints("server-1")),
         ("export CONSUL_HTTP_TOKEN_FILE", Runs(ONE)),
-        ("", ShowsInstead("server-1", RELOAD_IF_REFUSED, "2  2 passing")),
         ("lictor status", Prints("server-1")),
         // 4. A service
         ("apt install -y nginx", Skips(DOWNLOAD)),
@@ -174,6 +171,7 @@ const TUTORIAL: Part = Part {
         ("mosquitto_pub", Runs(ONE)),
         ("mosquitto_pub", Runs(ONE)),
         ("lictor device list", Prints("server-1")),
+        ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
         // 7. The web UI
         ("ssh -N -L 8500:127.0.0.1:8500 USER@10.0.0.1", Skips(SSH)),
         ("", StartsInstead(ONE, tunnel!("10.0.0.1:22" to "127.0.0.1:8500"))),
