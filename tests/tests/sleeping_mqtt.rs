@@ -25,6 +25,8 @@ use serde_json::{Value, json};
 
 /// How long the broker is away. Its devices stay as they are for a minute.
 const OUTAGE: Duration = Duration::from_secs(3);
+/// How long the servers are away: the 15 s of a gateway's session, and time for its next renewal to fail.
+const SERVER_OUTAGE: Duration = Duration::from_secs(25);
 
 /// Returns the devices' nodes with the status of their checks.
 fn devices(agent: &Agent) -> Result<Vec<(String, String)>> {
@@ -283,6 +285,15 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     lists(&cluster, &both).unwrap();
     both.iter().for_each(|topic| broker.write(topic, "").unwrap());
     lists(&cluster, &[]).unwrap();
+
+    // A last will that is not retained arrives while the servers are away for longer than the gateway's session lasts.
+    cluster.servers[0].stop().unwrap();
+    std::thread::sleep(SERVER_OUTAGE);
+    assert!(broker.command("mosquitto_pub").args(["-t", "meter", "-m", "offline"]).status().unwrap().success());
+    cluster.servers[0].start().unwrap();
+    wait::until("the last will", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "critical")).unwrap();
+    broker.write("meter", "online").unwrap();
+    wait::until("the meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "passing")).unwrap();
 
     // The meter dies, and the gateway may not write that.
     let tokens = cluster.get("/v1/acl/tokens").unwrap();

@@ -38,7 +38,8 @@ impl Gateway {
     pub fn give_up(&mut self, now: Duration, why: &str, is_affected: impl Fn(&str) -> bool) {
         let is_better = |node: &Entry| match node.status {
             Status::Passing => true,
-            Status::Warning => false,
+            // The reason why it is unknown may be out of date.
+            Status::Warning => node.output.starts_with("unknown: ") && *node.output != *why,
             // Gateways of earlier releases called devices critical whose broker did not answer.
             Status::Critical => node.output.contains("the MQTT broker "),
         };

@@ -273,7 +273,7 @@ impl Connection {
 fn refusal(code: ConnectReturnCode) -> &'static str {
     match code {
         ConnectReturnCode::BadUserNamePassword => "it refuses the user name or the password",
-        ConnectReturnCode::NotAuthorized => "it refuses this agent: lictor.devices.mqtt may need a user and a password",
+        ConnectReturnCode::NotAuthorized => "it refuses this agent: check the user and password in lictor.devices.mqtt",
         ConnectReturnCode::BadClientId => "it refuses the client's name",
         ConnectReturnCode::RefusedProtocolVersion => "it does not accept MQTT 3.1.1",
         ConnectReturnCode::ServiceUnavailable | ConnectReturnCode::Success => "it is not available",

@@ -58,7 +58,8 @@ impl<'a> Lock<'a> {
         &self.session
     }
 
-    /// Returns when the lock is lost, and why.
+    /// Returns when the lock is lost, and why. While the servers do not answer, the gateway keeps reading the broker,
+    /// because a last will that is not retained comes only once.
     pub async fn lost(&self) -> String {
         let Lock { cluster, key, session } = self;
         let mut renewed = Instant::now();
@@ -67,7 +68,9 @@ impl<'a> Lock<'a> {
             match self.renew().await {
                 Ok(true) => renewed = Instant::now(),
                 Ok(false) => return "its session has ended".to_owned(),
-                Err(error) if renewed.elapsed() > TTL => return format!("the servers do not answer: {error}"),
+                Err(error) if error.is_denied() && renewed.elapsed() > TTL => {
+                    return format!("the servers refuse its token: {error}");
+                }
                 Err(_) => continue,
             }
             match read(cluster, key, 0).await {

@@ -228,11 +228,21 @@ impl<'a> Reader<'a> {
                 Err(why) => {
                     let why = format!("the MQTT broker {place} cannot be reached: {why}");
                     log::error!("the status of MQTT devices is unknown: {why}");
-                    self.gateway.give_up(self.start.elapsed(), &format!("unknown: {why}"), |_| true);
-                    return self.finish().await;
+                    // If this machine is cut off from the servers too, another gateway may have taken over.
+                    if self.holds_lock().await {
+                        self.gateway.give_up(self.start.elapsed(), &format!("unknown: {why}"), |_| true);
+                        self.finish().await;
+                    }
+                    return;
                 }
             }
         }
+    }
+
+    /// Whether the servers confirm that this gateway has the lock.
+    async fn holds_lock(&self) -> bool {
+        let Some(run::Reader { place, node }) = &self.cluster.broker else { return false };
+        lock::holder(self.cluster, place).await.is_ok_and(|holder| holder.as_ref() == Some(node))
     }
 
     /// Connects to the broker. Until then, nothing is written: nobody can hear the devices.
@@ -370,6 +380,11 @@ impl<'a> Reader<'a> {
             }
             if !is_overdue && now >= since + OVERDUE_TIME && questions.has_all() {
                 is_overdue = true;
+                if announced.devices().next().is_none() {
+                    log::warn!(
+                        "the MQTT broker has no usable announcement below {prefix}/: check mqtt_prefix, and that its user may subscribe there"
+                    );
+                }
                 let why = "unknown: it is not announced any more";
                 self.gateway.give_up(now, why, |name| !announced.has_node(name));
             }

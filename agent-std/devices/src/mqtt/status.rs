@@ -102,7 +102,14 @@ pub(super) fn combine(
     match (alive.is_empty() && missing > 0, off, unknown) {
         (true, Some(why), _) => Some(Health { status: Status::Critical, text: why.clone(), is_certain: true }),
         (true, None, why) => why.map(|why| Health::unknown(why)),
-        (false, None, None) => Some(Health::passing(is_live || is_complete)),
+        (false, None, None) => {
+            let mut health = Health::passing(is_live || is_complete);
+            let mut topics = entities.iter().flat_map(|(rule, _)| &rule.sources).map(|source| &*source.topic);
+            if let Some(first) = topics.next().filter(|first| is_shared(first) && topics.all(&is_shared)) {
+                health.text = format!("online, but only by {first}, which other devices share");
+            }
+            Some(health)
+        }
         (false, None, Some(why)) => Some(Health { is_certain: is_live, ..Health::unknown(why) }),
         (false, Some(why), _) => {
             let text = format!("{missing} of {} entities are not available. {why}", entities.len());

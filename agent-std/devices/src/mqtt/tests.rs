@@ -266,6 +266,8 @@ fn a_bridge_speaks_for_its_devices() {
     bench.write("homeassistant/light/c/config", config);
     bench.pass(2);
     assert_eq!(bench.nodes()[2], ("c", Status::Passing, NEVER));
+    assert_eq!(&*bench.catalog["c"].output, "online, but only by bridge/state, which other devices share");
+    assert_eq!(&*bench.catalog["a"].output, "online");
 }
 
 #[test]
@@ -482,6 +484,7 @@ impl Caller for Servers {
             "Health.ChecksInState" => {
                 json!({"HealthChecks": [{"Node": "lamp", "CheckID": "device", "Status": "passing", "Output": "online"}]})
             }
+            "KVS.Get" => json!({"Entries": [{"Key": "lictor/mqtt/127.0.0.1:1", "Session": "s", "Value": "gw"}]}),
             "Txn.Apply" => {
                 self.0.send(msgpack::from_request(&args).unwrap()).unwrap();
                 json!({"Results": []})
