@@ -143,10 +143,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         let known = folder::acls(&folder, &machine.name)?;
         let tokens = known.as_ref().and_then(|acls| acls.tokens.clone());
         let secrets = tokens.clone().unwrap_or_else(Tokens::new);
-        rights::give(&api, machine, &secrets, allows)?;
-        if folder::is_gateway(&folder, &machine.name) {
-            rights::give_gateway(&api, &machine.name)?;
-        }
+        rights::give(&api, machine, &secrets, allows, folder::is_gateway(&folder, &machine.name))?;
         if tokens.is_none() {
             // Until the cluster denies by default, so must no agent.
             let acls = Acls { denies: !allows, tokens: Some(secrets) };
@@ -402,7 +399,10 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
     refusals::forget(api)?;
     let missing = missing(api, machines);
     let (management, command) = (folder.join(MANAGEMENT), context.product.command());
-    context.say(&format!("ACLs are on, and {} agents have their tokens.", machines.len()));
+    context.say(&match machines.len() {
+        1 => "ACLs are on, and 1 agent has its tokens.".to_owned(),
+        count => format!("ACLs are on, and {count} agents have their tokens."),
+    });
     if !missing.is_empty() {
         let names = missing.join(", ");
         context.say(&format!("These have not joined yet, and cannot register services until they do: {names}"));

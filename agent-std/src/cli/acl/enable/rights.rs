@@ -23,7 +23,13 @@ use crate::cli::{
 /// Creates the policies and tokens of a machine where they are missing. If the cluster still `allows` by default, they
 /// refuse nothing until it does not, and programs without a token keep the services and checks that they have
 /// registered there.
-pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, allows: bool) -> Result<(), String> {
+pub(super) fn give(
+    api: &Api,
+    machine: &Machine,
+    secrets: &Tokens,
+    allows: bool,
+    is_gateway: bool,
+) -> Result<(), String> {
     let name = &machine.name;
     let mut programs = vec![rule("node_prefix", "", "read"), rule("service_prefix", "", "read")];
     let (services, has_node_checks) = if allows && machine.is_here { registered(api, name)? } else { <_>::default() };
@@ -55,6 +61,10 @@ pub(super) fn give(api: &Api, machine: &Machine, secrets: &Tokens, allows: bool)
     ] {
         let policy = format!("{kind}-{}", policy_name(name));
         put_policy(api, &policy, &format!("{name}: {what}"), rules)?;
+        if is_gateway && kind == "agent" {
+            // Before the token exists: an agent only repeats a refused registration after a minute or two.
+            give_gateway(api, name)?;
+        }
         let transition = json!({ "Name": TRANSITION_POLICY });
         match api.token_of(secret) {
             Ok(mut token) => {
@@ -110,7 +120,7 @@ fn transition(services: &BTreeSet<String>) -> Vec<String> {
 }
 
 /// Lets the agent of a machine be a gateway for all devices, whose names and services are not known yet.
-pub(super) fn give_gateway(api: &Api, name: &str) -> Result<(), String> {
+fn give_gateway(api: &Api, name: &str) -> Result<(), String> {
     let rules = [gateway(api, name)?, vec![rule("service_prefix", "", "write")]].concat();
     put_policy(api, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
 }
