@@ -25,7 +25,10 @@ pub(super) fn arguments(has_roles: bool) -> impl Iterator<Item = Arg> {
         many("policy-name", "Name of a policy to link."),
         many("node-identity", "Node that gets the permissions of an agent, NODENAME:DATACENTER."),
         many("service-identity", "Service that gets the permissions of its instances, SERVICENAME[:DATACENTER,…]."),
-        template_flag("templated-policy", "Name of a templated policy, such as builtin/service."),
+        template_flag(
+            "templated-policy",
+            "Name of a templated policy, such as builtin/service. In an update, see -append-templated-policy and -replace-templated-policy.",
+        ),
         variable_flag(),
     ];
     common.into_iter().chain(roles.into_iter().filter(move |_| has_roles))
@@ -128,6 +131,11 @@ impl Links {
         self.0.iter().all(|(name, links)| *name != field || links.is_empty())
     }
 
+    /// Returns the fields for which there are links.
+    pub(super) fn fields(&self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().filter(|(_, links)| !links.is_empty()).map(|(field, _)| *field)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(|(_, links)| links.is_empty())
     }
@@ -154,6 +162,16 @@ impl Links {
             }
         }
     }
+}
+
+/// Returns the links of `before` whose whole kind `after` lacks, as `Policies: web, db`.
+pub(super) fn removed_kinds(before: &Value, after: &Value) -> Vec<String> {
+    let of = |field: &str| {
+        let links = before[field].as_array().filter(|links| !links.is_empty() && after[field].is_null())?;
+        let name = |link| ["Name", "ServiceName", "NodeName"].map(|key| text(link, key)).concat();
+        Some(format!("{field}: {}", links.iter().map(name).collect::<Vec<_>>().join(", ")))
+    };
+    ["Policies", "Roles", "ServiceIdentities", "NodeIdentities"].into_iter().filter_map(of).collect()
 }
 
 /// Whether two links mean the same object. New links have either an ID or a name.

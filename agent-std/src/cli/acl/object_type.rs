@@ -1,5 +1,6 @@
 //! ACL objects with IDs. They can be found by the beginning of the ID, or by name.
 
+use agent_base::{error_kind::ErrorKind, product::Product};
 use clap::ArgMatches;
 
 use super::{
@@ -8,6 +9,7 @@ use super::{
     show::text,
 };
 use crate::cli::{
+    client::ClientError,
     context::{Context, Outcome},
     flags,
 };
@@ -94,7 +96,21 @@ impl ObjectType {
         flags::excludes(matches, "id", &["name"])?;
         let api = Api::connect(context, matches)?;
         let id = self.chosen(&api, matches, missing)?;
+        // Servers confirm the deletion of anything, such as a token's secret in place of its ID.
+        let is_missing = match api.read(&self.path(&id), &[]) {
+            Err(ClientError::Status { status, body }) => {
+                status == 404 || ErrorKind::of(&body) == ErrorKind::UnknownToken
+            }
+            _ => false,
+        };
         api.delete(&self.path(&id)).map_err(|error| format!("Error deleting {} {id:?}: {error}", self.word))?;
+        if is_missing {
+            let why = format!("there is no {} with this {}, so nothing was deleted", self.word, self.id);
+            if context.product == Product::Lictor {
+                return Err(format!("Error: {why}").into());
+            }
+            context.complain(&format!("Warning: {why}"));
+        }
         deleted(context, self.word, &id);
         Ok(())
     }

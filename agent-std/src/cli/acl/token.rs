@@ -223,12 +223,24 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let replaces_templates = links::replaces_templates(matches) || !links.lacks(links::TEMPLATES);
     let is_newer = flags::is_given(matches, "accessor-id") || !appended.is_empty() || replaces_templates;
     let merges = |field: &str| MERGES.iter().any(|(flag, merged, _)| *merged == field && flags::is_on(matches, flag));
+    if let Some(field) = appended.fields().find(|field| !links.lacks(field) && !merges(field)) {
+        return Err(
+            format!("Cannot both replace and append {field}: use only the -append flags, or none of them").into()
+        );
+    }
+    let before = token.clone();
     links.apply(&mut token, |field| match field {
         links::TEMPLATES => !replaces_templates,
         _ => merges(field) || links.lacks(field) && is_newer,
     });
     appended.apply(&mut token, |_| true);
+    let removed = links::removed_kinds(&before, &token);
     let token = api.put(&TOKEN.path(&id), &token).map_err(|error| format!("Failed to update token {id}: {error}"))?;
+    for links in removed {
+        context.complain(&format!(
+            "Warning: removed the token's {links}. With -accessor-id instead of -id, they would stay."
+        ));
+    }
     if !is_newer && token[links::TEMPLATES].as_array().is_some_and(|kept| !kept.is_empty()) {
         context.complain("Warning: the token keeps its templated policies. -replace-templated-policy='' removes them.");
     }
