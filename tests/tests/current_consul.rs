@@ -115,6 +115,17 @@ fn templated_policies_give_rights_on_all_agents_and_after_a_restore() {
 
     let said = run(&cluster, &format!("acl token update -id={id} -role-name=db")).unwrap();
     assert!(said.contains("keeps its templated policies"), "{said}");
+    assert!(said.contains("removed the token's Policies: builtin/global-read-only."), "{said}");
+    let mixed = run(&cluster, &format!("acl token update -accessor-id={id} -role-name=db -append-role-name=db"));
+    assert!(mixed.unwrap_err().contains("Cannot both replace and append Roles"));
+    for kind in ["token", "policy", "role", "binding-rule"] {
+        let why = run(&cluster, &format!("acl {kind} delete -id={secret}")).unwrap_err();
+        assert!(why.contains("nothing was deleted"), "{why}");
+        assert!(!why.contains(secret), "{why}");
+    }
+    let mut elsewhere = cluster.command(&["catalog", "nodes"]).unwrap();
+    let refused = elsewhere.env("CONSUL_PARTITION", "team").output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("CONSUL_PARTITION"));
     let bare = token(&cluster, &format!("update -id={id} -replace-templated-policy="));
     assert_eq!(["Roles", "TemplatedPolicies"].map(|kind| list(&bare[kind]).len()), [1, 0]);
     assert!(!may_register(&cluster.servers[0], secret, "web"));
@@ -256,6 +267,7 @@ fn entries_of_intentions_are_intentions() {
     let cas = |entry: &Value| format!("-cas -modify-index={} ", entry["ModifyIndex"]);
     assert!(write(&cas(&before), r#"{ Name = "web", Action = "deny" }"#).unwrap_err().contains("not updated"));
     write(&cas(&entry().unwrap()), r#"{ Name = "job", Action = "allow" }"#).unwrap();
+    assert!(write("", r#"{ Name = "default/job", Action = "deny" }"#).unwrap_err().contains("leave out the namespace"));
     assert_eq!(allowed(), [false, true, false]);
     assert_eq!(run(&cluster, "config list -kind=service-intentions").unwrap(), "db\n");
 

@@ -119,6 +119,11 @@ impl Client {
         if let Ok(Some(dc)) = matches.try_get_one::<String>("datacenter") {
             common.push(("dc", dc.clone()));
         }
+        if let Some(partition) = context.env("CONSUL_PARTITION").filter(|partition| partition != "default") {
+            return Err(format!(
+                "CONSUL_PARTITION is {partition:?}, but there are no admin partitions besides \"default\""
+            ));
+        }
         // Send the namespace, so that an agent without namespaces refuses the request. Otherwise it would apply the
         // request to everything.
         if let Ok(given) = matches.try_get_one::<String>("namespace")

@@ -45,6 +45,16 @@ pub(super) fn write(
     cas: Option<u64>,
 ) -> Result<Command, CallError> {
     intention::require(may.allows_intention(Access::Write, entry.name()))?;
+    for converted in entry.intentions() {
+        // It would never match, because no certificate has such a name.
+        if let Converted::Same(Intention { source_name, .. }) = converted
+            && source_name.contains('/')
+        {
+            return Err(CallError::refused(format!(
+                "the source {source_name:?} is not a service name: leave out the namespace"
+            )));
+        }
+    }
     command(&call.shared.config, entry, cas).map_err(CallError::refused)
 }
 
