@@ -79,6 +79,19 @@ static int count(char *text, size_t size, void *runs) {
     return LICTOR_PASSING;
 }
 
+/* It sets its next interval. */
+static int renews(char *text, size_t size, void *runs) {
+    WORKS(lictor_check(NULL, "again", 2, renews, runs));
+    return count(text, size, runs);
+}
+
+/* It replaces itself by a new check, which is due at once. */
+static int replaces(char *text, size_t size, void *runs) {
+    WORKS(lictor_remove_check("again"));
+    WORKS(lictor_check(NULL, "again", 2, replaces, runs));
+    return count(text, size, runs);
+}
+
 static void changed(const char *value, size_t size, void *arg) { (void)value, (void)size, (void)arg; }
 
 static void found(int result, const lictor_address *instance, void *place) {
@@ -278,6 +291,23 @@ static void saved_state(char *memory, size_t size) {
     leave();
 }
 
+static void checks_that_register_themselves(char *memory, size_t size) {
+    int runs = 0;
+    lictor_state before, after;
+    WORKS(START(.name = "a", .join = own));
+    WORKS(lictor_check(NULL, "again", 1, renews, &runs));
+    CHECK(run_for(6000) >= 0);
+    CHECK(runs >= 2 && runs < 20);
+    WORKS(lictor_check(NULL, "again", 1, replaces, &runs));
+    CHECK(lictor_poll(0) >= 0);
+    /* No server has confirmed the removal. */
+    WORKS(lictor_status(&before));
+    WORKS(lictor_remove_check("again"));
+    WORKS(lictor_status(&after));
+    CHECK(after.unsynced == before.unsynced);
+    leave();
+}
+
 static void names_outside_of_dns(char *memory, size_t size) {
     EXPECT(LICTOR_OK, "a b: this name will not be discoverable", START(.name = "a b", .join = own));
     EXPECT(LICTOR_OK, "a.b: this name will not be discoverable", lictor_service("a.b", 1, NULL));
@@ -299,6 +329,7 @@ int main(int count, char **arguments) {
     for (int round = 0; round < 2; round++) wrong_calls(memory + 1, size);
     saved_state(memory + 1, size);
     names_outside_of_dns(memory + 1, size);
+    checks_that_register_themselves(memory + 1, size);
     free(memory);
     without_an_agent();
     printf("%d calls were right, and %d wrong\n", passed, failed);

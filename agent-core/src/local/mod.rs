@@ -178,6 +178,13 @@ impl<'m> Local<'m> {
         self.has_marked(slot::flag::DENIED)
     }
 
+    /// Number of removed services and checks that the catalog may still have. The checks of a removed service are not
+    /// counted, because the catalog removes them with it.
+    pub fn pending_removals(&self) -> usize {
+        let slots = self.slots.keys(SERVICE).chain(self.slots.keys(CHECK)).filter_map(|key| self.slots.get(key));
+        slots.filter(|slot| slot.flags & slot::flag::DELETED != 0).count()
+    }
+
     fn has_marked(&self, marks: u16) -> bool {
         self.slots.marked(SERVICE, marks).is_some() || self.slots.marked(CHECK, marks).is_some()
     }

@@ -15,7 +15,7 @@ extern "C" {
 #endif
 
 enum { /* Results. The log has the reasons. */
-    LICTOR_STALE = 1,    /* lictor_find: no server answers, and this instance was healthy when one last did */
+    LICTOR_STALE = 1,    /* lictor_find: no server answers, so this is the last known instance, or our own */
     LICTOR_OK = 0,
     LICTOR_AGAIN = -1,   /* not now: no address yet, no server, or the same call is under way */
     LICTOR_INVALID = -2, /* an argument or a setting is wrong */
@@ -76,7 +76,7 @@ typedef struct { /* Zero or NULL means the default. */
 typedef struct {
     uint16_t members, servers; /* alive ones; the device itself is a member */
     uint16_t room;             /* members that fit into the memory */
-    uint16_t unsynced;         /* services and checks whose state the catalog does not have yet */
+    uint16_t unsynced;         /* services and checks whose state or removal the catalog does not have yet */
     uint16_t denied;           /* those of them that the servers refuse, because the token lacks the right */
 } lictor_state;
 

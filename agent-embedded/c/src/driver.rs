@@ -50,6 +50,8 @@ pub struct Poller {
     pub turn: usize,
     /// The last attempt to open a socket has failed, which was logged.
     pub lacks_socket: bool,
+    /// Two members had the same name, which was logged.
+    pub has_conflict: bool,
 }
 
 /// The sockets that are always open.
@@ -79,6 +81,9 @@ impl Poller {
         let now = shared.clock.now();
         self.follow(shared.agent, now);
         shared.agent.handle_timeout(now);
+        // The caller comes back after each callback.
+        let Some(left) = budget.checked_sub(1) else { return Next::Wait(0) };
+        *budget = left;
         loop {
             let now = shared.clock.now();
             let until = match self.drain(shared, now) {
@@ -129,12 +134,15 @@ impl Poller {
         }
     }
 
-    /// Tells the agent if the network's address has changed.
+    /// Tells the agent if the network's address has changed, and logs the first conflict of names.
     fn follow(&mut self, agent: &mut Agent<'_>, now: Instant) {
         if now < self.address_due {
             return;
         }
         self.address_due = now + FOLLOW;
+        if agent.pool().stats().conflicts > 0 && !core::mem::replace(&mut self.has_conflict, true) {
+            logging::warn(&["two members have the same name, perhaps this one: `lictor status` shows their addresses"]);
+        }
         if let Some(new) = port::address().filter(|new| Some(*new) != self.address) {
             self.address = Some(new);
             let port = agent.pool().local().address.port();

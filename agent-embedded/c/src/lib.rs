@@ -193,6 +193,8 @@ extern "C" fn lictor_status(state: Option<&mut MaybeUninit<State>>) -> c_int {
         let services = local.services().map(|it| (it.in_sync(), it.is_denied()));
         // Without a valid token, the agent can neither read nor write any entry of the catalog.
         let is_locked_out = matches!(shared.agent.sync_problem(), Some(SyncProblem::TokenRefused));
+        state.unsynced = local.pending_removals() as u16;
+        state.denied = if is_locked_out { state.unsynced } else { 0 };
         // The core also marks a denied entry as in sync, so that it is not sent again at once.
         for (in_sync, is_denied) in services.chain(local.checks().map(|it| (it.in_sync(), it.is_denied()))) {
             let is_denied = is_denied || is_locked_out;

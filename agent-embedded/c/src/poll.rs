@@ -12,7 +12,7 @@ use crate::{
     shared::{self, Callback, CheckFn, with},
 };
 
-/// Inputs for each call, so that it also returns during a flood.
+/// Inputs and callbacks for each call, so that it also returns during a flood, or if callbacks cause each other.
 const BUDGET: u8 = 32;
 
 /// Returns the milliseconds until more is due.
@@ -58,9 +58,11 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
 #[inline(never)] // keeps the text off the caller's stack
 fn run_check(id: CheckId, name: &str, callback: Callback<CheckFn>) {
     let mut output = Output::of(&[]);
+    with(|shared| shared.running = Some(id));
     // SAFETY: the firmware has given this function for this purpose.
     let code = unsafe { (callback.function)(output.0.as_mut_ptr().cast(), output.0.len(), callback.arg) };
     with(|shared| {
+        shared.running = None;
         let (health, text) = match arguments::health(code) {
             Some(health) => (health, output.text()),
             None => {

@@ -3,7 +3,7 @@
 use core::ffi::{c_char, c_int, c_void};
 
 use agent_core::{
-    agent::{Agent, Command, CommandError, Ticket},
+    agent::{Agent, CheckId, Command, CommandError, Ticket},
     local::CheckDef,
 };
 
@@ -30,8 +30,10 @@ pub struct Callback<F> {
 pub struct Shared {
     pub agent: &'static mut Agent<'static>,
     pub clock: Clock,
-    /// The functions of checks, by [`CheckId::index`](agent_core::agent::CheckId::index).
+    /// The functions of checks, by [`CheckId::index`].
     pub checks: &'static mut [Option<Callback<CheckFn>>],
+    /// The check whose function runs now.
+    pub running: Option<CheckId>,
     pub watcher: Option<Callback<ValueFn>>,
     pub searches: Searches,
     /// The command to leave, once it was given.
@@ -131,14 +133,18 @@ impl Shared {
 
     pub fn register_check(&mut self, check: &CheckDef<'_>, run: Option<Callback<CheckFn>>) -> Result<()> {
         let now = self.clock.now();
+        let is_running = self.running.is_some() && self.running == self.agent.check_id(check.id);
         self.agent.command(now, Command::RegisterCheck(check)).map_err(|why| {
             Error::of_command(if why == CommandError::Unknown { check.service_id } else { check.id }, why)
         })?;
         if let Some(place) = self.agent.check_id(check.id).and_then(|id| self.checks.get_mut(id.index())) {
             *place = run;
         }
-        // A check is critical until its first run, which would otherwise be up to a whole interval away.
-        self.agent.run_check_by(now, check.id, now);
+        // A check is critical until its first run, which would otherwise be up to a whole interval away. One that
+        // registers itself again, for another interval, would run without a pause.
+        if !is_running {
+            self.agent.run_check_by(now, check.id, now);
+        }
         Ok(())
     }
 

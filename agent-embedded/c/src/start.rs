@@ -199,11 +199,13 @@ fn make_driver(
         is_low_bandwidth: plan.settings.low_bandwidth,
         turn: 0,
         lacks_socket: false,
+        has_conflict: false,
     });
     places.shared.write(Shared {
         agent,
         clock: Clock::start(),
         checks: lent.table(plan.checks, || None),
+        running: None,
         watcher: None,
         searches: Default::default(),
         leave: None,
