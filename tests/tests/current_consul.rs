@@ -367,3 +367,18 @@ fn what_an_older_server_would_ignore_is_refused() {
         assert!(answer.status() == 400 && why.contains("does not support") && why.contains(name), "{request}: {why}");
     }
 }
+
+/// Today's Consul has the mesh without a setting, so its users' config files lack one.
+#[test]
+fn a_restore_warns_if_the_mesh_is_off() {
+    let with_mesh = start(1);
+    run(&with_mesh, "intention create -deny web db").unwrap();
+    let entry =
+        json!({"Kind": "service-intentions", "Name": "default/db", "Sources": [{"Name": "a", "Action": "deny"}]});
+    let why = with_mesh.request("PUT", "/v1/config", &entry.to_string()).unwrap_err().to_string();
+    assert!(why.contains("leave out the namespace"), "{why}");
+    run(&with_mesh, "snapshot save all.snap").unwrap();
+    let without = SecureCluster::start(1).unwrap();
+    let said = without.manage(&["snapshot", "restore", with_mesh.path("all.snap").to_str().unwrap()]).unwrap();
+    assert!(said.contains("the service mesh is off"), "{said}");
+}

@@ -186,7 +186,7 @@ impl Server {
         let refused = |error: String| Unanswered::from(CallError::refused(error));
         let read = tokio::task::spawn_blocking(move || packed(&archive));
         let read = read.await.map_err(|error| refused(format!("failed to read snapshot: {error}")))?;
-        let Packed { meta, bytes: packed, idle, features } = read.map_err(refused)?;
+        let Packed { meta, bytes: packed, idle, features, has_mesh } = read.map_err(refused)?;
         for feature in features {
             let supported = support::feature(&self.shared.config, feature);
             supported.map_err(|why| refused(format!("failed to restore: {why}; nothing was changed")))?;
@@ -217,6 +217,11 @@ impl Server {
         }
         for (name, count) in &idle.kept {
             log::warn!("restore: kept, but without effect: {name} ({count})");
+        }
+        if has_mesh && !self.shared.config.mesh.enabled {
+            log::warn!(
+                "restore: the snapshot has intentions or a CA, but the service mesh is off: set connect.enabled"
+            );
         }
         let id = uuid();
         let piece = |(number, bytes): (usize, &[u8]), last| {
@@ -273,6 +278,7 @@ struct Packed {
     idle: Idle,
     /// What all servers must support.
     features: Vec<Feature>,
+    has_mesh: bool,
 }
 
 fn packed(archive: &[u8]) -> Result<Packed, String> {
@@ -292,7 +298,7 @@ fn packed(archive: &[u8]) -> Result<Packed, String> {
         spool.into_inner().map_err(IntoInnerError::into_error)?.finish()
     };
     let bytes = pack().map_err(|error| format!("failed to pack snapshot: {error}"))?;
-    Ok(Packed { meta, bytes, idle, features: state.features() })
+    Ok(Packed { meta, bytes, idle, features: state.features(), has_mesh: state.has_mesh() })
 }
 
 fn write_state<W: Write>(state: &State, out: W) -> std::io::Result<W> {

@@ -47,12 +47,10 @@ pub(super) fn write(
     intention::require(may.allows_intention(Access::Write, entry.name()))?;
     for converted in entry.intentions() {
         // It would never match, because no certificate has such a name.
-        if let Converted::Same(Intention { source_name, .. }) = converted
-            && source_name.contains('/')
+        if let Converted::Same(it) = converted
+            && let Some(name) = [it.source_name, it.destination_name].into_iter().find(|name| name.contains('/'))
         {
-            return Err(CallError::refused(format!(
-                "the source {source_name:?} is not a service name: leave out the namespace"
-            )));
+            return Err(CallError::refused(format!("{name:?} is not a service name: leave out the namespace")));
         }
     }
     command(&call.shared.config, entry, cas).map_err(CallError::refused)

@@ -27,7 +27,7 @@ pub(super) fn arguments(has_roles: bool) -> impl Iterator<Item = Arg> {
         many("service-identity", "Service that gets the permissions of its instances, SERVICENAME[:DATACENTER,…]."),
         template_flag(
             "templated-policy",
-            "Name of a templated policy, such as builtin/service. In an update, see -append-templated-policy and -replace-templated-policy.",
+            "Name of a templated policy, such as builtin/service. It replaces those of a token, and is added to those of a role.",
         ),
         variable_flag(),
     ];

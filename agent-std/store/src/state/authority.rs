@@ -82,6 +82,11 @@ impl Change {
 }
 
 impl State {
+    /// Whether it has intentions or a CA, which only have their effect while the service mesh is on.
+    pub fn has_mesh(&self) -> bool {
+        !self.authorities.is_empty() || self.intentions.len() > 0
+    }
+
     /// Returns the authorities. The first one signs, and all of them are trusted.
     pub fn authorities(&self) -> &Arc<[Arc<Authority>]> {
         &self.authorities
