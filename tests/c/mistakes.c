@@ -13,7 +13,7 @@ enum { GOOD, FAILS, REPEATS };
 
 static const char *own;
 static char last_line[256], saved[LICTOR_SAVED_SIZE];
-static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines;
+static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines, again_lines;
 static size_t saved_size;
 /* It wraps around during the test. */
 static uint32_t millis = 0u - 1500;
@@ -39,6 +39,7 @@ void lictor_port_panic(void) { printf("panic: %s\n", last_line), exit(1); }
 
 void lictor_port_log(int level, const char *line) {
     rude_lines += level == 1 && strstr(line, "rude: the result is not LICTOR_PASSING") == line;
+    again_lines += level == 1 && strstr(line, "again: the result is not") == line;
     snprintf(last_line, sizeof last_line, "%s", line);
 }
 
@@ -82,13 +83,14 @@ static int count(char *text, size_t size, void *runs) {
 /* It sets its next interval. */
 static int renews(char *text, size_t size, void *runs) {
     WORKS(lictor_check(NULL, "again", 2, renews, runs));
-    return count(text, size, runs);
+    return count(text, size, runs), 77; /* the log shows whether this result counts */
 }
 
-/* It replaces itself by a new check, which is due at once. */
+/* It replaces itself by a new check, and registers a second one with the same function. */
 static int replaces(char *text, size_t size, void *runs) {
     WORKS(lictor_remove_check("again"));
     WORKS(lictor_check(NULL, "again", 2, replaces, runs));
+    WORKS(lictor_check(NULL, "other", 2, replaces, runs));
     return count(text, size, runs);
 }
 
@@ -296,10 +298,14 @@ static void checks_that_register_themselves(char *memory, size_t size) {
     lictor_state before, after;
     WORKS(START(.name = "a", .join = own));
     WORKS(lictor_check(NULL, "again", 1, renews, &runs));
-    CHECK(run_for(6000) >= 0);
-    CHECK(runs >= 2 && runs < 20);
-    WORKS(lictor_check(NULL, "again", 1, replaces, &runs));
     CHECK(lictor_poll(0) >= 0);
+    CHECK(again_lines == 1);
+    CHECK(run_for(6000) >= 0);
+    CHECK(runs >= 2 && runs < 30);
+    runs = 0;
+    WORKS(lictor_check(NULL, "again", 1, replaces, &runs));
+    CHECK(run_for(6000) >= 0);
+    CHECK(runs >= 2 && runs < 30);
     /* No server has confirmed the removal. */
     WORKS(lictor_status(&before));
     WORKS(lictor_remove_check("again"));

@@ -64,7 +64,7 @@ pub struct Sockets {
 /// Work that has to be done without the lock.
 pub enum Next {
     /// The name of the check is in `packet`, and has this length.
-    Check(CheckId, usize, Callback<CheckFn>),
+    Check(usize, Callback<CheckFn>),
     /// The value is in `packet`, and has this length.
     Value(Option<usize>, Callback<ValueFn>),
     Found(Found),
@@ -184,7 +184,7 @@ impl Poller {
                 }
                 Output::RunCheck { id, check, .. } if check.key == BOARD_KEY => self.report(agent, now, id),
                 Output::RunCheck { id, check, .. } => match shared.checks.get(id.index()) {
-                    Some(Some(callback)) => return Err(Next::Check(id, self.keep(check.id.as_bytes()), *callback)),
+                    Some(Some(callback)) => return Err(Next::Check(self.keep(check.id.as_bytes()), *callback)),
                     // It is a probe in the page of settings.
                     _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
                 },

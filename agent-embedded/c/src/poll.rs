@@ -2,7 +2,7 @@
 
 use core::{ffi::c_int, ptr, task::Poll};
 
-use agent_core::{agent::CheckId, checks::Health};
+use agent_core::checks::Health;
 
 use crate::{
     arguments::{self, NO_HEALTH, Output},
@@ -25,8 +25,8 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
     loop {
         // Only the owner of the poller stops the agent, so it is always there.
         match with(|shared| poller.work(shared, &mut budget)).ok_or(Error::Stopped)? {
-            Next::Check(id, len, callback) => {
-                run_check(id, str::from_utf8(&poller.packet[..len]).unwrap_or_default(), callback);
+            Next::Check(len, callback) => {
+                run_check(str::from_utf8(&poller.packet[..len]).unwrap_or_default(), callback);
             }
             Next::Value(len, Callback { function, arg }) => {
                 let value = if len.is_some() { poller.packet.as_ptr() } else { ptr::null() };
@@ -56,13 +56,20 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
 }
 
 #[inline(never)] // keeps the text off the caller's stack
-fn run_check(id: CheckId, name: &str, callback: Callback<CheckFn>) {
+fn run_check(name: &str, callback: Callback<CheckFn>) {
     let mut output = Output::of(&[]);
-    with(|shared| shared.running = Some(id));
+    with(|shared| shared.is_in_check = true);
     // SAFETY: the firmware has given this function for this purpose.
     let code = unsafe { (callback.function)(output.0.as_mut_ptr().cast(), output.0.len(), callback.arg) };
     with(|shared| {
-        shared.running = None;
+        shared.is_in_check = false;
+        // The function may have registered its check again, which gives it a new ID. The result counts unless the check
+        // is gone or has another function now.
+        let Some(id) = shared.agent.check_id(name) else { return };
+        let current = shared.checks.get(id.index()).copied().flatten();
+        if !current.is_some_and(|current| ptr::fn_addr_eq(current.function, callback.function)) {
+            return;
+        }
         let (health, text) = match arguments::health(code) {
             Some(health) => (health, output.text()),
             None => {

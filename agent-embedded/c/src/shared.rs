@@ -3,8 +3,9 @@
 use core::ffi::{c_char, c_int, c_void};
 
 use agent_core::{
-    agent::{Agent, CheckId, Command, CommandError, Ticket},
+    agent::{Agent, Command, CommandError, Ticket},
     local::CheckDef,
+    time::Duration,
 };
 
 use crate::{
@@ -30,10 +31,10 @@ pub struct Callback<F> {
 pub struct Shared {
     pub agent: &'static mut Agent<'static>,
     pub clock: Clock,
-    /// The functions of checks, by [`CheckId::index`].
+    /// The functions of checks, by [`CheckId::index`](agent_core::agent::CheckId::index).
     pub checks: &'static mut [Option<Callback<CheckFn>>],
-    /// The check whose function runs now.
-    pub running: Option<CheckId>,
+    /// The function of a check runs now.
+    pub is_in_check: bool,
     pub watcher: Option<Callback<ValueFn>>,
     pub searches: Searches,
     /// The command to leave, once it was given.
@@ -133,18 +134,16 @@ impl Shared {
 
     pub fn register_check(&mut self, check: &CheckDef<'_>, run: Option<Callback<CheckFn>>) -> Result<()> {
         let now = self.clock.now();
-        let is_running = self.running.is_some() && self.running == self.agent.check_id(check.id);
         self.agent.command(now, Command::RegisterCheck(check)).map_err(|why| {
             Error::of_command(if why == CommandError::Unknown { check.service_id } else { check.id }, why)
         })?;
         if let Some(place) = self.agent.check_id(check.id).and_then(|id| self.checks.get_mut(id.index())) {
             *place = run;
         }
-        // A check is critical until its first run, which would otherwise be up to a whole interval away. One that
-        // registers itself again, for another interval, would run without a pause.
-        if !is_running {
-            self.agent.run_check_by(now, check.id, now);
-        }
+        // A check is critical until its first run, which would otherwise be up to a whole interval away. Checks that
+        // register each other must not run without a pause.
+        let delay = Duration::from_secs(self.is_in_check.into());
+        self.agent.run_check_by(now, check.id, now + delay);
         Ok(())
     }
 

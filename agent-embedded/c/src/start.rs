@@ -205,7 +205,7 @@ fn make_driver(
         agent,
         clock: Clock::start(),
         checks: lent.table(plan.checks, || None),
-        running: None,
+        is_in_check: false,
         watcher: None,
         searches: Default::default(),
         leave: None,
