@@ -81,7 +81,7 @@ pub fn findings<'a>(node: &str, tags: impl Iterator<Item = (&'a str, &'a str)>) 
                     "its `agent` token may not write {value}, so MQTT devices are missing or show an outdated status. \
                      `lictor device policy -gateway` prints the rules that it needs"
                 );
-                new(ProblemKind::Broker, &text)
+                new(ProblemKind::Broker, &text).critical()
             }
             (NOTIFY, FAILING) => {
                 new(ProblemKind::Delivery, "it cannot deliver alerts. `lictor notify test` on that server shows why")
