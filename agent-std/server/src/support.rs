@@ -83,6 +83,6 @@ mod tests {
         let why = check(&servers, &[member("s", "a", MemberStatus::Failed, false)], Unknown::HasMesh).unwrap_err();
         assert!(why.starts_with("the server \"s\" has no service mesh yet"), "{why}");
         assert_eq!(check(&servers, &[], Unknown::HasMesh), Ok(()));
-        assert!(check(&servers, &[], Unknown::Waits).unwrap_err().contains("is no member"));
+        assert!(check(&servers, &[], Unknown::Waits).unwrap_err().contains("is not a member"));
     }
 }
