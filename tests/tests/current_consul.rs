@@ -382,3 +382,12 @@ fn a_restore_warns_if_the_mesh_is_off() {
     let said = without.manage(&["snapshot", "restore", with_mesh.path("all.snap").to_str().unwrap()]).unwrap();
     assert!(said.contains("the service mesh is off"), "{said}");
 }
+
+#[test]
+fn a_transaction_with_an_unknown_operation_changes_nothing() {
+    let cluster = SecureCluster::start(1).unwrap();
+    let ops = json!([{"KV": {"Verb": "set", "Key": "a"}}, {"Session": {"Verb": "delete"}}]);
+    let why = cluster.request("PUT", "/v1/txn", &ops.to_string()).unwrap_err().to_string();
+    assert!(why.contains("unknown field"), "{why}");
+    assert!(cluster.get("/v1/kv/a").is_err());
+}

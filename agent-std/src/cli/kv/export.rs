@@ -35,6 +35,13 @@ pub(super) struct Exported {
 /// `/v1/kv/?recurse`, where an empty value is null, can be read, too.
 pub(super) fn parse(text: &str) -> Result<Vec<Exported>, serde_json::Error> {
     let entries: Option<Vec<Map<String, Value>>> = serde_json::from_str(text)?;
+    // Consul Enterprise exports these. Without them, keys of several tenants would overwrite each other.
+    for (name, value) in entries.iter().flatten().flatten() {
+        let is_tenant = ["namespace", "partition"].iter().any(|tenant| name.eq_ignore_ascii_case(tenant));
+        if is_tenant && !agent_base::model::is_empty_value(name, value) {
+            return Err(serde::de::Error::custom(format!("{name} is {value}, but there is only \"default\"")));
+        }
+    }
     let lower = |entry: Map<String, Value>| {
         let given = entry.into_iter().filter(|(_, value)| !value.is_null());
         given.map(|(name, value)| (name.to_ascii_lowercase(), value))

@@ -58,6 +58,10 @@ mod tests {
         for (args, text) in [
             (&["kv", "import"][..], "Error! Missing DATA argument\n"),
             (&["kv", "import", "[{"], "Cannot unmarshal data: unexpected end of JSON input\n"),
+            (
+                &["kv", "import", r#"[{"key": "a", "Partition": "default"}, {"key": "a", "namespace": "team"}]"#],
+                "Cannot unmarshal data: namespace is \"team\", but there is only \"default\"\n",
+            ),
             (&["kv", "import", "@/no"], "Error! Failed to read file: open /no: no such file or directory\n"),
         ] {
             assert_eq!((consul(args).code, consul(args).err.as_str()), (1, text));

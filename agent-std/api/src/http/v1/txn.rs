@@ -78,12 +78,20 @@ fn kind(value: &Value) -> &'static str {
     }
 }
 
+/// Returns what is wrong with a body that is often written by hand. An unknown operation must not be skipped.
+fn mistake(body: &Value) -> Option<String> {
+    let ops = match body {
+        Value::Array(ops) => ops,
+        Value::Null => return None,
+        other => return Some(format!("json: cannot unmarshal {} into Go value of type api.TxnOps", kind(other))),
+    };
+    let is_known = |name: &str| ["KV", "Node", "Service", "Check"].iter().any(|known| known.eq_ignore_ascii_case(name));
+    let mut fields = ops.iter().filter_map(Value::as_object).flatten();
+    fields.find(|(name, op)| op.is_object() && !is_known(name)).map(|(name, _)| format!("json: unknown field {name:?}"))
+}
+
 pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
-    // If the body is not a list, return Go's error text. This mistake is common in bodies that are written by hand.
-    if let Ok(shape) = body::first_value(&ask.body).map(|value| kind(&value))
-        && !matches!(shape, "array" | "null")
-    {
-        let why = format!("json: cannot unmarshal {shape} into Go value of type api.TxnOps");
+    if let Some(why) = body::first_value(&ask.body).ok().as_ref().and_then(mistake) {
         return Err(HttpError::bad(format!("Failed to parse body: {why}")));
     }
     let ops: Vec<Op> = body::decode_bare(&ask.body, &KNOWN, false)
