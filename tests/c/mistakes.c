@@ -13,7 +13,7 @@ enum { GOOD, FAILS, REPEATS };
 
 static const char *own;
 static char last_line[256], saved[LICTOR_SAVED_SIZE];
-static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines, again_lines;
+static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines, again_lines, missed_lines;
 static size_t saved_size;
 /* It wraps around during the test. */
 static uint32_t millis = 0u - 1500;
@@ -40,6 +40,7 @@ void lictor_port_panic(void) { printf("panic: %s\n", last_line), exit(1); }
 void lictor_port_log(int level, const char *line) {
     rude_lines += level == 1 && strstr(line, "rude: the result is not LICTOR_PASSING") == line;
     again_lines += level == 1 && strstr(line, "again: the result is not") == line;
+    missed_lines += strstr(line, "worker") && strstr(line, "TTL");
     snprintf(last_line, sizeof last_line, "%s", line);
 }
 
@@ -92,6 +93,13 @@ static int replaces(char *text, size_t size, void *runs) {
     WORKS(lictor_check(NULL, "again", 2, replaces, runs));
     WORKS(lictor_check(NULL, "other", 2, replaces, runs));
     return count(text, size, runs);
+}
+
+/* It hands over to another function. */
+static int hands_over(char *text, size_t size, void *runs) {
+    (void)text, (void)size;
+    WORKS(lictor_check(NULL, "again", 600, count, runs));
+    return 77;
 }
 
 static void changed(const char *value, size_t size, void *arg) { (void)value, (void)size, (void)arg; }
@@ -311,6 +319,21 @@ static void checks_that_register_themselves(char *memory, size_t size) {
     WORKS(lictor_remove_check("again"));
     WORKS(lictor_status(&after));
     CHECK(after.unsynced == before.unsynced);
+
+    WORKS(lictor_remove_check("other"));
+    runs = again_lines = 0;
+    WORKS(lictor_check(NULL, "again", 600, hands_over, &runs));
+    CHECK(run_for(1500) >= 0);
+    CHECK(again_lines == 1);
+    CHECK(runs == 1);
+
+    WORKS(lictor_check_ttl(NULL, "worker", 4));
+    WORKS(lictor_report("worker", LICTOR_PASSING, NULL));
+    for (int round = 0; round < 3; round++) {
+        CHECK(run_for(2000) >= 0);
+        WORKS(lictor_check_ttl(NULL, "worker", 4));
+    }
+    CHECK(missed_lines == 1);
     leave();
 }
 

@@ -30,7 +30,7 @@ use core::{
 
 use agent_core::{
     agent::{Command, SyncProblem},
-    local::{CheckDef, ServiceDef},
+    local::{CheckDef, CheckType, ServiceDef},
     pool::MemberStatus,
 };
 
@@ -106,7 +106,13 @@ unsafe extern "C" fn lictor_check_ttl(service: *const c_char, id: *const c_char,
     register(|shared| {
         // SAFETY: the header's contract.
         let (service_id, id) = unsafe { (text(service, "the name of a service")?, check_id(id)?) };
-        shared.register_check(&CheckDef { service_id, ..CheckDef::ttl(id, interval(id, seconds)?) }, None)
+        let ttl = interval(id, seconds)?;
+        // A registration restarts the TTL, so firmware that repeats it would hide that its reports have stopped.
+        let known = shared.agent.local().check(id).filter(|known| known.check_type() == CheckType::Ttl);
+        if known.is_some_and(|known| known.interval() == ttl && known.service_id() == service_id) {
+            return Ok(());
+        }
+        shared.register_check(&CheckDef { service_id, ..CheckDef::ttl(id, ttl) }, None)
     })
 }
 

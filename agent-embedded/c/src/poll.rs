@@ -9,7 +9,7 @@ use crate::{
     driver::{Next, Poller},
     error::{Error, Result},
     logging, port,
-    shared::{self, Callback, CheckFn, with},
+    shared::{self, CHAIN_DELAY, Callback, CheckFn, with},
 };
 
 /// Inputs and callbacks for each call, so that it also returns during a flood, or if callbacks cause each other.
@@ -63,13 +63,9 @@ fn run_check(name: &str, callback: Callback<CheckFn>) {
     let code = unsafe { (callback.function)(output.0.as_mut_ptr().cast(), output.0.len(), callback.arg) };
     with(|shared| {
         shared.is_in_check = false;
-        // The function may have registered its check again, which gives it a new ID. The result counts unless the check
-        // is gone or has another function now.
+        // The function may have registered its check again, which gives it a new ID. The result still counts.
         let Some(id) = shared.agent.check_id(name) else { return };
-        let current = shared.checks.get(id.index()).copied().flatten();
-        if !current.is_some_and(|current| ptr::fn_addr_eq(current.function, callback.function)) {
-            return;
-        }
+        let Some(current) = shared.checks.get(id.index()).copied().flatten() else { return };
         let (health, text) = match arguments::health(code) {
             Some(health) => (health, output.text()),
             None => {
@@ -80,7 +76,11 @@ fn run_check(name: &str, callback: Callback<CheckFn>) {
                 (Health::Critical, NO_HEALTH)
             }
         };
-        shared.agent.handle_check(shared.clock.now(), id, health, text);
+        let now = shared.clock.now();
+        shared.agent.handle_check(now, id, health, text);
+        if !ptr::fn_addr_eq(current.function, callback.function) {
+            shared.agent.run_check_by(now, name, now + CHAIN_DELAY);
+        }
     });
 }
 

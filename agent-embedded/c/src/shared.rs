@@ -15,6 +15,9 @@ use crate::{
     port::{self, Clock},
 };
 
+/// Delays the first run of a check that another one registers, so that such checks cannot starve the network.
+pub const CHAIN_DELAY: Duration = Duration::from_secs(1);
+
 /// `lictor_check_fn`.
 pub type CheckFn = unsafe extern "C" fn(*mut c_char, usize, *mut c_void) -> c_int;
 /// `lictor_value_fn`.
@@ -140,9 +143,8 @@ impl Shared {
         if let Some(place) = self.agent.check_id(check.id).and_then(|id| self.checks.get_mut(id.index())) {
             *place = run;
         }
-        // A check is critical until its first run, which would otherwise be up to a whole interval away. Checks that
-        // register each other must not run without a pause.
-        let delay = Duration::from_secs(self.is_in_check.into());
+        // A check is critical until its first run, which would otherwise be up to a whole interval away.
+        let delay = if self.is_in_check { CHAIN_DELAY } else { Duration::ZERO };
         self.agent.run_check_by(now, check.id, now + delay);
         Ok(())
     }
