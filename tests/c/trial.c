@@ -29,9 +29,12 @@ static void found(int result, const lictor_address *at, void *arg) {
     if (!strcmp(name, "absent")) lictor_find("absent", found, "absent");
 }
 
+static int has_value;
+
 /* The value of the watched key is an order. */
 static void obey(const char *value, size_t size, void *arg) {
     (void)arg;
+    has_value = 1;
     health = value && !strcmp(value, "break") ? LICTOR_CRITICAL : LICTOR_PASSING;
     is_flash_broken = value && !strcmp(value, "spoil");
     say("value %.20s (%d bytes)", value ? value : "none", (int)size);
@@ -64,6 +67,8 @@ void trial_tick(void) {
     lictor_state now;
     if (lictor_status(&now) != LICTOR_OK) return;
     lictor_report("loop", LICTOR_PASSING, "running");
+    /* Repeating the call must not cancel the first read. */
+    if (!has_value) lictor_watch("order", obey, NULL);
     if (memcmp(&now, &told, sizeof now))
         say("%d members, %d servers, room for %d, %d unsynced, %d denied", now.members, now.servers, now.room, now.unsynced, now.denied);
     told = now;

@@ -195,6 +195,13 @@ fn on_item(state: &mut State, item: &Item<'_>, memory: &mut [u8]) {
 }
 
 impl<'m> Agent<'m> {
+    /// Whether `key` is that of the last [`Command::Watch`](super::Command::Watch), and its first value has not arrived yet.
+    /// Repeating the command would cancel that read.
+    pub fn awaits_first_value(&self, key: &str) -> bool {
+        let Watch { key: own, key_len, known, .. } = &self.watch;
+        !key.is_empty() && own.get(..*key_len) == Some(key.as_bytes()) && known[0].told.is_none()
+    }
+
     /// Watches a second key besides that of [`Command::Watch`](super::Command::Watch), which reads values into the same memory.
     /// An empty `key` ends it. The agent reads both keys in turn, so that a change is reported up to half a minute later.
     ///

@@ -156,7 +156,10 @@ unsafe extern "C" fn lictor_watch(key: *const c_char, changed: Option<ValueFn>, 
             let function = changed.ok_or_else(|| Error::Invalid.log(&[key, ": the function of the watch is NULL"]))?;
             (key, Some(Callback { function, arg }))
         };
-        shared.command(key, Command::Watch { key })?;
+        // Firmware that repeats the call before each poll would otherwise never get a value.
+        if !shared.agent.awaits_first_value(key) {
+            shared.command(key, Command::Watch { key })?;
+        }
         shared.watcher = watcher;
         Ok(())
     })

@@ -9,8 +9,10 @@ fn a_watched_key_is_reported_at_first_and_after_each_change() {
     world.meet_server();
     assert!(world.agent.command(world.now, Command::Watch { key: &"k".repeat(129) }).is_err());
     world.agent.command(world.now, Command::Watch { key: "a/b" }).unwrap();
+    assert_eq!(["a/b", "a"].map(|key| world.agent.awaits_first_value(key)), [true, false]);
     world.run(secs(20));
     assert_eq!(std::mem::take(&mut world.watched), [(None, 0)]);
+    assert!(!world.agent.awaits_first_value("a/b"));
     // The waiting read delays nothing, because all other calls use another connection.
     let web = ServiceDef { name: "web", port: 80, ..ServiceDef::default() };
     world.agent.command(world.now, Command::Register(&web)).unwrap();
