@@ -234,12 +234,15 @@ impl Device {
     /// send their messages again. See [`Readings::retain`] for `unowned`.
     pub fn consider(&mut self, date: SystemTime, topics: &Subscriptions, unowned: &mut HashSet<String>) {
         let sources: HashSet<_> = self.members.values().flat_map(|member| member.entity.sources()).collect();
+        let followed = self.readings.topics();
         self.readings.retain(&sources, unowned);
         self.uses_clock = sources.iter().any(|source| source.template.as_ref().is_some_and(Template::uses_clock));
         for source in sources {
             if !source.is_readable() {
                 self.readings.take(source, Verdict::Unknown(format!("{} has a wildcard", source.topic)), None);
             } else if let (None, Some((number, bytes))) = (self.readings.get(source), topics.last(&source.topic)) {
+                // A message from before the device followed the topic may be older than its own retained ones.
+                let number = number.filter(|_| followed.contains(&source.topic));
                 self.readings.take(source, source.read(&Payload::new(bytes, date)), number);
             }
         }

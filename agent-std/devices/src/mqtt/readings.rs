@@ -32,6 +32,11 @@ impl Readings {
         self.by_source.is_empty()
     }
 
+    /// Returns the topics that have said something.
+    pub fn topics(&self) -> HashSet<String> {
+        self.by_source.keys().map(|source| source.topic.clone()).collect()
+    }
+
     pub fn is_stale(&self, topic: &str) -> bool {
         self.stale.contains(topic)
     }

@@ -183,3 +183,17 @@ fn an_announcement_that_is_deleted_and_repeated_revives_nothing() {
     bench.write("a/status", "online");
     assert_eq!(bench.status("lamp"), Some(Passing));
 }
+
+#[test]
+fn an_earlier_message_of_a_bridge_does_not_overrule_a_retained_last_will() {
+    let mut bench = Bench::new();
+    bench.write("homeassistant/light/other/config", json!({"avty_t": "bridge", "dev": {"ids": "other"}}));
+    bench.write("bridge", "online");
+    bench.write("own", "offline");
+    bench.write(LAMP, json!({"avty": [{"t": "bridge"}, {"t": "own"}], "dev": {"ids": "relay"}}));
+    bench.pass(2);
+    assert_eq!(bench.status("relay"), Some(Warning));
+    assert!(bench.catalog["relay"].output.starts_with("unknown: retained messages disagree"));
+    bench.write("own", "online");
+    assert_eq!(bench.status("relay"), Some(Passing));
+}
