@@ -279,7 +279,7 @@ const PARTS: &[Part] = &[
             ("dig", Shows("server-1", "80 kitchen.node.dc1.consul.")),
             ("lictor device list", Shows("server-1", "passing  60s     83")),
             ("lictor device remove", Runs(ONE)),
-            ("", ShowsInstead("server-1", "lictor device list 2>&1", "No node is a board")),
+            ("", ShowsInstead("server-1", "lictor device list 2>&1", "No boards or devices")),
             ("lictor device add", Runs(ONE)),
             ("echo", Runs(ONE)),
             ("lictor device provision", Runs(ONE)),

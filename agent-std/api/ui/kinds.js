@@ -58,7 +58,8 @@ export function readings({ uptime, reset, rssi, battery }) {
     return shown && isBad ? status('warning', shown) : shown;
   };
   return {
-    uptime: uptime && (uptime === '0m' ? '< 1 min' : short(uptime.replace(/^(\d+)m$/, '$1 min').replace(/^(\d+)([hd])$/, '$1 $2'))),
+    // A board's first report stays in the catalog for up to eight minutes.
+    uptime: uptime && (uptime === '0m' ? '< 10 min' : short(uptime.replace(/^(\d+)m$/, '$1 min').replace(/^(\d+)([hd])$/, '$1 $2'))),
     reset: value(reset, '', BAD.test(reset)),
     signal: value(rssi, ' dBm', Number(rssi) < WEAK),
     battery: value(battery, ' %', parseFloat(battery) < LOW),

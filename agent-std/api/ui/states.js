@@ -1,6 +1,6 @@
 // Notices for errors and missing permissions.
 
-import { isAnonymous, token } from './api.js';
+import { agent, isAnonymous, token } from './api.js';
 import { h } from './dom.js';
 import { copied, look, short, status, table } from './parts.js';
 import { say } from './text.js';
@@ -20,7 +20,7 @@ export function failed(failure, age, view, page) {
   if (failure.status === 429) return notice(say.busy, age);
   if (failure.status === 403) return forbidden(failure, view);
   if (failure.status === 401) return notice(say.aclsOff);
-  if (failure.status === 404) return isAnonymous() ? unseen(view) : notice(say.gone(page.title));
+  if (failure.status === 404) return isAnonymous() ? unseen(view) : notice(say.gone(page.title, agent.hasAcls));
   if (text.includes('No known Consul servers')) return [notice(say.noServers), members(failure, view)];
   if (text.includes('No path to datacenter')) return notice(say.noPath(view.dc), h('a', { href: view.link([]) }, 'Back to this agent’s datacenter'));
   return notice([say.failed(failure.status), ' ', h('code', null, text)], age);

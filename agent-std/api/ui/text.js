@@ -108,7 +108,7 @@ export const say = {
   logIn: 'ACLs are on: log in with the secret ID of a token.',
   badToken: 'No such token: its secret is wrong, or it has expired or was deleted. Log in with another one.',
   noAccess: 'no access',
-  gone: (/** @type {string} */ what) => `${what} is not in the catalog.`,
+  gone: (/** @type {string} */ what, hasAcls = false) => `${what} is not in the catalog${hasAcls ? ', or your token may not read it' : ''}.`,
   old: 'The agent has a different version of the web UI:',
   noPage: (/** @type {string} */ name) => LACKING[name] ?? `There is no page “${name}”.`,
 

@@ -47,7 +47,7 @@ export function day(day, isPartial, view, table) {
   return h(
     'section',
     { 'aria-labelledby': 'day', key: 'day' },
-    h('div', { class: 'head' }, h('h2', { id: 'day' }, count < day.Critical.length ? say.problemsSince(hour(begins(0))) : say.lastDay), h('span', { class: 'dim' }, say.worst(hour(begins(worst)), say.nodesThen(critical[worst], warning[worst], 0)))),
+    h('div', { class: 'head' }, h('h2', { id: 'day' }, count < day.Critical.length ? say.problemsSince(hour(begins(0))) : say.lastDay), h('span', { class: 'dim' }, say.worst(time(worst), say.nodesThen(critical[worst], warning[worst], 0)))),
     h(
       'div',
       { class: 'day' },

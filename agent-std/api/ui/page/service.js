@@ -59,7 +59,7 @@ export default function service(view, name, only, opened) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
-      if (!instances.length) return isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name));
+      if (!instances.length) return isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls));
       const dns = dnsName(view, 'service', name);
       const dig = dns && agent.dns && `dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`;
       const known = history?.filter((/** @type {any} */ one) => one.From && (!only || instances.some((/** @type {any} */ own) => own.Node.Node === one.Node && ['', own.Service.ID].includes(one.ServiceID))));

@@ -126,7 +126,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else if devices.is_empty() && snapshot.is_partial {
         context.complain("This token sees no board and no device.");
     } else if devices.is_empty() {
-        context.complain("No node is a board with our firmware, or a device that has reported.");
+        context.complain("No boards or devices have registered.");
     } else {
         context.say(&tables(&devices));
     }

@@ -116,12 +116,13 @@ fn is_server(member: &Member) -> bool {
 }
 
 /// The program of a member and its version. The tag `build` of Lictor's agents has Consul's version and then their own;
-/// boards have the version of their firmware there.
+/// boards have only the former.
 fn version(member: &Member) -> String {
     let build = member.tags.get("build").map_or("", |build| build.trim_end_matches(agent_base::feature::BUILD_SUFFIX));
     match build.split_once(':') {
         Some((_, own)) if own.starts_with("lictor-") => own.replacen('-', " ", 1),
         Some((consul, _)) => format!("Consul {consul}"),
+        None if registration::is_firmware(Some(build)) => "board firmware".to_owned(),
         None => build.to_owned(),
     }
 }
