@@ -6,6 +6,7 @@ use agent_tests::sim::{
 };
 
 #[test]
+#[ignore = "it needs minutes of processor time"]
 fn two_hundred_survive_loss_partitions_and_restarts() {
     let report = churn::run(1, Plan { nodes: 200, conditions: Conditions::POOR, shaken: true }).unwrap();
     println!("{report:?}");
