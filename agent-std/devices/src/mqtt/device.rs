@@ -139,9 +139,15 @@ impl Device {
         has_state || self.is_overdue || self.has_waited || self.health.is_some() && !self.readings.is_empty()
     }
 
-    /// Whether users begin to miss the device, because it has said nothing since its announcement.
-    pub fn is_silent(&self, now: Duration) -> bool {
-        !self.has_spoken() && !self.is_elsewhere && now >= self.since + SILENT_TIME
+    /// Returns a topic on which a message must arrive before its status can be written, once users begin to miss it.
+    pub fn awaited_topic(&self, now: Duration) -> Option<&str> {
+        if self.is_elsewhere || now < self.since + SILENT_TIME || self.has_spoken() && !self.is_undecided {
+            return None;
+        }
+        let silent = self.entities().flat_map(Entity::sources).find(|source| self.readings.get(source).is_none());
+        let state =
+            || self.entities().filter(|entity| entity.expire_after.is_some()).find_map(|it| it.state.as_deref());
+        silent.map(|source| &*source.topic).or_else(state)
     }
 
     fn is_asleep(&self) -> bool {

@@ -205,11 +205,11 @@ impl Announced {
                     format!("no entity of the device {name:?} has an availability topic or `expire_after`")
                 }
                 Some(node) if catalog.is_refused(node) => format!("the gateway's token may not write the node {node}"),
-                None if device.is_silent(now) => {
-                    let topic = device.wanted_topics().next().unwrap_or_default();
+                Some(node) if catalog.node(node).is_some() => return None,
+                _ => {
+                    let topic = device.awaited_topic(now)?;
                     format!("the device {name:?} has no node yet, because there was no message on {topic}")
                 }
-                _ => return None,
             };
             Some((&**topic, why))
         });

@@ -106,4 +106,14 @@ fn misplaced_announcements_and_silent_devices_are_listed() {
     bench.write("a/status", "online");
     bench.pass(2);
     assert_eq!(listed(&bench), [""; 0]);
+    // A sensor is online, but has not sent its first state.
+    let mut sensor = super::entity("Soil", "b");
+    sensor["exp_aft"] = 600.into();
+    bench.write("homeassistant/sensor/soil/config", sensor);
+    bench.write("b/status", "online");
+    bench.pass(15);
+    assert_eq!(listed(&bench), ["the device \"Soil\" has no node yet, because there was no message on b/state"]);
+    bench.write("b/state", 21);
+    bench.pass(2);
+    assert_eq!(listed(&bench), [""; 0]);
 }
