@@ -142,7 +142,8 @@ const BACKUPS: Part = Part {
         ("", ShowsInstead("server-1", "lictor device list", "missing")),
         ("", ShowsInstead("server-1", "lictor kv get app/port", "81")),
         ("", Instead(ONE, "curl -s 127.0.0.1:8500/v1/connect/ca/roots | grep -F $(cut -d'\"' -f4 cluster/roots)")),
-        ("", ShowsInstead("server-1", "lictor members | grep client-1", "alive")),
+        // A client that has missed the outage rejoins at its next push/pull, which can be a minute away.
+        ("", Instead(ONE, "timeout 120 sh -c 'until lictor members | grep client-1.*alive; do sleep 0.5; done'")),
         // A client that has missed both the outage and the election registers at its periodic sync, within two minutes.
         (
             "",
