@@ -9,7 +9,7 @@ pub struct Template {
     pub id: &'static str,
     /// What it is for.
     pub description: &'static str,
-    /// Its rules. [`VARIABLE`] stands for the name of a service or node.
+    /// Its rules. `{{.Name}}` stands for the name of a service or node.
     pub text: &'static str,
 }
 
