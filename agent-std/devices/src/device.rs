@@ -21,6 +21,9 @@ pub(crate) const NEVER: u32 = u32::MAX;
 /// It is a bit more than two readings of the catalog take, so the last of them has shown it, too.
 const ABANDONED_AFTER: u32 = 130;
 
+/// Longest delay of a new check output of a device behind a broker. It gives the cause of the status, not measurements.
+const CAUSE_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The gateway's own identity.
 pub(crate) struct Own {
     /// Name of its node. For devices behind a broker: the broker, because a lock decides which gateway reads it.
@@ -229,7 +232,8 @@ impl Device {
             return Some((Duration::ZERO, News::Said));
         }
         let has_other_text = self.node.as_ref().is_some_and(|node| node.output != said.text);
-        let update = self.written.unwrap_or_default() + own.update_interval;
+        let interval = if own.reads_broker { own.update_interval.min(CAUSE_INTERVAL) } else { own.update_interval };
+        let update = self.written.unwrap_or_default() + interval;
         if has_other_text && update < end { Some((update, News::Said)) } else { late }
     }
 
