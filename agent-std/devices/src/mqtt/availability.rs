@@ -59,6 +59,8 @@ pub(super) struct Reading {
     pub number: Option<u64>,
     /// It is from before the current connection to the broker.
     pub is_former: bool,
+    /// The message that says "available", if the template depends on the time of day. Later ones may be unreadable.
+    pub heartbeat: Option<Box<[u8]>>,
 }
 
 /// What a rule says.
@@ -75,6 +77,11 @@ impl Source {
     /// Home Assistant accepts a wildcard in an availability topic, but drops all messages that match it.
     pub fn is_readable(&self) -> bool {
         !has_wildcard(&self.topic)
+    }
+
+    /// Whether the meaning of a message may change with the time of day.
+    pub fn uses_clock(&self) -> bool {
+        self.template.as_ref().is_some_and(Template::uses_clock)
     }
 
     /// Returns what a message says.
@@ -100,6 +107,10 @@ impl Source {
 }
 
 impl Reading {
+    pub fn new(verdict: Verdict, number: Option<u64>) -> Self {
+        Reading { verdict, number, is_former: false, heartbeat: None }
+    }
+
     pub fn is_off(&self) -> bool {
         matches!(self.verdict, Verdict::NotAvailable(_))
     }

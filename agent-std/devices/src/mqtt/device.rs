@@ -14,10 +14,10 @@ use super::{
     availability::{Reading, Source, Verdict},
     entity::Entity,
     readings::Readings,
-    status::{self, Health, Member},
+    status::{self, Current, Health, Leftover, Member, Place},
     subscriptions::Subscriptions,
     tasmota,
-    template::{Payload, Template},
+    template::Payload,
 };
 use crate::{
     catalog::{About, Entry, LATE},
@@ -47,8 +47,9 @@ pub(super) struct Heard<'a> {
 
 #[derive(Default)]
 pub(super) struct Device {
-    /// By the topics of their announcements, and the keys of their components.
-    pub members: BTreeMap<(Arc<str>, String), Member>,
+    pub members: BTreeMap<Place, Member>,
+    /// The announcements with entities that do not count.
+    pub leftovers: BTreeMap<Arc<str>, Leftover>,
     /// What its node may have as its identifier.
     pub ids: BTreeSet<String>,
     /// The connections by which it is found.
@@ -214,11 +215,12 @@ impl Device {
         for source in sources {
             let is_off = |readings: &Readings| readings.get(source).is_some_and(Reading::is_off);
             let is_known = is_off(&self.readings) && !self.readings.is_stale(&source.topic);
-            self.readings.take(source, source.read(heard.payload), heard.number);
+            self.readings.read(source, heard.payload, heard.number);
             has_gone |= heard.number.is_some() && !is_known && is_off(&self.readings);
         }
         let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
-        if heard.number.is_some() && self.entities().any(|entity| is_about(entity) == Some(false)) {
+        let is_own_news = heard.number.is_some() && !topics.is_shared(heard.filter);
+        if is_own_news && self.entities().any(|entity| is_about(entity) == Some(false)) {
             let mentioned = self.members.values_mut().filter(|member| is_about(&member.entity) == Some(true));
             mentioned.for_each(|member| member.mentioned = heard.number);
         }
@@ -242,14 +244,15 @@ impl Device {
         let sources: HashSet<_> = self.members.values().flat_map(|member| member.entity.sources()).collect();
         let followed = self.readings.topics();
         self.readings.retain(&sources, unowned);
-        self.uses_clock = sources.iter().any(|source| source.template.as_ref().is_some_and(Template::uses_clock));
+        self.uses_clock = sources.iter().any(|source| source.uses_clock());
         for source in sources {
             if !source.is_readable() {
-                self.readings.take(source, Verdict::Unknown(format!("{} has a wildcard", source.topic)), None);
+                let verdict = Verdict::Unknown(format!("{} has a wildcard", source.topic));
+                self.readings.take(source, Reading::new(verdict, None));
             } else if let (None, Some((number, bytes))) = (self.readings.get(source), topics.last(&source.topic)) {
                 // A message from before the device followed the topic may be older than its own retained ones.
                 let number = number.filter(|_| followed.contains(&source.topic));
-                self.readings.take(source, source.read(&Payload::new(bytes, date)), number);
+                self.readings.read(source, &Payload::new(bytes, date), number);
             }
         }
         self.judge(topics);
@@ -272,12 +275,12 @@ impl Device {
         }
         let mut has_stopped = false;
         for source in self.members.values().flat_map(|member| member.entity.sources()) {
-            if source.template.as_ref().is_some_and(Template::uses_clock)
-                && self.readings.get(source).is_some_and(Reading::is_on)
-                && let Some((_, bytes)) = topics.last(&source.topic)
+            if source.uses_clock()
+                && let Some(reading) = self.readings.get(source).filter(|reading| reading.is_on())
+                && let Some(bytes) = reading.heartbeat.as_deref().or_else(|| Some(topics.last(&source.topic)?.1))
                 && let off @ Verdict::NotAvailable(_) = source.read(&Payload::new(bytes, date))
             {
-                self.readings.take(source, off, Some(number));
+                self.readings.take(source, Reading::new(off, Some(number)));
                 has_stopped = true;
             }
         }
@@ -289,7 +292,8 @@ impl Device {
 
     /// Combines the availability of its entities. Returns whether the result has changed.
     fn judge(&mut self, topics: &Subscriptions) -> bool {
-        let entities = status::current(self.members.values());
+        let Current { entities, leftovers } = status::current(&self.members);
+        self.leftovers = leftovers;
         let rules = entities.iter().filter_map(|entity| entity.rule.as_deref());
         let judged: Vec<_> = rules.map(|rule| (rule, rule.judge(|source| self.readings.get(source)))).collect();
         let health = status::combine(&judged, |topic| topics.is_shared(topic), self.is_overdue);

@@ -9,7 +9,11 @@ use std::{
     sync::Arc,
 };
 
-use super::availability::{Reading, Source, Verdict};
+use super::{
+    availability::{Reading, Source, Verdict},
+    subscriptions::MAX_PAYLOAD,
+    template::Payload,
+};
 
 /// Separates stale topics in the metadata. No topic contains it.
 const SEPARATOR: &str = "+";
@@ -41,10 +45,16 @@ impl Readings {
         self.stale.contains(topic)
     }
 
-    /// Takes what a message says. `number` is `None` if it is retained.
-    pub fn take(&mut self, source: &Arc<Source>, verdict: Verdict, number: Option<u64>) {
-        let mut new = Reading { verdict, number, is_former: false };
-        let topic = &source.topic;
+    /// Takes a message. `number` is `None` if it is retained.
+    pub fn read(&mut self, source: &Arc<Source>, payload: &Payload<'_>, number: Option<u64>) {
+        let new = Reading::new(source.read(payload), number);
+        let is_heartbeat = new.is_on() && source.uses_clock() && payload.bytes().len() <= MAX_PAYLOAD;
+        self.take(source, Reading { heartbeat: is_heartbeat.then(|| payload.bytes().into()), ..new });
+    }
+
+    /// Takes what a source says.
+    pub fn take(&mut self, source: &Arc<Source>, mut new: Reading) {
+        let (topic, number) = (&source.topic, new.number);
         if new.is_on() && number.is_some() || new.is_off() && number.is_none() {
             self.stale.remove(topic);
         }
@@ -117,7 +127,7 @@ impl Readings {
         let stale = self.stale.clone();
         for (source, reading) in &mut self.by_source {
             if reading.is_former && stale.contains(&source.topic) {
-                *reading = Reading { verdict: Verdict::Available, number: None, is_former: false };
+                *reading = Reading::new(Verdict::Available, None);
                 self.stale.remove(&source.topic);
             }
         }
@@ -126,5 +136,5 @@ impl Readings {
 
 fn outdated(source: &Source) -> Reading {
     let verdict = Verdict::NotAvailable(format!("{}: {}", source.topic, source.not_available));
-    Reading { verdict, number: None, is_former: true }
+    Reading { is_former: true, ..Reading::new(verdict, None) }
 }

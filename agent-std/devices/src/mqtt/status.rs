@@ -1,12 +1,16 @@
 //! The rule that makes the status of a device from the availability of its entities:
 //!
 //! 1. Leftovers do not count: an entity is one if another has a later live message, and the same `unique_id` or
-//!    another name for the device.
+//!    another name for the same identifier.
 //! 2. An entity that only depends on a bridge is no sign of life: its topics are a part of another entity's, or other
 //!    devices have them, too.
 //! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
 
-use std::collections::HashMap;
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    fmt,
+    sync::Arc,
+};
 
 use agent_embedded::sleeping::Status;
 
@@ -15,13 +19,16 @@ use super::{
     entity::Entity,
 };
 
+/// Where an entity is announced: the topic, and the key of its component.
+pub(super) type Place = (Arc<str>, String);
+
 /// An entity of a device.
 #[derive(Debug)]
 pub(super) struct Member {
     pub entity: Entity,
     /// The number of its last live announcement.
     pub announced: Option<u64>,
-    /// The number of the last live message that was about it, and not about all entities.
+    /// The number of the last live message that was about it, and not about all entities or other devices.
     pub mentioned: Option<u64>,
 }
 
@@ -44,27 +51,60 @@ impl Health {
     }
 }
 
-/// Returns the entities that say how the device is. Those that are disabled by default only do if no other does.
-pub(super) fn current<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<&'a Entity> {
-    let mut members: Vec<&Member> = members.filter(|member| member.entity.is_watched()).collect();
-    if members.iter().any(|member| member.entity.is_enabled) {
-        members.retain(|member| member.entity.is_enabled);
+/// Why an entity does not count, with the topic of the announcement that counts instead.
+#[derive(Debug)]
+pub(super) enum Leftover {
+    Renamed(Arc<str>),
+    Moved(Arc<str>),
+}
+
+impl fmt::Display for Leftover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Leftover::Renamed(later) => write!(f, "it is a leftover: {later} gives its device another name"),
+            Leftover::Moved(later) => write!(f, "it is a leftover: {later} has the same `unique_id`"),
+        }
     }
-    members.sort_by_key(|member| member.mentioned);
+}
+
+/// The entities that say how a device is, and the announcements of those that are left over.
+#[derive(Default)]
+pub(super) struct Current<'a> {
+    pub entities: Vec<&'a Entity>,
+    pub leftovers: BTreeMap<Arc<str>, Leftover>,
+}
+
+/// Sorts out the leftovers. Entities that are disabled by default only count if no other does.
+pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
+    let mut members: Vec<_> = members.iter().filter(|(_, member)| member.entity.is_watched()).collect();
+    if members.iter().any(|(_, member)| member.entity.is_enabled) {
+        members.retain(|(_, member)| member.entity.is_enabled);
+    }
+    members.sort_by_key(|(_, member)| member.mentioned);
     let name = |member: &'a Member| &*member.entity.device.about.name;
-    let last_named = members.iter().copied().rfind(|member| !name(member).is_empty());
-    let last_by_id: HashMap<&str, &Member> =
-        members.iter().filter_map(|member| Some((member.entity.unique_id.as_deref()?, *member))).collect();
-    let is_leftover = |member: &'a Member| {
-        let renamed = last_named.filter(|last| !name(member).is_empty() && name(last) != name(member));
-        let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id).copied());
+    // With different identifiers, they may be two devices that claim the same connection. Neither may hide the other.
+    let named_id = |member: &'a Member| (!name(member).is_empty()).then_some(&*member.entity.device.id);
+    let last_named: HashMap<_, _> = members.iter().filter_map(|&one| Some((named_id(one.1)?, one))).collect();
+    let last_by_id: HashMap<_, _> =
+        members.iter().filter_map(|&one| Some((one.1.entity.unique_id.as_deref()?, one))).collect();
+    let mut current = Current::default();
+    for ((topic, _), member) in members {
         let knows_less = |later: &Member| match (&later.entity.rule, &member.entity.rule) {
             (Some(later), Some(earlier)) => later.is_part_of(earlier),
             (later, earlier) => later.is_none() && earlier.is_some(),
         };
-        renamed.into_iter().chain(moved).any(|later| later.mentioned > member.mentioned && !knows_less(later))
-    };
-    members.iter().filter(|member| !is_leftover(member)).map(|member| &member.entity).collect()
+        let successor = |&((topic, _), later): &(&Place, &Member)| {
+            (later.mentioned > member.mentioned && !knows_less(later)).then(|| topic.clone())
+        };
+        let renamed = named_id(member).and_then(|id| last_named.get(id)).filter(|last| name(last.1) != name(member));
+        let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id));
+        let renamed = renamed.and_then(successor).map(Leftover::Renamed);
+        match renamed.or_else(|| moved.and_then(successor).map(Leftover::Moved)) {
+            Some(why) => drop(current.leftovers.insert(topic.clone(), why)),
+            None => current.entities.push(&member.entity),
+        }
+    }
+    current
 }
 
 /// Combines the availability of entities. `is_shared` says whether other devices have a topic, too. Returns `None` if
@@ -104,9 +144,10 @@ pub(super) fn combine(
         (true, None, why) => why.map(|why| Health::unknown(why)),
         (false, None, None) => {
             let mut health = Health::passing(is_live || is_complete);
-            let mut topics = entities.iter().flat_map(|(rule, _)| &rule.sources).map(|source| &*source.topic);
-            if let Some(first) = topics.next().filter(|first| is_shared(first) && topics.all(&is_shared)) {
-                health.text = format!("online, but only by {first}, which other devices share");
+            let topics = entities.iter().flat_map(|(rule, _)| &rule.sources).map(|source| &*source.topic);
+            if !entities.is_empty() && topics.clone().all(&is_shared) {
+                let topics = Vec::from_iter(BTreeSet::from_iter(topics)).join(" and ");
+                health.text = format!("online, but only by {topics}, which other devices share");
             }
             Some(health)
         }

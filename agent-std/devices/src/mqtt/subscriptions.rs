@@ -9,7 +9,7 @@ use super::topic::Shapes;
 
 /// The longest message that is stored for devices that announce themselves later, in bytes. The state of a device that
 /// is also its availability has some hundred.
-const MAX_PAYLOAD: usize = 16 << 10;
+pub(super) const MAX_PAYLOAD: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct Subscriptions {

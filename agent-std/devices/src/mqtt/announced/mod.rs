@@ -213,7 +213,9 @@ impl Announced {
             };
             Some((&**topic, why))
         });
-        self.reasons.list(of_devices)
+        // While a device is renamed, its entities are announced again one by one.
+        let leftovers = self.devices.values().filter(|it| it.changed.is_none()).flat_map(|it| &it.leftovers);
+        self.reasons.list(of_devices.chain(leftovers.map(|(topic, why)| (&**topic, why.to_string()))))
     }
 }
 

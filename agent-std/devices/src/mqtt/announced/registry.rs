@@ -9,7 +9,7 @@ use crate::{
         device::Device,
         discovery::{self, MAX_ENTITIES},
         entity::{Announcement, DeviceInfo, Entity},
-        status::Member,
+        status::{Member, Place},
         tasmota,
     },
 };
@@ -115,13 +115,7 @@ impl Announced {
     }
 
     /// Adds an entity to its device, or updates it. Returns the device.
-    fn add(
-        &mut self,
-        now: Duration,
-        place: &(Arc<str>, String),
-        entity: Entity,
-        number: Option<u64>,
-    ) -> Result<Arc<str>, String> {
+    fn add(&mut self, now: Duration, place: &Place, entity: Entity, number: Option<u64>) -> Result<Arc<str>, String> {
         let id = self.find(&entity.device);
         if !self.devices.contains_key(&id) && self.devices.len() >= MAX_DEVICES {
             return Err(format!("the broker has more than {MAX_DEVICES} devices"));
@@ -171,7 +165,7 @@ impl Announced {
         by_id.or_else(by_connection).cloned().unwrap_or_else(|| device.id.as_str().into())
     }
 
-    fn remove(&mut self, now: Duration, id: &str, place: &(Arc<str>, String)) {
+    fn remove(&mut self, now: Duration, id: &str, place: &Place) {
         if let Some(device) = self.devices.get_mut(id) {
             device.members.remove(place);
             device.changed = Some(now);

@@ -37,6 +37,7 @@ pub(super) fn parse(device: &Object) -> Result<DeviceInfo, String> {
     let connected = pairs.iter().filter_map(|(_, value)| value.trim().parse().ok());
     // DHCP gives an IP address to one device after the other.
     let lasting = pairs.iter().filter(|(_, value)| value.trim().parse::<IpAddr>().is_err());
+    let lasting = lasting.filter(|(kind, value)| kind != "mac" || !is_placeholder(value));
     Ok(DeviceInfo {
         id: identifier(id.clone())?,
         connections: lasting.map(|(kind, value)| connection(kind, value)).collect(),
@@ -79,6 +80,13 @@ pub(in crate::mqtt) fn connection(kind: &str, value: &str) -> String {
         "mac" => format!("mac:{}", value.replace([':', '-', '.'], "").to_ascii_lowercase()),
         _ => format!("{kind}:{value}"),
     }
+}
+
+/// Whether firmware has written this in place of a MAC address that it does not know.
+fn is_placeholder(mac: &str) -> bool {
+    let digits = mac.trim().replace([':', '-', '.'], "").to_ascii_lowercase();
+    ["unknown", "none", "null", "n/a"].contains(&&*digits)
+        || ['0', 'f'].iter().any(|&c| digits.chars().all(|it| it == c))
 }
 
 fn identifiers(device: &Object) -> Result<Vec<String>, String> {

@@ -77,6 +77,9 @@ pub(super) fn parse(platform: &str, payload: &[u8]) -> Result<Option<Announcemen
         let child = child.as_object().ok_or("a child device is not an object")?;
         builder.components(child, &root, &Arc::new(device::parse_child(child, &device)?))?;
     }
+    if builder.found.entities.is_empty() {
+        builder.found.defects.push("it has no components, or only removes some".to_owned());
+    }
     Ok(Some(builder.found))
 }
 

@@ -118,3 +118,57 @@ fn what_cannot_be_used_is_listed_until_it_is_fixed() {
     bench.pass(2);
     assert_eq!(unusable(&bench), [""; 0]);
 }
+
+#[test]
+fn a_leftover_is_listed_until_it_is_deleted() {
+    let renamed = [Value::Null, json!({"dev": {"ids": "lamp", "name": "Light"}})];
+    let moved = [json!({"uniq_id": "x"}), json!({"uniq_id": "x"})];
+    for ([old, new], why) in [(renamed, "gives its device another name"), (moved, "has the same `unique_id`")] {
+        let mut bench = Bench::new();
+        announce(&mut bench, "old", &["old"], old);
+        announce(&mut bench, "new", &["new"], new);
+        assert_eq!(
+            unusable(&bench),
+            [format!("light/old/config: it is a leftover: homeassistant/light/new/config {why}")]
+        );
+        bench.write("homeassistant/light/old/config", "");
+        bench.pass(2);
+        assert_eq!(unusable(&bench), [""; 0]);
+    }
+}
+
+#[test]
+fn a_message_of_the_bridge_makes_no_entity_a_leftover() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "other", &["bridge"], json!({"dev": {"ids": "other"}}));
+    announce(&mut bench, "light", &["lamp"], json!({"uniq_id": "x"}));
+    announce(&mut bench, "link", &["bridge"], json!({"uniq_id": "x"}));
+    bench.write("lamp", "offline");
+    bench.write("bridge", "online");
+    bench.pass(5);
+    assert_eq!(bench.status("lamp"), Some(Critical));
+}
+
+#[test]
+fn a_shared_connection_hides_no_dead_device() {
+    let apart = &[Critical, Passing][..];
+    for (mac, expected) in [("unknown", apart), ("00:00:00:00:00:00", apart), ("02:5b:26:a8:dc:12", &[Warning])] {
+        let mut bench = Bench::new();
+        for id in ["a", "b"] {
+            announce(&mut bench, id, &[id], json!({"dev": {"ids": id, "name": id, "cns": [["mac", mac]]}}));
+        }
+        bench.write("a", "offline");
+        bench.write("b", "online");
+        bench.pass(5);
+        assert_eq!(bench.nodes().iter().map(|node| node.1).collect::<Vec<_>>(), expected, "{mac}");
+    }
+}
+
+#[test]
+fn a_device_without_components_is_listed() {
+    for components in [json!({}), json!({"a": {"p": "sensor"}})] {
+        let mut bench = Bench::new();
+        bench.write("homeassistant/device/a/config", json!({"dev": {"ids": "a"}, "cmps": components}));
+        assert_eq!(unusable(&bench), ["device/a/config: it has no components, or only removes some"]);
+    }
+}

@@ -197,3 +197,30 @@ fn an_earlier_message_of_a_bridge_does_not_overrule_a_retained_last_will() {
     bench.write("own", "online");
     assert_eq!(bench.status("relay"), Some(Passing));
 }
+
+#[test]
+#[cfg(feature = "templates")]
+fn an_unreadable_message_does_not_prolong_a_heartbeat() {
+    for last in ["offline", ""] {
+        let mut bench = Bench::new();
+        let template = "{{ 'online' if (now() - as_datetime(value | int)).total_seconds() < 60 else 'offline' }}";
+        bench.write(LAMP, json!({"avty_t": "beat", "avty_tpl": template, "dev": {"ids": "host"}}));
+        bench.write("beat", 0);
+        bench.pass(5);
+        bench.write("beat", last);
+        bench.pass(50);
+        assert_eq!(bench.status("host"), Some(Passing));
+        bench.pass(11);
+        stays_critical(&mut bench, "host");
+    }
+}
+
+#[test]
+fn the_cause_of_an_unknown_status_is_updated() {
+    let mut bench = lamp();
+    bench.gateway.give_up(bench.now, "unknown: the broker cannot be reached", |_| true);
+    bench.kept.remove("a/status");
+    bench.reconnect();
+    bench.pass_overdue();
+    assert_eq!(&*bench.catalog["lamp"].output, "unknown: a/status says nothing");
+}
