@@ -278,8 +278,15 @@ impl Device {
             if source.uses_clock()
                 && let Some(reading) = self.readings.get(source).filter(|reading| reading.is_on())
                 && let Some(bytes) = reading.heartbeat.as_deref().or_else(|| Some(topics.last(&source.topic)?.1))
-                && let off @ Verdict::NotAvailable(_) = source.read(&Payload::new(bytes, date))
             {
+                let off = match source.read(&Payload::new(bytes, date)) {
+                    off @ Verdict::NotAvailable(_) => off,
+                    // The message was valid when it arrived. A template without `else` now renders nothing for it.
+                    Verdict::Unknown(_) if reading.heartbeat.is_some() => {
+                        Verdict::NotAvailable(format!("{}: its last heartbeat has expired", source.topic))
+                    }
+                    _ => continue,
+                };
                 self.readings.take(source, Reading::new(off, Some(number)));
                 has_stopped = true;
             }

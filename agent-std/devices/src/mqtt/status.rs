@@ -82,7 +82,7 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
     }
     members.sort_by_key(|(_, member)| member.mentioned);
     let name = |member: &'a Member| &*member.entity.device.about.name;
-    // With different identifiers, they may be two devices that claim the same connection. Neither may hide the other.
+    // With different identifiers, they may be two devices that share only an alias. Neither may hide the other.
     let named_id = |member: &'a Member| (!name(member).is_empty()).then_some(&*member.entity.device.id);
     let last_named: HashMap<_, _> = members.iter().filter_map(|&one| Some((named_id(one.1)?, one))).collect();
     let last_by_id: HashMap<_, _> =

@@ -158,11 +158,18 @@ impl Announced {
         Ok(id)
     }
 
-    /// As in Home Assistant, entities belong to one device if they share an identifier or a connection.
+    /// As in Home Assistant, entities belong to one device if they share an identifier or a connection. But devices
+    /// with their own identifiers and names stay apart: example sketches give all boards the same MAC address.
     fn find(&self, device: &DeviceInfo) -> Arc<str> {
+        let is_distinct = |it: &DeviceInfo| !it.identifiers.is_empty() && !it.about.name.is_empty();
+        let is_other = |id: &str| {
+            let known = self.devices.get(id).into_iter().flat_map(Device::entities).map(|entity| &*entity.device);
+            let same_name = known.filter(|it| is_distinct(it)).map(|it| it.about.name == device.about.name).max();
+            is_distinct(device) && same_name == Some(false)
+        };
         let by_id = std::iter::once(&device.id).chain(&device.identifiers).find_map(|id| self.by_id.get(id));
-        let by_connection = || device.connections.iter().find_map(|connection| self.by_connection.get(connection));
-        by_id.or_else(by_connection).cloned().unwrap_or_else(|| device.id.as_str().into())
+        let mut connected = device.connections.iter().filter_map(|connection| self.by_connection.get(connection));
+        by_id.or_else(|| connected.find(|id| !is_other(id))).cloned().unwrap_or_else(|| device.id.as_str().into())
     }
 
     fn remove(&mut self, now: Duration, id: &str, place: &Place) {

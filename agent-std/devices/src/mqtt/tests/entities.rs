@@ -150,17 +150,27 @@ fn a_message_of_the_bridge_makes_no_entity_a_leftover() {
 }
 
 #[test]
-fn a_shared_connection_hides_no_dead_device() {
+fn a_shared_connection_or_alias_hides_no_dead_device() {
     let apart = &[Critical, Passing][..];
-    for (mac, expected) in [("unknown", apart), ("00:00:00:00:00:00", apart), ("02:5b:26:a8:dc:12", &[Warning])] {
+    for (names, mac, alias, expected) in [
+        (["x", "x"], "unknown", None, apart),
+        (["x", "x"], "00:00:00:00:00:00", None, apart),
+        (["a", "b"], "de:ad:be:ef:fe:ed", None, apart),
+        (["x", "x"], "de:ad:be:ef:fe:ed", None, &[Warning]),
+        (["a", "b"], "", Some("hub"), &[Warning]),
+    ] {
         let mut bench = Bench::new();
-        for id in ["a", "b"] {
-            announce(&mut bench, id, &[id], json!({"dev": {"ids": id, "name": id, "cns": [["mac", mac]]}}));
+        for (id, name) in ["a", "b"].into_iter().zip(names) {
+            let device = json!({"ids": [id, alias.unwrap_or(id)], "name": name, "cns": [["mac", mac]]});
+            announce(&mut bench, id, &[id], json!({"dev": device}));
         }
         bench.write("a", "offline");
         bench.write("b", "online");
         bench.pass(5);
-        assert_eq!(bench.nodes().iter().map(|node| node.1).collect::<Vec<_>>(), expected, "{mac}");
+        for _ in 0..2 {
+            assert_eq!(bench.nodes().iter().map(|node| node.1).collect::<Vec<_>>(), expected, "{names:?} {mac}");
+            bench.take_over();
+        }
     }
 }
 

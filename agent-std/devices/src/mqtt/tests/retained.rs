@@ -200,10 +200,11 @@ fn an_earlier_message_of_a_bridge_does_not_overrule_a_retained_last_will() {
 
 #[test]
 #[cfg(feature = "templates")]
-fn an_unreadable_message_does_not_prolong_a_heartbeat() {
-    for last in ["offline", ""] {
+fn an_unreadable_message_or_result_does_not_prolong_a_heartbeat() {
+    for (last, otherwise) in [("offline", "else 'offline'"), ("", "else 'offline'"), ("0", "")] {
         let mut bench = Bench::new();
-        let template = "{{ 'online' if (now() - as_datetime(value | int)).total_seconds() < 60 else 'offline' }}";
+        let template =
+            "{{ 'online' if (now() - as_datetime(value | int)).total_seconds() < 60 ELSE }}".replace("ELSE", otherwise);
         bench.write(LAMP, json!({"avty_t": "beat", "avty_tpl": template, "dev": {"ids": "host"}}));
         bench.write("beat", 0);
         bench.pass(5);
@@ -212,6 +213,8 @@ fn an_unreadable_message_does_not_prolong_a_heartbeat() {
         assert_eq!(bench.status("host"), Some(Passing));
         bench.pass(11);
         stays_critical(&mut bench, "host");
+        bench.write("beat", bench.now.as_secs());
+        assert_eq!(bench.status("host"), Some(Passing));
     }
 }
 
