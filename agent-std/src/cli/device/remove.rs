@@ -28,8 +28,9 @@ pub(crate) const SPEC: Spec = Spec {
             Switch the board off first. It still has the gossip key, so it stays a member while it runs.\n\n\
             For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
             key.\n\n\
-            For an MQTT device: deletes its node. The device returns as long as its retained announcement is on the \
-            broker. To delete an announcement, publish an empty retained message to its topic.\n\n\
+            For an MQTT device: deletes its node. While its retained announcement is on the broker, the device \
+            returns when its status changes or a gateway reconnects. To delete an announcement, publish an empty \
+            retained message to its topic.\n\n\
             $ {cmd} device remove -cluster=cluster oven\n\
             $ {cmd} device remove kitchen",
     kind: CommandKind::Leaf {
@@ -51,8 +52,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&format!("Removed device: {name}"));
         if let Some(broker) = device.broker {
             context.complain(&format!(
-                "Warning: {name} returns as long as its retained announcement is on the MQTT broker {}. To delete an \
-                 announcement, publish an empty retained message to its topic:\n\n    \
+                "Warning: while its retained announcement is on the MQTT broker {}, {name} returns when its status \
+                 changes or a gateway reconnects. To delete an announcement, publish an empty retained message to \
+                 its topic:\n\n    \
                  mosquitto_pub -h HOST -r -n -t TOPIC\n\n\
                  This lists the announcements with their topics, if mqtt_prefix is the default:\n\n    \
                  mosquitto_sub -h HOST -v --retained-only -W 3 -t 'homeassistant/#' -t 'tasmota/discovery/#'\n\n\
