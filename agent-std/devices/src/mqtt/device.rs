@@ -221,8 +221,15 @@ impl Device {
         let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
         let is_own_news = heard.number.is_some() && !topics.is_shared(heard.filter);
         if is_own_news && self.entities().any(|entity| is_about(entity) == Some(false)) {
-            let mentioned = self.members.values_mut().filter(|member| is_about(&member.entity) == Some(true));
-            mentioned.for_each(|member| member.mentioned = heard.number);
+            let says_on = |source: &Arc<Source>| {
+                self.readings.get(source).is_some_and(|reading| reading.is_on() && reading.number == heard.number)
+            };
+            for member in self.members.values_mut().filter(|member| is_about(&member.entity) == Some(true)) {
+                member.mentioned = heard.number;
+                if member.entity.sources().any(says_on) {
+                    member.available = heard.number;
+                }
+            }
         }
         let has_changed = self.judge(topics);
         if heard.number.is_some() && !self.is_available() && !self.is_asleep() {

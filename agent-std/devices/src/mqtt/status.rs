@@ -1,7 +1,7 @@
 //! The rule that makes the status of a device from the availability of its entities:
 //!
 //! 1. Leftovers do not count: an entity is one if another has a later live message, and the same `unique_id` or
-//!    another name for the same identifier.
+//!    another name for the same identifier. It is none if it has said "available" since the other was announced.
 //! 2. An entity that only depends on a bridge is no sign of life: its topics are a part of another entity's, or other
 //!    devices have them, too.
 //! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
@@ -30,6 +30,8 @@ pub(super) struct Member {
     pub announced: Option<u64>,
     /// The number of the last live message that was about it, and not about all entities or other devices.
     pub mentioned: Option<u64>,
+    /// The number of the last such message that said "available".
+    pub available: Option<u64>,
 }
 
 /// How a device is.
@@ -94,7 +96,8 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
             (later, earlier) => later.is_none() && earlier.is_some(),
         };
         let successor = |&((topic, _), later): &(&Place, &Member)| {
-            (later.mentioned > member.mentioned && !knows_less(later)).then(|| topic.clone())
+            let is_in_use = member.available > later.announced;
+            (later.mentioned > member.mentioned && !is_in_use && !knows_less(later)).then(|| topic.clone())
         };
         let renamed = named_id(member).and_then(|id| last_named.get(id)).filter(|last| name(last.1) != name(member));
         let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id));

@@ -125,7 +125,8 @@ impl Announced {
         if known.is_none() && device.members.len() >= MAX_ENTITIES {
             return Err(format!("its device has more than {MAX_ENTITIES} entities"));
         }
-        let (announced, mentioned) = known.map_or((None, None), |known| (known.announced, known.mentioned));
+        let (announced, mentioned, available) =
+            known.map(|it| (it.announced, it.mentioned, it.available)).unwrap_or_default();
         let DeviceInfo { id: first, identifiers, connections, about, .. } = &*entity.device;
         if known.is_none_or(|known| known.entity != entity) {
             device.changed = Some(now);
@@ -149,7 +150,7 @@ impl Announced {
                 self.topics.add(filter, &id);
             }
         }
-        let member = Member { entity, announced: number.or(announced), mentioned: number.or(mentioned) };
+        let member = Member { entity, announced: number.or(announced), mentioned: number.or(mentioned), available };
         device.members.insert(place.clone(), member);
         if device.topics.len() > MAX_TOPICS * device.members.len() {
             // Updates that never pause would otherwise keep all their former topics.

@@ -182,3 +182,16 @@ fn a_device_without_components_is_listed() {
         assert_eq!(unusable(&bench), ["device/a/config: it has no components, or only removes some"]);
     }
 }
+
+#[test]
+fn an_entity_that_is_in_use_beside_its_successor_is_no_leftover() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "a", &["a"], Value::Null);
+    announce(&mut bench, "b", &["b"], json!({"dev": {"ids": "lamp", "name": "Light"}}));
+    bench.write("a", "online");
+    bench.write("a", "offline");
+    bench.write("b", "online");
+    bench.pass(5);
+    assert_eq!(bench.status("light"), Some(Warning));
+    assert_eq!(unusable(&bench), [""; 0]);
+}
