@@ -44,7 +44,6 @@ impl Gateway {
             Status::Critical => node.output.contains("the MQTT broker "),
         };
         // Those that are just being removed need no other status.
-        let is_leaving = |device: &Device| device.said.as_ref().is_some_and(|said| said.within == 0);
         for (name, device) in self.devices.iter_mut().filter(|(_, device)| !is_leaving(device)) {
             let node = device.node.as_ref().filter(|node| is_better(node) && node.gateway == self.own.name);
             if let Some(Entry { address, id, about, stale, .. }) = node.filter(|_| is_affected(name)).cloned() {
@@ -62,6 +61,11 @@ impl Gateway {
     pub fn begin_anew(&mut self, now: Duration) {
         self.devices.values_mut().filter_map(|device| device.since.as_mut()).for_each(|since| *since = now);
         self.look_at = now;
+    }
+
+    /// Whether a node is still in the catalog, but about to be removed.
+    pub fn is_removing(&self, name: &str) -> bool {
+        self.devices.get(name).is_some_and(|device| device.node.is_some() && is_leaving(device))
     }
 
     /// Returns the node of a device as the catalog has it.
@@ -105,4 +109,8 @@ impl Gateway {
             }
         }
     }
+}
+
+fn is_leaving(device: &Device) -> bool {
+    device.said.as_ref().is_some_and(|said| said.within == 0)
 }

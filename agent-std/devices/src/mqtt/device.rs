@@ -140,9 +140,14 @@ impl Device {
         has_state || self.is_overdue || self.has_waited || self.health.is_some() && !self.readings.is_empty()
     }
 
+    /// Whether it is too early for users to miss its node.
+    pub fn is_new(&self, now: Duration) -> bool {
+        now < self.since + SILENT_TIME
+    }
+
     /// Returns a topic on which a message must arrive before its status can be written, once users begin to miss it.
     pub fn awaited_topic(&self, now: Duration) -> Option<&str> {
-        if self.is_elsewhere || now < self.since + SILENT_TIME || self.has_spoken() && !self.is_undecided {
+        if self.is_elsewhere || self.is_new(now) || self.has_spoken() && !self.is_undecided {
             return None;
         }
         let silent = self.entities().flat_map(Entity::sources).find(|source| self.readings.get(source).is_none());

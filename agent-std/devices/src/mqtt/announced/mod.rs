@@ -178,7 +178,10 @@ impl Announced {
     pub fn reports(&mut self, now: Duration, catalog: &Gateway) -> Vec<Report> {
         let clock = Clock { now, date: self.start + now };
         let is_due = |device: &Device| device.changed.is_some_and(|changed| now >= changed + SETTLE_TIME);
-        let due: Vec<_> = self.devices.iter().filter(|(_, device)| is_due(device)).map(|(id, _)| id.clone()).collect();
+        let mut due: Vec<_> =
+            self.devices.iter().filter(|(_, device)| is_due(device)).map(|(id, _)| id.clone()).collect();
+        // Deleted devices come last: their successors must see that a name is about to be free.
+        due.sort_by_key(|id| self.devices[id].members.is_empty());
         let mut reports: Vec<Report> = due.into_iter().flat_map(|id| self.consider(clock, &id, catalog)).collect();
         if now >= self.next_heartbeat {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;

@@ -72,8 +72,13 @@ impl Announced {
             return Vec::new();
         }
         let device = &self.devices[id];
+        let must_wait = device.node.is_none() && device.is_new(clock.now) && self.inherits_name(id, device, catalog);
         let choice = device.is_watched().then(|| self.choose(id, device, has_other_name, &known, catalog));
         let Some(device) = self.devices.get_mut(id) else { return Vec::new() };
+        if must_wait {
+            device.changed = Some(clock.now);
+            return Vec::new();
+        }
         device.is_elsewhere = matches!(choice, Some(Choice::Elsewhere));
         let node: Option<Box<str>> = match choice {
             // As long as nothing is known about a new device, another one may have a node with its name.
@@ -105,6 +110,14 @@ impl Announced {
             Report { node, said: Some(Said { id: id.clone(), ..said }), is_alive: true }
         };
         others.into_iter().filter(|other| !catalog.is_elsewhere(other) && !self.has_node(other)).map(removal).collect()
+    }
+
+    /// Whether the name that a device prefers is about to be free, as when new hardware replaces the old.
+    fn inherits_name(&self, id: &str, device: &Device, catalog: &Gateway) -> bool {
+        name::candidates(&device.about.name, id).next().is_some_and(|node| {
+            let holder = self.nodes.get(&*node).and_then(|other| self.devices.get(other));
+            holder.map_or_else(|| catalog.is_removing(&node), |holder| holder.members.is_empty())
+        })
     }
 
     /// Finds the node of a device. It keeps one of the `known` nodes, which have its identifier, until its owner gives

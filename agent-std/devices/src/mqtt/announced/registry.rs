@@ -86,7 +86,7 @@ impl Announced {
         }
         let topic: Arc<str> = topic.into();
         let mut before = self.owners.remove(&topic).unwrap_or_default().devices;
-        let mut owned = Owned::default();
+        let (mut owned, mut moved) = (Owned::default(), None);
         for (key, entity) in entities {
             let place = (topic.clone(), key.clone());
             let former = before.remove(&key);
@@ -98,11 +98,19 @@ impl Announced {
                 }
             };
             if let Some(former) = former.filter(|former| Some(former) != id.as_ref()) {
+                moved = id.clone().map(|id| (former.clone(), id));
                 self.remove(now, &former, &place);
             }
             let member = id.as_ref().and_then(|id| self.devices.get(id)?.members.get(&place));
             owned.bytes += member.map_or(0, |member| member.entity.size() + topic.len() + key.len());
             owned.devices.extend(id.map(|id| (key, id)));
+        }
+        if let Some((former, id)) = moved {
+            let topic = topic.escape_debug();
+            log::warn!(
+                "the MQTT announcement {topic} replaces the device {former:?} with {id:?}. If both are in use, give each \
+                 its own topics"
+            );
         }
         for (key, id) in before {
             self.remove(now, &id, &(topic.clone(), key));

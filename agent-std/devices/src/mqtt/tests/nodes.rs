@@ -117,3 +117,21 @@ fn misplaced_announcements_and_silent_devices_are_listed() {
     bench.pass(2);
     assert_eq!(listed(&bench), [""; 0]);
 }
+
+#[test]
+fn new_hardware_gets_the_name_of_the_device_that_it_replaces() {
+    for ([old, new], topic) in [(["a", "b"], LAMP), (["b", "a"], LAMP), (["a", "b"], "homeassistant/light/b/config")] {
+        let mut bench = Bench::new();
+        bench.write(LAMP, entity("Lamp", old));
+        bench.write(&format!("{old}/status"), "offline");
+        bench.pass(20);
+        if topic != LAMP {
+            bench.write(LAMP, "");
+        }
+        bench.write(topic, entity("Lamp", new));
+        bench.write(&format!("{new}/status"), "online");
+        bench.pass(3);
+        assert_eq!(names(&bench), ["lamp"]);
+        assert_eq!((&*bench.catalog["lamp"].id, bench.status("lamp")), (new, Some(Passing)));
+    }
+}
