@@ -341,7 +341,9 @@ impl Device {
             let is_waiting = is_leaving || has_news;
             let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
             let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
-            let is_removed = found.is_none() && (is_off || self.end(own).is_some_and(|end| now >= end));
+            // A token that may not write the node may not see it either. The catalog then still has the old status.
+            let is_hidden = own.reads_broker && self.is_refused;
+            let is_removed = found.is_none() && !is_hidden && (is_off || self.end(own).is_some_and(|end| now >= end));
             if is_removed || found.is_some() && !is_own && !is_waiting {
                 self.said = None;
                 self.is_unwritten = false;

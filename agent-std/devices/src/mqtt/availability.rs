@@ -35,6 +35,8 @@ pub(super) struct Rule {
 pub(super) struct Source {
     pub topic: String,
     pub template: Option<Template>,
+    /// The template uses something that cannot be evaluated here. Home Assistant may read the messages on which it fails.
+    pub is_unsupported: bool,
     pub available: String,
     pub not_available: String,
 }
@@ -86,7 +88,7 @@ impl Source {
 
     /// Returns what a message says.
     pub fn read(&self, payload: &Payload<'_>) -> Verdict {
-        let Source { topic, template, available, not_available } = self;
+        let Source { topic, template, available, not_available, .. } = self;
         match payload.apply(template.as_ref()) {
             Ok(said) if said == *available => Verdict::Available,
             Ok(said) if said == *not_available => Verdict::NotAvailable(format!("{topic}: {said}")),
@@ -100,7 +102,7 @@ impl Source {
 
     /// Returns roughly how many bytes it needs.
     pub fn size(&self) -> usize {
-        let Source { topic, template, available, not_available } = self;
+        let Source { topic, template, available, not_available, .. } = self;
         let texts = topic.len() + template.as_ref().map_or(0, Template::len) + available.len() + not_available.len();
         size_of::<Self>() + texts
     }

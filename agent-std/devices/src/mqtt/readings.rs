@@ -59,8 +59,8 @@ impl Readings {
             self.stale.remove(topic);
         }
         match self.by_source.get(source).filter(|known| known.is_on() || known.is_off()) {
-            // As in Home Assistant, a message that says neither changes nothing.
-            Some(_) if !new.is_on() && !new.is_off() => return,
+            // As in Home Assistant, a message that says neither changes nothing, unless it may say more there.
+            Some(known) if !new.is_on() && !new.is_off() && !(source.is_unsupported && known.is_on()) => return,
             Some(known) if number.is_none() => {
                 if known.is_off() && new.is_on() {
                     self.stale.insert(topic.clone());

@@ -45,6 +45,7 @@ pub(super) fn parse(payload: &[u8]) -> Result<Announcement, String> {
     let source = Source {
         topic: topic("LWT")?,
         template: None,
+        is_unsupported: false,
         available: word("onln").unwrap_or("Online").to_owned(),
         not_available: word("ofln").unwrap_or("Offline").to_owned(),
     };

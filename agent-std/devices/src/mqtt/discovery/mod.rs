@@ -8,7 +8,7 @@ mod device;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashMap, sync::Arc};
 
 use serde_json::{Map, Value};
 
@@ -146,8 +146,9 @@ impl<'a> Config<'a> {
 #[derive(Default)]
 struct Builder {
     found: Announcement,
-    /// Components often inherit the same templates, which are then checked and stored once.
-    templates: HashSet<Template>,
+    /// Components often inherit the same templates, which are then checked and stored once. The value says whether
+    /// the check has failed.
+    templates: HashMap<Template, bool>,
 }
 
 impl Builder {
@@ -229,9 +230,12 @@ impl Builder {
 
     fn source(&mut self, config: Config<'_>, keys: (Key, Key), base: Option<&str>) -> Result<Arc<Source>, String> {
         let payload = |key, default: &str| config.string(key, MAX_WORD).map(|word| word.unwrap_or(default.to_owned()));
+        let topic = config.topic(keys.0, base)?.ok_or("an item of `availability` has no `topic`")?;
+        let template = config.string(keys.1, MAX_TEMPLATE)?.map(|text| self.template(&text));
         let source = Source {
-            topic: config.topic(keys.0, base)?.ok_or("an item of `availability` has no `topic`")?,
-            template: config.string(keys.1, MAX_TEMPLATE)?.map(|text| self.template(&text)),
+            topic,
+            is_unsupported: template.as_ref().is_some_and(|template| self.templates[template]),
+            template,
             available: payload(AVAILABLE, "online")?,
             not_available: payload(NOT_AVAILABLE, "offline")?,
         };
@@ -245,13 +249,12 @@ impl Builder {
     /// A template that cannot be evaluated here may work in Home Assistant. So its entity stays, and is unknown.
     fn template(&mut self, text: &str) -> Template {
         let template = Template::new(text);
-        if let Some(known) = self.templates.get(&template) {
+        if let Some((known, _)) = self.templates.get_key_value(&template) {
             return known.clone();
         }
-        if let Err(why) = template.check() {
-            self.found.defects.push(format!("its availability template cannot be used: {why}"));
-        }
-        self.templates.insert(template.clone());
+        let defect = template.check().err();
+        self.templates.insert(template.clone(), defect.is_some());
+        self.found.defects.extend(defect.map(|why| format!("its availability template cannot be used: {why}")));
         template
     }
 }

@@ -32,6 +32,8 @@ pub struct Bench {
     pub catalog: BTreeMap<String, Entry>,
     /// Names of nodes that belong to others.
     pub foreign: Vec<&'static str>,
+    /// A node that the gateway's token may neither read nor write.
+    pub denied: Option<&'static str>,
     /// The brokers that other gateways read.
     pub readers: HashSet<String>,
     /// When the broker was connected, until its devices are overdue.
@@ -51,6 +53,7 @@ impl Bench {
             start: SystemTime::UNIX_EPOCH,
             catalog: BTreeMap::new(),
             foreign: Vec::new(),
+            denied: None,
             readers: HashSet::new(),
             since: Some(Duration::ZERO),
             kept: BTreeMap::new(),
@@ -156,8 +159,14 @@ impl Bench {
             match action {
                 Action::Read => {
                     self.gateway.take_others(self.now, Gateways { work: self.readers.clone(), ..Gateways::default() });
-                    self.gateway.take_nodes(self.now, self.catalog.clone());
+                    let mut visible = self.catalog.clone();
+                    visible.retain(|name, _| self.denied != Some(name));
+                    self.gateway.take_nodes(self.now, visible);
                     self.announced.compare(self.now, &self.gateway);
+                }
+                Action::Write(change) if self.denied == Some(&*change.name) => {
+                    let refusal = WriteError::Refused("Permission denied".to_owned());
+                    self.gateway.end_change(self.now, &change.name, Err(refusal));
                 }
                 Action::Write(change) => {
                     let known = self.catalog.get(&*change.name).map_or(0, |entry| entry.index);

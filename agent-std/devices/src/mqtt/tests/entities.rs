@@ -195,3 +195,32 @@ fn an_entity_that_is_in_use_beside_its_successor_is_no_leftover() {
     assert_eq!(bench.status("light"), Some(Warning));
     assert_eq!(unusable(&bench), [""; 0]);
 }
+
+#[test]
+fn a_dead_device_stays_listed_while_its_node_is_denied() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "other", &["other"], json!({"dev": {"ids": "other"}}));
+    announce(&mut bench, "light", &["lamp"], Value::Null);
+    bench.denied = Some("lamp");
+    bench.write("lamp", "offline");
+    bench.pass(200);
+    assert_eq!(unusable(&bench), ["light/light/config: the gateway's token may not write the node lamp"]);
+    assert_eq!(bench.announced.refused_node(&bench.gateway), Some("lamp"));
+    bench.denied = None;
+    bench.pass(100);
+    assert_eq!(bench.status("lamp"), Some(Critical));
+    assert_eq!(unusable(&bench), [""; 0]);
+}
+
+#[test]
+#[cfg(feature = "templates")]
+fn a_message_that_needs_an_unsupported_function_makes_its_entity_unknown() {
+    let mut bench = Bench::new();
+    let template = "{{ 'online' if value == 'up' else states('x') }}";
+    bench.write(LAMP, json!({"avty_t": "lamp", "avty_tpl": template, "dev": {"ids": "lamp"}}));
+    for (message, status) in [("up", Passing), ("down", Warning), ("up", Passing)] {
+        bench.write("lamp", message);
+        bench.pass(5);
+        assert_eq!(bench.status("lamp"), Some(status));
+    }
+}
