@@ -52,7 +52,10 @@ impl Announced {
         for device in self.devices.values_mut() {
             if device.is_elsewhere || device.node.as_ref().is_some_and(|node| catalog.is_elsewhere(node)) {
                 device.changed.get_or_insert(now);
-            } else if device.node.as_ref().is_some_and(|node| catalog.is_unheard(node)) {
+            } else if let Some(node) = device.node.as_ref().filter(|node| catalog.is_unheard(node)) {
+                if let Some(entry) = catalog.node(node) {
+                    device.restore(entry, &self.topics);
+                }
                 // The gateway forgets nodes that its token cannot see for a moment. A dead device would never tell it again.
                 device.add_news(false);
             }

@@ -227,3 +227,27 @@ fn the_cause_of_an_unknown_status_is_updated() {
     bench.pass_overdue();
     assert_eq!(&*bench.catalog["lamp"].output, "unknown: a/status says nothing");
 }
+
+#[test]
+fn a_node_that_was_hidden_from_the_gateway_is_not_revived() {
+    for (is_retained, is_hidden_at_start) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut bench = lamp();
+        let part = json!({"avty": [{"t": "hub"}, {"t": "part"}], "dev": {"ids": "part"}});
+        bench.write("homeassistant/sensor/part/config", part);
+        bench.write("hub", "online");
+        if is_retained {
+            bench.write("part", "online");
+        }
+        bench.pass(2);
+        bench.tell("part", "offline", false);
+        bench.pass(5);
+        bench.denied = is_hidden_at_start.then_some("part");
+        bench.take_over();
+        bench.denied = Some("part");
+        bench.pass(200);
+        bench.denied = None;
+        stays_critical(&mut bench, "part");
+        bench.tell("part", "online", false);
+        assert_eq!(bench.status("part"), Some(Passing));
+    }
+}
