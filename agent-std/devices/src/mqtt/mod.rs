@@ -341,6 +341,10 @@ impl<'a> Reader<'a> {
                     if has_read {
                         announced.compare(now, &self.gateway);
                     }
+                    if has_read && is_overdue {
+                        // The token may not have seen all nodes before.
+                        announced.give_up_others(now, &mut self.gateway);
+                    }
                     false
                 }
                 _ = ticks.tick() => connection.keep().await?,
@@ -385,8 +389,7 @@ impl<'a> Reader<'a> {
                         "the MQTT broker has no usable announcement below {prefix}/: check mqtt_prefix, and that its user may subscribe there"
                     );
                 }
-                let why = "unknown: it is not announced any more";
-                self.gateway.give_up(now, why, |name| !announced.has_node(name));
+                announced.give_up_others(now, &mut self.gateway);
             }
         }
     }

@@ -58,9 +58,10 @@ impl Readings {
         if new.is_on() && number.is_some() || new.is_off() && number.is_none() {
             self.stale.remove(topic);
         }
+        let is_valid = new.is_on() || new.is_off();
         match self.by_source.get(source).filter(|known| known.is_on() || known.is_off()) {
             // As in Home Assistant, a message that says neither changes nothing, unless it may say more there.
-            Some(known) if !new.is_on() && !new.is_off() && !(source.is_unsupported && known.is_on()) => return,
+            Some(known) if !is_valid && (known.is_off() || !source.is_unsupported) => return,
             Some(known) if number.is_none() => {
                 if known.is_off() && new.is_on() {
                     self.stale.insert(topic.clone());

@@ -29,6 +29,11 @@ impl Announced {
         self.nodes.contains_key(node)
     }
 
+    /// Makes the nodes of this broker unknown that no device has.
+    pub fn give_up_others(&self, now: Duration, catalog: &mut Gateway) {
+        catalog.give_up(now, "unknown: it is not announced any more", |name| !self.has_node(name));
+    }
+
     /// Returns one of the nodes that the servers refuse to change.
     pub fn refused_node(&self, catalog: &Gateway) -> Option<&str> {
         catalog.refused_nodes().find_map(|node| self.nodes.get_key_value(node)).map(|(node, _)| &**node)

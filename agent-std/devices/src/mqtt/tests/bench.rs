@@ -153,7 +153,7 @@ impl Bench {
         }
         self.announced.requests().into_iter().for_each(|filter| self.subscribe(filter));
         if self.since.take_if(|since| self.now >= *since + OVERDUE_TIME).is_some() {
-            self.gateway.give_up(self.now, "unknown", |name| !self.announced.has_node(name));
+            self.announced.give_up_others(self.now, &mut self.gateway);
         }
         while let Some(action) = self.gateway.poll(self.now, SystemTime::UNIX_EPOCH + self.now) {
             match action {
@@ -163,6 +163,9 @@ impl Bench {
                     visible.retain(|name, _| self.denied != Some(name));
                     self.gateway.take_nodes(self.now, visible);
                     self.announced.compare(self.now, &self.gateway);
+                    if self.since.is_none() {
+                        self.announced.give_up_others(self.now, &mut self.gateway);
+                    }
                 }
                 Action::Write(change) if self.denied == Some(&*change.name) => {
                     let refusal = WriteError::Refused("Permission denied".to_owned());

@@ -251,3 +251,16 @@ fn a_node_that_was_hidden_from_the_gateway_is_not_revived() {
         assert_eq!(bench.status("part"), Some(Passing));
     }
 }
+
+#[test]
+fn a_node_that_lost_its_device_while_it_was_hidden_becomes_unknown() {
+    let mut bench = lamp();
+    bench.pass_overdue();
+    bench.denied = Some("lamp");
+    bench.write(LAMP, "");
+    bench.pass(200);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+    bench.denied = None;
+    bench.pass(70);
+    assert_eq!(&*bench.catalog["lamp"].output, "unknown: it is not announced any more");
+}
