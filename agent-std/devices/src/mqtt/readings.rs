@@ -60,7 +60,8 @@ impl Readings {
         }
         let is_valid = new.is_on() || new.is_off();
         match self.by_source.get(source).filter(|known| known.is_on() || known.is_off()) {
-            // As in Home Assistant, a message that says neither changes nothing, unless it may say more there.
+            // As in Home Assistant, an invalid message is ignored. But if the template is unsupported, the message may
+            // mean "not available", so the entity becomes unknown.
             Some(known) if !is_valid && (known.is_off() || !source.is_unsupported) => return,
             Some(known) if number.is_none() => {
                 if known.is_off() && new.is_on() {

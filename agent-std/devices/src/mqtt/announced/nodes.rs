@@ -29,7 +29,7 @@ impl Announced {
         self.nodes.contains_key(node)
     }
 
-    /// Makes the nodes of this broker unknown that no device has.
+    /// Sets this broker's nodes to unknown if no announced device owns them.
     pub fn give_up_others(&self, now: Duration, catalog: &mut Gateway) {
         catalog.give_up(now, "unknown: it is not announced any more", |name| !self.has_node(name));
     }
