@@ -328,6 +328,11 @@ impl Device {
             return;
         }
         self.unclear.take_if(|since| *since <= asked);
+        let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
+        if found.is_none() && own.reads_broker && self.is_refused && is_leaving {
+            // The node may only be hidden from the token. The next attempt to remove it tells.
+            return;
+        }
         if found.is_some() {
             // It was only hidden, for example while the token lacked its rights: nobody else has the name.
             self.conflicts = 0;
@@ -336,7 +341,6 @@ impl Device {
         if index(&found) != index(&self.node) {
             // Somebody else has written the node. If it was another gateway, that one has heard the device since,
             // unless our own news could not be written yet. After a refusal, the device may have reported there, too.
-            let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
             let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
             let is_waiting = is_leaving || has_news;
             let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));

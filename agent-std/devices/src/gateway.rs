@@ -398,6 +398,8 @@ impl Gateway {
                 if error == WriteError::Node && change.entry.index == 0 {
                     device.conflicts = 1;
                 }
+                // The servers check the token before the index.
+                device.is_refused &= !(change.is_removal && error == WriteError::Node);
                 device.unclear = Some(now);
                 self.read_at = self.read_at.min(soon(self.asked, now));
             }

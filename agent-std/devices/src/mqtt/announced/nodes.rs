@@ -34,9 +34,9 @@ impl Announced {
         catalog.give_up(now, "unknown: it is not announced any more", |name| !self.has_node(name));
     }
 
-    /// Returns one of the nodes that the servers refuse to change.
-    pub fn refused_node(&self, catalog: &Gateway) -> Option<&str> {
-        catalog.refused_nodes().find_map(|node| self.nodes.get_key_value(node)).map(|(node, _)| &**node)
+    /// Returns one of the nodes that the servers refuse to create, change or remove.
+    pub fn refused_node<'a>(&self, catalog: &'a Gateway) -> Option<&'a str> {
+        catalog.refused_nodes().find(|node| self.has_node(node) || catalog.node(node).is_some())
     }
 
     /// Returns the number of devices with a node.

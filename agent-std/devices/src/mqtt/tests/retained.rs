@@ -253,10 +253,27 @@ fn a_node_that_was_hidden_from_the_gateway_is_not_revived() {
 }
 
 #[test]
+fn a_removal_that_is_refused_is_reported_and_repeated() {
+    for is_removed_by_hand in [false, true] {
+        let mut bench = lamp();
+        bench.denied = Some("lamp");
+        bench.write(LAMP, "");
+        bench.pass(200);
+        assert_eq!(bench.announced.refused_node(&bench.gateway), Some("lamp"));
+        bench.catalog.retain(|_, _| !is_removed_by_hand);
+        bench.denied = None;
+        bench.pass(15);
+        assert_eq!((bench.status("lamp"), bench.announced.refused_node(&bench.gateway)), (None, None));
+        assert_eq!(bench.gateway.node("lamp"), None);
+    }
+}
+
+#[test]
 fn a_node_that_lost_its_device_while_it_was_hidden_becomes_unknown() {
     let mut bench = lamp();
     bench.pass_overdue();
     bench.denied = Some("lamp");
+    bench.pass(70);
     bench.write(LAMP, "");
     bench.pass(200);
     assert_eq!(bench.status("lamp"), Some(Passing));
