@@ -22,6 +22,8 @@ pub const WITHIN: &str = "within";
 pub const CHECK: &str = "device";
 /// The output of the check of a device that has broken its promise begins with this, and with the time of its last report.
 pub const LATE: &str = "no report since ";
+/// The output of a passing MQTT device begins with this if other devices share all its availability topics.
+pub const ONLY_SHARED: &str = "online, but only by ";
 
 /// Node metadata in which an MQTT device describes itself.
 pub(crate) const ABOUT: [&str; 4] = ["display_name", "manufacturer", "model", "area"];

@@ -108,11 +108,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let wants_json = flags::wants_json(matches)?;
     let client = Client::connect(context, matches)?;
-    if flags::is_on(matches, "unusable") {
-        return unusable::run(context, &client, wants_json);
-    }
     let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
     let mut snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
+    if flags::is_on(matches, "unusable") {
+        return unusable::run(context, &client, &snapshot, wants_json);
+    }
     snapshot.findings.extend(wanted(&client).lagging(snapshot.nodes.iter().map(Into::into)));
     let mut devices = snapshot.with(devices);
     if devices.iter().any(|device| device.status == MISSING) {
@@ -130,7 +130,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else {
         context.say(&tables(&devices));
     }
-    unusable::append(context, &client, &snapshot.nodes, wants_json);
+    unusable::append(context, &client, &snapshot, wants_json);
     Ok(())
 }
 

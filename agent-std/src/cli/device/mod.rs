@@ -5,6 +5,7 @@ pub(super) mod admin;
 pub(super) mod admit;
 mod ask;
 pub(super) mod board_acls;
+mod brokers;
 pub(super) mod cluster_settings;
 pub(super) mod configure;
 pub(super) mod credentials;
