@@ -7,7 +7,7 @@ use super::{
 use crate::shell::{Result, cargo};
 
 /// The commit of the last release.
-const RELEASE: &str = "481697d5";
+const RELEASE: &str = "4ab405d1";
 
 /// Compares `agent-core` and `agent-embedded` with the last release. Anything may be added.
 ///
