@@ -280,10 +280,28 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     broker.write(both[0], "").unwrap();
     lists(&cluster, &both[1..]).unwrap();
     cluster.clients[0].stop().unwrap();
+    wait::until("the warning about the gateway", SETTLE_TIMEOUT, || {
+        let listed = cluster.manage(&["device", "list"])?;
+        wait::check(listed.contains("Warning: no gateway reads the MQTT broker"), || listed)
+    })
+    .unwrap();
     broker.write(both[0], "{").unwrap();
     cluster.clients[0].start().unwrap();
     lists(&cluster, &both).unwrap();
     both.iter().for_each(|topic| broker.write(topic, "").unwrap());
+    lists(&cluster, &[]).unwrap();
+
+    // A leftover stays one when the gateway restarts, although retained messages have no order.
+    let leftover = "homeassistant/sensor/old/config";
+    broker.write("old", "offline").unwrap();
+    broker.write(leftover, json!({"avty_t": "old", "dev": {"ids": "m1", "name": "Old"}})).unwrap();
+    broker.write("homeassistant/sensor/meter/config", json!({"avty_t": "meter", "dev": device})).unwrap();
+    lists(&cluster, &[leftover]).unwrap();
+    cluster.clients[0].stop().unwrap();
+    broker.write(both[0], "{").unwrap();
+    cluster.clients[0].start().unwrap();
+    lists(&cluster, &[both[0], leftover]).unwrap();
+    [both[0], leftover].iter().for_each(|topic| broker.write(topic, "").unwrap());
     lists(&cluster, &[]).unwrap();
 
     // A last will that is not retained arrives while the servers are away for longer than the gateway's session lasts.
@@ -310,6 +328,8 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     };
     broker.write("meter", "offline").unwrap();
     shows_refusal(true).unwrap();
+    let listed = cluster.manage(&["device", "list"]).unwrap();
+    assert!(listed.contains("Warning: client-1: its `agent` token may not write node:datchik-1"), "{listed}");
     cluster.manage(&["acl", "policy", "delete", "-name=read-only"]).unwrap();
     shows_refusal(false).unwrap();
     wait::until("the dead meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "critical")).unwrap();

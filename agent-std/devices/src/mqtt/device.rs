@@ -226,13 +226,12 @@ impl Device {
         let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
         let is_own_news = heard.number.is_some() && !topics.is_shared(heard.filter);
         if is_own_news && self.entities().any(|entity| is_about(entity) == Some(false)) {
-            let says_on = |source: &Arc<Source>| {
-                self.readings.get(source).is_some_and(|reading| reading.is_on() && reading.number == heard.number)
-            };
-            for member in self.members.values_mut().filter(|member| is_about(&member.entity) == Some(true)) {
-                member.mentioned = heard.number;
-                if member.entity.sources().any(says_on) {
-                    member.available = heard.number;
+            for member in self.members.values_mut() {
+                let readings = member.entity.sources().filter_map(|source| self.readings.get(source));
+                // Only valid messages count: whoever cleans up after a leftover sends an empty one to its topic.
+                for reading in readings.filter(|it| it.number == heard.number && (it.is_on() || it.is_off())) {
+                    member.mentioned = heard.number;
+                    member.available = heard.number.filter(|_| reading.is_on()).or(member.available);
                 }
             }
         }

@@ -108,6 +108,12 @@ pub(crate) async fn holder(cluster: &Cluster, place: &str) -> Result<Option<Stri
     Ok(holder.map(|node| String::from_utf8_lossy(&node.0).into_owned()))
 }
 
+/// Returns the value of a key, whoever holds it.
+pub(super) async fn load(cluster: &Cluster, key: &str) -> Result<Option<Vec<u8>>, RpcError> {
+    let (_, entry) = read(cluster, key, 0).await?;
+    Ok(entry.and_then(|entry| entry.value).map(|value| value.0))
+}
+
 /// Writes a key that `session` then holds, or deletes it if `value` is `None`. Returns whether this has happened.
 pub(super) async fn store(
     cluster: Cluster,

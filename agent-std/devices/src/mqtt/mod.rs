@@ -214,6 +214,9 @@ impl<'a> Reader<'a> {
         let place = broker.address();
         self.finish().await;
         let mut announced = Announced::new(&broker.prefix);
+        if let Some(publisher) = &self.publisher {
+            announced.restore(publisher.previous().await);
+        }
         let mut last = Instant::now();
         loop {
             match self.connect(broker, security, last + PATIENCE, problems).await {

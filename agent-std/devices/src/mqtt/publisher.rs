@@ -41,6 +41,15 @@ impl Publisher {
         }
     }
 
+    /// Returns the list that the previous gateway has stored, or an empty one if it cannot be read.
+    pub async fn previous(&self) -> UnusableList {
+        let stored = lock::load(&self.cluster, &self.key).await.unwrap_or_else(|error| {
+            log::warn!("{} cannot be read, so leftover MQTT announcements count again: {error}", self.key);
+            None
+        });
+        stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    }
+
     /// Whether the token may not write the list, which is then out of date.
     pub fn is_refused(&self) -> bool {
         self.is_refused

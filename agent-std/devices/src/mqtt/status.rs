@@ -13,6 +13,7 @@ use std::{
 };
 
 use agent_embedded::sleeping::Status;
+use agent_listing::device::ONLY_SHARED;
 
 use super::{
     availability::{Judgement, Rule, Verdict},
@@ -28,10 +29,19 @@ pub(super) struct Member {
     pub entity: Entity,
     /// The number of its last live announcement.
     pub announced: Option<u64>,
-    /// The number of the last live message that was about it, and not about all entities or other devices.
+    /// The number of the last valid live message that was about it, and not about all entities or other devices.
     pub mentioned: Option<u64>,
     /// The number of the last such message that said "available".
     pub available: Option<u64>,
+    /// The previous gateway has found it to be a leftover.
+    pub was_leftover: bool,
+}
+
+impl Member {
+    /// Is greater for an entity that was heard of later.
+    fn recency(&self) -> (Option<u64>, bool) {
+        (self.mentioned, self.mentioned.is_some() || !self.was_leftover)
+    }
 }
 
 /// How a device is.
@@ -82,7 +92,7 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
     if members.iter().any(|(_, member)| member.entity.is_enabled) {
         members.retain(|(_, member)| member.entity.is_enabled);
     }
-    members.sort_by_key(|(_, member)| member.mentioned);
+    members.sort_by_key(|(_, member)| member.recency());
     let name = |member: &'a Member| &*member.entity.device.about.name;
     // With different identifiers, they may be two devices that share only an alias. Neither may hide the other.
     let named_id = |member: &'a Member| (!name(member).is_empty()).then_some(&*member.entity.device.id);
@@ -97,7 +107,7 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
         };
         let successor = |&((topic, _), later): &(&Place, &Member)| {
             let is_in_use = member.available > later.announced;
-            (later.mentioned > member.mentioned && !is_in_use && !knows_less(later)).then(|| topic.clone())
+            (later.recency() > member.recency() && !is_in_use && !knows_less(later)).then(|| topic.clone())
         };
         let renamed = named_id(member).and_then(|id| last_named.get(id)).filter(|last| name(last.1) != name(member));
         let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id));
@@ -150,7 +160,7 @@ pub(super) fn combine(
             let topics = entities.iter().flat_map(|(rule, _)| &rule.sources).map(|source| &*source.topic);
             if !entities.is_empty() && topics.clone().all(&is_shared) {
                 let topics = Vec::from_iter(BTreeSet::from_iter(topics)).join(" and ");
-                health.text = format!("online, but only by {topics}, which other devices share");
+                health.text = format!("{ONLY_SHARED}{topics}, which other devices share");
             }
             Some(health)
         }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use agent_base::text::one_line;
+use agent_base::{model::is_zero, text::one_line};
 use serde::{Deserialize, Serialize};
 
 /// The key with the [`UnusableList`] of a broker is that of its lock, followed by this. The reader's session holds it,
@@ -36,6 +36,16 @@ pub struct Unusable {
     pub topic: String,
     /// Why it cannot be used.
     pub reason: String,
+    /// A later announcement has replaced it. Retained messages have no order, so the next gateway learns this here.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub leftover: bool,
+}
+
+impl Unusable {
+    /// Shortens both texts to one line of limited length.
+    pub(super) fn new(topic: &str, reason: &str) -> Self {
+        Unusable { topic: shortened(topic), reason: shortened(reason), leftover: false }
+    }
 }
 
 /// What is wrong with announcements, by their topics.
@@ -66,12 +76,9 @@ impl Reasons {
         self.by_topic.contains_key(topic)
     }
 
-    /// Returns these reasons together with `more`, which are pairs of a topic and a reason.
-    pub fn list<'a>(&self, more: impl Iterator<Item = (&'a str, String)>) -> UnusableList {
-        let known = self.by_topic.iter().flat_map(|(topic, reasons)| {
-            reasons.iter().map(|reason| Unusable { topic: topic.clone(), reason: reason.clone() })
-        });
-        let more = more.map(|(topic, reason)| Unusable { topic: shortened(topic), reason: shortened(&reason) });
+    /// Returns these reasons together with `more`.
+    pub fn list(&self, more: impl Iterator<Item = Unusable>) -> UnusableList {
+        let known = self.by_topic.iter().flat_map(|(topic, all)| all.iter().map(|why| Unusable::new(topic, why)));
         let mut announcements: Vec<Unusable> = known.chain(more).collect();
         announcements.sort_unstable();
         let mut bytes = 0;
@@ -89,7 +96,7 @@ impl UnusableList {
     /// Logs what `before` did not have.
     pub(super) fn log_since(&self, before: &UnusableList) {
         let known: HashSet<&Unusable> = before.announcements.iter().collect();
-        for Unusable { topic, reason } in self.announcements.iter().filter(|one| !known.contains(one)) {
+        for Unusable { topic, reason, .. } in self.announcements.iter().filter(|one| !known.contains(one)) {
             log::warn!("the MQTT announcement {topic} cannot be used: {reason}");
         }
     }
@@ -113,6 +120,16 @@ mod tests {
         let list = reasons.list(std::iter::empty());
         assert_eq!(serde_json::from_str::<UnusableList>(LIST).unwrap(), list);
         assert_eq!(serde_json::to_string(&list).unwrap(), LIST);
+    }
+
+    #[test]
+    fn the_format_of_leftovers_stays() {
+        // Never rewrite this text.
+        let stored = r#"{"Announcements":[{"Topic":"ha/light/a/config","Reason":"why","Leftover":true}],"Omitted":0}"#;
+        let leftover = Unusable { leftover: true, ..Unusable::new("ha/light/a/config", "why") };
+        let list = Reasons::default().list(std::iter::once(leftover));
+        assert_eq!(serde_json::from_str::<UnusableList>(stored).unwrap(), list);
+        assert_eq!(serde_json::to_string(&list).unwrap(), stored);
     }
 
     #[test]

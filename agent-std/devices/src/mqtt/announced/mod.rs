@@ -20,7 +20,7 @@ use super::{
     subscriptions::Subscriptions,
     tasmota,
     template::Payload,
-    unusable::{Reasons, UnusableList},
+    unusable::{Reasons, Unusable, UnusableList},
 };
 use crate::{device::Said, gateway::Gateway};
 
@@ -68,6 +68,8 @@ pub(crate) struct Announced {
     /// By the topic of an announcement.
     owners: HashMap<Arc<str>, Owned>,
     reasons: Reasons,
+    /// Topics of the announcements that the previous gateway has found to be leftovers.
+    former_leftovers: HashSet<String>,
     topics: Subscriptions,
     /// Topics of deleted announcements whose retained "available" is outdated.
     stale: HashSet<String>,
@@ -94,6 +96,7 @@ impl Announced {
             by_connection: HashMap::new(),
             owners: HashMap::new(),
             reasons: Reasons::default(),
+            former_leftovers: HashSet::new(),
             topics: Subscriptions::default(),
             stale: HashSet::new(),
             nodes: HashMap::new(),
@@ -102,6 +105,12 @@ impl Announced {
             bytes: 0,
             next_heartbeat: Duration::ZERO,
         }
+    }
+
+    /// Takes the list that the previous gateway has stored. Call it before the first message.
+    pub fn restore(&mut self, stored: UnusableList) {
+        let leftovers = stored.announcements.into_iter().filter(|one| one.leftover);
+        self.former_leftovers = leftovers.map(|one| one.topic).collect();
     }
 
     /// Sets the time of day.
@@ -123,11 +132,15 @@ impl Announced {
         wanted.filter(|topic| asked.insert(*topic)).for_each(|topic| self.topics.request(topic.to_owned()));
     }
 
-    /// Returns the topics of all announcements, also of those with a level too few or too many.
+    /// Returns the topics of all announcements, with the mistakes that people make in them. `#` would also bring all
+    /// states that devices publish below the prefix.
     pub fn filters(&self) -> Vec<String> {
         let (prefix, tasmota) = (&self.prefix, tasmota::PREFIX);
-        let filters = ["+/+", "+/+/+", "+", "+/+/+/+"].map(|levels| format!("{prefix}{levels}{CONFIG}"));
-        filters.into_iter().chain([format!("{tasmota}+{CONFIG}")]).collect()
+        let depths = [2, 3, 0, 1, 4, 5, 6].map(|levels| (levels, "config"));
+        let endings = ["Config", "CONFIG", "config/"].into_iter().flat_map(|end| [(2, end), (3, end)]);
+        let filters = depths.into_iter().chain(endings);
+        let filters = filters.map(|(levels, end)| format!("{prefix}{}{end}", "+/".repeat(levels)));
+        filters.chain([format!("{tasmota}+{CONFIG}")]).collect()
     }
 
     /// Returns the topics to subscribe to since the last call. Some are subscribed to again, for their retained messages.
@@ -214,11 +227,16 @@ impl Announced {
                     format!("the device {name:?} has no node yet, because there was no message on {topic}")
                 }
             };
-            Some((&**topic, why))
+            Some(Unusable::new(topic, &why))
         });
-        // While a device is renamed, its entities are announced again one by one.
-        let leftovers = self.devices.values().filter(|it| it.changed.is_none()).flat_map(|it| &it.leftovers);
-        self.reasons.list(of_devices.chain(leftovers.map(|(topic, why)| (&**topic, why.to_string()))))
+        let leftovers = self.devices.values().flat_map(|device| {
+            // While a device is renamed, its entities are announced again one by one.
+            let is_sure = |topic: &str| device.changed.is_none() || self.former_leftovers.contains(topic);
+            device.leftovers.iter().filter(move |(topic, _)| is_sure(topic))
+        });
+        let leftovers =
+            leftovers.map(|(topic, why)| Unusable { leftover: true, ..Unusable::new(topic, &why.to_string()) });
+        self.reasons.list(of_devices.chain(leftovers))
     }
 }
 

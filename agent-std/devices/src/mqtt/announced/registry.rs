@@ -34,7 +34,7 @@ enum Format<'a> {
     /// With the platform.
     HomeAssistant(&'a str),
     Tasmota,
-    /// The topic has too few or too many levels.
+    /// The topic has too few or too many levels, or a misspelled end.
     Misplaced,
 }
 
@@ -51,7 +51,12 @@ impl Announced {
         if levels(tasmota::PREFIX).is_some_and(|levels| levels.count() == 1) {
             return Some(Format::Tasmota);
         }
-        let mut levels = levels(&self.prefix)?;
+        let Some(mut levels) = levels(&self.prefix) else {
+            let rest = topic.strip_prefix(&self.prefix)?;
+            let end = rest.strip_suffix('/').unwrap_or(rest).rsplit('/').next()?;
+            // Devices may have their states there, too.
+            return (end.eq_ignore_ascii_case("config") && !self.topics.has(topic)).then_some(Format::Misplaced);
+        };
         let platform = levels.next()?;
         Some(if (1..=2).contains(&levels.count()) { Format::HomeAssistant(platform) } else { Format::Misplaced })
     }
@@ -158,7 +163,9 @@ impl Announced {
                 self.topics.add(filter, &id);
             }
         }
-        let member = Member { entity, announced: number.or(announced), mentioned: number.or(mentioned), available };
+        let (announced, mentioned) = (number.or(announced), number.or(mentioned));
+        let was_leftover = self.former_leftovers.contains(&*place.0);
+        let member = Member { entity, announced, mentioned, available, was_leftover };
         device.members.insert(place.clone(), member);
         if device.topics.len() > MAX_TOPICS * device.members.len() {
             // Updates that never pause would otherwise keep all their former topics.

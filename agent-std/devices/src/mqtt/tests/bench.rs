@@ -72,8 +72,12 @@ impl Bench {
     /// Another gateway takes over, which writes the broker's address in its own way.
     pub fn take_over_as(&mut self, place: &str) {
         self.pass(2);
+        let stored = self.announced.unusable(self.now, &self.gateway);
         self.now += Duration::from_secs(30);
         (self.announced, self.gateway, self.topics) = (announced(self.now), gateway(place), HashSet::new());
+        if place == PLACE {
+            self.announced.restore(stored);
+        }
         self.since = Some(self.now);
         self.work();
         for (topic, payload) in self.kept.clone() {
@@ -116,7 +120,8 @@ impl Bench {
     }
 
     fn deliver(&mut self, topic: &str, payload: &str, is_kept: bool) {
-        let is_wanted = topic.ends_with("/config") || self.topics.contains(topic);
+        let is_announcement = || self.announced.filters().iter().any(|filter| rumqttc::matches(topic, filter));
+        let is_wanted = topic.ends_with("/config") || self.topics.contains(topic) || is_announcement();
         if is_wanted || self.topics.iter().any(|filter| has_wildcard(filter) && rumqttc::matches(topic, filter)) {
             self.announced.take(self.now, Message { topic, payload: payload.as_bytes(), is_kept });
             self.announced.requests().into_iter().for_each(|filter| self.subscribe(filter));

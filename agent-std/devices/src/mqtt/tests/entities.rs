@@ -73,6 +73,41 @@ fn a_leftover_does_not_count() {
 }
 
 #[test]
+fn a_leftover_stays_one_after_a_failover() {
+    let renamed = [Value::Null, json!({"dev": {"ids": "lamp", "name": "Light"}})];
+    let moved = [json!({"uniq_id": "x"}), json!({"uniq_id": "x"})];
+    for ([old, new], node) in [(renamed, "light"), (moved, "lamp")] {
+        for (key, last) in [("a-old", "offline"), ("z-old", "offline"), ("a-old", "online"), ("z-old", "online")] {
+            let mut bench = Bench::new();
+            announce(&mut bench, key, &["old"], old.clone());
+            bench.write("old", last);
+            announce(&mut bench, "new", &["new"], new.clone());
+            let listed = unusable(&bench);
+            assert_eq!(listed.len(), 1);
+            let holds = |bench: &mut Bench, status| {
+                bench.pass_overdue();
+                assert_eq!((bench.nodes().len(), bench.status(node)), (1, Some(status)), "{key} {last}");
+                assert_eq!(unusable(bench), listed);
+            };
+            for _ in 0..2 {
+                bench.take_over();
+                holds(&mut bench, Passing);
+            }
+            // Deleting its retained message is no sign of life.
+            bench.write("old", "");
+            holds(&mut bench, Passing);
+            bench.kept.insert("old".to_owned(), last.to_owned());
+            bench.kept.insert("new".to_owned(), "offline".to_owned());
+            bench.take_over();
+            holds(&mut bench, Critical);
+            // The device goes back to its old topics.
+            bench.write("old", "online");
+            assert_eq!(bench.status(node), Some(Passing));
+        }
+    }
+}
+
+#[test]
 fn a_device_that_never_speaks_is_shown() {
     let mut bench = Bench::new();
     bench.write(LAMP, entity("Lamp", "a"));

@@ -92,7 +92,10 @@ fn misplaced_announcements_and_silent_devices_are_listed() {
         let list = bench.announced.unusable(bench.now, &bench.gateway);
         list.announcements.into_iter().map(|one| one.reason).collect()
     };
-    for topic in ["homeassistant/lamp/config", "homeassistant/light/a/b/c/config"] {
+    for rest in
+        ["config", "a/config", "light/a/b/c/config", "light/a/b/c/d/e/config", "light/a/Config", "light/a/b/config/"]
+    {
+        let topic = &format!("homeassistant/{rest}");
         assert!(bench.announced.filters().iter().any(|filter| rumqttc::matches(topic, filter)));
         bench.write(topic, super::entity("Lamp", "a"));
         assert_eq!(listed(&bench), ["its topic is not homeassistant/PLATFORM/[NODE_ID/]OBJECT_ID/config"]);
