@@ -26,6 +26,8 @@ use crate::{
 
 /// A broker that is stopped writes the last wills of all devices just before it ends the connections.
 const LAST_WILL_TIME: Duration = Duration::from_secs(2);
+/// A broker notices a dead connection after 1.5 times its keepalive, which is up to two minutes on common devices.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// Devices send their availability within a second or two of their announcement.
 const SILENT_TIME: Duration = Duration::from_secs(10);
 
@@ -58,6 +60,8 @@ pub(super) struct Device {
     pub topics: BTreeSet<Box<str>>,
     /// When one of its announcements has changed, or the device has first spoken, until this was considered.
     pub changed: Option<Duration>,
+    /// When that was last considered.
+    considered: Duration,
     /// Name of its node.
     pub node: Option<Box<str>>,
     /// The node that it had before it was renamed, until the new one is written.
@@ -226,12 +230,17 @@ impl Device {
         let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
         let is_own_news = heard.number.is_some() && !topics.is_shared(heard.filter);
         if is_own_news && self.entities().any(|entity| is_about(entity) == Some(false)) {
+            let is_failure = has_gone && self.changed.is_none() && now >= self.considered + KEEPALIVE_TIME;
             for member in self.members.values_mut() {
                 let readings = member.entity.sources().filter_map(|source| self.readings.get(source));
                 // Only valid messages count: whoever cleans up after a leftover sends an empty one to its topic.
-                for reading in readings.filter(|it| it.number == heard.number && (it.is_on() || it.is_off())) {
-                    member.mentioned = heard.number;
-                    member.available = heard.number.filter(|_| reading.is_on()).or(member.available);
+                for reading in readings.filter(|it| it.number == heard.number) {
+                    if reading.is_on() {
+                        member.available = heard.number;
+                    } else if reading.is_off() {
+                        member.gone = heard.number;
+                        member.failed = heard.number.filter(|_| is_failure).or(member.failed);
+                    }
                 }
             }
         }
@@ -251,7 +260,8 @@ impl Device {
 
     /// Evaluates anew after its announcements have changed. Other devices may have the same topics, so the broker does not
     /// send their messages again. See [`Readings::retain`] for `unowned`.
-    pub fn consider(&mut self, date: SystemTime, topics: &Subscriptions, unowned: &mut HashSet<String>) {
+    pub fn consider(&mut self, clock: Clock, topics: &Subscriptions, unowned: &mut HashSet<String>) {
+        self.considered = clock.now;
         let sources: HashSet<_> = self.members.values().flat_map(|member| member.entity.sources()).collect();
         let followed = self.readings.topics();
         self.readings.retain(&sources, unowned);
@@ -263,7 +273,7 @@ impl Device {
             } else if let (None, Some((number, bytes))) = (self.readings.get(source), topics.last(&source.topic)) {
                 // A message from before the device followed the topic may be older than its own retained ones.
                 let number = number.filter(|_| followed.contains(&source.topic));
-                self.readings.read(source, &Payload::new(bytes, date), number);
+                self.readings.read(source, &Payload::new(bytes, clock.date), number);
             }
         }
         self.judge(topics);
@@ -310,7 +320,7 @@ impl Device {
 
     /// Combines the availability of its entities. Returns whether the result has changed.
     fn judge(&mut self, topics: &Subscriptions) -> bool {
-        let Current { entities, leftovers } = status::current(&self.members);
+        let Current { entities, leftovers } = status::current(&self.members, |topic| topics.is_shared(topic));
         self.leftovers = leftovers;
         let rules = entities.iter().filter_map(|entity| entity.rule.as_deref());
         let judged: Vec<_> = rules.map(|rule| (rule, rule.judge(|source| self.readings.get(source)))).collect();

@@ -1,7 +1,7 @@
 //! The rule that makes the status of a device from the availability of its entities:
 //!
-//! 1. Leftovers do not count: an entity is one if another has a later live message, and the same `unique_id` or
-//!    another name for the same identifier. It is none if it has said "available" since the other was announced.
+//! 1. Leftovers do not count: an entity is one if another was announced or "available" later, and has the same
+//!    `unique_id` or another name for the same identifier. It is none if it was in use since the other was announced.
 //! 2. An entity that only depends on a bridge is no sign of life: its topics are a part of another entity's, or other
 //!    devices have them, too.
 //! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
@@ -29,18 +29,31 @@ pub(super) struct Member {
     pub entity: Entity,
     /// The number of its last live announcement.
     pub announced: Option<u64>,
-    /// The number of the last valid live message that was about it, and not about all entities or other devices.
-    pub mentioned: Option<u64>,
-    /// The number of the last such message that said "available".
+    /// The number of the last live "available" that was about it, and not about all entities or other devices.
     pub available: Option<u64>,
+    /// The same for "not available".
+    pub gone: Option<u64>,
+    /// The last `gone` that came too long after the device's announcements to be the last will from before a rename.
+    pub failed: Option<u64>,
     /// The previous gateway has found it to be a leftover.
     pub was_leftover: bool,
 }
 
 impl Member {
-    /// Is greater for an entity that was heard of later.
-    fn recency(&self) -> (Option<u64>, bool) {
-        (self.mentioned, self.mentioned.is_some() || !self.was_leftover)
+    /// Returns an entity of which no live message is known.
+    pub fn new(entity: Entity, was_leftover: bool) -> Self {
+        Member { entity, announced: None, available: None, gone: None, failed: None, was_leftover }
+    }
+
+    /// The number of the last live message that has shown it to work.
+    pub fn seen(&self) -> Option<u64> {
+        self.announced.max(self.available)
+    }
+
+    /// Is greater for an entity that was in use later. A last will only decides if nothing else does: the broker sends
+    /// it when the old connection times out, which may be after the renamed device is back.
+    fn recency(&self) -> (Option<u64>, bool, Option<u64>) {
+        self.seen().map_or((None, !self.was_leftover, self.gone), |seen| (Some(seen), true, None))
     }
 }
 
@@ -86,8 +99,9 @@ pub(super) struct Current<'a> {
     pub leftovers: BTreeMap<Arc<str>, Leftover>,
 }
 
-/// Sorts out the leftovers. Entities that are disabled by default only count if no other does.
-pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
+/// Sorts out the leftovers. Entities that are disabled by default only count if no other does. `is_shared` says
+/// whether other devices have a topic, too.
+pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>, is_shared: impl Fn(&str) -> bool) -> Current<'a> {
     let mut members: Vec<_> = members.iter().filter(|(_, member)| member.entity.is_watched()).collect();
     if members.iter().any(|(_, member)| member.entity.is_enabled) {
         members.retain(|(_, member)| member.entity.is_enabled);
@@ -99,6 +113,7 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
     let last_named: HashMap<_, _> = members.iter().filter_map(|&one| Some((named_id(one.1)?, one))).collect();
     let last_by_id: HashMap<_, _> =
         members.iter().filter_map(|&one| Some((one.1.entity.unique_id.as_deref()?, one))).collect();
+    let has_own_topic = |member: &Member| member.entity.sources().any(|source| !is_shared(&source.topic));
     let mut current = Current::default();
     for ((topic, _), member) in members {
         let knows_less = |later: &Member| match (&later.entity.rule, &member.entity.rule) {
@@ -106,11 +121,12 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>) -> Current<'a> {
             (later, earlier) => later.is_none() && earlier.is_some(),
         };
         let successor = |&((topic, _), later): &(&Place, &Member)| {
-            let is_in_use = member.available > later.announced;
+            let is_in_use = member.available.max(member.failed) > later.announced;
             (later.recency() > member.recency() && !is_in_use && !knows_less(later)).then(|| topic.clone())
         };
         let renamed = named_id(member).and_then(|id| last_named.get(id)).filter(|last| name(last.1) != name(member));
         let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id));
+        let moved = moved.filter(|(_, later)| has_own_topic(later) || !has_own_topic(member));
         let renamed = renamed.and_then(successor).map(Leftover::Renamed);
         match renamed.or_else(|| moved.and_then(successor).map(Leftover::Moved)) {
             Some(why) => drop(current.leftovers.insert(topic.clone(), why)),

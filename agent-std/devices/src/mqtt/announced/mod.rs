@@ -79,6 +79,8 @@ pub(crate) struct Announced {
     taken: HashSet<Box<str>>,
     /// The number of the last live message.
     number: u64,
+    /// The same when the current connection began.
+    former_number: u64,
     /// The size of all entities.
     bytes: usize,
     next_heartbeat: Duration,
@@ -102,6 +104,7 @@ impl Announced {
             nodes: HashMap::new(),
             taken: HashSet::new(),
             number: 0,
+            former_number: 0,
             bytes: 0,
             next_heartbeat: Duration::ZERO,
         }
@@ -122,6 +125,7 @@ impl Announced {
     /// known, because a broker can forget their announcements.
     pub fn begin_anew(&mut self, now: Duration, address: IpAddr, catalog: &Gateway) {
         self.address = address.to_string().into();
+        self.former_number = self.number;
         self.topics.begin_anew();
         for device in self.devices.values_mut() {
             let node = device.node.as_ref().and_then(|name| catalog.node(name));

@@ -72,7 +72,7 @@ impl Announced {
         let Some(device) = self.devices.get_mut(id) else { return Vec::new() };
         device.changed = None;
         subscribe(device, id, &mut self.topics);
-        device.consider(clock.date, &self.topics, &mut self.stale);
+        device.consider(clock, &self.topics, &mut self.stale);
         let known: Vec<&str> = device.ids.iter().flat_map(|id| catalog.nodes_of(id)).collect();
         let has_other_name = describe(device, &known, catalog);
         if !device.is_watched() && device.node.is_none() && !device.members.is_empty() {

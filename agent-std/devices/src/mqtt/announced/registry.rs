@@ -138,8 +138,10 @@ impl Announced {
         if known.is_none() && device.members.len() >= MAX_ENTITIES {
             return Err(format!("its device has more than {MAX_ENTITIES} entities"));
         }
-        let (announced, mentioned, available) =
-            known.map(|it| (it.announced, it.mentioned, it.available)).unwrap_or_default();
+        // An announcement that was missing on the previous connection is newer than all that was heard there.
+        let was_heard = |member: &Member| member.seen().is_some_and(|seen| seen <= self.former_number);
+        let is_missed = || known.is_none() && self.former_number > 0 && device.members.values().any(was_heard);
+        let number = number.or_else(|| is_missed().then_some(self.number));
         let DeviceInfo { id: first, identifiers, connections, about, .. } = &*entity.device;
         if known.is_none_or(|known| known.entity != entity) {
             device.changed = Some(now);
@@ -163,10 +165,11 @@ impl Announced {
                 self.topics.add(filter, &id);
             }
         }
-        let (announced, mentioned) = (number.or(announced), number.or(mentioned));
-        let was_leftover = self.former_leftovers.contains(&*place.0);
-        let member = Member { entity, announced, mentioned, available, was_leftover };
-        device.members.insert(place.clone(), member);
+        let member = match device.members.remove(place) {
+            Some(known) => Member { entity, ..known },
+            None => Member::new(entity, self.former_leftovers.contains(&*place.0)),
+        };
+        device.members.insert(place.clone(), Member { announced: number.or(member.announced), ..member });
         if device.topics.len() > MAX_TOPICS * device.members.len() {
             // Updates that never pause would otherwise keep all their former topics.
             subscribe(device, &id, &mut self.topics);

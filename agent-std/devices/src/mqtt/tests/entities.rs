@@ -108,6 +108,63 @@ fn a_leftover_stays_one_after_a_failover() {
 }
 
 #[test]
+fn a_late_last_will_does_not_undo_a_rename() {
+    for restart in [|_: &mut Bench| {}, Bench::take_over, Bench::reconnect] {
+        for is_online_first in [false, true] {
+            let mut bench = Bench::new();
+            announce(&mut bench, "old", &["old"], Value::Null);
+            bench.pass(1000);
+            if is_online_first {
+                bench.write("new", "online");
+            }
+            let renamed = json!({"avty_t": "new", "dev": {"ids": "lamp", "name": "Light"}});
+            bench.write("homeassistant/light/new/config", renamed);
+            if !is_online_first {
+                bench.write("new", "online");
+            }
+            bench.pass(5);
+            let listed = unusable(&bench);
+            restart(&mut bench);
+            bench.pass(60);
+            bench.write("old", "offline");
+            bench.pass_overdue();
+            assert_eq!((bench.nodes().len(), bench.status("light")), (1, Some(Passing)));
+            assert_eq!(unusable(&bench), listed);
+            bench.write("new", "offline");
+            bench.pass(5);
+            assert_eq!(bench.status("light"), Some(Critical));
+        }
+    }
+}
+
+#[test]
+fn a_clone_that_fails_much_later_is_no_leftover() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "a", &["a"], Value::Null);
+    announce(&mut bench, "b", &["b"], json!({"dev": {"ids": "lamp", "name": "Light"}}));
+    bench.pass(400);
+    bench.write("a", "offline");
+    bench.pass(5);
+    assert_eq!(bench.status("light"), Some(Warning));
+    bench.take_over();
+    bench.pass_overdue();
+    assert_eq!(bench.status("light"), Some(Warning));
+}
+
+#[test]
+fn a_device_is_renamed_while_the_gateway_is_disconnected() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "old", &["old"], Value::Null);
+    let renamed = json!({"avty_t": "new", "dev": {"ids": "lamp", "name": "Light"}}).to_string();
+    for (topic, payload) in [("homeassistant/light/new/config", &*renamed), ("new", "online"), ("old", "offline")] {
+        bench.kept.insert(topic.to_owned(), payload.to_owned());
+    }
+    bench.reconnect();
+    bench.pass_overdue();
+    assert_eq!((bench.nodes().len(), bench.status("light")), (1, Some(Passing)));
+}
+
+#[test]
 fn a_device_that_never_speaks_is_shown() {
     let mut bench = Bench::new();
     bench.write(LAMP, entity("Lamp", "a"));
