@@ -318,6 +318,13 @@ impl Device {
         }
     }
 
+    /// Evaluates anew after another device has begun or ceased to share one of its topics.
+    pub fn judge_again(&mut self, topics: &Subscriptions) {
+        if self.judge(topics) && !self.is_asleep() {
+            self.add_news(false);
+        }
+    }
+
     /// Combines the availability of its entities. Returns whether the result has changed.
     fn judge(&mut self, topics: &Subscriptions) -> bool {
         let Current { entities, leftovers } = status::current(&self.members, |topic| topics.is_shared(topic));

@@ -17,6 +17,8 @@ pub(super) struct Subscriptions {
     shapes: Shapes,
     /// What the broker is still to be asked for.
     requests: Vec<String>,
+    /// Devices with a topic that has become shared, or that is not shared any more.
+    reshared: BTreeSet<Arc<str>>,
 }
 
 #[derive(Default)]
@@ -33,6 +35,8 @@ impl Subscriptions {
         if subscription.devices.is_empty() {
             self.shapes.add(filter);
             self.requests.push(filter.to_owned());
+        } else if subscription.devices.len() == 1 {
+            self.reshared.extend(subscription.devices.first().cloned());
         }
         subscription.devices.insert(device.clone());
     }
@@ -43,7 +47,14 @@ impl Subscriptions {
         if subscription.devices.is_empty() {
             self.by_filter.remove(filter);
             self.shapes.remove(filter);
+        } else if subscription.devices.len() == 1 {
+            self.reshared.extend(subscription.devices.first().cloned());
         }
+    }
+
+    /// Returns the devices for which others have changed [`Subscriptions::is_shared`] since the last call.
+    pub fn take_reshared(&mut self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut self.reshared)
     }
 
     pub fn has(&self, filter: &str) -> bool {

@@ -37,7 +37,7 @@ pub(super) fn indistinct(nodes: &[NodeInfo]) -> Vec<String> {
     }
     let groups = groups.iter().filter(|(_, names)| names.len() > 1);
     let lines = trouble_lines(groups.flat_map(|((_, output), names)| names.iter().map(|name| (*name, *output))));
-    lines.iter().map(|line| format!("{line}. If one of them fails, it stays passing")).collect()
+    lines.iter().map(|line| format!("{line}. A failure that is not reported there goes unnoticed")).collect()
 }
 
 fn meta<'a>(node: &'a NodeInfo, key: &str) -> Option<&'a str> {
@@ -83,6 +83,9 @@ mod tests {
             node("expires", json!({"broker": "mq", "within": "60"}), &by("bridge")),
             node("own", plain, "online"),
         ];
-        assert_eq!(indistinct(&nodes), ["a, b: online, but only by lwt. If one of them fails, it stays passing"]);
+        assert_eq!(
+            indistinct(&nodes),
+            ["a, b: online, but only by lwt. A failure that is not reported there goes unnoticed"]
+        );
     }
 }

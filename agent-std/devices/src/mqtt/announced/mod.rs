@@ -200,6 +200,9 @@ impl Announced {
         // Deleted devices come last: their successors must see that a name is about to be free.
         due.sort_by_key(|id| self.devices[id].members.is_empty());
         let mut reports: Vec<Report> = due.into_iter().flat_map(|id| self.consider(clock, &id, catalog)).collect();
+        for id in self.topics.take_reshared() {
+            self.devices.get_mut(&id).into_iter().for_each(|device| device.judge_again(&self.topics));
+        }
         if now >= self.next_heartbeat {
             self.next_heartbeat = now + HEARTBEAT_INTERVAL;
             self.number += 1;

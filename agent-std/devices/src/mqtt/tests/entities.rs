@@ -40,6 +40,18 @@ fn an_entity_of_the_bridge_is_no_sign_of_life() {
 }
 
 #[test]
+fn a_device_notices_when_others_share_its_topic() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "light", &["lwt"], Value::Null);
+    bench.write("homeassistant/light/other/config", json!({"avty_t": "lwt", "dev": {"ids": "other"}}));
+    bench.pass(35);
+    assert_eq!(&*bench.catalog["lamp"].output, "online, but only by lwt, which other devices share");
+    bench.write("homeassistant/light/other/config", "");
+    bench.pass(35);
+    assert_eq!(&*bench.catalog["lamp"].output, "online");
+}
+
+#[test]
 fn entities_that_disagree_are_a_warning() {
     let mut bench = Bench::new();
     announce(&mut bench, "a", &["a"], Value::Null);
