@@ -13,6 +13,7 @@ use super::{
     OVERDUE_TIME,
     availability::{Reading, Source, Verdict},
     entity::Entity,
+    esphome,
     readings::Readings,
     status::{self, Current, Health, Leftover, Member, Place},
     subscriptions::Subscriptions,
@@ -183,6 +184,10 @@ impl Device {
     pub fn hear(&mut self, now: Duration, heard: &Heard<'_>, topics: &Subscriptions) -> bool {
         let Heard { filter, payload, number } = *heard;
         let is_live = number.is_some();
+        let located = self.entities().find(|entity| entity.address_topic.as_deref() == Some(filter));
+        if located.is_some_and(|entity| esphome::address(payload.bytes(), &entity.device) != self.address) {
+            self.changed.get_or_insert(now);
+        }
         let sources = self.entities().flat_map(Entity::sources);
         let sources: HashSet<_> = sources.filter(|it| it.topic == filter && it.is_readable()).cloned().collect();
         let has_gone = !sources.is_empty() && self.read(now, heard, &sources, topics);

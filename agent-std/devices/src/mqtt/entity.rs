@@ -29,6 +29,8 @@ pub(super) struct Entity {
     pub expire_after: Option<u32>,
     /// Where Tasmota says that it goes to sleep.
     pub sleep: Option<String>,
+    /// Where ESPHome publishes the device's address.
+    pub address_topic: Option<String>,
 }
 
 /// What an announcement says about the device.
@@ -53,16 +55,16 @@ impl Entity {
         self.rule.iter().flat_map(|rule| &rule.sources)
     }
 
-    /// Returns the topics that say how it is. That of a sleep comes first, because retained messages arrive in this order.
+    /// Returns the topics that say how and where it is. That of a sleep comes first, because retained messages arrive in this order.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         let sources = self.sources().filter(|source| source.is_readable()).map(|source| &source.topic);
         let state = self.state.iter().filter(|_| self.expire_after.is_some());
-        self.sleep.iter().chain(sources).chain(state).map(String::as_str)
+        self.sleep.iter().chain(sources).chain(state).chain(&self.address_topic).map(String::as_str)
     }
 
     /// Returns roughly how many bytes it needs. Inherited keys make this more than its part of the message.
     pub fn size(&self) -> usize {
-        let texts = [&self.unique_id, &self.state].into_iter().flatten().map(String::len);
+        let texts = [&self.unique_id, &self.state, &self.address_topic].into_iter().flatten().map(String::len);
         let DeviceInfo { identifiers, connections, about, .. } = &*self.device;
         let device = identifiers.iter().chain(connections).map(String::as_str).chain(about.pairs().map(|pair| pair.1));
         let sources = self.sources().map(|source| source.size());

@@ -18,6 +18,7 @@ mod connection;
 mod device;
 mod discovery;
 mod entity;
+mod esphome;
 #[cfg(feature = "templates")]
 mod jinja;
 pub(crate) mod lock;
@@ -363,7 +364,9 @@ impl<'a> Reader<'a> {
                         for device in announced.devices() {
                             let mut own: Vec<&str> = device.members.keys().map(|(topic, _)| &**topic).collect();
                             own.dedup();
-                            questions.look_for_kin(&own, device.topics.iter().map(|topic| &**topic));
+                            // Not every device publishes its address.
+                            let topics = device.topics.iter().filter(|topic| !topic.starts_with(esphome::PREFIX));
+                            questions.look_for_kin(&own, topics.map(|topic| &**topic));
                         }
                     }
                 }

@@ -66,6 +66,7 @@ pub(super) fn parse(payload: &[u8]) -> Result<Announcement, String> {
         state: None,
         expire_after: None,
         sleep: Some(topic("DEEPSLEEP")?),
+        address_topic: None,
     };
     Ok(Announcement { entities: [(String::new(), Ok(entity))].into(), defects: Vec::new() })
 }

@@ -12,7 +12,8 @@ use crate::{
     mqtt::{
         device::{Clock, Device},
         entity::DeviceInfo,
-        name,
+        esphome, name,
+        subscriptions::Subscriptions,
     },
 };
 
@@ -74,7 +75,7 @@ impl Announced {
         subscribe(device, id, &mut self.topics);
         device.consider(clock, &self.topics, &mut self.stale);
         let known: Vec<&str> = device.ids.iter().flat_map(|id| catalog.nodes_of(id)).collect();
-        let has_other_name = describe(device, &known, catalog);
+        let has_other_name = describe(device, &known, catalog, &self.topics);
         if !device.is_watched() && device.node.is_none() && !device.members.is_empty() {
             // Its other entities may be announced later. If not, its node becomes unknown.
             return Vec::new();
@@ -176,19 +177,24 @@ fn is_named(node: &str, given: &str, catalog: &Gateway) -> bool {
 
 /// Chooses the name, address and so on from what the entities say. The last live announcement counts. Retained ones have
 /// no order, so among them the name of the device's node does. Returns whether the name has changed.
-fn describe(device: &mut Device, known: &[&str], catalog: &Gateway) -> bool {
+fn describe(device: &mut Device, known: &[&str], catalog: &Gateway, topics: &Subscriptions) -> bool {
     let mut members: Vec<_> = device.members.values().collect();
     members.sort_by_cached_key(|member| {
         let given = &*member.entity.device.about.name;
         let is_current = *given == *device.about.name || known.iter().any(|node| is_named(node, given, catalog));
-        std::cmp::Reverse((!given.is_empty(), member.announced, is_current))
+        std::cmp::Reverse((!given.is_empty(), member.announced, is_current, !member.was_leftover))
     });
     let all: Vec<&DeviceInfo> = members.iter().map(|member| &*member.entity.device).collect();
     let first = |field: fn(&About) -> &str| all.iter().map(|it| field(&it.about)).find(|it| !it.is_empty());
     let fields = [first(|it| &it.name), first(|it| &it.manufacturer), first(|it| &it.model), first(|it| &it.area)];
     let about = About::new(fields.map(Option::unwrap_or_default));
     let has_other_name = !about.name.is_empty() && about.name != device.about.name;
-    device.address = all.iter().find_map(|it| it.address);
+    // The first entity is enough: the others have the same topic, or that of a former name.
+    let published = members.first().and_then(|member| {
+        let (_, payload) = topics.last(member.entity.address_topic.as_deref()?)?;
+        esphome::address(payload, &member.entity.device)
+    });
+    device.address = all.iter().find_map(|it| it.address).or(published);
     device.about = Arc::new(about);
     has_other_name
 }

@@ -9,6 +9,7 @@ use crate::{
         device::Device,
         discovery::{self, MAX_ENTITIES},
         entity::{Announcement, DeviceInfo, Entity},
+        esphome,
         status::{Member, Place},
         tasmota,
     },
@@ -31,8 +32,10 @@ pub(super) struct Owned {
 
 /// The format of an announcement, which its topic tells.
 enum Format<'a> {
-    /// With the platform.
-    HomeAssistant(&'a str),
+    HomeAssistant {
+        platform: &'a str,
+        node_id: Option<&'a str>,
+    },
     Tasmota,
     /// The topic has too few or too many levels, or a misspelled end.
     Misplaced,
@@ -58,7 +61,11 @@ impl Announced {
             return (end.eq_ignore_ascii_case("config") && !self.topics.has(topic)).then_some(Format::Misplaced);
         };
         let platform = levels.next()?;
-        Some(if (1..=2).contains(&levels.count()) { Format::HomeAssistant(platform) } else { Format::Misplaced })
+        Some(match [levels.next(), levels.next(), levels.next()] {
+            [Some(_), None, _] => Format::HomeAssistant { platform, node_id: None },
+            [node_id, Some(_), None] => Format::HomeAssistant { platform, node_id },
+            _ => Format::Misplaced,
+        })
     }
 
     /// Takes a message if it is an announcement. `number` is `None` if it is retained.
@@ -70,7 +77,12 @@ impl Announced {
                 Err(format!("its topic is not {}PLATFORM/[NODE_ID/]OBJECT_ID{CONFIG}", self.prefix))
             }
             Some(Format::Tasmota) => tasmota::parse(payload).map(Some),
-            Some(Format::HomeAssistant(platform)) => discovery::parse(platform, payload),
+            Some(Format::HomeAssistant { platform, node_id }) => discovery::parse(platform, payload).map(|mut new| {
+                for entity in new.iter_mut().flat_map(|new| new.entities.values_mut().flatten()) {
+                    entity.address_topic = node_id.and_then(|name| esphome::address_topic(name, &entity.device));
+                }
+                new
+            }),
         };
         // As in Home Assistant, an update that cannot be used leaves the entities as they are. They also stay while
         // they move to another topic, so that their device keeps its node.

@@ -196,6 +196,7 @@ impl Builder {
             state,
             expire_after,
             sleep: None,
+            address_topic: None,
         })
     }
 

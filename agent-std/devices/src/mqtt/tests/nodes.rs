@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use agent_embedded::sleeping::Status::Passing;
+use agent_embedded::sleeping::Status::{Critical, Passing};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -60,6 +60,32 @@ fn a_device_keeps_its_node_whichever_identifier_comes_first() {
     assert_eq!(names(&bench), ["plug"]);
     bench.take_over();
     assert_eq!(names(&bench), ["plug"]);
+}
+
+#[test]
+fn an_esphome_device_has_the_address_that_it_publishes() {
+    const MAC: &str = "a0b1c2d3e4f5";
+    let start = |bench: &mut Bench, name: &str, published| {
+        bench.write(&format!("esphome/discover/{name}"), published);
+        bench.write(&format!("{name}/status"), "online");
+        let config = json!({"avty_t": format!("{name}/status"), "dev": {"ids": MAC, "name": name}});
+        bench.write(&format!("homeassistant/light/{name}/light/config"), config);
+        bench.pass(3);
+        bench.catalog[name].address.to_string()
+    };
+    let mut bench = Bench::new();
+    assert_eq!(start(&mut bench, "hall", json!({"ip": "10.0.0.5", "mac": "000000000001"})), "10.0.0.9");
+    assert_eq!(start(&mut bench, "hall", json!({"ip": "10.0.0.6", "mac": MAC})), "10.0.0.6");
+    assert_eq!(start(&mut bench, "porch", json!({"ip": "fe80::1", "ip1": "10.0.0.7", "mac": MAC})), "10.0.0.7");
+    for restart in [Bench::take_over, Bench::reconnect] {
+        restart(&mut bench);
+        assert_eq!((names(&bench), &*bench.catalog["porch"].address), (vec!["porch"], "10.0.0.7"));
+    }
+    // An address is no sign of life.
+    bench.write("porch/status", "offline");
+    bench.write("esphome/discover/porch", json!({"ip": "10.0.0.8", "mac": MAC}));
+    bench.pass(5);
+    assert_eq!((bench.status("porch"), &*bench.catalog["porch"].address), (Some(Critical), "10.0.0.8"));
 }
 
 proptest! {

@@ -1,0 +1,32 @@
+//! The IP address of ESPHome devices. It is not in their announcements, but on a topic of its own.
+
+use std::net::IpAddr;
+
+use serde_json::{Map, Value};
+
+use super::{
+    entity::{DeviceInfo, is_reachable},
+    topic,
+};
+
+/// Begins that topic. The device's host name follows, which is also the `NODE_ID` of its announcements.
+pub(super) const PREFIX: &str = "esphome/discover/";
+
+/// Returns the topic for a device that may run ESPHome, whose identifier is its MAC address.
+pub(super) fn address_topic(node_id: &str, device: &DeviceInfo) -> Option<String> {
+    let is_mac = device.id.len() == 12 && device.id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_mac
+        .then(|| format!("{PREFIX}{node_id}"))
+        .filter(|topic| topic::check(topic).is_ok() && !topic::has_wildcard(topic))
+}
+
+/// Reads a message on that topic. It may be from other hardware that had the same host name.
+pub(super) fn address(payload: &[u8], device: &DeviceInfo) -> Option<IpAddr> {
+    let root: Map<String, Value> = serde_json::from_slice(payload).ok()?;
+    root.get("mac")?.as_str().filter(|mac| mac.eq_ignore_ascii_case(&device.id))?;
+    // A device with IPv6 has several addresses.
+    ["ip", "ip1", "ip2", "ip3", "ip4"]
+        .iter()
+        .filter_map(|key| root.get(*key)?.as_str()?.parse().ok())
+        .find(is_reachable)
+}
