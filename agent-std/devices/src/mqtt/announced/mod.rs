@@ -75,6 +75,8 @@ pub(crate) struct Announced {
     stale: HashSet<String>,
     /// The devices' nodes.
     nodes: HashMap<Box<str>, Arc<str>>,
+    /// Identifiers of deleted devices whose nodes could not be removed, because the gateway's token did not see them.
+    deleted: HashSet<String>,
     /// Names that nodes of others have.
     taken: HashSet<Box<str>>,
     /// The number of the last live message.
@@ -102,6 +104,7 @@ impl Announced {
             topics: Subscriptions::default(),
             stale: HashSet::new(),
             nodes: HashMap::new(),
+            deleted: HashSet::new(),
             taken: HashSet::new(),
             number: 0,
             former_number: 0,
@@ -221,7 +224,7 @@ impl Announced {
     /// Returns the announcements that give no node, or not with all their entities.
     pub fn unusable(&self, now: Duration, catalog: &Gateway) -> UnusableList {
         let of_devices = self.devices.iter().filter_map(|(id, device)| {
-            let (topic, _) = device.members.keys().next()?;
+            let (topic, _) = device.members.keys().min_by_key(|(topic, _)| device.leftovers.contains_key(topic))?;
             let name = if device.about.name.is_empty() { &**id } else { &*device.about.name };
             let why = match &device.node {
                 _ if !device.is_watched() => {

@@ -1,6 +1,10 @@
 //! Which node each device has.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, hash_map::Entry::Vacant},
+    sync::Arc,
+    time::Duration,
+};
 
 use agent_embedded::sleeping::Status;
 
@@ -8,7 +12,7 @@ use super::{Announced, Report, subscribe};
 use crate::{
     catalog::{About, Entry},
     device::Said,
-    gateway::Gateway,
+    gateway::{Gateway, MAX_DEVICES},
     mqtt::{
         device::{Clock, Device},
         entity::DeviceInfo,
@@ -55,7 +59,20 @@ impl Announced {
 
     /// Looks again who has which node, after the catalog was read.
     pub fn compare(&mut self, now: Duration, catalog: &Gateway) {
+        for id in self.deleted.extract_if(|id| catalog.nodes_of(id).next().is_some()) {
+            if let Vacant(alias) = self.by_id.entry(id.clone()) {
+                // A device without entities removes its nodes.
+                let device = self.devices.entry(alias.insert(id.as_str().into()).clone());
+                device.or_insert_with(|| Device::new(now)).ids.insert(id);
+            }
+        }
+        let is_spare =
+            |node: &str| !(self.nodes.contains_key(node) || catalog.is_removing(node) || catalog.is_elsewhere(node));
         for device in self.devices.values_mut() {
+            // Its former node was hidden from the gateway's token when the device was renamed or deleted.
+            if device.members.is_empty() || device.ids.iter().flat_map(|id| catalog.nodes_of(id)).any(is_spare) {
+                device.changed.get_or_insert(now);
+            }
             if device.is_elsewhere || device.node.as_ref().is_some_and(|node| catalog.is_elsewhere(node)) {
                 device.changed.get_or_insert(now);
             } else if let Some(node) = device.node.as_ref().filter(|node| catalog.is_unheard(node)) {
@@ -106,6 +123,9 @@ impl Announced {
         others.retain(|other| Some(other) != node.as_ref());
         device.former = others.iter().find_map(|other| catalog.node(other)).cloned().map(Box::new);
         if device.members.is_empty() {
+            if device.former.is_none() && !others.is_empty() && self.deleted.len() < MAX_DEVICES {
+                self.deleted.extend(device.ids.iter().cloned());
+            }
             self.forget(id);
         }
         for other in &others {

@@ -269,12 +269,39 @@ fn a_removal_that_is_refused_is_reported_and_repeated() {
 }
 
 #[test]
+fn a_node_that_was_hidden_while_its_device_was_renamed_or_deleted_is_removed() {
+    let mut renamed = entity("Porch", "a");
+    renamed["avty_t"] = "porch".into();
+    for (topic, payload, nodes) in
+        [(LAMP, String::new(), &[][..]), ("homeassistant/light/z/config", renamed.to_string(), &["porch"])]
+    {
+        for restarts_first in [false, true] {
+            let mut bench = lamp();
+            bench.pass_overdue();
+            bench.denied = Some("lamp");
+            bench.pass(70);
+            bench.write(topic, &payload);
+            bench.write("porch", "online");
+            bench.pass(200);
+            bench.denied = None;
+            if restarts_first && !nodes.is_empty() {
+                bench.take_over();
+            }
+            for _ in 0..2 {
+                bench.pass(70);
+                assert_eq!(Vec::from_iter(bench.catalog.keys()), nodes);
+                bench.take_over();
+            }
+        }
+    }
+}
+
+#[test]
 fn a_node_that_lost_its_device_while_it_was_hidden_becomes_unknown() {
     let mut bench = lamp();
-    bench.pass_overdue();
     bench.denied = Some("lamp");
-    bench.pass(70);
-    bench.write(LAMP, "");
+    bench.kept.remove(LAMP);
+    bench.take_over();
     bench.pass(200);
     assert_eq!(bench.status("lamp"), Some(Passing));
     bench.denied = None;
