@@ -23,9 +23,18 @@ const OUTPUT: &str = "<!channel> {{ .Labels }} **\"91 %\"** ä";
 
 fn servers(count: u8, notify: &Value) -> Vec<Agent> {
     let (network, settings) = (Network::free(count).unwrap(), json!({"lictor": {"notify": notify}}));
-    let start = |host| Agent::start(network, host, Program::Lictor, Role::Server(count), &settings).unwrap();
+    // On a busy machine, the first election takes longer than the tests' `after`, and would be an alert of its own.
+    let mut patient = settings.clone();
+    if let Some(after) = patient["lictor"]["notify"].get_mut("after") {
+        *after = json!("1h");
+    }
+    let start = |host| Agent::start(network, host, Program::Lictor, Role::Server(count), &patient).unwrap();
     let mut servers: Vec<Agent> = (1..=count).map(start).collect();
     servers.iter_mut().for_each(|server| server.ready().unwrap());
+    for server in &servers {
+        server.set(&settings).unwrap();
+        server.command("reload", &[]).unwrap();
+    }
     servers
 }
 
