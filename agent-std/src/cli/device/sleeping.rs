@@ -68,7 +68,12 @@ pub fn change(
 ) -> Result<(), String> {
     let mut last = String::new();
     for _ in 0..TRIES {
-        let failed = |error: ClientError| format!("Error reading device {name}: {error}");
+        let failed = |error: ClientError| match error {
+            ClientError::BareStatus(403) => format!(
+                "Error reading device {name}: {error}. The token needs key:read for {KEYS}{name}, and node:write for {name}"
+            ),
+            error => format!("Error reading device {name}: {error}"),
+        };
         let entries: Option<Vec<DirEntry>> = client.find(&format!("/v1/kv/{KEYS}{name}"), &[]).map_err(failed)?;
         let record = entries.into_iter().flatten().next().map(|entry| {
             let record = Record::parse(&entry.value.unwrap_or_default().0);
