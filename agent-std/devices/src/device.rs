@@ -52,6 +52,8 @@ pub(crate) struct Device {
     pub said: Option<Said>,
     /// When it came.
     pub heard: Duration,
+    /// Its promise was found to be broken.
+    pub is_spent: bool,
     /// The count of the last accepted report. It stays when `said` is removed, so that no report is accepted twice.
     pub count: u32,
     /// When the promise began. `None` if another gateway watches it.
@@ -159,7 +161,7 @@ impl Said {
 impl Device {
     /// Takes a new report.
     pub fn hear(&mut self, now: Duration, count: u32, said: Said) {
-        (self.count, self.heard) = (count, now);
+        (self.count, self.heard, self.is_spent) = (count, now, false);
         self.is_unwritten |= std::mem::take(&mut self.may_have_moved);
         if said.within == 0 && self.is_unwritten && self.node.is_none() {
             // Another gateway may have written the node that has to be removed.
@@ -188,7 +190,7 @@ impl Device {
     /// device may have died, or reported to another gateway.
     pub fn is_outdated(&self, now: Duration) -> bool {
         let within = self.said.as_ref().map_or(0, |said| said.within);
-        within > 0 && now >= self.heard + Duration::from_secs(within.into())
+        within > 0 && (self.is_spent || now >= self.heard + Duration::from_secs(within.into()))
     }
 
     /// Whether this gateway has a report that it could not write, and the node still names another one.
@@ -305,6 +307,8 @@ impl Device {
             let since = humantime::format_rfc3339_seconds(date.checked_sub(silent).unwrap_or(date));
             let (within, before) = (entry.within, reported(&entry.output));
             let late = format!("{LATE}{since}, promised within {within} s.");
+            // A broker may have repeated the report since. It must not count again when the promise begins anew.
+            self.is_spent = true;
             (entry.status, entry.output) = match news {
                 News::Unheard => (Status::Warning, format!("{UNKNOWN}{late}{BEFORE}{before}").into()),
                 _ => (Status::Critical, format!("{late}{BEFORE}{before}").into()),

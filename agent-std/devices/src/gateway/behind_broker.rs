@@ -23,7 +23,8 @@ impl Gateway {
             return consider(name, device, &self.own, now, &mut self.queue, &mut self.look_at);
         };
         let node = device.node.as_ref();
-        if !is_alive && said.within != NEVER && node.is_some_and(Entry::is_late) {
+        let is_late = node.into_iter().chain(device.change.as_ref().map(|change| &change.entry)).any(Entry::is_late);
+        if !is_alive && said.within != NEVER && is_late {
             return;
         }
         let promised = device.said.as_ref().map(|said| said.within).or(node.map(|node| node.within));

@@ -138,6 +138,21 @@ fn only_a_state_revives_a_sensor_that_has_expired() {
 }
 
 #[test]
+fn a_reconnect_just_after_the_timeout_revives_nothing() {
+    let mut bench = Bench::new();
+    bench.write("homeassistant/sensor/gas/config", json!({"stat_t": "gas", "exp_aft": 20, "dev": {"ids": "gas"}}));
+    bench.write("gas", 1);
+    bench.pass(2);
+    // The broker repeats the retained state late within the timeout.
+    bench.pass(15);
+    bench.tell("gas", "1", true);
+    bench.pass(5);
+    assert_eq!(bench.status("gas"), Some(Critical));
+    bench.reconnect();
+    stays_critical(&mut bench, "gas");
+}
+
+#[test]
 #[cfg(feature = "templates")]
 fn a_heartbeat_that_has_stopped_is_critical() {
     let mut bench = Bench::new();
