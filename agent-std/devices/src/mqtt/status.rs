@@ -1,9 +1,9 @@
 //! The rule that makes the status of a device from the availability of its entities:
 //!
 //! 1. Leftovers do not count: an entity is one if another was announced or "available" later, and has the same
-//!    `unique_id` or another name for the same identifier. It is none if it was in use since the other was announced.
-//! 2. An entity that only depends on a bridge is no sign of life: its topics are a part of another entity's, or other
-//!    devices have them, too.
+//!    `unique_id` or belongs to the device under its new name. It is none if it was in use since the other was announced.
+//! 2. An entity that only depends on a bridge is no sign of life: other devices have its topics, too, or they are a part
+//!    of another entity's. But if most entities are available, the others only have an extra condition.
 //! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
 
 use std::{
@@ -17,8 +17,12 @@ use agent_listing::device::ONLY_SHARED;
 
 use super::{
     availability::{Judgement, Rule, Verdict},
-    entity::Entity,
+    entity::{DeviceInfo, Entity},
 };
+
+/// This many available entities for each one that is not are a working device. Bridges give only one or two entities of
+/// a device their own topic alone, and only a few entities of a device have an extra condition.
+const MOST: usize = 3;
 
 /// Where an entity is announced: the topic, and the key of its component.
 pub(super) type Place = (Arc<str>, String);
@@ -107,10 +111,17 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>, is_shared: impl 
         members.retain(|(_, member)| member.entity.is_enabled);
     }
     members.sort_by_key(|(_, member)| member.recency());
-    let name = |member: &'a Member| &*member.entity.device.about.name;
+    let name = |member: &Member| member.entity.device.about.name.to_lowercase();
     // With different identifiers, they may be two devices that share only an alias. Neither may hide the other.
-    let named_id = |member: &'a Member| (!name(member).is_empty()).then_some(&*member.entity.device.id);
-    let last_named: HashMap<_, _> = members.iter().filter_map(|&one| Some((named_id(one.1)?, one))).collect();
+    let hardware = |member: &'a Member| {
+        let DeviceInfo { id, about, .. } = &*member.entity.device;
+        (!about.name.is_empty()).then_some((id, &about.manufacturer, &about.model))
+    };
+    let last_named: HashMap<_, _> = members.iter().filter_map(|&one| Some((hardware(one.1)?, one))).collect();
+    let mut counts = HashMap::<_, usize>::new();
+    members.iter().for_each(|(_, member)| *counts.entry(name(member)).or_default() += 1);
+    // A renamed device announces its entities again. One that is added by hand often only spells the name differently.
+    let is_renamed = |old: String, new: String| old != new && 2 * counts[&new] >= counts[&old];
     let last_by_id: HashMap<_, _> =
         members.iter().filter_map(|&one| Some((one.1.entity.unique_id.as_deref()?, one))).collect();
     let has_own_topic = |member: &Member| member.entity.sources().any(|source| !is_shared(&source.topic));
@@ -124,7 +135,8 @@ pub(super) fn current<'a>(members: &'a BTreeMap<Place, Member>, is_shared: impl 
             let is_in_use = member.available.max(member.failed) > later.announced;
             (later.recency() > member.recency() && !is_in_use && !knows_less(later)).then(|| topic.clone())
         };
-        let renamed = named_id(member).and_then(|id| last_named.get(id)).filter(|last| name(last.1) != name(member));
+        let renamed =
+            hardware(member).and_then(|it| last_named.get(&it)).filter(|last| is_renamed(name(member), name(last.1)));
         let moved = member.entity.unique_id.as_deref().and_then(|id| last_by_id.get(id));
         let moved = moved.filter(|(_, later)| has_own_topic(later) || !has_own_topic(member));
         let renamed = renamed.and_then(successor).map(Leftover::Renamed);
@@ -149,11 +161,14 @@ pub(super) fn combine(
     if missing > 0 {
         let has_own_topic = |rule: &Rule| rule.sources.iter().any(|source| !is_shared(&source.topic));
         let has_own_topics = entities.iter().any(|(rule, _)| has_own_topic(rule));
+        alive.retain(|(rule, _)| has_own_topic(rule) || !has_own_topics);
+    }
+    if alive.len() < MOST * missing {
         let mut by_size: Vec<&Rule> = entities.iter().map(|(rule, _)| *rule).collect();
         by_size.sort_by_key(|rule| rule.sources.len());
         alive.retain(|(rule, _)| {
             let mut larger = by_size.iter().rev().take_while(|other| other.sources.len() > rule.sources.len());
-            (has_own_topic(rule) || !has_own_topics) && !larger.any(|other| rule.is_part_of(other))
+            !larger.any(|other| rule.is_part_of(other))
         });
     }
     let (mut off, mut unknown, mut silent) = (None, None, None);

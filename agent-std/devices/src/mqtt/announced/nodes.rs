@@ -1,7 +1,7 @@
 //! Which node each device has.
 
 use std::{
-    collections::{BTreeSet, hash_map::Entry::Vacant},
+    collections::{BTreeSet, HashSet, hash_map::Entry::Vacant},
     sync::Arc,
     time::Duration,
 };
@@ -202,16 +202,16 @@ fn describe(device: &mut Device, known: &[&str], catalog: &Gateway, topics: &Sub
     members.sort_by_cached_key(|member| {
         let given = &*member.entity.device.about.name;
         let is_current = *given == *device.about.name || known.iter().any(|node| is_named(node, given, catalog));
-        std::cmp::Reverse((!given.is_empty(), member.announced, is_current, !member.was_leftover))
+        std::cmp::Reverse((!given.is_empty(), member.announced, !member.was_leftover, is_current))
     });
     let all: Vec<&DeviceInfo> = members.iter().map(|member| &*member.entity.device).collect();
     let first = |field: fn(&About) -> &str| all.iter().map(|it| field(&it.about)).find(|it| !it.is_empty());
     let fields = [first(|it| &it.name), first(|it| &it.manufacturer), first(|it| &it.model), first(|it| &it.area)];
     let about = About::new(fields.map(Option::unwrap_or_default));
     let has_other_name = !about.name.is_empty() && about.name != device.about.name;
-    // The first entity is enough: the others have the same topic, or that of a former name.
-    let published = members.first().and_then(|member| {
-        let (_, payload) = topics.last(member.entity.address_topic.as_deref()?)?;
+    let mut tried = HashSet::new();
+    let published = members.iter().find_map(|member| {
+        let (_, payload) = topics.last(member.entity.address_topic.as_deref().filter(|topic| tried.insert(*topic))?)?;
         esphome::address(payload, &member.entity.device)
     });
     device.address = all.iter().find_map(|it| it.address).or(published);

@@ -52,6 +52,50 @@ fn a_device_notices_when_others_share_its_topic() {
 }
 
 #[test]
+fn an_entity_with_an_extra_condition_does_not_make_its_device_critical() {
+    let mut bench = Bench::new();
+    ["a", "b", "c"].iter().for_each(|key| announce(&mut bench, key, &["bridge", "car"], Value::Null));
+    announce(&mut bench, "charged", &["bridge", "car", "charging"], Value::Null);
+    for (topic, status) in [("charging", Warning), ("car", Critical)] {
+        bench.write(topic, "offline");
+        bench.pass(2);
+        assert_eq!(bench.status("lamp"), Some(status));
+    }
+}
+
+#[test]
+fn an_entity_that_is_added_under_another_name_hides_no_dead_device() {
+    let made = json!({"ids": "lamp", "name": "Lamp", "mf": "Espressif"});
+    for (own, device, added) in [
+        (1, json!({"ids": "lamp", "name": "Lamp"}), "lamp"),
+        (1, made, "Lamp sensor"),
+        (3, json!({"ids": "lamp", "name": "Lamp"}), "Lamp sensor"),
+    ] {
+        let mut bench = Bench::new();
+        (0..own).for_each(|key| announce(&mut bench, &key.to_string(), &["lamp"], json!({"dev": device})));
+        announce(&mut bench, "extra", &["script"], json!({"dev": {"ids": "lamp", "name": added}}));
+        bench.write("lamp", "offline");
+        for _ in 0..2 {
+            bench.pass(5);
+            assert_eq!(bench.nodes().iter().map(|node| node.1).collect::<Vec<_>>(), [Warning], "{own} {added}");
+            assert_eq!(unusable(&bench), [""; 0]);
+            bench.take_over();
+        }
+    }
+}
+
+#[test]
+fn the_next_gateway_completes_a_rename_that_was_refused() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "old", &["old"], Value::Null);
+    let before = bench.catalog.clone();
+    announce(&mut bench, "new", &["new"], json!({"dev": {"ids": "lamp", "name": "Light"}}));
+    bench.catalog = before;
+    bench.take_over();
+    assert_eq!((bench.nodes().len(), bench.status("light")), (1, Some(Passing)));
+}
+
+#[test]
 fn entities_that_disagree_are_a_warning() {
     let mut bench = Bench::new();
     announce(&mut bench, "a", &["a"], Value::Null);
