@@ -333,4 +333,16 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     cluster.manage(&["acl", "policy", "delete", "-name=read-only"]).unwrap();
     shows_refusal(false).unwrap();
     wait::until("the dead meter", SETTLE_TIMEOUT, || cluster.shows_check("datchik-1", "device", "critical")).unwrap();
+
+    // The lock needs a session.
+    let deny = r#"-rules=session "client-1" { policy = "deny" }"#;
+    cluster.manage(&["acl", "policy", "create", "-name=no-session", deny]).unwrap();
+    cluster.manage(&["acl", "token", "update", &id, "-append-policy-name=no-session"]).unwrap();
+    cluster.clients[0].stop().unwrap();
+    cluster.clients[0].start().unwrap();
+    wait::until("the refused session in the status", SETTLE_TIMEOUT, || {
+        let status = cluster.manage(&["status"])?;
+        wait::check(status.contains("may not write session:client-1"), || status)
+    })
+    .unwrap();
 }

@@ -30,7 +30,7 @@ pub const SPLIT: &str = "split";
 pub const NO_LEADER: &str = "no_leader";
 /// A gateway cannot connect to its MQTT broker.
 pub const NO_BROKER: &str = "no_broker";
-/// One of the things that a gateway's token may not write for its MQTT devices: `node:NAME` or `key:PREFIX`.
+/// One of the things that a gateway's token may not write for its MQTT devices: `node:NAME`, `session:NODE` or `key:PREFIX`.
 pub const MQTT_DENIED: &str = "mqtt_denied";
 /// A server has a receiver for alerts: [`YES`], which is no problem, or [`FAILING`].
 pub const NOTIFY: &str = "notify";

@@ -13,7 +13,7 @@ use agent_base::{
 use agent_rpc::RpcError;
 use tokio::time::{Instant, sleep};
 
-use super::LOCKS;
+use super::{LOCKS, refused_keys};
 use crate::run::Cluster;
 
 /// The session ends if it is not renewed for one to two times this long.
@@ -32,14 +32,24 @@ pub(super) struct Lock<'a> {
     session: String,
 }
 
+/// What a call that has failed was about.
+enum Resource {
+    Key,
+    Session,
+}
+
 impl<'a> Lock<'a> {
-    /// Waits until `node` has the lock `key`. `on_answer` learns whether the servers refuse the token.
-    pub async fn acquire(cluster: &'a Cluster, node: &str, key: String, on_answer: impl Fn(bool)) -> Self {
+    /// Waits until `node` has the lock `key`. `on_answer` learns what the token may not write, if anything.
+    pub async fn acquire(cluster: &'a Cluster, node: &str, key: String, on_answer: impl Fn(String)) -> Self {
         let (mut index, mut is_explained) = (0, false);
         loop {
             let attempt = try_to_acquire(cluster, node, &key, &mut index).await;
-            on_answer(attempt.as_ref().is_err_and(|why| why.kind() == ErrorKind::Denied));
-            match attempt {
+            on_answer(match &attempt {
+                Err((_, why)) if why.kind() != ErrorKind::Denied => String::new(),
+                Err((Resource::Session, _)) => format!("session:{node}"),
+                other => refused_keys(other.is_err()),
+            });
+            match attempt.map_err(|(_, why)| why) {
                 Ok(Some(session)) => return Lock { cluster, key, session },
                 Ok(None) => {}
                 Err(why) if why.kind() == ErrorKind::Denied && !is_explained => {
@@ -131,15 +141,21 @@ pub(super) async fn store(
 }
 
 /// Waits until nobody holds the lock, and tries to get it. Returns the session that has it. `index` is that of the key.
-async fn try_to_acquire(cluster: &Cluster, node: &str, key: &str, index: &mut u64) -> Result<Option<String>, RpcError> {
-    let (found, entry) = read(cluster, key, std::mem::take(index)).await?;
+async fn try_to_acquire(
+    cluster: &Cluster,
+    node: &str,
+    key: &str,
+    index: &mut u64,
+) -> Result<Option<String>, (Resource, RpcError)> {
+    let (of_key, of_session) = (|why| (Resource::Key, why), |why| (Resource::Session, why));
+    let (found, entry) = read(cluster, key, std::mem::take(index)).await.map_err(of_key)?;
     if let Some(DirEntry { session, value, .. }) = entry.filter(|entry| !entry.session.is_empty()) {
         if value.is_none_or(|holder| holder.0 != node.as_bytes()) {
             *index = found;
             return Ok(None);
         }
         // This agent had the lock before it was restarted.
-        end(cluster, session).await?;
+        end(cluster, session).await.map_err(of_session)?;
     }
     let session = Session {
         name: "device-gateway".to_owned(),
@@ -152,7 +168,8 @@ async fn try_to_acquire(cluster: &Cluster, node: &str, key: &str, index: &mut u6
         node_checks: Some(vec![SERF_HEALTH.to_owned()]),
         ..Session::default()
     };
-    let session: String = cluster.rpc.call("Session.Apply", &request(cluster, "create", session)).await?;
+    let session: String =
+        cluster.rpc.call("Session.Apply", &request(cluster, "create", session)).await.map_err(of_session)?;
     let dir_ent = DirEntry {
         key: key.to_owned(),
         value: Some(ByteString(node.as_bytes().to_vec())),
@@ -165,8 +182,8 @@ async fn try_to_acquire(cluster: &Cluster, node: &str, key: &str, index: &mut u6
     if matches!(locked, Ok(true)) {
         return Ok(Some(session));
     }
-    end(cluster, session).await?;
-    locked.map(|_| None)
+    end(cluster, session).await.map_err(of_session)?;
+    locked.map(|_| None).map_err(of_key)
 }
 
 fn request(cluster: &Cluster, op: &str, session: Session) -> SessionRequest {

@@ -91,7 +91,7 @@ const OFFENCE_TIME: Duration = Duration::from_secs(3);
 pub struct BrokerProblems {
     /// The last attempt to connect to the broker has failed.
     pub is_lost: bool,
-    /// What the gateway's token may not write: `node:NAME` or `key:PREFIX`. Empty if nothing is refused.
+    /// What the gateway's token may not write: `node:NAME`, `session:NODE` or `key:PREFIX`. Empty if nothing is refused.
     pub refused: String,
 }
 
@@ -114,7 +114,7 @@ pub async fn read_broker(parts: Parts, broker: Broker, security: Security, probl
     let place = place(&broker, parts.address);
     let cluster = cluster(&parts, &place);
     loop {
-        let on_answer = |is_refused| update(&problems, |it| it.refused = refused_keys(is_refused));
+        let on_answer = |refused| update(&problems, |it| it.refused = refused);
         let mut acquiring =
             std::pin::pin!(Lock::acquire(&cluster, &parts.node_name, format!("{LOCKS}{place}"), on_answer));
         let lock = match timeout_at(Instant::now() + TURN_PAUSE, &mut acquiring).await {
