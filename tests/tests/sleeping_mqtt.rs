@@ -294,7 +294,8 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     // A leftover stays one when the gateway restarts, although retained messages have no order.
     let leftover = "homeassistant/sensor/old/config";
     broker.write("old", "offline").unwrap();
-    broker.write(leftover, json!({"avty_t": "old", "dev": {"ids": "m1", "name": "Old"}})).unwrap();
+    let former = json!({"ids": "m1", "name": "Old", "mf": "Maker", "mdl": "M"});
+    broker.write(leftover, json!({"avty_t": "old", "dev": former})).unwrap();
     broker.write("homeassistant/sensor/meter/config", json!({"avty_t": "meter", "dev": device})).unwrap();
     lists(&cluster, &[leftover]).unwrap();
     cluster.clients[0].stop().unwrap();
