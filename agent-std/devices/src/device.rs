@@ -353,7 +353,7 @@ impl Device {
             let is_hidden = own.reads_broker && self.is_refused;
             let is_removed = found.is_none() && !is_hidden && (is_off || self.end(own).is_some_and(|end| now >= end));
             // The report was made without the node, which may forbid a better status. The device is evaluated again.
-            let has_returned = is_hidden && !is_leaving && self.node.is_none();
+            let has_returned = own.reads_broker && !is_leaving && self.node.is_none();
             self.is_unheard |= has_returned;
             if is_removed || has_returned || found.is_some() && !is_own && !is_waiting {
                 self.said = None;

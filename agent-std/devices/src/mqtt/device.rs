@@ -134,6 +134,11 @@ impl Device {
         self.members.values().map(|member| &member.entity)
     }
 
+    /// Whether a node has one of its identifiers, or none, as in the first release.
+    pub fn may_own(&self, node: &Entry) -> bool {
+        node.id.is_empty() || self.ids.contains(&*node.id)
+    }
+
     /// Whether something says how the device is.
     pub fn is_watched(&self) -> bool {
         self.entities().any(Entity::is_watched)

@@ -1,6 +1,7 @@
 //! Tests what becomes of the messages of a broker: nodes in the catalog. The clock and the catalog are simulated.
 
 mod bench;
+mod disturbances;
 mod entities;
 mod nodes;
 #[cfg(feature = "templates")]

@@ -10,7 +10,7 @@ use agent_embedded::sleeping::Status;
 
 use super::{Announced, Report, subscribe};
 use crate::{
-    catalog::{About, Entry},
+    catalog::About,
     device::Said,
     gateway::{Gateway, MAX_DEVICES},
     mqtt::{
@@ -73,7 +73,9 @@ impl Announced {
             if device.members.is_empty() || device.ids.iter().flat_map(|id| catalog.nodes_of(id)).any(is_spare) {
                 device.changed.get_or_insert(now);
             }
-            if device.is_elsewhere || device.node.as_ref().is_some_and(|node| catalog.is_elsewhere(node)) {
+            let is_taken =
+                |node: &str| catalog.is_elsewhere(node) || catalog.node(node).is_some_and(|it| !device.may_own(it));
+            if device.is_elsewhere || device.node.as_deref().is_some_and(is_taken) {
                 device.changed.get_or_insert(now);
             } else if let Some(node) = device.node.as_ref().filter(|node| catalog.is_unheard(node)) {
                 if let Some(entry) = catalog.node(node) {
@@ -121,17 +123,19 @@ impl Announced {
         let mut others: BTreeSet<Box<str>> = known.into_iter().map(Box::from).collect();
         others.extend(std::mem::replace(&mut device.node, node.clone()));
         others.retain(|other| Some(other) != node.as_ref());
+        for other in &others {
+            if self.nodes.get(other) == Some(id) {
+                self.nodes.remove(other);
+            }
+        }
+        // It may have chosen the name of a node that was hidden from the gateway's token.
+        others.retain(|other| catalog.node(other).is_none_or(|entry| device.may_own(entry)));
         device.former = others.iter().find_map(|other| catalog.node(other)).cloned().map(Box::new);
         if device.members.is_empty() {
             if device.former.is_none() && !others.is_empty() && self.deleted.len() < MAX_DEVICES {
                 self.deleted.extend(device.ids.iter().cloned());
             }
             self.forget(id);
-        }
-        for other in &others {
-            if self.nodes.get(other) == Some(id) {
-                self.nodes.remove(other);
-            }
         }
         self.nodes.extend(node.map(|node| (node, id.clone())));
         let removal = |node| {
@@ -154,9 +158,8 @@ impl Announced {
     fn choose(&self, id: &str, device: &Device, has_other_name: bool, known: &[&str], catalog: &Gateway) -> Choice {
         let given = &*device.about.name;
         let is_free = |node: &str| {
-            let is_own = |entry: &Entry| entry.id.is_empty() || device.ids.contains(&*entry.id);
             !catalog.is_elsewhere(node)
-                && catalog.node(node).map_or(!self.taken.contains(node), is_own)
+                && catalog.node(node).map_or(!self.taken.contains(node), |entry| device.may_own(entry))
                 && self.nodes.get(node).is_none_or(|other| **other == *id)
         };
         let kept = known.iter().find(|node| is_free(node) && is_named(node, given, catalog));

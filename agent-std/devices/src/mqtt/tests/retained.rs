@@ -268,6 +268,31 @@ fn a_node_that_was_hidden_from_the_gateway_is_not_revived() {
 }
 
 #[test]
+fn a_hidden_node_is_not_overwritten_as_if_it_were_new() {
+    let mut bench = Bench::new();
+    bench.write("homeassistant/sensor/gas/config", json!({"stat_t": "gas", "exp_aft": 20, "dev": {"ids": "gas"}}));
+    bench.write("gas", 1);
+    bench.pass(30);
+    bench.denied = Some("gas");
+    bench.pass(35);
+    bench.denied = None;
+    bench.reconnect();
+    stays_critical(&mut bench, "gas");
+
+    // Another device has the name of a hidden node.
+    let mut bench = lamp();
+    bench.kept.remove(LAMP);
+    bench.denied = Some("lamp");
+    bench.take_over();
+    bench.write("homeassistant/light/b/config", entity("Lamp", "b"));
+    bench.write("b/status", "online");
+    bench.pass(30);
+    bench.denied = None;
+    bench.pass(70);
+    assert_eq!((&*bench.catalog["lamp"].id, bench.status("lamp-b")), ("a", Some(Passing)));
+}
+
+#[test]
 fn a_removal_that_is_refused_is_reported_and_repeated() {
     for is_removed_by_hand in [false, true] {
         let mut bench = lamp();
