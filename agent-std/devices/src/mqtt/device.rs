@@ -69,6 +69,8 @@ pub(super) struct Device {
     pub former: Option<Box<Entry>>,
     pub about: Arc<About>,
     pub address: Option<IpAddr>,
+    /// What ESPHome has published as its address. A renamed device may have several.
+    published: Vec<IpAddr>,
     /// Another gateway has the device, too, and looks after its node.
     pub is_elsewhere: bool,
     /// There is something to say. See [`Report::is_alive`](super::announced::Report::is_alive).
@@ -189,9 +191,8 @@ impl Device {
     pub fn hear(&mut self, now: Duration, heard: &Heard<'_>, topics: &Subscriptions) -> bool {
         let Heard { filter, payload, number } = *heard;
         let is_live = number.is_some();
-        let located = self.entities().find(|entity| entity.address_topic.as_deref() == Some(filter));
-        if located.is_some_and(|entity| esphome::address(payload.bytes(), &entity.device) != self.address) {
-            self.changed.get_or_insert(now);
+        if self.entities().any(|entity| entity.address_topic.as_deref() == Some(filter)) {
+            self.judge_again(topics);
         }
         let sources = self.entities().flat_map(Entity::sources);
         let sources: HashSet<_> = sources.filter(|it| it.topic == filter && it.is_readable()).cloned().collect();
@@ -328,7 +329,8 @@ impl Device {
         }
     }
 
-    /// Evaluates anew after another device has begun or ceased to share one of its topics.
+    /// Evaluates anew after it has published its address, or another device has begun or ceased to share one of its
+    /// topics.
     pub fn judge_again(&mut self, topics: &Subscriptions) {
         if self.judge(topics) && !self.is_asleep() {
             self.add_news(false);
@@ -345,6 +347,20 @@ impl Device {
         self.promise = entities.iter().filter_map(|entity| entity.expire_after).max();
         let mut steady = entities.iter().filter(|entity| entity.expire_after.is_none());
         self.has_steady_entity = steady.any(|entity| entity.sources().any(|source| !topics.is_shared(&source.topic)));
+        let is_available = |entity: &&Entity| {
+            let verdict = entity.rule.as_ref().map(|rule| rule.judge(|source| self.readings.get(source)).verdict);
+            verdict == Some(Verdict::Available)
+        };
+        let located = entities.iter().copied().filter(|entity| entity.address_topic.is_some());
+        let mut published = esphome::addresses(located.clone().filter(is_available), topics);
+        if published.is_empty() {
+            published = esphome::addresses(located, topics);
+        }
+        // A broker that has restarted may have forgotten it.
+        if !published.is_empty() && published != self.published {
+            self.published = published;
+            self.add_news(false);
+        }
         let has_changed = health != self.health;
         self.health = health;
         self.has_had_grace &= !self.is_available();
@@ -409,7 +425,9 @@ impl Device {
             }
             (None, None) => return Some((None, is_alive)),
         };
-        let address = self.address.map_or_else(|| broker.clone(), |own| own.to_string().into());
+        let known = self.published.iter().find(|it| node.is_some_and(|node| node.address.parse() == Ok(**it)));
+        let address = self.address.or(known.or(self.published.first()).copied());
+        let address = address.map_or_else(|| broker.clone(), |own| own.to_string().into());
         let (about, stale) = (Some(self.about.clone()).filter(|about| !about.is_empty()), self.readings.stale().into());
         Some((Some(Said { status, within, text, address, id: id.clone(), about, stale }), is_alive))
     }

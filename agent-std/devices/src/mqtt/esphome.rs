@@ -1,11 +1,12 @@
 //! The IP address of ESPHome devices. It is not in their announcements, but on a topic of its own.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use serde_json::{Map, Value};
 
 use super::{
-    entity::{DeviceInfo, is_reachable},
+    entity::{DeviceInfo, Entity, is_reachable},
+    subscriptions::Subscriptions,
     topic,
 };
 
@@ -20,8 +21,15 @@ pub(super) fn address_topic(node_id: &str, device: &DeviceInfo) -> Option<String
         .filter(|topic| topic::check(topic).is_ok() && !topic::has_wildcard(topic))
 }
 
+/// Returns the addresses that were last published for these entities.
+pub(super) fn addresses<'a>(entities: impl Iterator<Item = &'a Entity>, topics: &Subscriptions) -> Vec<IpAddr> {
+    let by_topic: BTreeMap<_, _> =
+        entities.filter_map(|it| Some((it.address_topic.as_deref()?, &*it.device))).collect();
+    by_topic.into_iter().filter_map(|(topic, device)| address(topics.last(topic)?.1, device)).collect()
+}
+
 /// Reads a message on that topic. It may be from other hardware that had the same host name.
-pub(super) fn address(payload: &[u8], device: &DeviceInfo) -> Option<IpAddr> {
+fn address(payload: &[u8], device: &DeviceInfo) -> Option<IpAddr> {
     let root: Map<String, Value> = serde_json::from_slice(payload).ok()?;
     root.get("mac")?.as_str().filter(|mac| mac.eq_ignore_ascii_case(&device.id))?;
     // A device with IPv6 has several addresses.

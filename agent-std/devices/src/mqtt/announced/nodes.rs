@@ -1,7 +1,7 @@
 //! Which node each device has.
 
 use std::{
-    collections::{BTreeSet, HashSet, hash_map::Entry::Vacant},
+    collections::{BTreeSet, hash_map::Entry::Vacant},
     sync::Arc,
     time::Duration,
 };
@@ -16,8 +16,7 @@ use crate::{
     mqtt::{
         device::{Clock, Device},
         entity::DeviceInfo,
-        esphome, name,
-        subscriptions::Subscriptions,
+        name,
     },
 };
 
@@ -94,7 +93,7 @@ impl Announced {
         subscribe(device, id, &mut self.topics);
         device.consider(clock, &self.topics, &mut self.stale);
         let known: Vec<&str> = device.ids.iter().flat_map(|id| catalog.nodes_of(id)).collect();
-        let has_other_name = describe(device, &known, catalog, &self.topics);
+        let has_other_name = describe(device, &known, catalog);
         if !device.is_watched() && device.node.is_none() && !device.members.is_empty() {
             // Its other entities may be announced later. If not, its node becomes unknown.
             return Vec::new();
@@ -200,7 +199,7 @@ fn is_named(node: &str, given: &str, catalog: &Gateway) -> bool {
 
 /// Chooses the name, address and so on from what the entities say. The last live announcement counts. Retained ones have
 /// no order, so among them the name of the device's node does. Returns whether the name has changed.
-fn describe(device: &mut Device, known: &[&str], catalog: &Gateway, topics: &Subscriptions) -> bool {
+fn describe(device: &mut Device, known: &[&str], catalog: &Gateway) -> bool {
     let mut members: Vec<_> = device.members.values().collect();
     members.sort_by_cached_key(|member| {
         let given = &*member.entity.device.about.name;
@@ -212,12 +211,7 @@ fn describe(device: &mut Device, known: &[&str], catalog: &Gateway, topics: &Sub
     let fields = [first(|it| &it.name), first(|it| &it.manufacturer), first(|it| &it.model), first(|it| &it.area)];
     let about = About::new(fields.map(Option::unwrap_or_default));
     let has_other_name = !about.name.is_empty() && about.name != device.about.name;
-    let mut tried = HashSet::new();
-    let published = members.iter().find_map(|member| {
-        let (_, payload) = topics.last(member.entity.address_topic.as_deref().filter(|topic| tried.insert(*topic))?)?;
-        esphome::address(payload, &member.entity.device)
-    });
-    device.address = all.iter().find_map(|it| it.address).or(published);
+    device.address = all.iter().find_map(|it| it.address);
     device.about = Arc::new(about);
     has_other_name
 }

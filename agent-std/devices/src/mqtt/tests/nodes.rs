@@ -88,6 +88,25 @@ fn an_esphome_device_has_the_address_that_it_publishes() {
     assert_eq!((bench.status("porch"), &*bench.catalog["porch"].address), (Some(Critical), "10.0.0.8"));
 }
 
+#[test]
+fn the_address_of_a_former_host_name_is_not_used() {
+    for [old, new] in [["a", "b"], ["b", "a"]] {
+        let mut bench = Bench::new();
+        for (host, ip, status) in [(old, "10.0.0.5", "offline"), (new, "10.0.0.6", "online")] {
+            bench.write(&format!("esphome/discover/{host}"), json!({"ip": ip, "mac": "a0b1c2d3e4f5"}));
+            bench.write(&format!("{host}/status"), status);
+            let config = json!({"avty_t": format!("{host}/status"), "dev": {"ids": "a0b1c2d3e4f5", "name": "Porch"}});
+            bench.write(&format!("homeassistant/light/{host}/light/config"), config);
+            bench.pass(3);
+        }
+        for status in ["online", "offline"] {
+            bench.write(&format!("{new}/status"), status);
+            bench.take_over();
+            assert_eq!(&*bench.catalog["porch"].address, "10.0.0.6", "{new} {status}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
