@@ -70,6 +70,8 @@ impl Announced {
 
     /// Takes a message if it is an announcement. `number` is `None` if it is retained.
     pub(super) fn take_announcement(&mut self, now: Duration, topic: &str, payload: &[u8], number: Option<u64>) {
+        // Editors on Windows begin a file with a byte order mark, and `mosquitto_pub -f` sends it.
+        let payload = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
         let parsed = match self.format(topic) {
             None => return,
             Some(_) if payload.is_empty() => Ok(Some(Announcement::default())),

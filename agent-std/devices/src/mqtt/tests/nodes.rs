@@ -167,6 +167,15 @@ fn misplaced_announcements_and_silent_devices_are_listed() {
 }
 
 #[test]
+fn an_announcement_may_begin_with_a_byte_order_mark() {
+    let mut bench = Bench::new();
+    bench.write(LAMP, format!("\u{feff}{}\r\n", entity("Lamp", "a")));
+    bench.write("a/status", "online");
+    bench.pass(2);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+}
+
+#[test]
 fn new_hardware_gets_the_name_of_the_device_that_it_replaces() {
     for ([old, new], topic) in [(["a", "b"], LAMP), (["b", "a"], LAMP), (["a", "b"], "homeassistant/light/b/config")] {
         let mut bench = Bench::new();
