@@ -1,7 +1,7 @@
 //! A connection to an MQTT broker that only reads (MQTT 3.1.1). The crate `rumqttc` encodes and decodes the packets.
 //! The connection is our own, so TLS has the same settings and errors as elsewhere in the agent.
 
-use std::{net::IpAddr, time::Duration};
+use std::{io::ErrorKind, net::IpAddr, time::Duration};
 
 use agent_base::connect::{Stream, keep_alive};
 use agent_config::Broker;
@@ -19,6 +19,9 @@ use tokio::{
 
 /// Time between two attempts to connect.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The same while the broker restarts. A gateway should be back before the devices: if it only finds the retained
+/// "available" of one that was off, it cannot tell whether that is new.
+pub(super) const RESTART_PAUSE: Duration = Duration::from_millis(200);
 /// How long the broker has for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two messages that only show that we are here.
@@ -57,6 +60,20 @@ pub(super) struct Connection {
     former_pings: u32,
 }
 
+/// A failed attempt to connect.
+pub(super) struct Failure {
+    /// Without the password.
+    pub why: String,
+    /// Time until the next attempt.
+    pub pause: Duration,
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Failure { why, pause: RETRY_PAUSE }
+    }
+}
+
 /// What has arrived.
 pub(super) struct Received {
     pub messages: Vec<Publish>,
@@ -70,10 +87,10 @@ impl Connection {
     /// Connects and logs in. `client` names this gateway.
     ///
     /// # Errors
-    /// Why this failed, without the password.
-    pub async fn open(broker: &Broker, client: String, security: &Security) -> Result<Self, String> {
+    /// The broker cannot be reached, or refuses this gateway.
+    pub async fn open(broker: &Broker, client: String, security: &Security) -> Result<Self, Failure> {
         let opened = timeout(ANSWER_TIMEOUT, Connection::try_to_open(broker, client, security)).await;
-        opened.unwrap_or_else(|_| Err("it does not answer".to_owned()))
+        opened.unwrap_or_else(|_| Err("it does not answer".to_owned().into()))
     }
 
     fn new(stream: Box<dyn Stream>, address: IpAddr, now: Instant) -> Self {
@@ -92,8 +109,11 @@ impl Connection {
         }
     }
 
-    async fn try_to_open(broker: &Broker, client: String, security: &Security) -> Result<Self, String> {
-        let tcp = TcpStream::connect((broker.host.as_str(), broker.port)).await.map_err(|error| error.to_string())?;
+    async fn try_to_open(broker: &Broker, client: String, security: &Security) -> Result<Self, Failure> {
+        let tcp = TcpStream::connect((broker.host.as_str(), broker.port)).await.map_err(|error| {
+            let pause = if error.kind() == ErrorKind::ConnectionRefused { RESTART_PAUSE } else { RETRY_PAUSE };
+            Failure { why: error.to_string(), pause }
+        })?;
         let address = tcp.peer_addr().map_err(|error| error.to_string())?.ip().to_canonical();
         keep_alive(&tcp).map_err(|error| error.to_string())?;
         let stream: Box<dyn Stream> = match broker.is_secure {
@@ -111,8 +131,8 @@ impl Connection {
         loop {
             match connection.decode()? {
                 Some(Packet::ConnAck(ConnAck { code: ConnectReturnCode::Success, .. })) => return Ok(connection),
-                Some(Packet::ConnAck(ConnAck { code, .. })) => return Err(refusal(code).to_owned()),
-                Some(_) => return Err("it does not speak MQTT 3.1.1".to_owned()),
+                Some(Packet::ConnAck(ConnAck { code, .. })) => return Err(refusal(code).to_owned().into()),
+                Some(_) => return Err("it does not speak MQTT 3.1.1".to_owned().into()),
                 None => connection.fill().await?,
             }
         }

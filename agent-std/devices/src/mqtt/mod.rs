@@ -56,7 +56,7 @@ pub(crate) use self::announced::CONFIG;
 pub(crate) use self::announced::{Announced, Message, Report};
 pub use self::unusable::{UNUSABLE, Unusable, UnusableList};
 use self::{
-    connection::{Connection, RETRY_PAUSE, Received},
+    connection::{Connection, Failure, RESTART_PAUSE, RETRY_PAUSE, Received},
     lock::Lock,
     publisher::Publisher,
     questions::{Next, Questions},
@@ -224,10 +224,11 @@ impl<'a> Reader<'a> {
                 Ok(connection) => {
                     update(problems, |it| it.is_lost = false);
                     self.gateway.begin_anew(self.start.elapsed());
+                    let connected = Instant::now();
                     let why = self.listen(connection, &mut announced, &broker.prefix, problems).await;
                     log::warn!("the connection to the MQTT broker {place} has ended: {why}");
                     last = Instant::now();
-                    sleep(RETRY_PAUSE).await;
+                    sleep(if connected.elapsed() < RETRY_PAUSE { RETRY_PAUSE } else { RESTART_PAUSE }).await;
                 }
                 Err(why) => {
                     let why = format!("the MQTT broker {place} cannot be reached: {why}");
@@ -259,17 +260,18 @@ impl<'a> Reader<'a> {
     ) -> Result<Connection, String> {
         let mut why = String::new();
         loop {
-            match timeout_at(until, Connection::open(broker, client_name(), security)).await {
-                Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err(error)) if error != why => {
-                    log::warn!("connecting to the MQTT broker {}: {error}", broker.address());
-                    update(problems, |it| it.is_lost = true);
-                    why = error;
-                }
-                Ok(Err(_)) => {}
-                Err(_) => return Err(why),
+            let Failure { why: error, pause } =
+                match timeout_at(until, Connection::open(broker, client_name(), security)).await {
+                    Ok(Ok(connection)) => return Ok(connection),
+                    Ok(Err(failure)) => failure,
+                    Err(_) => return Err(why),
+                };
+            if error != why {
+                log::warn!("connecting to the MQTT broker {}: {error}", broker.address());
+                update(problems, |it| it.is_lost = true);
+                why = error;
             }
-            if timeout_at(until, sleep(RETRY_PAUSE)).await.is_err() {
+            if timeout_at(until, sleep(pause)).await.is_err() {
                 return Err(why);
             }
         }
