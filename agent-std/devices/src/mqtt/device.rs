@@ -11,7 +11,7 @@ use agent_embedded::sleeping::{MAX_TEXT, Status};
 
 use super::{
     OVERDUE_TIME,
-    availability::{Reading, Source, Verdict},
+    availability::{Mode, Reading, Source, Verdict},
     entity::Entity,
     esphome,
     readings::Readings,
@@ -99,6 +99,8 @@ pub(super) struct Device {
     is_doubted: bool,
     /// It has written a state since it was last off.
     is_confirmed: bool,
+    /// Topics whose doubtful retained "available" it has proved true, until other devices with these topics are told.
+    pub confirmed: BTreeSet<String>,
     /// The last report could not say how it is.
     is_undecided: bool,
     /// One of its templates depends on the time of day.
@@ -182,6 +184,13 @@ impl Device {
         self.entities().flat_map(Entity::topics).chain(states)
     }
 
+    /// Returns the availability topics without which it cannot work. A bridge that has a substitute is not among them.
+    fn needed_topics(&self) -> BTreeSet<String> {
+        let rules = self.entities().filter_map(|entity| entity.rule.as_ref());
+        let strict = rules.filter(|rule| rule.mode == Mode::All || rule.sources.len() == 1);
+        strict.flat_map(|rule| &rule.sources).map(|source| source.topic.clone()).collect()
+    }
+
     /// Notes that there is something to report.
     pub fn add_news(&mut self, is_alive: bool) {
         self.news = Some(is_alive || self.news == Some(true));
@@ -215,7 +224,8 @@ impl Device {
         }
         if is_live && sources.is_empty() && !payload.bytes().is_empty() && !self.is_confirmed {
             self.is_confirmed = true;
-            self.readings.confirm();
+            let needed = self.needed_topics();
+            self.confirmed.extend(self.readings.confirm(|_| true).intersection(&needed).cloned());
             self.judge(topics);
             self.add_news(false);
         }
@@ -240,6 +250,13 @@ impl Device {
         }
         let is_about = |entity: &Entity| entity.rule.as_ref().map(|rule| rule.has(heard.filter));
         let is_own_news = heard.number.is_some() && !topics.is_shared(heard.filter);
+        let says_on =
+            |source: &Arc<Source>| self.readings.get(source).is_some_and(|it| it.is_on() && it.number == heard.number);
+        if is_own_news && self.readings.is_in_doubt() && sources.iter().any(says_on) {
+            // Only a bridge that works can say this.
+            let needed = self.needed_topics();
+            self.confirmed.extend(self.readings.confirm(|topic| topics.is_shared(topic) && needed.contains(topic)));
+        }
         if is_own_news && self.entities().any(|entity| is_about(entity) == Some(false)) {
             let is_failure = has_gone && self.changed.is_none() && now >= self.considered + KEEPALIVE_TIME;
             for member in self.members.values_mut() {
@@ -297,6 +314,14 @@ impl Device {
         if !node.stale.is_empty() {
             self.readings.restore(&node.stale);
             self.judge(topics);
+        }
+    }
+
+    /// Another device has proved that the retained "available" on this topic of their bridge is true.
+    pub fn confirm(&mut self, topic: &str, topics: &Subscriptions) {
+        if !self.readings.confirm(|stale| stale == topic).is_empty() {
+            self.judge(topics);
+            self.add_news(false);
         }
     }
 
@@ -419,7 +444,10 @@ impl Device {
         self.is_undecided = kept.is_some() || found.is_none();
         let (status, text, within) = match (kept, found) {
             (Some(node), _) => (node.status, node.output.clone(), node.within),
-            (None, Some((health, within))) => {
+            (None, Some((mut health, within))) => {
+                if health.status != Status::Passing && self.readings.is_in_doubt() && !health.text.starts_with(LATE) {
+                    health.text += ". The broker now retains \"available\", but only a live message proves it";
+                }
                 let plain = health.text.chars().map(|c| if c.is_control() { ' ' } else { c });
                 (health.status, plain.take(MAX_TEXT).collect::<String>().into(), within)
             }

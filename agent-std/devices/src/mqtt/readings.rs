@@ -124,15 +124,18 @@ impl Readings {
         !self.stale.is_empty() && all.any(|(source, reading)| reading.is_former && self.stale.contains(&source.topic))
     }
 
-    /// The device has shown that it works, so these retained messages are true.
-    pub fn confirm(&mut self) {
-        let stale = self.stale.clone();
+    /// The device or its bridge has shown that it works, so the retained messages on these topics are true. Returns
+    /// those that were in doubt.
+    pub fn confirm(&mut self, is_confirmed: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let mut confirmed = BTreeSet::new();
         for (source, reading) in &mut self.by_source {
-            if reading.is_former && stale.contains(&source.topic) {
+            if reading.is_former && self.stale.contains(&source.topic) && is_confirmed(&source.topic) {
                 *reading = Reading::new(Verdict::Available, None);
-                self.stale.remove(&source.topic);
+                confirmed.insert(source.topic.clone());
             }
         }
+        self.stale.retain(|topic| !confirmed.contains(topic));
+        confirmed
     }
 }
 

@@ -63,7 +63,7 @@ pub(super) fn parse(payload: &[u8]) -> Result<Announcement, String> {
         unique_id: None,
         is_enabled: true,
         rule: Some(Arc::new(Rule { mode: Mode::Latest, sources: vec![Arc::new(source)] })),
-        state: None,
+        state: Some(topic("STATE")?),
         expire_after: None,
         sleep: Some(topic("DEEPSLEEP")?),
         address_topic: None,

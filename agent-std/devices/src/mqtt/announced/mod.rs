@@ -178,11 +178,13 @@ impl Announced {
         self.take_announcement(now, topic, payload, number);
         let filters = self.topics.take(topic, payload, number);
         let payload = Payload::new(payload, self.start + now);
+        let mut confirmed = BTreeSet::new();
         for filter in filters {
             let mut has_gone = false;
             for id in self.topics.devices(&filter) {
                 let Some(device) = self.devices.get_mut(id) else { continue };
                 has_gone |= device.hear(now, &Heard { filter: &filter, payload: &payload, number }, &self.topics);
+                confirmed.append(&mut device.confirmed);
                 if device.node.is_none() && !device.is_elsewhere {
                     device.changed.get_or_insert(now);
                 }
@@ -190,6 +192,11 @@ impl Announced {
             if has_gone {
                 // Only the broker knows whether this has replaced a retained "available".
                 self.topics.request(filter);
+            }
+        }
+        for topic in &confirmed {
+            for id in self.topics.devices(topic) {
+                self.devices.get_mut(id).into_iter().for_each(|device| device.confirm(topic, &self.topics));
             }
         }
     }

@@ -86,6 +86,52 @@ fn a_broker_that_has_crashed_revives_nothing() {
 }
 
 #[test]
+fn devices_that_return_just_before_the_gateway_recover_with_a_sign_of_life() {
+    for (sign, payload) in [("a/state", "1"), ("a/status", "online")] {
+        let mut bench = Bench::new();
+        bench.write(DOOR, tasmota());
+        bench.write("homeassistant/sensor/bridge/config", json!({"avty_t": "bridge", "dev": {"ids": "bridge"}}));
+        for id in ["a", "b", "dead"] {
+            let topics = json!([{"t": "bridge"}, {"t": format!("{id}/status")}]);
+            let config =
+                json!({"avty": topics, "avty_mode": "all", "stat_t": format!("{id}/state"), "dev": {"ids": id}});
+            bench.write(&format!("homeassistant/sensor/{id}/config"), config);
+            bench.write(&format!("{id}/status"), if id == "dead" { "offline" } else { "online" });
+        }
+        bench.write("bridge", "offline");
+        bench.write("tele/door/LWT", "Offline");
+        bench.pass(5);
+        bench.kept.insert("bridge".to_owned(), "online".to_owned());
+        bench.kept.insert("tele/door/LWT".to_owned(), "Online".to_owned());
+        bench.reconnect();
+        let statuses = |bench: &Bench| ["a", "b", "bridge", "dead", "door"].map(|node| bench.catalog[node].status);
+        assert_eq!(statuses(&bench), [Critical; 5]);
+        assert!(bench.catalog["door"].output.ends_with("but only a live message proves it"));
+        bench.tell(sign, payload, false);
+        assert_eq!(statuses(&bench), [Passing, Passing, Passing, Critical, Critical], "{sign}");
+        bench.tell("tele/door/STATE", "{}", false);
+        assert_eq!(bench.status("door"), Some(Passing));
+    }
+}
+
+#[test]
+fn a_device_with_two_bridges_revives_neither() {
+    let mut bench = Bench::new();
+    bench.write("homeassistant/sensor/hub/config", json!({"avty_t": "hub", "dev": {"ids": "hub"}}));
+    let tag =
+        json!({"avty": [{"t": "hub"}, {"t": "other"}], "avty_mode": "any", "stat_t": "tag", "dev": {"ids": "tag"}});
+    bench.write("homeassistant/sensor/tag/config", tag);
+    bench.write("hub", "online");
+    bench.pass(2);
+    bench.tell("hub", "offline", false);
+    bench.pass(5);
+    bench.take_over();
+    bench.tell("tag", "1", false);
+    bench.write("other", "online");
+    stays_critical(&mut bench, "hub");
+}
+
+#[test]
 fn a_device_that_has_come_back_without_a_gateway_is_passing() {
     let mut bench = lamp();
     bench.write("a/status", "offline");
