@@ -7,7 +7,7 @@ use agent_embedded::sleeping::Status;
 
 use super::{Gateway, consider};
 use crate::{
-    catalog::Entry,
+    catalog::{Entry, LATE},
     device::{Device, NEVER, Said},
 };
 
@@ -24,7 +24,9 @@ impl Gateway {
         };
         let node = device.node.as_ref();
         let is_late = node.into_iter().chain(device.change.as_ref().map(|change| &change.entry)).any(Entry::is_late);
-        if !is_alive && said.within != NEVER && is_late {
+        // A report that agrees may have new metadata.
+        let agrees = said.status == Status::Critical && said.text.starts_with(LATE);
+        if !is_alive && said.within != NEVER && is_late && !agrees {
             return;
         }
         let promised = device.said.as_ref().map(|said| said.within).or(node.map(|node| node.within));

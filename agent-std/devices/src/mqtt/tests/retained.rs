@@ -184,6 +184,17 @@ fn only_a_state_revives_a_sensor_that_has_expired() {
 }
 
 #[test]
+fn an_expired_sensor_moves_with_its_broker() {
+    let mut bench = Bench::new();
+    bench.write("homeassistant/sensor/gas/config", json!({"stat_t": "gas", "exp_aft": 20, "dev": {"ids": "gas"}}));
+    bench.write("gas", 1);
+    bench.pass(30);
+    bench.take_over_as("broker:8883");
+    assert_eq!(&*bench.catalog["gas"].gateway, "broker:8883");
+    stays_critical(&mut bench, "gas");
+}
+
+#[test]
 fn a_reconnect_just_after_the_timeout_revives_nothing() {
     let mut bench = Bench::new();
     bench.write("homeassistant/sensor/gas/config", json!({"stat_t": "gas", "exp_aft": 20, "dev": {"ids": "gas"}}));
