@@ -106,6 +106,8 @@ pub(super) struct Device {
     uses_clock: bool,
     /// Within how many seconds it is back from a sleep, and whether a live message has said so.
     sleep: Option<(u32, bool)>,
+    /// When a retained sleep began that should have ended long ago.
+    overslept: Option<SystemTime>,
     /// It was online after its last sleep, so it must announce the next one.
     is_awake: bool,
 }
@@ -208,6 +210,7 @@ impl Device {
         if self.entities().any(|entity| entity.sleep.as_deref() == Some(filter)) {
             if let Some(within) = tasmota::sleep(payload.bytes()) {
                 self.sleep = Some((within, is_live));
+                self.overslept = tasmota::overdue_since(payload.bytes(), payload.date()).filter(|_| !is_live);
                 // A retained message may be older than the time when the device was last online.
                 self.is_awake &= !is_live;
                 self.add_news(is_live);

@@ -1,6 +1,9 @@
 //! Tasmota's own format of announcements, and its messages about deep sleep.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use serde_json::{Map, Value};
 
@@ -14,6 +17,8 @@ use crate::catalog::About;
 
 /// Begins the topics of its announcements.
 pub(super) const PREFIX: &str = "tasmota/discovery/";
+/// A device's clock may have any time zone.
+const CLOCK_ERROR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads an announcement. The whole device is one entity.
 ///
@@ -79,6 +84,14 @@ pub(super) fn sleep(payload: &[u8]) -> Option<u32> {
     let seconds = time("Wakeup")?.checked_sub(time("DeepSleep")?)?;
     // Its clock is wrong by up to a tenth while it sleeps, and it needs some time to connect.
     Some(promise(seconds.saturating_mul(5) / 4))
+}
+
+/// Returns when a sleep began, if the device should have woken up long before `date`.
+pub(super) fn overdue_since(payload: &[u8], date: SystemTime) -> Option<SystemTime> {
+    let message: Value = serde_json::from_slice(payload).ok()?;
+    let since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(message["DeepSleep"]["DeepSleep"].as_u64()?))?;
+    let within = Duration::from_secs(sleep(payload)?.into());
+    date.duration_since(since).is_ok_and(|age| age > within + CLOCK_ERROR).then_some(since)
 }
 
 #[cfg(test)]

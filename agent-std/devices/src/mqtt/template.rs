@@ -77,6 +77,11 @@ impl<'a> Payload<'a> {
         self.bytes
     }
 
+    /// The time of day at which it has arrived.
+    pub fn date(&self) -> SystemTime {
+        self.date
+    }
+
     /// Returns the part of the message that counts. Without a template, that is all of it.
     ///
     /// # Errors

@@ -1,6 +1,9 @@
 //! What to write into the catalog about a device, given what its node says now.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use agent_embedded::sleeping::{MAX_TEXT, Status};
 
@@ -71,7 +74,11 @@ impl Device {
     /// watches. `None`: nothing says yet how the device is.
     fn health_with_promise(&self, clock: Clock, node: Option<&Entry>) -> Option<(Health, u32)> {
         let health = match self.sleep {
-            Some((within, is_live)) if self.is_asleep() => return Some((Health::passing(is_live), within)),
+            Some((within, is_live)) if self.is_asleep() => {
+                // Once there is a node, the gateway's own timer decides, whatever the device's clock says.
+                let overslept = self.overslept.filter(|_| node.is_none());
+                return Some((overslept.map_or(Health::passing(is_live), |since| late(since, within)), within));
+            }
             _ => self.health.clone()?,
         };
         let Some(within) = self.promise else {
@@ -94,9 +101,7 @@ impl Device {
         }
         let silent = clock.now.saturating_sub(self.last_state.unwrap_or_default().max(self.since));
         if silent.as_secs() >= within.into() {
-            let since = humantime::format_rfc3339_seconds(clock.date.checked_sub(silent).unwrap_or(clock.date));
-            let text = format!("{LATE}{since}, promised within {within} s.");
-            return Some((Health { status: Status::Critical, text, is_certain: true }, within));
+            return Some((late(clock.date.checked_sub(silent).unwrap_or(clock.date), within), within));
         }
         // A device that was off for another reason is not known to be dead any more.
         let is_certain = health.is_certain && !self.readings.is_empty();
@@ -113,4 +118,10 @@ impl Device {
         };
         is_better && !health.is_certain && !(self.is_confirmed && health.status == Status::Passing)
     }
+}
+
+/// Returns the health of a device that has been silent for more than `within` seconds.
+fn late(since: SystemTime, within: u32) -> Health {
+    let text = format!("{LATE}{}, promised within {within} s.", humantime::format_rfc3339_seconds(since));
+    Health { status: Status::Critical, text, is_certain: true }
 }

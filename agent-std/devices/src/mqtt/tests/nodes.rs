@@ -7,7 +7,6 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{LAMP, bench::Bench, entity};
-use crate::catalog::About;
 
 fn names(bench: &Bench) -> Vec<&str> {
     bench.catalog.keys().map(String::as_str).collect()
@@ -28,7 +27,10 @@ fn nodes_of_earlier_releases_keep_their_names() {
         for _ in 0..2 {
             bench.take_over();
             assert_eq!(names(&bench), [node]);
-            assert_eq!(bench.catalog[node].about.as_deref(), Some(&About::new(["Датчик 1", "", "", ""])));
+            assert_eq!(
+                bench.catalog[node].about.as_deref(),
+                Some(&crate::catalog::About::new(["Датчик 1", "", "", ""]))
+            );
         }
     }
 }

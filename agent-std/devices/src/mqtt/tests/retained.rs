@@ -1,5 +1,7 @@
 //! Retained messages never make a dead device healthy.
 
+use std::time::Duration;
+
 use agent_embedded::sleeping::Status::{Critical, Passing, Warning};
 use serde_json::json;
 
@@ -160,6 +162,27 @@ fn an_earlier_sleep_revives_nothing() {
     bench.write("tele/door/LWT", "Offline");
     bench.pass(2);
     stays_critical(&mut bench, "door");
+}
+
+#[test]
+fn a_sleep_that_is_long_over_makes_no_new_device_healthy() {
+    for (hours, status) in [(14, Passing), (25, Critical)] {
+        let mut bench = Bench::new();
+        bench.start += Duration::from_secs(1_766_370_000 + hours * 3600);
+        bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+        bench.write("tele/door/LWT", "Offline");
+        bench.write(DOOR, tasmota());
+        bench.pass(3);
+        assert_eq!(bench.status("door"), Some(status));
+        if status == Critical {
+            stays_critical(&mut bench, "door");
+        }
+        bench.write("tele/door/LWT", "Online");
+        bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+        bench.write("tele/door/LWT", "Offline");
+        bench.take_over();
+        assert_eq!(bench.status("door"), Some(Passing));
+    }
 }
 
 #[test]
