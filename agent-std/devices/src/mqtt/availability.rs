@@ -63,6 +63,8 @@ pub(super) struct Reading {
     pub is_former: bool,
     /// The message that says "available", if the template depends on the time of day. Later ones may be unreadable.
     pub heartbeat: Option<Box<[u8]>>,
+    /// Why the first invalid message after this one was ignored.
+    pub ignored: Option<String>,
 }
 
 /// What a rule says.
@@ -110,7 +112,7 @@ impl Source {
 
 impl Reading {
     pub fn new(verdict: Verdict, number: Option<u64>) -> Self {
-        Reading { verdict, number, is_former: false, heartbeat: None }
+        Reading { verdict, number, is_former: false, heartbeat: None, ignored: None }
     }
 
     pub fn is_off(&self) -> bool {

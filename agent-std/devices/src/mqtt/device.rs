@@ -171,6 +171,11 @@ impl Device {
         silent.map(|source| &*source.topic).or_else(state)
     }
 
+    /// See [`Readings::ignored`].
+    pub fn ignored_message(&self) -> Option<&str> {
+        self.readings.ignored()
+    }
+
     fn is_asleep(&self) -> bool {
         self.sleep.is_some() && !self.is_awake
     }

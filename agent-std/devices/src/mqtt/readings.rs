@@ -45,9 +45,20 @@ impl Readings {
         self.stale.contains(topic)
     }
 
+    /// Returns why a message after the last "available" was invalid. It may have been a last will.
+    pub fn ignored(&self) -> Option<&str> {
+        self.by_source.values().filter_map(|reading| reading.ignored.as_deref()).min()
+    }
+
     /// Takes a message. `number` is `None` if it is retained.
     pub fn read(&mut self, source: &Arc<Source>, payload: &Payload<'_>, number: Option<u64>) {
         let new = Reading::new(source.read(payload), number);
+        // With a template, messages that say nothing about availability are common.
+        if let (Verdict::Unknown(why), None, false) = (&new.verdict, &source.template, payload.bytes().is_empty())
+            && let Some(known) = self.by_source.get_mut(source).filter(|known| known.is_on())
+        {
+            known.ignored.get_or_insert_with(|| why.clone());
+        }
         let is_heartbeat = new.is_on() && source.uses_clock() && payload.bytes().len() <= MAX_PAYLOAD;
         self.take(source, Reading { heartbeat: is_heartbeat.then(|| payload.bytes().into()), ..new });
     }

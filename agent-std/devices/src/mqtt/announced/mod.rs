@@ -238,7 +238,12 @@ impl Announced {
                     format!("no entity of the device {name:?} has an availability topic or `expire_after`")
                 }
                 Some(node) if catalog.is_refused(node) => format!("the gateway's token may not write the node {node}"),
-                Some(node) if catalog.node(node).is_some() => return None,
+                Some(node) if catalog.node(node).is_some() => {
+                    format!(
+                        "the device {name:?} may have failed, but a message is ignored: {}",
+                        device.ignored_message()?
+                    )
+                }
                 _ => {
                     let topic = device.awaited_topic(now)?;
                     format!("the device {name:?} has no node yet, because there was no message on {topic}")

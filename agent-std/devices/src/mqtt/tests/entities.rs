@@ -268,6 +268,21 @@ fn what_cannot_be_used_is_listed_until_it_is_fixed() {
 }
 
 #[test]
+fn a_last_will_that_matches_neither_payload_is_listed() {
+    let mut bench = Bench::new();
+    announce(&mut bench, "light", &["lamp"], Value::Null);
+    bench.write("lamp", "");
+    assert_eq!(unusable(&bench), [""; 0]);
+    bench.write("lamp", "Offline");
+    bench.pass(5);
+    let why = r#"may have failed, but a message is ignored: lamp says "Offline", and not "online" or "offline""#;
+    assert_eq!(unusable(&bench), [format!("light/light/config: the device \"Lamp\" {why}")]);
+    assert_eq!(bench.status("lamp"), Some(Passing));
+    bench.write("lamp", "online");
+    assert_eq!(unusable(&bench), [""; 0]);
+}
+
+#[test]
 fn a_leftover_is_listed_until_it_is_deleted() {
     let renamed = [Value::Null, json!({"dev": {"ids": "lamp", "name": "Light"}})];
     let moved = [json!({"uniq_id": "x"}), json!({"uniq_id": "x"})];
