@@ -53,6 +53,8 @@ pub(super) struct Connection {
     heard: Instant,
     /// Number of the last packet that needs an answer.
     number: u16,
+    /// Number of the packet whose refusal is no problem, until it is answered.
+    optional: Option<u16>,
     /// When the last question was asked, until the broker has sent all answers.
     asked: Option<Instant>,
     /// How many answers to pings are missing, and how many of them belong to earlier questions.
@@ -103,6 +105,7 @@ impl Connection {
             sent: now,
             heard: now,
             number: 0,
+            optional: None,
             asked: None,
             pings: 0,
             former_pings: 0,
@@ -156,6 +159,18 @@ impl Connection {
         self.ping().await
     }
 
+    /// Subscribes to a topic that many brokers refuse, which is then not logged.
+    ///
+    /// # Errors
+    /// The connection has ended, for this reason.
+    pub async fn try_to_subscribe(&mut self, topic: &str) -> Result<(), String> {
+        self.number = self.number.checked_add(1).unwrap_or(1);
+        self.optional = Some(self.number);
+        let mut packet = Subscribe::new(topic, QoS::AtMostOnce);
+        packet.pkid = self.number;
+        self.send(&Packet::Subscribe(packet)).await
+    }
+
     /// Wants no more messages on these topics.
     ///
     /// # Errors
@@ -191,6 +206,7 @@ impl Connection {
         while let Some(packet) = self.decode()? {
             match packet {
                 Packet::Publish(message) => messages.push(message),
+                Packet::SubAck(answer) if self.optional == Some(answer.pkid) => self.optional = None,
                 Packet::SubAck(answer) if answer.return_codes.contains(&SubscribeReasonCode::Failure) => {
                     log::warn!("the MQTT broker refuses some subscriptions: its user may need more permissions");
                 }

@@ -316,10 +316,16 @@ impl Device {
         self.add_news(false);
     }
 
-    /// Takes over what an earlier gateway has found out about the device's node.
-    pub fn restore(&mut self, node: &Entry, topics: &Subscriptions) {
+    /// Takes over what an earlier gateway has found out about the device's node. If the broker `has_restarted` since,
+    /// retained messages that would revive it may be from before its failure.
+    pub fn restore(&mut self, node: &Entry, has_restarted: bool, topics: &Subscriptions) {
         if !node.stale.is_empty() {
             self.readings.restore(&node.stale);
+            self.judge(topics);
+        }
+        let is_better = self.health.as_ref().is_some_and(|health| health.status != Status::Critical);
+        if has_restarted && node.status == Status::Critical && is_better {
+            self.readings.distrust_retained();
             self.judge(topics);
         }
     }

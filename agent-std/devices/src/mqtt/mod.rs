@@ -34,6 +34,7 @@ mod template;
 mod tests;
 mod topic;
 mod unusable;
+mod uptime;
 
 use std::{
     future::pending,
@@ -184,6 +185,8 @@ struct Reader<'a> {
     start: Instant,
     /// Whether the broker accepts the [`GREETING`].
     may_greet: bool,
+    /// The last connection has not ended at once, as it does on brokers that punish a forbidden subscription.
+    may_ask_uptime: bool,
     /// Stores what cannot be used, if this gateway holds the lock of a broker.
     publisher: Option<Publisher>,
 }
@@ -206,6 +209,7 @@ impl<'a> Reader<'a> {
             calls: JoinSet::new(),
             start: Instant::now(),
             may_greet: true,
+            may_ask_uptime: true,
             publisher: None,
         }
     }
@@ -228,6 +232,7 @@ impl<'a> Reader<'a> {
                     let why = self.listen(connection, &mut announced, &broker.prefix, problems).await;
                     log::warn!("the connection to the MQTT broker {place} has ended: {why}");
                     last = Instant::now();
+                    self.may_ask_uptime = connected.elapsed() >= OFFENCE_TIME;
                     sleep(if connected.elapsed() < RETRY_PAUSE { RETRY_PAUSE } else { RESTART_PAUSE }).await;
                 }
                 Err(why) => {
@@ -308,6 +313,9 @@ impl<'a> Reader<'a> {
         let since = self.start.elapsed();
         let mut questions = Questions::new(prefix);
         announced.begin_anew(since, address, &self.gateway);
+        if self.may_ask_uptime {
+            connection.try_to_subscribe(uptime::TOPIC).await?;
+        }
         questions.begin();
         connection.ask(announced.filters()).await?;
         let (mut is_loaded, mut is_overdue) = (false, false);

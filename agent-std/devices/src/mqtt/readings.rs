@@ -129,6 +129,14 @@ impl Readings {
         }
     }
 
+    /// Makes all topics stale whose "available" is only retained.
+    pub fn distrust_retained(&mut self) {
+        for (source, reading) in self.by_source.iter_mut().filter(|(_, it)| it.is_on() && it.number.is_none()) {
+            *reading = outdated(source);
+            self.stale.insert(source.topic.clone());
+        }
+    }
+
     /// Whether a retained message is distrusted that the device may have written while nobody listened.
     pub fn is_in_doubt(&self) -> bool {
         let mut all = self.by_source.iter();

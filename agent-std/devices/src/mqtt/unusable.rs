@@ -26,6 +26,9 @@ pub struct UnusableList {
     pub announcements: Vec<Unusable>,
     /// At least this many more did not fit into the list.
     pub omitted: usize,
+    /// For the next gateway: when the broker has started, in seconds since 1970, if it tells that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker_start: Option<u64>,
 }
 
 /// An announcement, or a part of one, that cannot be used.
@@ -88,7 +91,7 @@ impl Reasons {
         });
         let count = fitting.count();
         let omitted = announcements.split_off(count).len() + usize::from(self.is_full);
-        UnusableList { announcements, omitted }
+        UnusableList { announcements, omitted, broker_start: None }
     }
 }
 
@@ -123,11 +126,11 @@ mod tests {
     }
 
     #[test]
-    fn the_format_of_leftovers_stays() {
+    fn the_format_for_the_next_gateway_stays() {
         // Never rewrite this text.
-        let stored = r#"{"Announcements":[{"Topic":"ha/light/a/config","Reason":"why","Leftover":true}],"Omitted":0}"#;
+        let stored = r#"{"Announcements":[{"Topic":"ha/light/a/config","Reason":"why","Leftover":true}],"Omitted":0,"BrokerStart":7}"#;
         let leftover = Unusable { leftover: true, ..Unusable::new("ha/light/a/config", "why") };
-        let list = Reasons::default().list(std::iter::once(leftover));
+        let list = UnusableList { broker_start: Some(7), ..Reasons::default().list(std::iter::once(leftover)) };
         assert_eq!(serde_json::from_str::<UnusableList>(stored).unwrap(), list);
         assert_eq!(serde_json::to_string(&list).unwrap(), stored);
     }

@@ -68,7 +68,7 @@ fn warn(context: &mut Context<'_>, lines: &[String]) {
 fn failed(error: ClientError) -> String {
     match error {
         ClientError::BareStatus(403) => format!(
-            "ACLs hide from this token whether MQTT announcements cannot be used. It needs key:read for the prefix {LOCKS}."
+            "ACLs hide from this token whether a gateway reads each MQTT broker, and which announcements cannot be used. It needs key:read for the prefix {LOCKS}."
         ),
         error => format!("Error reading the MQTT announcements that cannot be used: {error}"),
     }

@@ -21,6 +21,7 @@ use super::{
     tasmota,
     template::Payload,
     unusable::{Reasons, Unusable, UnusableList},
+    uptime::{self, Starts},
 };
 use crate::{device::Said, gateway::Gateway};
 
@@ -70,6 +71,7 @@ pub(crate) struct Announced {
     reasons: Reasons,
     /// Topics of the announcements that the previous gateway has found to be leftovers.
     former_leftovers: HashSet<String>,
+    starts: Starts,
     topics: Subscriptions,
     /// Topics of deleted announcements whose retained "available" is outdated.
     stale: HashSet<String>,
@@ -101,6 +103,7 @@ impl Announced {
             owners: HashMap::new(),
             reasons: Reasons::default(),
             former_leftovers: HashSet::new(),
+            starts: Starts::default(),
             topics: Subscriptions::default(),
             stale: HashSet::new(),
             nodes: HashMap::new(),
@@ -115,6 +118,7 @@ impl Announced {
 
     /// Takes the list that the previous gateway has stored. Call it before the first message.
     pub fn restore(&mut self, stored: UnusableList) {
+        self.starts.previous = stored.broker_start;
         let leftovers = stored.announcements.into_iter().filter(|one| one.leftover);
         self.former_leftovers = leftovers.map(|one| one.topic).collect();
     }
@@ -129,6 +133,7 @@ impl Announced {
     pub fn begin_anew(&mut self, now: Duration, address: IpAddr, catalog: &Gateway) {
         self.address = address.to_string().into();
         self.former_number = self.number;
+        self.starts.current = None;
         self.topics.begin_anew();
         for device in self.devices.values_mut() {
             let node = device.node.as_ref().and_then(|name| catalog.node(name));
@@ -175,6 +180,9 @@ impl Announced {
         let Message { topic, payload, is_kept } = message;
         self.number += 1;
         let number = (!is_kept).then_some(self.number);
+        if topic == uptime::TOPIC {
+            self.starts.take(payload, self.start + now);
+        }
         self.take_announcement(now, topic, payload, number);
         let filters = self.topics.take(topic, payload, number);
         let payload = Payload::new(payload, self.start + now);
@@ -258,7 +266,7 @@ impl Announced {
         });
         let leftovers =
             leftovers.map(|(topic, why)| Unusable { leftover: true, ..Unusable::new(topic, &why.to_string()) });
-        self.reasons.list(of_devices.chain(leftovers))
+        UnusableList { broker_start: self.starts.current, ..self.reasons.list(of_devices.chain(leftovers)) }
     }
 }
 

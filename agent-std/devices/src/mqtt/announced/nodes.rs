@@ -78,7 +78,7 @@ impl Announced {
                 device.changed.get_or_insert(now);
             } else if let Some(node) = device.node.as_ref().filter(|node| catalog.is_unheard(node)) {
                 if let Some(entry) = catalog.node(node) {
-                    device.restore(entry, &self.topics);
+                    device.restore(entry, self.starts.has_restarted(), &self.topics);
                 }
                 // The gateway forgets nodes that its token cannot see for a moment. A dead device would never tell it again.
                 device.add_news(false);
@@ -117,7 +117,10 @@ impl Announced {
             _ => None,
         };
         if device.node.is_none() && node.is_some() {
-            known.iter().filter_map(|name| catalog.node(name)).for_each(|entry| device.restore(entry, &self.topics));
+            known
+                .iter()
+                .filter_map(|name| catalog.node(name))
+                .for_each(|entry| device.restore(entry, self.starts.has_restarted(), &self.topics));
         }
         let mut others: BTreeSet<Box<str>> = known.into_iter().map(Box::from).collect();
         others.extend(std::mem::replace(&mut device.node, node.clone()));

@@ -16,6 +16,7 @@ use crate::{
         OVERDUE_TIME,
         announced::{Announced, Message},
         topic::has_wildcard,
+        uptime,
     },
 };
 
@@ -42,6 +43,8 @@ pub struct Bench {
     pub kept: BTreeMap<String, String>,
     pub topics: HashSet<String>,
     pub writes: u64,
+    /// When the broker has started, if it tells its uptime.
+    pub broker_start: Option<Duration>,
 }
 
 impl Bench {
@@ -59,6 +62,7 @@ impl Bench {
             kept: BTreeMap::new(),
             topics: HashSet::new(),
             writes: 0,
+            broker_start: None,
         };
         bench.pass(0);
         bench
@@ -80,6 +84,10 @@ impl Bench {
         }
         self.since = Some(self.now);
         self.work();
+        if let Some(start) = self.broker_start {
+            let payload = format!("{} seconds", (self.now - start).as_secs());
+            self.announced.take(self.now, Message { topic: uptime::TOPIC, payload: payload.as_bytes(), is_kept: true });
+        }
         for (topic, payload) in self.kept.clone() {
             if topic.ends_with("/config") {
                 self.deliver(&topic, &payload, true);

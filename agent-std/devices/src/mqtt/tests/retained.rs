@@ -144,6 +144,29 @@ fn a_device_that_has_come_back_without_a_gateway_is_passing() {
 }
 
 #[test]
+fn a_power_cut_of_broker_and_gateway_revives_nothing() {
+    for has_crashed in [false, true] {
+        let mut bench = lamp();
+        bench.broker_start = Some(Duration::ZERO);
+        bench.take_over();
+        let saved = bench.kept.clone();
+        bench.write("a/status", "offline");
+        bench.pass(5);
+        // Without a crash, the device has written this.
+        bench.kept = saved;
+        if has_crashed {
+            bench.broker_start = Some(bench.now);
+        }
+        bench.take_over();
+        if has_crashed {
+            stays_critical(&mut bench, "lamp");
+            bench.tell("a/state", "on", false);
+        }
+        assert_eq!(bench.status("lamp"), Some(Passing));
+    }
+}
+
+#[test]
 fn a_broker_that_has_forgotten_a_last_will_revives_nothing() {
     let mut bench = lamp();
     bench.write("a/status", "offline");
