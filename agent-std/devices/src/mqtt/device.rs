@@ -100,6 +100,8 @@ pub(super) struct Device {
     is_confirmed: bool,
     /// Topics whose doubtful retained "available" it has proved true, until other devices with these topics are told.
     pub confirmed: BTreeSet<String>,
+    /// Its last report was critical. The servers may not have stored that yet.
+    is_reported_critical: bool,
     /// The last report could not say how it is.
     is_undecided: bool,
     /// One of its templates depends on the time of day.
@@ -131,7 +133,7 @@ impl Device {
         // It may have gone to sleep in the meantime.
         self.is_awake = false;
         self.sleep = self.sleep.map(|(within, _)| (within, false));
-        self.readings.begin_anew(is_critical);
+        self.readings.begin_anew(is_critical || self.is_reported_critical);
         self.health = None;
     }
 

@@ -59,6 +59,7 @@ impl Device {
             }
             (None, None) => return Some((None, is_alive)),
         };
+        self.is_reported_critical = status == Status::Critical;
         let known = self.published.iter().find(|it| node.is_some_and(|node| node.address.parse() == Ok(**it)));
         let address = self.address.or(known.or(self.published.first()).copied());
         let address = address.map_or_else(|| broker.clone(), |own| own.to_string().into());

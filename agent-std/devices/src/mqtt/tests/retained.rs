@@ -144,6 +144,22 @@ fn a_device_that_has_come_back_without_a_gateway_is_passing() {
 }
 
 #[test]
+fn a_crash_of_the_broker_revives_no_device_whose_failure_is_not_stored_yet() {
+    for seconds in [5, 100] {
+        let mut bench = lamp();
+        let saved = bench.kept.clone();
+        bench.denied = Some("lamp");
+        bench.write("a/status", "offline");
+        bench.pass(seconds);
+        bench.kept = saved;
+        bench.reconnect();
+        bench.denied = None;
+        bench.pass_overdue();
+        stays_critical(&mut bench, "lamp");
+    }
+}
+
+#[test]
 fn a_power_cut_of_broker_and_gateway_revives_nothing() {
     for has_crashed in [false, true] {
         let mut bench = lamp();
