@@ -76,9 +76,13 @@ impl Device {
     fn health_with_promise(&self, clock: Clock, node: Option<&Entry>) -> Option<(Health, u32)> {
         let health = match self.sleep {
             Some((within, is_live)) if self.is_asleep() => {
-                // Once there is a node, the gateway's own timer decides, whatever the device's clock says.
-                let overslept = self.overslept.filter(|_| node.is_none());
-                return Some((overslept.map_or(Health::passing(is_live), |since| late(since, within)), within));
+                let health = match (node.map(|node| node.status), self.overslept) {
+                    // Once there is a node, the gateway's own timer decides, whatever the device's clock says.
+                    (None, Some(since)) => late(since, within),
+                    (Some(Status::Warning), _) if !is_live => Health::unknown("it has not woken up since the outage"),
+                    _ => Health::passing(is_live),
+                };
+                return Some((health, within));
             }
             _ => self.health.clone()?,
         };

@@ -204,6 +204,28 @@ fn an_earlier_sleep_revives_nothing() {
 }
 
 #[test]
+fn a_sleep_from_before_an_outage_stays_unknown_until_it_is_over() {
+    for wakes_up in [false, true] {
+        let mut bench = Bench::new();
+        bench.write(DOOR, tasmota());
+        bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+        bench.write("tele/door/LWT", "Offline");
+        bench.pass(2);
+        bench.gateway.give_up(bench.now, "unknown: the broker cannot be reached", |_| true);
+        bench.take_over();
+        bench.pass_overdue();
+        assert_eq!(&*bench.catalog["door"].output, "unknown: it has not woken up since the outage");
+        if wakes_up {
+            bench.write("tele/door/LWT", "Online");
+            bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+            bench.write("tele/door/LWT", "Offline");
+        }
+        bench.pass(200);
+        assert_eq!(bench.status("door"), Some(if wakes_up { Passing } else { Critical }));
+    }
+}
+
+#[test]
 fn a_sleep_that_is_long_over_makes_no_new_device_healthy() {
     for (hours, status) in [(14, Passing), (25, Critical)] {
         let mut bench = Bench::new();
