@@ -38,3 +38,29 @@ fn address(payload: &[u8], device: &DeviceInfo) -> Option<IpAddr> {
         .filter_map(|key| root.get(*key)?.as_str()?.parse().ok())
         .find(is_reachable)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::About;
+
+    #[test]
+    fn invalid_messages_and_host_names_give_no_address() {
+        let (id, about) = ("a0b1c2d3e4f5", About::default());
+        let device =
+            DeviceInfo { id: id.into(), identifiers: Vec::new(), connections: Vec::new(), about, address: None };
+        let of = |ip: Value| address(json!({"mac": id, "ip": ip}).to_string().as_bytes(), &device);
+        assert_eq!(of("10.0.0.5".into()), Some([10, 0, 0, 5].into()));
+        for ip in [json!(5), json!(null), json!("lamp.local"), json!("0.0.0.0"), json!("127.0.0.1")] {
+            assert_eq!(of(ip), None);
+        }
+        for payload in [&b""[..], b"{", b"[]", b"\xff", br#"{"ip": "10.0.0.5"}"#, br#"{"ip": "10.0.0.5", "mac": 1}"#] {
+            assert_eq!(address(payload, &device), None, "{payload:?}");
+        }
+        for name in ["+", "#", "a\0", &"a".repeat(2000)] {
+            assert_eq!(address_topic(name, &device), None, "{name:?}");
+        }
+    }
+}

@@ -101,6 +101,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_sleep_with_invalid_times_is_not_overdue() {
+        let date = SystemTime::UNIX_EPOCH + 10 * CLOCK_ERROR;
+        let of = |times: Value| overdue_since(json!({"DeepSleep": times}).to_string().as_bytes(), date);
+        assert_eq!(of(json!({"DeepSleep": 0, "Wakeup": 60})), Some(SystemTime::UNIX_EPOCH));
+        for [start, end] in [[json!(u64::MAX), json!(u64::MAX)], [json!(-1), json!(60)], [json!(60), json!("later")]] {
+            assert_eq!(of(json!({"DeepSleep": start, "Wakeup": end})), None);
+        }
+        assert_eq!((of(json!([])), overdue_since(b"[", date)), (None, None));
+    }
+
+    #[test]
     fn announcements_and_sleeps() {
         let mut config = json!({
             "ip": "192.168.7.40", "dn": "Door", "fn": ["Door", null], "hn": "tasmota-D3E4F5-1", "mac": "A0B1C2D3E4F5",

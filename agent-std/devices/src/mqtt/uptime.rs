@@ -30,3 +30,22 @@ impl Starts {
         later.is_some_and(|seconds| seconds > TOLERANCE.as_secs())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_uptime_is_no_restart() {
+        let date = SystemTime::UNIX_EPOCH + Duration::from_secs(1000);
+        let mut starts = Starts { previous: Some(100), current: None };
+        for payload in
+            [&b""[..], b"5", b"-5 seconds", b"1001 seconds", b"99999999999999999999 seconds", b"\xff seconds"]
+        {
+            starts.take(payload, date);
+            assert_eq!((starts.current, starts.has_restarted()), (None, false), "{payload:?}");
+        }
+        starts.take(b"5 seconds", date);
+        assert_eq!((starts.current, starts.has_restarted()), (Some(995), true));
+    }
+}
