@@ -286,6 +286,8 @@ fn a_secure_cluster_lists_the_announcements_that_cannot_be_used() {
     })
     .unwrap();
     broker.write(both[0], "{").unwrap();
+    // The gateway replaces a stored list that it cannot read.
+    cluster.manage(&["kv", "put", &format!("lictor/mqtt/{}/unusable", broker.address()), "{"]).unwrap();
     cluster.clients[0].start().unwrap();
     lists(&cluster, &both).unwrap();
     both.iter().for_each(|topic| broker.write(topic, "").unwrap());

@@ -43,11 +43,16 @@ impl Publisher {
 
     /// Returns the list that the previous gateway has stored, or an empty one if it cannot be read.
     pub async fn previous(&self) -> UnusableList {
-        let stored = lock::load(&self.cluster, &self.key).await.unwrap_or_else(|error| {
-            log::warn!("{} cannot be read, so leftover MQTT announcements count again: {error}", self.key);
-            None
-        });
-        stored.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+        let why = match lock::load(&self.cluster, &self.key).await {
+            Ok(None) => return UnusableList::default(),
+            Ok(Some(json)) => match serde_json::from_slice(&json) {
+                Ok(list) => return list,
+                Err(error) => error.to_string(),
+            },
+            Err(error) => error.to_string(),
+        };
+        log::warn!("{} cannot be read, so leftovers and the broker's last start are unknown: {why}", self.key);
+        UnusableList::default()
     }
 
     /// Whether the token may not write the list, which is then out of date.
