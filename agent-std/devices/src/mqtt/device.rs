@@ -26,7 +26,8 @@ use crate::catalog::{About, Entry};
 
 /// A broker that is stopped writes the last wills of all devices just before it ends the connections.
 const LAST_WILL_TIME: Duration = Duration::from_secs(2);
-/// A broker notices a dead connection after 1.5 times its keepalive, which is up to two minutes on common devices.
+/// The last will of a device's old connection arrives within this time after a rename. A broker notices a dead
+/// connection after 1.5 times the keepalive, which is up to two minutes on common devices.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// Devices send their availability within a second or two of their announcement.
 const SILENT_TIME: Duration = Duration::from_secs(10);
@@ -60,7 +61,7 @@ pub(super) struct Device {
     pub topics: BTreeSet<Box<str>>,
     /// When one of its announcements has changed, or the device has first spoken, until this was considered.
     pub changed: Option<Duration>,
-    /// When that was last considered.
+    /// When a change of its announcements was last evaluated.
     considered: Duration,
     /// Name of its node.
     pub node: Option<Box<str>>,

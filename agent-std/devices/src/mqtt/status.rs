@@ -1,7 +1,8 @@
 //! The rule that makes the status of a device from the availability of its entities:
 //!
 //! 1. Leftovers do not count: an entity is one if another was announced or "available" later, and has the same
-//!    `unique_id` or belongs to the device under its new name. It is none if it was in use since the other was announced.
+//!    `unique_id` or belongs to the device under its new name. It still counts if it was in use after the other was
+//!    announced.
 //! 2. An entity that only depends on a bridge is no sign of life: other devices have its topics, too, or they are a part
 //!    of another entity's. But if most entities are available, the others only have an extra condition.
 //! 3. The device is passing if all other entities are available, critical if none is, and a warning otherwise.
@@ -20,8 +21,8 @@ use super::{
     entity::{DeviceInfo, Entity},
 };
 
-/// This many available entities for each one that is not are a working device. Bridges give only one or two entities of
-/// a device their own topic alone, and only a few entities of a device have an extra condition.
+/// A device works if it has this many available entities for each unavailable one. Usually, only one or two entities
+/// depend on the bridge alone, and only a few have an extra condition.
 const MOST: usize = 3;
 
 /// Where an entity is announced: the topic, and the key of its component.
