@@ -48,7 +48,7 @@ export const census = (data) =>
     return counts ? [[kind, counted(Object.values(counts).reduce((sum, count) => sum + count), name)]] : [];
   });
 
-/** The `name=value` pairs in the output of a check, as `reported` in the crate agent-listing reads them. @param {string} [output] @returns {Record<string, string>} */
+/** The `name=value` pairs in the output of a check, as `reported` in the crate agent-health reads them. @param {string} [output] @returns {Record<string, string>} */
 export const reported = (output = '') => Object.fromEntries([...output.matchAll(/(?:^|\s)([^\s=]+)=(panic [^\s=]+(?!\S)|\S*)/g)].map(([, name, value]) => [name, value]));
 
 /** What a board or device has reported, ready to show. Missing values are undefined. @param {Record<string, string>} report */

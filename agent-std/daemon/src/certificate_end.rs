@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use agent_base::model::GoTime;
-use agent_listing::{Finding, ProblemKind, tags::CERTIFICATE_ENDS};
+use agent_health::{Finding, ProblemKind, tags::CERTIFICATE_ENDS};
 use agent_rpc::tls::Security;
 use tokio::time::timeout;
 

@@ -33,7 +33,7 @@ use agent_core::{
     local as core_local,
     pool::{MemberStatus, Pool},
 };
-use agent_listing::tags;
+use agent_health::tags;
 use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, tls::Security};
 use tokio::sync::{Notify, broadcast, watch};
 

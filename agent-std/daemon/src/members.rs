@@ -9,7 +9,7 @@ use std::{
 
 use agent_base::member::MemberInfo;
 use agent_core::pool::{MemberChange, MemberStatus};
-use agent_listing::{Finding, ProblemKind, tags};
+use agent_health::{Finding, ProblemKind, tags};
 use agent_rpc::ServerInfo;
 use agent_server::leader::MemberNews;
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};

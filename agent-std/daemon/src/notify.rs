@@ -30,7 +30,7 @@ use agent_base::{
     whole_file,
 };
 use agent_config::{AlertFormat, Notify, Receiver, Settings};
-use agent_listing::{Absence, Finding, Health, ProblemKind, Symptom, tags};
+use agent_health::{Absence, Finding, Health, ProblemKind, Symptom, tags};
 use agent_rpc::{authorizer::ALERTS_KEY, tls::Security};
 use agent_server::server::{Findings, Server};
 use agent_store::{raft::Raft, state::command::Command};

@@ -6,7 +6,7 @@ use agent_api::dns;
 use agent_base::{logging, product::Product};
 use agent_config::Settings;
 use agent_core::config::ConfigError;
-use agent_listing::tags;
+use agent_health::tags;
 use agent_rpc::{Client, Pool, Router, Rpc, ServerInfo, tls::Security};
 use agent_server::leader::MemberNews;
 use tokio::{

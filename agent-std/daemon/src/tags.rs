@@ -57,7 +57,7 @@ pub fn wan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
     tags
 }
 
-/// A tag that announces a problem, see [`agent_listing::tags`].
+/// A tag that announces a problem, see [`agent_health::tags`].
 pub(crate) struct Announcement {
     tag: &'static str,
     handle: Handle<AgentKind>,
@@ -82,7 +82,7 @@ impl Announcement {
 
     /// Sets or removes a tag that has no other value.
     pub async fn set_if(&mut self, is_set: bool) {
-        self.set(if is_set { agent_listing::tags::YES } else { "" }).await;
+        self.set(if is_set { agent_health::tags::YES } else { "" }).await;
     }
 }
 

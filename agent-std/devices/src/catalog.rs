@@ -13,7 +13,7 @@ use agent_base::{
     text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
-pub use agent_listing::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
+pub use agent_health::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
 use serde::Deserialize;
 
 use crate::{

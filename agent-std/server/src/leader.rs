@@ -33,7 +33,7 @@ use agent_base::{
     },
 };
 use agent_core::pool::MemberStatus;
-use agent_listing::{registration, tags};
+use agent_health::{registration, tags};
 use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,

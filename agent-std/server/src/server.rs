@@ -54,7 +54,7 @@ pub type FireEvent = Arc<dyn Fn(&str, &[u8]) -> BoxFuture<'static, Result<(), St
 pub type Keyring = Arc<dyn Fn(KeyringRequest, bool) -> BoxFuture<'static, KeyringResponse> + Send + Sync>;
 
 /// Returns the problems that this server knows of, and that are not in the catalog.
-pub type Findings = Arc<dyn Fn() -> Vec<agent_listing::Finding> + Send + Sync>;
+pub type Findings = Arc<dyn Fn() -> Vec<agent_health::Finding> + Send + Sync>;
 
 /// The parts and settings of a [`Server`].
 pub struct ServerConfig {

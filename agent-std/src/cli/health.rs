@@ -1,8 +1,8 @@
-//! Reads what the model of [`agent_listing`] needs, for commands that list statuses. It only uses routes that Consul's
+//! Reads what the model of [`agent_health`] needs, for commands that list statuses. It only uses routes that Consul's
 //! agents have, too.
 
 use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
-use agent_listing::{Finding, Health, tags};
+use agent_health::{Finding, Health, tags};
 use serde::Deserialize;
 
 use super::{

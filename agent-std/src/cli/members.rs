@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_listing::registration;
+use agent_health::registration;
 use anstyle::AnsiColor;
 use clap::ArgMatches;
 use regex::Regex;

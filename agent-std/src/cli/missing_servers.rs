@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use agent_listing::{ExpectedServers, ServerName};
+use agent_health::{ExpectedServers, ServerName};
 
 use super::{cluster::folder, members::printable};
 

@@ -5,7 +5,7 @@ mod text;
 
 use std::{path::Path, time::Duration};
 
-use agent_listing::{ExpectedServers, Leader, Overview};
+use agent_health::{ExpectedServers, Leader, Overview};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -32,7 +32,7 @@ pub const OTHER_CRATES: [&str; 8] = [
     "agent-config",
     "agent-daemon",
     "agent-devices",
-    "agent-listing",
+    "agent-health",
     "agent-rollout",
     "agent-rpc",
     "agent-std",

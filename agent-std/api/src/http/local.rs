@@ -45,7 +45,7 @@ pub struct Member {
     pub trouble: String,
     /// The same, one by one.
     #[serde(skip)]
-    pub findings: Vec<agent_listing::Finding>,
+    pub findings: Vec<agent_health::Finding>,
 }
 
 /// What the agent knows about itself.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use agent_api::{dns, http::local::LocalError};
 use agent_base::{config_entry::ConfigEntry, model::ConfigEntryRequest};
 use agent_config::{Settings, definition::Check};
-use agent_listing::tags;
+use agent_health::tags;
 use agent_rpc::RpcError;
 
 use super::Local;

@@ -179,7 +179,7 @@ fn for_alertmanager(datacenter: &str, message: &Message) -> Value {
         ));
     }
     all.extend(dropped(message).map(|output| {
-        let kind = agent_listing::ProblemKind::Delivery;
+        let kind = agent_health::ProblemKind::Delivery;
         let alert = Alert { kind, name: kind.title().to_owned(), output, since: message.time, ..Alert::default() };
         one(&alert, false, now + TEST_VALIDITY)
     }));
@@ -192,7 +192,7 @@ fn time(unix_millis: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use agent_listing::ProblemKind;
+    use agent_health::ProblemKind;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use agent_config::Settings;
-use agent_listing::tags;
+use agent_health::tags;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},

@@ -73,7 +73,7 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use agent_listing::Absence;
+    use agent_health::Absence;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use agent_base::model::{CRITICAL, is_zero};
-use agent_listing::{ProblemKind, Symptom};
+use agent_health::{ProblemKind, Symptom};
 use serde::{Deserialize, Serialize};
 
 /// The version of the stored format.

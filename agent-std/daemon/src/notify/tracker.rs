@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_listing::{Absence, ProblemKind};
+use agent_health::{Absence, ProblemKind};
 
 use super::record::{Alert, Key, Status};
 

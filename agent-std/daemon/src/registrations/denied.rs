@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use agent_core::{checks::Health, local};
-use agent_listing::tags::{DENIED, DENIED_CRITICAL};
+use agent_health::tags::{DENIED, DENIED_CRITICAL};
 use tokio::sync::{broadcast::error::RecvError, watch};
 
 use crate::{

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use agent_base::model::{NodeRequest, NodeServiceListReply, QueryOptions};
 use agent_core::agent::SyncProblem;
-use agent_listing::tags::UNSYNCED;
+use agent_health::tags::UNSYNCED;
 use tokio::time::{sleep, timeout};
 
 use crate::{local::Local, tags::Announcement};

@@ -51,7 +51,7 @@ pub(super) async fn follow_pool(
     let alone = begins_alone(&config);
     let mut expected = ExpectedServers::default();
     let mut complaint = String::new();
-    let mut split = crate::tags::Announcement::new(agent_listing::tags::SPLIT, pools.0.clone());
+    let mut split = crate::tags::Announcement::new(agent_health::tags::SPLIT, pools.0.clone());
     let mut leadership = raft.leader_changes();
     loop {
         // A follower only waits for changes, because the leader makes the changes to the configuration.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use agent_base::model::GoTime;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
-use agent_listing::{Finding, ProblemKind, tags, updates::WantedReleases};
+use agent_health::{Finding, ProblemKind, tags, updates::WantedReleases};
 use agent_server::server::Findings;
 use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;

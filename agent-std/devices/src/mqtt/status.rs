@@ -14,7 +14,7 @@ use std::{
 };
 
 use agent_embedded::sleeping::Status;
-use agent_listing::device::ONLY_SHARED;
+use agent_health::device::ONLY_SHARED;
 
 use super::{
     availability::{Judgement, Rule, Verdict},

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use agent_base::listed::{CheckView, NodeView};
-use agent_listing::{CHANGES, Day, Health, ListingQuery, MODEL, OVERVIEW, Overview, Page, Since};
+use agent_health::{CHANGES, Day, Health, ListingQuery, MODEL, OVERVIEW, Overview, Page, Since};
 
 use super::{transitions::newest, *};
 

@@ -10,7 +10,7 @@ use agent_base::{
     model::{CRITICAL, RegisterRequest, SERF_HEALTH},
 };
 use agent_core::pool::MemberStatus;
-use agent_listing::registration::is_board;
+use agent_health::registration::is_board;
 use agent_rpc::RpcError;
 
 use super::{LOG, Leader, UNREACHABLE, forgotten, is_cut_off, serf_health};

@@ -5,7 +5,7 @@ use agent_base::{
     member::MemberInfo,
     model::{CRITICAL, HealthCheck, RegisterRequest, SERF_HEALTH},
 };
-use agent_listing::tags::DENIED_CRITICAL;
+use agent_health::tags::DENIED_CRITICAL;
 use agent_rpc::RpcError;
 
 use super::Leader;

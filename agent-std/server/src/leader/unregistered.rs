@@ -10,7 +10,7 @@ use agent_base::{
     member::MemberInfo,
     model::{Map, SERF_HEALTH},
 };
-use agent_listing::registration::{UNREGISTERED, is_firmware};
+use agent_health::registration::{UNREGISTERED, is_firmware};
 use agent_store::state::{HasId as _, NodeEntry};
 use tokio::time::Instant;
 

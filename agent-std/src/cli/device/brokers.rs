@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent_base::model::NodeInfo;
 use agent_devices::{BROKER, CHECK, LOCKS, WITHIN};
-use agent_listing::{ProblemKind, device::ONLY_SHARED};
+use agent_health::{ProblemKind, device::ONLY_SHARED};
 
 use super::orders::Pair;
 use crate::cli::{
@@ -46,7 +46,7 @@ fn meta<'a>(node: &'a NodeInfo, key: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use agent_listing::tags;
+    use agent_health::tags;
     use serde_json::json;
 
     use super::*;

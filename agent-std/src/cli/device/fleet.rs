@@ -2,7 +2,7 @@
 
 use agent_base::model::{Map, NodeInfo, SERF_HEALTH};
 use agent_embedded::report::{CHECK, Reset};
-use agent_listing::{Finding, ProblemKind, reported, updates};
+use agent_health::{Finding, ProblemKind, reported, updates};
 use agent_rollout::{Board, Check, Health, Severity};
 
 use crate::cli::health::Snapshot;
@@ -61,7 +61,7 @@ pub fn board(node: &NodeInfo, findings: &[Finding]) -> Board {
 
 #[cfg(test)]
 mod tests {
-    use agent_listing::tags;
+    use agent_health::tags;
     use serde_json::json;
 
     use super::*;

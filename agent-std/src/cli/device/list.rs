@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_devices as sleeping;
-use agent_listing::{
+use agent_health::{
     Health, Item, ListingKind, ProblemKind, reported,
     updates::{self, WantedReleases},
 };
@@ -252,7 +252,7 @@ fn table(devices: &[&Device]) -> String {
 #[cfg(test)]
 mod tests {
     use agent_base::model::{HealthCheck, NodeInfo};
-    use agent_listing::{Finding, registration, tags};
+    use agent_health::{Finding, registration, tags};
     use serde_json::{Value, json};
 
     use super::*;

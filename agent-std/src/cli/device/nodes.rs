@@ -3,7 +3,7 @@
 use agent_base::url::escape_path;
 use agent_devices::{DEVICE, KEYS};
 use agent_embedded::report::BOARD;
-use agent_listing::registration::UNREGISTERED;
+use agent_health::registration::UNREGISTERED;
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};

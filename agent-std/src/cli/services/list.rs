@@ -1,6 +1,6 @@
 //! `services list`: the services of a datacenter with their statuses.
 
-use agent_listing::{Health, ListingKind};
+use agent_health::{Health, ListingKind};
 use clap::ArgMatches;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use agent_base::{
     model::{CRITICAL, WARNING},
     text::one_line,
 };
-use agent_listing::Problem;
+use agent_health::Problem;
 
 use super::text::{Shown, places, subject};
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use agent_base::text::one_line;
-use agent_listing::{Counts, ExpectedServers, Leader, Overview, Problem, ProblemKind};
+use agent_health::{Counts, ExpectedServers, Leader, Overview, Problem, ProblemKind};
 
 use super::Member;
 use crate::cli::{

@@ -12,7 +12,7 @@ use agent_base::{
     },
     url,
 };
-use agent_listing::registration::is_board;
+use agent_health::registration::is_board;
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 

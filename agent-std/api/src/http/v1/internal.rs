@@ -1,5 +1,5 @@
 //! `/v1/internal/ui` (http.md §8) and `/v1/health/transitions`: the endpoints for the web UI. `nodes`, `node` and
-//! `services` are those of Consul. The [lists](agent_listing) are our own.
+//! `services` are those of Consul. The [lists](agent_health) are our own.
 
 mod agent_token;
 mod expected_servers;
@@ -21,7 +21,7 @@ use agent_base::{
         TransitionsReply, TransitionsRequest,
     },
 };
-use agent_listing::{
+use agent_health::{
     CHANGES, ListingKind, ListingQuery, MODEL, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS, Since,
     add_findings,
 };

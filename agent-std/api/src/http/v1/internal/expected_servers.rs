@@ -6,7 +6,7 @@ use std::{
 };
 
 use agent_base::model::DcRequest;
-use agent_listing::{ExpectedServers, ServerName};
+use agent_health::{ExpectedServers, ServerName};
 use agent_rpc::authorizer::Resource;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use agent_base::model::{
     DirEntry, GoTime, KeyListRequest, KeysReply, TxnKvOp, TxnOp, TxnReadReply, TxnReadRequest, is_zero,
 };
-use agent_listing::{Field, Search, Searched};
+use agent_health::{Field, Search, Searched};
 use serde::Serialize;
 
 use super::{Api, ApiRequest, HttpError, MOST_ROWS, ROWS, Result, number, options_at_once, shown};

@@ -2,7 +2,7 @@
 //! members, and do not say whether ACLs have hidden something.
 
 use agent_base::listed::NodeView;
-use agent_listing::{Finding, Health};
+use agent_health::{Finding, Health};
 use agent_rpc::authorizer::Resource;
 
 use super::{Api, ApiRequest, servers};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_base::model::{HealthChecksReply, NodeRequest, QueryOptions};
-use agent_listing::{Leader, registration};
+use agent_health::{Leader, registration};
 use agent_rpc::authorizer::Resource;
 use serde::Serialize;
 use tokio::time::timeout;
