@@ -1,5 +1,5 @@
 //! The server's side of the encrypted channel of boards: it admits a connection, as a client certificate does, and
-//! nothing more (channel.md §4).
+//! grants no permissions (channel.md §4).
 
 mod keys;
 mod records;
@@ -48,13 +48,13 @@ pub(crate) struct Limits {
 }
 
 /// Serves a connection that begins with [`channel::FIRST_BYTE`], until it ends or its token is no longer a key. `calls`
-/// serves the plaintext.
+/// serves the plaintext, and gets the secret of that token.
 pub(crate) async fn serve<F: Future<Output = io::Result<()>>>(
     server: &Server,
     mut stream: TcpStream,
     peer: SocketAddr,
     limits: Limits,
-    calls: impl FnOnce(DuplexStream) -> F,
+    calls: impl FnOnce(DuplexStream, String) -> F,
 ) -> io::Result<()> {
     let (tokens, secret, records) = match handshake(server, &mut stream, limits.handshake).await {
         Ok(admitted) => admitted,
@@ -70,7 +70,7 @@ pub(crate) async fn serve<F: Future<Output = io::Result<()>>>(
     };
     drop(limits.counted);
     tokio::select! {
-        ended = records.relay(stream, calls) => ended,
+        ended = records.relay(stream, |plaintext| calls(plaintext, secret.clone())) => ended,
         () = keys::revoked(server.store(), &secret) => {
             log::info!(target: LOG, "board channel closed: its token is no longer valid for it: conn=from={peer}");
             Ok(())

@@ -8,7 +8,6 @@ use std::{
 };
 
 use agent_base::{
-    BoxFuture,
     connect::{accept_failed, keep_alive},
     long_work::{self, GivingWay},
     metrics::Count,
@@ -122,7 +121,7 @@ async fn connection(
     let [first] = first;
     if first == BOARD {
         let limits = channel::Limits { counted, connections, handshake };
-        let calls = |plaintext| calls(&server, &caller, plaintext, Server::dispatch_for_board);
+        let calls = |plaintext, secret| calls(&server, &caller, plaintext, Methods::OfBoard(secret));
         return Box::pin(channel::serve(&server, stream, peer, limits, calls)).await;
     }
     if first == TLS || first == TLS_WITHOUT_CERTIFICATE || first == CLIENT_HELLO && security.accepts() {
@@ -138,7 +137,7 @@ async fn connection(
         if kind == TLS_WITHOUT_CERTIFICATE {
             return Box::pin(timeout(
                 CERTIFICATE_REQUEST_TIMEOUT,
-                calls(&server, &caller, stream, Server::dispatch_without_certificate),
+                calls(&server, &caller, stream, Methods::WithoutCertificate),
             ))
             .await?;
         }
@@ -187,7 +186,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     match kind {
-        PLAIN => calls(server, caller, stream, Server::dispatch).await,
+        PLAIN => calls(server, caller, stream, Methods::All).await,
         YAMUX => {
             let (session, mut accept) = Session::start(stream, Side::Server, caller.unread.clone());
             let mut streams = tokio::task::JoinSet::new();
@@ -196,7 +195,7 @@ where
                     stream = accept.recv() => {
                         let Some(stream) = stream else { break };
                         let (server, caller) = (server.clone(), caller.clone());
-                        streams.spawn(async move { calls(&server, &caller, stream, Server::dispatch).await });
+                        streams.spawn(async move { calls(&server, &caller, stream, Methods::All).await });
                     }
                     Some(_) = streams.join_next() => {}
                 }
@@ -210,15 +209,20 @@ where
     }
 }
 
-/// Carries out one call: [`Server::dispatch`], or one of its variants that serve fewer methods.
-type Dispatch = for<'a> fn(&'a Server, &'a str, Args<'a>) -> BoxFuture<'a, Result<Reply, CallError>>;
+/// The methods that a connection may call.
+enum Methods {
+    All,
+    WithoutCertificate,
+    /// The connection is the channel of the board with this token.
+    OfBoard(String),
+}
 
 /// Serves the calls of one connection or stream, strictly one after the other.
 async fn calls<S: AsyncRead + AsyncWrite + Unpin>(
     server: &Server,
     caller: &RemoteCaller,
     stream: S,
-    dispatch: Dispatch,
+    methods: Methods,
 ) -> io::Result<()> {
     let mut exchange = Exchange::with_caller(stream, &server.shared.requests);
     loop {
@@ -236,8 +240,13 @@ async fn calls<S: AsyncRead + AsyncWrite + Unpin>(
         let result = {
             let call = async {
                 long_work::begins_with(args.len()).await;
-                let reply = dispatch(server, &head.service_method, Args::Msgpack(&args)).await;
-                reply.map(Reply::into_bytes)
+                let (method, args) = (&head.service_method, Args::Msgpack(&args));
+                let reply = match &methods {
+                    Methods::All => server.dispatch(method, args),
+                    Methods::WithoutCertificate => server.dispatch_without_certificate(method, args),
+                    Methods::OfBoard(secret) => server.dispatch_for_board(secret, method, args),
+                };
+                reply.await.map(Reply::into_bytes)
             };
             let mut call = GivingWay::new(Box::pin(call));
             tokio::select! {

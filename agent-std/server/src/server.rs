@@ -19,7 +19,6 @@ use agent_base::{
     },
 };
 use agent_config::{Mesh, secret::Secret};
-use agent_core::wire::rpc::Method;
 use agent_rpc::{
     Caller, CatalogPart, Pool, Reply, Router, RpcError, UnencodedArgs,
     args::Args,
@@ -260,16 +259,14 @@ impl Server {
         endpoint::dispatch(&self.shared, method, args)
     }
 
-    /// Carries out a call that has come through the encrypted channel of boards, if it is one that boards make.
+    /// Carries out a call that has come through the encrypted channel of the board with the token `secret`.
     pub(super) fn dispatch_for_board<'a>(
         &'a self,
+        secret: &str,
         method: &'a str,
         args: Args<'a>,
     ) -> BoxFuture<'a, Result<Reply, CallError>> {
-        if Method::ALL.iter().any(|known| known.name() == method) {
-            return self.dispatch(method, args);
-        }
-        Box::pin(async move { Err(CallError::Fatal(format!("rpc: can't find method {method}"))) })
+        endpoint::dispatch_for_board(&self.shared, secret, method, args)
     }
 
     /// Carries out a call of an agent that has no certificate yet. The only call that such an agent can make is the

@@ -10,6 +10,7 @@ mod leader;
 mod limits;
 mod locks;
 mod mesh;
+mod replaced;
 mod rights;
 mod snapshots;
 mod subscriptions;

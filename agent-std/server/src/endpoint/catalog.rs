@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use agent_base::metrics::by_service::{CATALOG, ServiceRead};
 use agent_store::state::command;
 
-use super::*;
+use super::{permissions::Change, *};
 use crate::endpoint::sort_by_distance::by_distance;
 
 pub(super) async fn register(call: Call<'_>) -> CallResult {
@@ -30,9 +30,8 @@ fn registration(call: &Call<'_>, args: &RegisterRequest) -> Result<Vec<u8>, Call
 /// Checks the rights that a registration needs. Agents register each service with the service's own token. Such a token
 /// needs no right to the node as long as the node stays the same.
 fn require_rights(may: &dyn Authorizer, request: &RegisterRequest, state: &State) -> Result<(), RpcError> {
-    let known = state.node(&request.node);
     let checks = || request.check.iter().chain(request.checks.iter().flatten());
-    let changes_node = known.is_none_or(|entry| {
+    let changes_node = state.node(&request.node).is_none_or(|entry| {
         let node = &entry.node;
         let is_same = node.id.eq_ignore_ascii_case(&request.id)
             && node.node == request.node
@@ -41,42 +40,38 @@ fn require_rights(may: &dyn Authorizer, request: &RegisterRequest, state: &State
             && node.meta == request.node_meta;
         !request.skip_node_update && !is_same
     });
-    let is_node_alone = request.service.is_none() && checks().next().is_none();
-    if changes_node || is_node_alone || checks().any(|check| check.service_id.is_empty()) {
-        may.require(Access::Write, Resource::Node(&request.node))?;
-    }
-    let known_name = |id: &str| Some(known?.services.get(id)?.name());
-    let new = request.service.as_ref();
-    if let Some(service) = new {
-        // The new service may replace one with the same id and another name.
-        let names = [Some(service.service.as_str()), known_name(&service.id), service.destination()];
-        names.into_iter().flatten().try_for_each(|name| may.require(Access::Write, Resource::Service(name)))?;
-    }
-    for check in checks().filter(|check| !check.service_id.is_empty()) {
-        let name = new.filter(|new| new.id == check.service_id).map(|new| new.service.as_str());
-        let resource = name.or_else(|| known_name(&check.service_id)).map(Resource::Service);
-        may.require(Access::Write, resource.unwrap_or(Resource::Node(&request.node)))?;
-    }
-    Ok(())
+    let service = request.service.as_ref();
+    let is_node_alone = service.is_none() && checks().next().is_none();
+    let node = (changes_node || is_node_alone).then_some(Change::SetNode { id: &request.id });
+    let checks = checks().map(|check| {
+        let service = service.filter(|service| service.id == check.service_id);
+        Change::SetCheck { check, service: service.map_or("", |service| &service.service) }
+    });
+    let mut changes = node.into_iter().chain(service.map(Change::SetService)).chain(checks);
+    changes.try_for_each(|change| require(may, state, &request.node, change))
 }
 
-/// Checks the rights to remove something from a node. The right to change the node is enough for everything on it, and
-/// the right to change a service is enough for the service and its checks.
+/// Checks the rights to remove a node, or something from it.
 fn require_right_to_remove(may: &dyn Authorizer, request: &DeregisterRequest, state: &State) -> Result<(), RpcError> {
-    let node = Resource::Node(&request.node);
-    let entry = state.node(&request.node).filter(|_| !may.allows(Access::Write, node));
-    let unknown = |kind: &str, id: &str| RpcError::endpoint(format!("Unknown {kind} '{id}'"));
-    let service = match (entry, request.service_id.as_str(), request.check_id.as_str()) {
-        (Some(entry), "", check) if !check.is_empty() => {
-            Some(entry.checks.get(check).ok_or_else(|| unknown("check", check))?.service_name())
-        }
-        (Some(entry), id, _) if !id.is_empty() => {
-            Some(entry.services.get(id).ok_or_else(|| unknown("service", id))?.name())
-        }
-        _ => None,
+    let entry = state.node(&request.node);
+    let (change, unknown) = match (request.service_id.as_str(), request.check_id.as_str()) {
+        ("", "") => (Change::RemoveNode, None),
+        ("", id) => (
+            Change::RemoveCheck { id, service: "" },
+            entry.filter(|entry| !entry.checks.contains(id)).map(|_| ("check", id)),
+        ),
+        (id, _) => (
+            Change::RemoveService { id, name: "" },
+            entry.filter(|entry| !entry.services.contains(id)).map(|_| ("service", id)),
+        ),
     };
-    let service = service.filter(|name| !name.is_empty());
-    may.require(Access::Write, service.map_or(node, Resource::Service))
+    // Agents conclude from these texts that there is nothing left to remove.
+    require(may, state, &request.node, change)
+        .map_err(|denied| unknown.map_or(denied, |(kind, id)| RpcError::endpoint(format!("Unknown {kind} '{id}'"))))
+}
+
+fn require(may: &dyn Authorizer, state: &State, node: &str, change: Change<'_>) -> Result<(), RpcError> {
+    if permissions::allows(may, state, node, change) { Ok(()) } else { Err(RpcError::endpoint("Permission denied")) }
 }
 
 /// Checks a registration and fills in the fields that the server sets. The request is only copied if one of them is

@@ -1,11 +1,14 @@
 //! The RPC service `KVS`.
 
-use agent_rpc::exchange::MAX_REPLY;
+use agent_rpc::{authorizer::ALERTS_KEY, exchange::MAX_REPLY};
+use agent_store::state::Store;
 
 use super::*;
 
 /// 512 MiB: the limit of the entries in one answer, as JSON. Other agents do not take longer replies either.
 const MAX_TREE: usize = MAX_REPLY;
+/// The prefix of all keys that Lictor writes for itself.
+const OWN_KEYS: &str = "lictor/";
 /// What an entry takes as JSON besides its key and its value.
 const NAMES: usize = 230;
 
@@ -21,7 +24,7 @@ const OPS: [&str; 7] = ["set", "delete", "delete-cas", "delete-tree", "cas", "lo
 pub(super) async fn apply(call: Call<'_>) -> CallResult {
     let args: &KvsRequest = &*call.value()?;
     let local = || async move {
-        check(args, &*call.shared.authorizer(&args.token)?)?;
+        check(args, &*call.shared.authorizer(&args.token)?, &call.shared.config.store)?;
         // If another session holds the lock, do not propose the command. The log may already contain the end of that
         // session, and the command would then lock the key in spite of the lock delay.
         let wanted = &args.dir_ent;
@@ -40,7 +43,7 @@ pub(super) fn writer(call: &Call<'_>, token: &str) -> AccessorId {
     call.shared.config.tokens.accessor(token).map_or_else(AccessorId::default, |accessor| AccessorId::parse(&accessor))
 }
 
-fn check(args: &KvsRequest, may: &dyn Authorizer) -> Result<(), CallError> {
+fn check(args: &KvsRequest, may: &dyn Authorizer, store: &Store) -> Result<(), CallError> {
     let KvsRequest { op, dir_ent: DirEntry { key, .. }, .. } = args;
     if key.is_empty() && op != "delete-tree" {
         return Err(CallError::refused("Must provide key"));
@@ -51,8 +54,27 @@ fn check(args: &KvsRequest, may: &dyn Authorizer) -> Result<(), CallError> {
     if !op.starts_with("delete") {
         validate::key(key).map_err(CallError::refused)?;
     }
-    let resource = if op == "delete-tree" { Resource::KeyPrefix(key) } else { Resource::Key(key) };
-    Ok(may.require(Access::Write, resource)?)
+    if op != "delete-tree" {
+        return Ok(may.require(Access::Write, Resource::Key(key))?);
+    }
+    may.require(Access::Write, Resource::KeyPrefix(key))?;
+    protected_key(may, &store.state(), key).map_or(Ok(()), |why| Err(CallError::refused(why)))
+}
+
+/// Returns why a token that may write all keys below `prefix` may still not delete them: one of them is Lictor's own.
+///
+/// A delete of all of [`OWN_KEYS`] needs `operator:write`, because it revokes sleeping devices and ends OTA updates. Below
+/// that prefix, each key needs the same permission as if it was deleted alone.
+pub(super) fn protected_key(may: &dyn Authorizer, state: &State, prefix: &str) -> Option<String> {
+    let has = |keys: &str| keys.starts_with(prefix) && state.keys_below(keys).next().is_some();
+    let (keys, needs) = if has(OWN_KEYS) && !may.allows(Access::Write, Resource::Operator) {
+        (OWN_KEYS, "operator:write")
+    } else if has(ALERTS_KEY) && !may.allows(Access::Write, Resource::Key(ALERTS_KEY)) {
+        (ALERTS_KEY, "operator:write, and read access to all nodes and services")
+    } else {
+        return None;
+    };
+    Some(format!("Permission denied: this would also delete Lictor's own {keys}, which needs {needs}"))
 }
 
 pub(super) async fn get(call: Call<'_>) -> CallResult {

@@ -2,7 +2,8 @@
 
 use super::{
     acl_filter::{AclFilter as _, Watched},
-    kv::{size, writer},
+    kv::{protected_key, size, writer},
+    permissions::{Change, allows},
     *,
 };
 
@@ -133,20 +134,26 @@ fn check(may: &dyn Authorizer, ops: &[TxnOp], state: &State, most: usize) -> Vec
                 let resource = if tree { Resource::KeyPrefix(key) } else { Resource::Key(key) };
                 (may.allows(access, resource), (key.is_empty() && !tree).then_some("Must provide key"))
             }
-            TxnOp { node: Some(op), .. } => {
-                let name = op.node.node.as_str();
-                (may.allows(access, Resource::Node(name)), (name.is_empty() && sets).then_some("Must provide node"))
+            TxnOp { node: Some(TxnNodeOp { node, .. }), .. } => {
+                let change = if sets { Change::SetNode { id: &node.id } } else { Change::RemoveNode };
+                (allows(may, state, &node.node, change), (node.node.is_empty() && sets).then_some("Must provide node"))
             }
-            TxnOp { service: Some(op), .. } => {
-                let nameless = op.service.service.is_empty();
-                (may_change_service(may, op, state), (nameless && sets).then_some("Must provide service name with ID"))
+            TxnOp { service: Some(TxnServiceOp { node, service, .. }), .. } => {
+                let name = service.service.as_str();
+                let id = if service.id.is_empty() { name } else { &service.id };
+                let change = if sets { Change::SetService(service) } else { Change::RemoveService { id, name } };
+                let missing = (name.is_empty() && sets).then_some("Must provide service name with ID");
+                (allows(may, state, node, change), missing)
             }
-            TxnOp { check: Some(op), .. } => {
-                let nameless = op.check.check_id.is_empty() && op.check.name.is_empty();
-                (
-                    may_change_check(may, op, sets, state),
-                    (nameless && sets).then_some("Must provide a check ID or name"),
-                )
+            TxnOp { check: Some(TxnCheckOp { check, .. }), .. } => {
+                let id = if check.check_id.is_empty() { &check.name } else { &check.check_id };
+                // An earlier operation of the transaction may register the service. Only a service ID makes it the check
+                // of a service, whatever name the operation gives.
+                let service = if check.service_id.is_empty() { "" } else { &check.service_name };
+                let change =
+                    if sets { Change::SetCheck { check, service } } else { Change::RemoveCheck { id, service } };
+                let missing = (id.is_empty() && sets).then_some("Must provide a check ID or name");
+                (allows(may, state, &check.node, change), missing)
             }
             _ => continue,
         };
@@ -162,6 +169,8 @@ fn check(may: &dyn Authorizer, ops: &[TxnOp], state: &State, most: usize) -> Vec
             errors.push(error(n, why));
         } else if !is_shown && !is_allowed {
             errors.push(error(n, "Permission denied".into()));
+        } else if let (Some(TxnKvOp { dir_ent, .. }), "delete-tree") = (&op.kv, verb(op)) {
+            errors.extend(protected_key(may, state, &dir_ent.key).map(|why| error(n, why)));
         }
     }
     errors
@@ -194,39 +203,4 @@ fn size_of_read(may: &dyn Authorizer, op: &TxnOp, state: &State, most: usize) ->
         }
     }
     total
-}
-
-/// Whether a token may change a service. An operation names a service by its ID, and the service that has this ID now
-/// may have another name. So the token needs the rights for both names, and for the destination of a proxy.
-fn may_change_service(may: &dyn Authorizer, op: &TxnServiceOp, state: &State) -> bool {
-    let given = op.service.service.as_str();
-    let id = if op.service.id.is_empty() { given } else { &op.service.id };
-    let known = state.node(&op.node).and_then(|entry| entry.services.get(id)).map(|service| service.name());
-    let given = Some(given).filter(|name| !name.is_empty() || known.is_none());
-    let mut names = given.into_iter().chain(known).chain(op.service.destination());
-    names.all(|name| may.allows(Access::Write, Resource::Service(name)))
-}
-
-/// Whether a token may change a check. A check of a service needs the right to change the service, any other the right
-/// to change the node. That right is also enough to remove any check of the node.
-fn may_change_check(may: &dyn Authorizer, op: &TxnCheckOp, sets: bool, state: &State) -> bool {
-    let check = &op.check;
-    let node = may.allows(Access::Write, Resource::Node(&check.node));
-    // Only a service ID makes it the check of a service, whatever name the operation gives.
-    let may_write = |(id, service): (&str, &str)| match id {
-        "" => node,
-        _ => may.allows(Access::Write, Resource::Service(service)) || (service.is_empty() && node),
-    };
-    let entry = state.node(&check.node);
-    let id = if check.check_id.is_empty() { &check.name } else { &check.check_id };
-    let known = entry.and_then(|entry| entry.checks.get(id.as_str()));
-    let known = known.map(|check| (check.service_id(), check.service_name()));
-    let service = entry.and_then(|entry| entry.services.get(check.service_id.as_str()));
-    // An earlier operation of the transaction may register the service.
-    let name = service.map_or(check.service_name.as_str(), |service| service.name());
-    let wanted = (check.service_id.as_str(), name);
-    if !sets {
-        return node || may_write(known.unwrap_or(wanted));
-    }
-    known.into_iter().chain([wanted]).all(may_write)
 }

@@ -196,6 +196,32 @@ async fn the_channel_admits_a_connection_and_grants_no_rights() {
 }
 
 #[tokio::test]
+async fn a_board_changes_only_its_own_node_whatever_token_a_call_has() {
+    let site = Site::start().await;
+    site.set("Board", true, None).await;
+    let mut board = site.admitted("Board").await;
+    let id = "11111111-1111-1111-1111-111111111111";
+    let hall = json!({"Node": "hall", "ID": id, "Address": "10.0.0.2", "Service": {"Service": "thermo"}});
+    assert_eq!(ask(&site.rpc, "Catalog.Register", MASTER, hall).await, json!({}));
+    let before = site.server.store().state().catalog_index();
+    let service = json!({"Service": "thermo", "Address": "10.0.0.66"});
+    for (method, mut args) in [
+        ("Catalog.Register", json!({"Node": "hall", "SkipNodeUpdate": true, "Service": service})),
+        ("Catalog.Register", json!({"Node": "oven", "ID": id, "Address": "10.0.0.1"})),
+        ("Catalog.Register", json!({"Node": "oven", "Address": "10.0.0.1", "Datacenter": "dc2"})),
+        ("Catalog.Deregister", json!({"Node": "hall", "ServiceID": "thermo"})),
+        ("Coordinate.Update", json!({"Node": "hall"})),
+    ] {
+        args["Token"] = MASTER.into();
+        assert_eq!(board.call(method, args.clone()).await, "Permission denied", "{args}");
+    }
+    assert_eq!(site.server.store().state().catalog_index(), before);
+    // A service may have a token of its own.
+    let own = json!({"Node": "oven", "Address": "10.0.0.1", "Service": service, "Token": MASTER});
+    assert_eq!(board.call("Catalog.Register", own).await, json!({}));
+}
+
+#[tokio::test]
 async fn only_the_calls_of_boards_are_served() {
     let site = Site::start().await;
     site.set("board", true, None).await;
