@@ -1,4 +1,7 @@
-//! A copy of the member table for the other parts of the process. It follows the driver's notices.
+//! A copy of the member table for the other parts of the process. It follows the driver's notices. On a server, it
+//! has only those records of servers that [`proof`] accepts.
+
+mod proof;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -11,25 +14,54 @@ use agent_base::member::MemberInfo;
 use agent_core::pool::{MemberChange, MemberStatus};
 use agent_health::{Finding, ProblemKind, tags};
 use agent_rpc::ServerInfo;
-use agent_server::leader::MemberNews;
+use agent_server::leader::{Conflict, MemberNews};
+use agent_store::state::State;
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
+pub use self::proof::Proofs;
 use crate::{
     driver::{AgentKind, Handle, Machine as _, MachineKind, Notice},
     troubles::Troubles,
 };
+
+/// What has happened to a member, and its record after that.
+type Change = (MemberChange, MemberInfo);
 
 /// A copy of the member table. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Members {
     table: Arc<RwLock<BTreeMap<String, MemberInfo>>>,
     troubles: Arc<RwLock<Troubles>>,
+    /// The claims about servers that the table does not follow.
+    unproved: Arc<RwLock<Vec<Finding>>>,
 }
 
 impl Members {
     /// Returns all members in the form that the leader's tasks need.
     pub fn records(&self) -> Vec<MemberInfo> {
         self.read().values().cloned().collect()
+    }
+
+    /// Returns the member with this name.
+    pub fn get(&self, name: &str) -> Option<MemberInfo> {
+        self.read().get(name).cloned()
+    }
+
+    /// Returns a finding for each lasting claim about a server that has no proof.
+    pub fn unproved(&self) -> Vec<Finding> {
+        self.unproved.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns a finding for each live member that the leader keeps from the node that it claims, if ACLs are on.
+    pub fn conflicts(&self, state: &State) -> Vec<Finding> {
+        let finding = |member: &MemberInfo| {
+            Some(Finding::new(ProblemKind::Gossip, &member.name, Conflict::of(member, state)?.text(member)))
+        };
+        self.read().values().filter(|member| member.status == MemberStatus::Alive).filter_map(finding).collect()
+    }
+
+    fn set_unproved(&self, findings: Vec<Finding>) {
+        *self.unproved.write().unwrap_or_else(PoisonError::into_inner) = findings;
     }
 
     /// Returns the live servers of `datacenter`.
@@ -89,9 +121,14 @@ impl Members {
         known.is_some_and(|known| known.address == member.address)
     }
 
-    fn replace(&self, members: Vec<MemberInfo>) {
-        let table = members.into_iter().map(|member| (member.name.clone(), member)).collect();
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = table;
+    /// Returns the changes that lead to `all`. Those in `claimed` have changed in gossip, but not in the table.
+    fn changes_to<'a>(&self, all: Vec<MemberInfo>, claimed: impl Iterator<Item = &'a MemberInfo>) -> Vec<Change> {
+        let mut before = self.read().clone();
+        before.extend(claimed.map(|member| (member.name.clone(), member.clone())));
+        let changed = all.into_iter().filter(|member| before.remove(&member.name).as_ref() != Some(member));
+        let mut changes: Vec<Change> = changed.map(|member| (MemberChange::Updated, member)).collect();
+        changes.extend(before.into_values().map(|member| (MemberChange::Reaped, member)));
+        changes
     }
 
     fn change(&self, change: MemberChange, member: MemberInfo) {
@@ -143,15 +180,16 @@ impl Names {
     }
 }
 
-/// Follows the driver until it stops. Keeps the copy and the list of servers up to date, and informs the leader's
-/// tasks.
+/// Follows the driver until it stops. Keeps the copy and the list of servers up to date. A server passes its proofs, and
+/// the channel to the leader's tasks.
 pub async fn follow(
     handle: Handle<AgentKind>,
     members: Members,
     (own_name, datacenter): (String, String),
     servers: watch::Sender<Vec<ServerInfo>>,
-    news: Option<mpsc::Sender<MemberNews>>,
+    of_server: Option<(Proofs, mpsc::Sender<MemberNews>)>,
 ) {
+    let (mut proofs, news) = of_server.unzip();
     let names = if news.is_some() { SERVER } else { CLIENT };
     let mut notices = handle.subscribe();
     // We have subscribed before we read the table, so that we miss no change.
@@ -163,7 +201,9 @@ pub async fn follow(
             for member in all.iter().filter(|member| member.status == MemberStatus::Alive && !members.has(member)) {
                 names.log(MemberChange::Joined, member, &datacenter);
             }
-            members.replace(all);
+            let mut changes = members.changes_to(all, proofs.iter().flat_map(Proofs::claimed));
+            proofs.iter_mut().for_each(|proofs| proofs.screen(&members, &mut changes));
+            changes.into_iter().for_each(|(change, member)| members.change(change, member));
             tell(&news, MemberNews::Lagged).await;
         }
         let known = members.servers(&datacenter);
@@ -174,16 +214,28 @@ pub async fn follow(
             *known = list;
             changed
         });
-        match notices.recv().await {
+        let examined = async {
+            match &mut proofs {
+                Some(proofs) => proofs.examine(&members).await,
+                None => std::future::pending().await,
+            }
+        };
+        let notice = tokio::select! {
+            notice = notices.recv() => notice,
+            changes = examined => {
+                apply(&members, changes, &news).await;
+                continue;
+            }
+        };
+        match notice {
             Ok(Notice::Member(change, member)) => {
                 // If the member joined while we read the table, this change is in the copy already.
                 if change != MemberChange::Joined || !members.has(&member) {
                     names.log(change, &member, &datacenter);
                 }
-                let happened = member.clone();
-                members.change(change, member);
-                let reaped = change == MemberChange::Reaped;
-                tell(&news, if reaped { MemberNews::Reaped(happened) } else { MemberNews::Changed(happened) }).await;
+                let mut changes = vec![(change, member)];
+                proofs.iter_mut().for_each(|proofs| proofs.screen(&members, &mut changes));
+                apply(&members, changes, &news).await;
             }
             Ok(Notice::Lagged) | Err(RecvError::Lagged(_)) => lost = true,
             // Servers learn about a new leader from raft.
@@ -204,6 +256,15 @@ pub async fn follow(
 /// Asks the driver for all members.
 pub async fn all<K: MachineKind>(handle: &Handle<K>) -> Result<Vec<MemberInfo>, crate::driver::Stopped> {
     handle.with(|machine, _| machine.pool().members().map(|member| MemberInfo::from(&member)).collect()).await
+}
+
+/// Changes the table, and informs the leader's tasks.
+async fn apply(members: &Members, changes: Vec<Change>, news: &Option<mpsc::Sender<MemberNews>>) {
+    for (change, member) in changes {
+        members.change(change, member.clone());
+        let reaped = change == MemberChange::Reaped;
+        tell(news, if reaped { MemberNews::Reaped(member) } else { MemberNews::Changed(member) }).await;
+    }
 }
 
 async fn tell(news: &Option<mpsc::Sender<MemberNews>>, what: MemberNews) {
@@ -234,7 +295,7 @@ mod tests {
         /// Creates a table with these members.
         pub fn of(members: Vec<MemberInfo>) -> Self {
             let table = Members::default();
-            table.replace(members);
+            members.into_iter().for_each(|member| table.change(MemberChange::Updated, member));
             table
         }
     }

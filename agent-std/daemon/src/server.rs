@@ -38,7 +38,7 @@ use agent_store::{
 };
 use tokio::{
     net::TcpListener,
-    sync::watch,
+    sync::{mpsc, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -46,7 +46,7 @@ use tokio::{
 use self::raft_servers::{follow_pool, rejoin_after_data_loss};
 use super::{
     keyring,
-    members::{Members, rpc_address},
+    members::{self, Members, Proofs, rpc_address},
     recovery::{self, RecoveryError},
     startup::ServerParts,
     tags,
@@ -59,6 +59,9 @@ use crate::{
 
 /// Consul's name for a server in the log.
 const LOG: &str = "agent.server";
+
+/// Maximum number of member changes that wait until the leader applies them to the catalog.
+const NEWS: usize = 1024;
 
 /// Maximum time that a leaving server waits until the others have removed it from the configuration, and the interval
 /// between two checks. Consul waits equally long.
@@ -118,7 +121,7 @@ pub enum ServerError {
 /// # Errors
 /// See [`ServerError`].
 pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListener) -> Result<Running, ServerError> {
-    let ServerParts { config, handle, members, news, servers, wan, router, pool, security } = parts;
+    let ServerParts { config, handle, members, servers: servers_out, wan, router, pool, security } = parts;
     let port = tcp.local_addr().map(|address| address.port()).unwrap_or_default();
     let own = raft::Server {
         id: node_id.to_owned(),
@@ -158,6 +161,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         }),
         Arc::new(move |ip| known.is_server_address(ip)),
     )?;
+    let (mut tasks, servers, (news_out, news)) = (JoinSet::new(), servers_out.subscribe(), mpsc::channel(NEWS));
+    let names = (config.node_name.clone(), config.datacenter.clone());
+    let proofs = Proofs::new(config.node_name.clone(), config.datacenter.clone(), raft.clone(), pool.clone());
+    tasks.spawn(members::follow(handle.clone(), members.clone(), names, servers_out, Some((proofs, news_out))));
     let fire = handle.clone();
     let fetch: Fetch = Arc::new(|url, authorities| {
         let (url, authorities) = (url.to_owned(), authorities.to_owned());
@@ -179,6 +186,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         pool,
         tokens,
         members: Arc::clone(&all),
+        own_member: {
+            let (members, name) = (members.clone(), config.node_name.clone());
+            Arc::new(move || members.get(&name))
+        },
         fire_event: Arc::new(move |name, payload| {
             let (fire, name, payload) = (fire.clone(), format!("consul:event:{name}"), payload.to_vec());
             Box::pin(async move {
@@ -223,7 +234,6 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         handle: handle.clone(),
         security: security.clone(),
     };
-    let mut tasks = JoinSet::new();
     if server.acls().is_some() {
         tasks.spawn(leader::acl::run(server.clone()));
         tasks.spawn(agent_server::primary_tokens::renew(server.clone()));
@@ -237,7 +247,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(super::missing_leader::log(config.clone(), raft.clone(), members.clone()));
     tasks.spawn(locate(config.clone(), raft.clone(), members.clone(), servers.clone()));
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
-    tasks.spawn(forgotten::join(config.clone(), raft.clone(), members.clone(), handle.clone()));
+    tasks.spawn(forgotten::join(config.clone(), raft.clone(), handle.clone()));
     tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
     tasks.spawn(trouble::announce(raft.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
@@ -496,7 +506,7 @@ async fn announce_leader(raft: Raft, handle: Handle<AgentKind>, server: Server) 
     }
 }
 
-/// Passes the servers' addresses from gossip to raft. If servers have restarted with new addresses, raft's
+/// Passes the addresses at which servers have proved themselves to raft. If servers have restarted with new addresses, raft's
 /// configuration still contains the old ones.
 async fn locate(config: Arc<Settings>, raft: Raft, members: Members, mut servers: watch::Receiver<Vec<ServerInfo>>) {
     loop {

@@ -8,7 +8,6 @@ use agent_config::Settings;
 use agent_core::config::ConfigError;
 use agent_health::tags;
 use agent_rpc::{Client, Pool, Router, Rpc, ServerInfo, tls::Security};
-use agent_server::leader::MemberNews;
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::{mpsc, watch},
@@ -31,8 +30,6 @@ use super::{
 };
 use crate::driver::{AgentKind, Handle, Host, Scripts, Sockets};
 
-/// Maximum number of member changes that wait until the leader applies them to the catalog.
-const NEWS: usize = 1024;
 /// Interval at which a client distributes its calls over the servers again. Consul waits 2 to 3 minutes.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(150);
 
@@ -56,10 +53,8 @@ pub struct ServerParts {
     pub handle: Handle<AgentKind>,
     /// The member table.
     pub members: Members,
-    /// Events of members.
-    pub news: mpsc::Receiver<MemberNews>,
-    /// Servers that are alive.
-    pub servers: watch::Receiver<Vec<ServerInfo>>,
+    /// Publishes the servers that are alive.
+    pub servers: watch::Sender<Vec<ServerInfo>>,
     /// The WAN pool, unless it is off.
     pub wan: Option<Wan>,
     /// The routes to other datacenters.
@@ -105,8 +100,8 @@ pub(super) struct Calls {
 }
 
 impl Startup {
-    /// Starts the gossip pools, and joins the members that `retry_join` finds. Also returns the changes of members,
-    /// which the leader applies to the catalog. `give_up` receives the reason when the agent should stop.
+    /// Starts the gossip pools, and joins the members that `retry_join` finds. Also returns the sender of the list
+    /// of servers, for [`Startup::calls`]. `give_up` receives the reason when the agent should stop.
     pub async fn gossip(
         &self,
         lan: Sockets,
@@ -114,7 +109,7 @@ impl Startup {
         host: Host,
         give_up: &mpsc::Sender<&'static str>,
         tasks: &mut JoinSet<()>,
-    ) -> Result<(Gossip, mpsc::Receiver<MemberNews>), StartError> {
+    ) -> Result<(Gossip, watch::Sender<Vec<ServerInfo>>), StartError> {
         let Startup { config, node_id, .. } = self;
         let (lan, lan_core) = lan::start(config, node_id, self.seed, lan, host, tasks).await?;
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
@@ -124,15 +119,6 @@ impl Startup {
         }
         let members = Members::default();
         let (servers_out, servers) = watch::channel(Vec::<ServerInfo>::new());
-        let (news_out, news) = mpsc::channel(NEWS);
-        let news_out = config.server.then_some(news_out);
-        tasks.spawn(members::follow(
-            lan.clone(),
-            members.clone(),
-            (config.node_name.clone(), config.datacenter.clone()),
-            servers_out,
-            news_out,
-        ));
         let router = Router::new(&config.datacenter);
         if config.retry_max > 0 && !config.retry_join.is_empty() {
             tasks.spawn(join::watch_seeds(lan.clone(), config.retry_max, give_up.clone()));
@@ -158,7 +144,7 @@ impl Startup {
         if config.lictor.announce {
             tasks.spawn(cloud_join::mdns::announce(config.clone(), node_id.clone()));
         }
-        Ok((Gossip { lan, wan, members, servers, router, lan_core, wan_core }, news))
+        Ok((Gossip { lan, wan, members, servers, router, lan_core, wan_core }, servers_out))
     }
 
     /// Starts RPC. A server answers calls itself or forwards them, and a client sends them to servers. `listener` is
@@ -166,7 +152,7 @@ impl Startup {
     pub async fn calls(
         &self,
         gossip: &Gossip,
-        news: mpsc::Receiver<MemberNews>,
+        servers: watch::Sender<Vec<ServerInfo>>,
         listener: Option<TcpListener>,
         tasks: &mut JoinSet<()>,
     ) -> Result<Calls, StartError> {
@@ -174,6 +160,8 @@ impl Startup {
         let pool = Pool::secured(config.bind_addr, security.clone());
         tasks.spawn(pool.clone().reap());
         let Some(listener) = listener else {
+            let names = (config.node_name.clone(), config.datacenter.clone());
+            tasks.spawn(members::follow(gossip.lan.clone(), gossip.members.clone(), names, servers, None));
             let client = Arc::new(Client::new(pool.clone(), gossip.servers.clone()).limited(config.rpc_rate));
             tasks.spawn(rebalance(client.clone()));
             return Ok(Calls { pool, running: None, rpc: Rpc::new(client) });
@@ -183,8 +171,7 @@ impl Startup {
             config: config.clone(),
             handle: gossip.lan.clone(),
             members: gossip.members.clone(),
-            news,
-            servers: gossip.servers.clone(),
+            servers,
             wan: gossip.wan.clone(),
             router: gossip.router.clone(),
             pool: pool.clone(),

@@ -155,6 +155,7 @@ pub fn server_of(datacenter: &str) -> (crate::server::Server, Arc<FakeConsensus>
         pool: Pool::default(),
         tokens: Arc::new(AllowAll),
         members: Arc::new(Vec::new),
+        own_member: Arc::new(|| None),
         findings: Arc::new(Vec::new),
         fire_event: Arc::new(|name, _| {
             let sent = if name == "bad" { Err("too long".into()) } else { Ok(()) };
@@ -221,6 +222,7 @@ pub fn beside(server: &crate::server::Server, tokens: Arc<dyn Tokens>) -> Server
         pool: config.pool.clone(),
         tokens,
         members: Arc::clone(&config.members),
+        own_member: Arc::clone(&config.own_member),
         findings: Arc::clone(&config.findings),
         fire_event: Arc::clone(&config.fire_event),
         router: Router::new(&config.datacenter),

@@ -5,6 +5,7 @@
 pub mod acl;
 pub mod authority;
 pub(crate) mod autopilot;
+mod conflict;
 mod dead_boards;
 mod denied;
 mod flap;
@@ -12,6 +13,7 @@ mod names;
 mod unregistered;
 
 pub use autopilot::{Stability, succession};
+pub use conflict::Conflict;
 
 use std::{
     collections::HashSet,
@@ -31,6 +33,7 @@ use agent_base::{
         AutopilotRequest, CRITICAL, ConfigEntryChange, DeregisterRequest, HealthCheck, MAX_COMMAND, Map, NodeService,
         PASSING, RegisterRequest, SERF_HEALTH, WARNING, Weights,
     },
+    name_case,
 };
 use agent_core::pool::MemberStatus;
 use agent_health::{registration, tags};
@@ -171,7 +174,7 @@ pub async fn run(
         if now >= health_at {
             health_at = now + HEALTH_INTERVAL;
             leader.look_after_servers().await;
-            leader.reconcile_unregistered().await;
+            leader.reconcile_waiting().await;
             // Later, the full passes do this. After an error, the next call tries again.
             if !leader.is_settled() {
                 let _ = leader.mark_dead_boards(&(leader.members)()).await;
@@ -195,6 +198,8 @@ struct Leader {
     /// Node IDs, in lower case, of members that the store has refused.
     refused: Mutex<HashSet<String>>,
     unregistered: Mutex<unregistered::Unregistered>,
+    /// Names of the live members that have a [`Conflict`].
+    conflicts: Mutex<HashSet<String>>,
 }
 
 impl Leader {
@@ -208,6 +213,7 @@ impl Leader {
             flaps: Mutex::default(),
             refused: Mutex::default(),
             unregistered: Mutex::default(),
+            conflicts: Mutex::default(),
         }
     }
 
@@ -221,6 +227,10 @@ impl Leader {
 
     fn unregistered(&self) -> MutexGuard<'_, unregistered::Unregistered> {
         self.unregistered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn conflicts(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.conflicts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether gossip has had time to find all live members. It knows none of them after a start, and may know only
@@ -248,6 +258,7 @@ impl Leader {
         self.server.sessions().restart(&self.server.store().state());
         // Boards could not register without a leader, so their grace periods begin again.
         *self.unregistered() = unregistered::Unregistered::default();
+        self.conflicts().clear();
         // The first leader of the cluster stores autopilot's configuration, so that it has an index for check-and-set
         // requests.
         if self.server.store().state().autopilot().create_index == 0 {
@@ -313,14 +324,14 @@ impl Leader {
         Ok(())
     }
 
-    /// Reconciles the boards that had registered nothing. No member event says that one has registered, or that its
-    /// grace period is over.
-    async fn reconcile_unregistered(&self) {
-        if self.unregistered().is_empty() {
+    /// Reconciles the boards that had registered nothing, and the members with a [`Conflict`]. No member event says that
+    /// one has registered, or that its grace period is over.
+    async fn reconcile_waiting(&self) {
+        if self.unregistered().is_empty() && self.conflicts().is_empty() {
             return;
         }
         for member in (self.members)() {
-            let is_waiting = self.unregistered().contains(&member.name);
+            let is_waiting = self.unregistered().contains(&member.name) || self.conflicts().contains(&member.name);
             // After an error, the next call tries again.
             if is_waiting && self.reconcile(&member).await.is_err() {
                 return;
@@ -346,9 +357,16 @@ impl Leader {
     }
 
     async fn alive(&self, member: &MemberInfo) -> Result<(), RpcError> {
-        if self.has_name_conflict(member) {
+        let conflict = self.conflict(member);
+        if matches!(conflict, Some(Conflict::Name | Conflict::Id)) || self.has_name_conflict(member) {
             self.unregistered().remove(&member.name);
             return Ok(());
+        }
+        if conflict == Some(Conflict::Address) {
+            // No member is at the node's address. Until its agent registers a new one, DNS must not return it.
+            let state = self.server.store().state();
+            let Some(entry) = state.node(&member.name) else { return Ok(()) };
+            return self.mark_critical(entry, member).await;
         }
         self.rename(member).await?;
         self.mark_denied_checks(member).await?;
@@ -425,10 +443,10 @@ impl Leader {
     async fn failed(&self, member: &MemberInfo) -> Result<(), RpcError> {
         self.server.set_name_conflict(&member.name, false);
         self.unregistered().remove(&member.name);
-        let state = self.server.store().state();
+        let (is_foreign, state) = (self.leaves_foreign_node(member), self.server.store().state());
         // A member that has failed before it was registered is not needed in the catalog.
         let Some(entry) = state.node(&member.name) else { return Ok(()) };
-        if self.lives_as_another(entry, member) {
+        if is_foreign || self.lives_as_another(entry, member) {
             return Ok(());
         }
         if entry.checks.get(SERF_HEALTH).is_none_or(|check| check.status() != CRITICAL) {
@@ -458,7 +476,7 @@ impl Leader {
     async fn remove(&self, member: &MemberInfo, reason: &str) -> Result<(), RpcError> {
         self.server.set_name_conflict(&member.name, false);
         self.unregistered().remove(&member.name);
-        let known = self.server.store().state().node(&member.name).is_some();
+        let known = !self.leaves_foreign_node(member) && self.server.store().state().node(&member.name).is_some();
         if known && member.name != self.own_name && self.is_ours(member) {
             self.forget(&member.name, reason).await?;
         }
@@ -468,8 +486,7 @@ impl Leader {
     /// Deregisters a node that is gone. First checks whether it has come back, because it takes a while to deregister
     /// many nodes.
     async fn forget(&self, node: &str, reason: &str) -> Result<(), RpcError> {
-        let is_back =
-            |member: &MemberInfo| member.name.eq_ignore_ascii_case(node) && member.status != MemberStatus::Left;
+        let is_back = |member: &MemberInfo| name_case::same(&member.name, node) && member.status != MemberStatus::Left;
         if (self.members)().iter().any(is_back) {
             return Ok(());
         }

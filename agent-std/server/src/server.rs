@@ -13,6 +13,7 @@ use std::{
 use agent_base::{
     BoxFuture,
     config_entry::ConfigEntry,
+    member::MemberInfo,
     model::{
         AutopilotConfig, CoordinateRequest, KeyringRequest, KeyringResponse, QueryMeta, ServerHealthReply,
         SnapshotRequest,
@@ -55,6 +56,9 @@ pub type Keyring = Arc<dyn Fn(KeyringRequest, bool) -> BoxFuture<'static, Keyrin
 /// Returns the problems that this server knows of, and that are not in the catalog.
 pub type Findings = Arc<dyn Fn() -> Vec<agent_health::Finding> + Send + Sync>;
 
+/// Returns a server's own record in the LAN pool. `None`: it is still starting.
+pub type OwnMember = Arc<dyn Fn() -> Option<MemberInfo> + Send + Sync>;
+
 /// The parts and settings of a [`Server`].
 pub struct ServerConfig {
     /// Name of the server's own datacenter.
@@ -69,6 +73,8 @@ pub struct ServerConfig {
     pub tokens: Arc<dyn Tokens>,
     /// Lists the members of the LAN pool.
     pub members: Members,
+    /// Returns this server's own record in the LAN pool.
+    pub own_member: OwnMember,
     /// Lists the problems that are not in the catalog.
     pub findings: Findings,
     /// Sends user events.

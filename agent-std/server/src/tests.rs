@@ -368,6 +368,7 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
         .unwrap();
         raft.bootstrap(vec![own]).await.unwrap();
         let server = Server::new(ServerConfig {
+            own_member: Arc::new(|| None),
             datacenter: "dc1".into(),
             store,
             consensus: Arc::new(raft.clone()),

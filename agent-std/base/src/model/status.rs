@@ -1,6 +1,9 @@
 //! The replies of `Status` about the state of raft on a server.
 
+use agent_core::pool::MemberStatus;
 use serde::{Deserialize, Serialize};
+
+use crate::member::MemberInfo;
 
 /// `Status.RaftStats`, which servers ask each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +16,26 @@ pub struct RaftStats {
     pub last_index: u64,
     /// Last term in the log.
     pub last_term: u64,
+}
+
+/// `Status.Member`, which only Lictor's servers ask each other: a server's own record in the LAN pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MemberReply {
+    /// Its node name.
+    pub name: String,
+    /// Its gossip address, as `ip:port`.
+    pub address: String,
+    /// Its tags, in the order in which it gossips them.
+    pub tags: Vec<(String, String)>,
+    /// Whether it has begun to leave the cluster.
+    pub leaves: bool,
+}
+
+impl From<MemberInfo> for MemberReply {
+    fn from(MemberInfo { name, address, tags, status, .. }: MemberInfo) -> Self {
+        MemberReply { name, address: address.to_string(), tags, leaves: status != MemberStatus::Alive }
+    }
 }
 
 /// `Status.TokenIndex`, which only Lictor's servers ask each other.

@@ -12,19 +12,19 @@ use tokio::time::sleep;
 
 use crate::{
     driver::{AgentKind, Handle},
-    join,
-    members::Members,
+    join, members,
 };
 
 /// Shortest and longest time between two rounds. Within these limits, it is `retry_interval`.
 const INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Joins the servers of the raft configuration that gossip does not know. Runs until the future is dropped.
-pub(super) async fn join(config: Arc<Settings>, raft: Raft, members: Members, handle: Handle<AgentKind>) {
+pub(super) async fn join(config: Arc<Settings>, raft: Raft, handle: Handle<AgentKind>) {
     let (mut gossip, mut has_joined) = (GossipAddresses::default(), false);
     loop {
         sleep(config.retry_interval.clamp(INTERVAL.0, INTERVAL.1)).await;
-        let known = members.records();
+        // The member table would also have the servers that only answer calls.
+        let Ok(known) = members::all(&handle).await else { return };
         // A server that has left, and was started without an address to join, stays out.
         has_joined |= known.len() > 1;
         let missing = gossip.of_forgotten(&raft.servers(), &known);

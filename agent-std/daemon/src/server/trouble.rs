@@ -32,6 +32,10 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         }
         found.extend(of_servers(&config, raft.servers().len(), &members));
         let state = store.state();
+        found.extend(members.unproved());
+        if config.acl.enabled {
+            found.extend(members.conflicts(&state));
+        }
         let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
         let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));
         found.extend(WantedReleases::read(wanted).lagging(state.nodes().map(Into::into)));

@@ -81,6 +81,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Status.Leader" => Box::pin(status::leader(call)),
         "Status.Peers" => Box::pin(status::peers(call)),
         "Status.RaftStats" => Box::pin(ready(status::raft_stats(call))),
+        "Status.Member" => Box::pin(ready(status::member(call))),
         "Status.TokenIndex" => Box::pin(status::token_index(call)),
         "Catalog.Register" => Box::pin(catalog::register(call)),
         "Catalog.Deregister" => Box::pin(catalog::deregister(call)),

@@ -2,7 +2,7 @@
 
 use agent_base::{
     go_duration,
-    model::{DcRequest, Empty, Nanos, RaftStats, TokenIndexReply},
+    model::{DcRequest, Empty, MemberReply, Nanos, RaftStats, TokenIndexReply},
 };
 
 use agent_rpc::RpcError;
@@ -41,6 +41,12 @@ pub(super) fn raft_stats(call: Call<'_>) -> CallResult {
         None => "never".into(),
     };
     Ok(Reply::new(RaftStats { last_contact, last_index: view.last_index, last_term: view.last_term }))
+}
+
+/// Returns this server's own record in the LAN pool. Other servers believe it instead of gossip.
+pub(super) fn member(call: Call<'_>) -> CallResult {
+    let own = (call.shared.config.own_member)().ok_or_else(|| CallError::refused("this server is starting"))?;
+    Ok(Reply::new(MemberReply::from(own)))
 }
 
 /// Returns the index up to which a server must have applied the log before it may call a token unknown.

@@ -28,7 +28,7 @@ impl Leader {
 
     /// Handles a member that gossip has just forgotten. After `force-leave`, its status is `Left`.
     pub(super) async fn reaped(&self, member: &MemberInfo) -> Result<(), RpcError> {
-        if member.status == MemberStatus::Left || !self.keeps(&member.name) {
+        if self.leaves_foreign_node(member) || member.status == MemberStatus::Left || !self.keeps(&member.name) {
             return self.remove(member, "reaped").await;
         }
         self.server.set_name_conflict(&member.name, false);

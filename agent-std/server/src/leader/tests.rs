@@ -1,6 +1,7 @@
 //! Tests of the leader's tasks, with a consensus in memory. Most of them pause the clock.
 
 mod cannot_register;
+mod conflicts;
 mod dead_boards;
 
 use std::sync::{Mutex, atomic::Ordering};

@@ -145,6 +145,7 @@ const OPEN: &[&str] = &[
     "FederationState.ListMeshGateways",
     "Status.Leader",
     "Status.Peers",
+    "Status.Member",
     "Status.Ping",
     "Status.RaftStats",
     "Status.TokenIndex",

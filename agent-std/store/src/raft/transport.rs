@@ -9,7 +9,7 @@
 //! all other connections, the first frame must say which server it is. We accept a server if the configuration has it
 //! with this IP address, or if the LAN pool knows the address.
 //!
-//! To connect to a server, we prefer the address that gossip has for it ([`Transport::locate`]) to the one in the
+//! To connect to a server, we prefer the address at which it has proved itself ([`Transport::locate`]) to the one in the
 //! configuration. If a majority has restarted with new addresses, the configuration is out of date, and no leader can
 //! be elected to change it.
 
