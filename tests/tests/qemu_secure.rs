@@ -266,3 +266,46 @@ fn find_broker() -> Result<()> {
 fn firmware_finds_a_service_also_without_a_server() {
     find_broker().unwrap();
 }
+
+/// The steps of "If a board is lost" in `SECURITY.md`.
+#[test]
+fn a_lost_board_is_locked_out_and_commands_warn_while_it_is_connected() -> Result<()> {
+    let site = Site::new(SecureCluster::start(1)?)?;
+    let cluster = &site.cluster;
+    let (mut lost, mut kept) =
+        (cluster.start_board(&LM3S6965EVB, "oven", 2)?, cluster.start_board(&LM3S6965EVB, "hall", 3)?);
+    ["oven", "hall"].iter().try_for_each(|name| site.shows_check(name, "passing"))?;
+    let remove = || cluster.run(&["device", "remove", "-cluster=cluster", "oven"]);
+    let keyring = |action: &str, key: &str| cluster.manage(&["keyring", &format!("-{action}={}", key.trim())]);
+    let warns = |output: String| wait::check(output.contains("Warning") && output.contains("oven"), || output);
+
+    warns(remove()?)?;
+    warns(remove()?)?;
+    // Somebody rotates the key too early.
+    lost.set_sensor(345);
+    site.has_problem("oven", "token-refused")?;
+    let leaked = cluster.run(&["keygen"])?;
+    warns(keyring("install", &leaked)?)?;
+
+    drop(lost);
+    wait::until("the end of the warning", SETTLE_TIMEOUT, || match remove() {
+        Ok(output) => wait::check(!output.contains("live member"), || output),
+        Err(error) => wait::check(error.to_string().contains("There is no device"), || error.to_string()),
+    })?;
+    let (old, new) = (std::fs::read_to_string(cluster.path("cluster/gossip-key"))?, cluster.run(&["keygen"])?);
+    for (action, key) in [("install", &new), ("use", &new), ("remove", &old), ("remove", &leaked)] {
+        let output = keyring(action, key)?;
+        assert!(!output.contains("Warning"), "{output}");
+    }
+
+    // The board returns with the secrets in its flash, and the other one still works.
+    let (image, forward) = (std::fs::read(cluster.path("oven.img"))?, qemu::Forward::new(&cluster.network, 2));
+    let _thief = Board::start_with_page(&LM3S6965EVB, 2, qemu::Network::Forward(forward), &image);
+    wait::until("the refusal", SETTLE_TIMEOUT, || {
+        let log = cluster.servers[0].process.log();
+        wait::check(log.contains("cannot be decrypted"), || log)
+    })?;
+    assert!(cluster.sees("oven", Status::Alive).is_err());
+    kept.set_sensor(345);
+    site.shows_check("hall", "warning")
+}

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use agent_base::text::one_line;
+use agent_core::agent::SyncProblem;
 use clap::ArgMatches;
 use serde::Deserialize;
 
@@ -9,6 +11,7 @@ use super::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome},
+    device::admin::Member,
     flags,
 };
 
@@ -91,6 +94,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             _ => ("Removing gossip encryption key...", hyper::Method::DELETE),
         };
         context.say(&format!("==> {says}"));
+        if action == "install" {
+            warn_of_removed_boards(context, &client);
+        }
         client.ask(method, PATH, &query, body).map_err(failed)?;
         return Ok(());
     }
@@ -108,6 +114,22 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&shown(&pool, primary));
     }
     Ok(())
+}
+
+/// Warns about live boards whose tokens are gone, as after `device remove`. Every member receives the new key.
+fn warn_of_removed_boards(context: &mut Context<'_>, client: &Client) {
+    let Ok(members) = client.get::<Vec<Member>>("/v1/agent/members", &[]) else { return };
+    let is_removed = |member: &&Member| {
+        member.answers() && SyncProblem::parse(member.tag(SyncProblem::TAG)) == Some(SyncProblem::TokenRefused)
+    };
+    for board in members.iter().filter(is_removed) {
+        context.complain(&format!(
+            "Warning: the board {} at {} has no valid token, but is still connected, and receives this key too. If it \
+             was lost, block it in the network, and rotate again with another key",
+            one_line(&board.name),
+            board.addr
+        ));
+    }
 }
 
 fn shown(pool: &Pool, primary: bool) -> String {

@@ -21,6 +21,8 @@ use crate::cli::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Serf's number for a member that runs.
 const ALIVE: u8 = 1;
+/// The same for one that should leave, but has not failed or left yet.
+const LEAVING: u8 = 2;
 
 /// An agent of the cluster.
 pub struct Admin {
@@ -42,6 +44,15 @@ pub struct Member {
 impl Member {
     pub fn is_alive(&self) -> bool {
         self.status == ALIVE
+    }
+
+    /// Whether it still takes part in gossip, also after `force-leave`.
+    pub fn answers(&self) -> bool {
+        [ALIVE, LEAVING].contains(&self.status)
+    }
+
+    pub fn is_board(&self) -> bool {
+        agent_health::registration::is_firmware(Some(self.tag("build")))
     }
 
     pub fn is_server(&self) -> bool {

@@ -61,7 +61,7 @@ impl Nodes {
             Some(Owner::Machine)
         } else if has_meta(DEVICE) || self.records.iter().any(has_record) {
             Some(Owner::SleepingDevice)
-        } else if has_meta(BOARD) || has_meta(UNREGISTERED) {
+        } else if has_meta(BOARD) || has_meta(UNREGISTERED) || member.is_some_and(Member::is_board) {
             Some(Owner::Board)
         } else {
             (member.is_some() || node.is_some()).then_some(Owner::Unknown)
@@ -70,7 +70,7 @@ impl Nodes {
 
     /// Whether a member with this name runs.
     pub fn is_alive(&self, name: &str) -> bool {
-        self.member(name).is_some_and(Member::is_alive)
+        self.member(name).is_some_and(Member::answers)
     }
 
     /// Removes a node from the member list and from the catalog. A member that was just switched off still counts as

@@ -25,7 +25,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Removes a board or a device",
     usage: "[options] NAME",
     about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. \
-            Switch the board off first. It still has the gossip key, so it stays a member while it runs.\n\n\
+            Switch the board off first. It still has the gossip key, so it stays a member while it runs, and this \
+            command warns. If it was lost, block it in the network before you rotate the gossip key.\n\n\
             For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
             key.\n\n\
             For an MQTT device: deletes its node. While its retained announcement is on the broker, the device \
@@ -108,8 +109,10 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     }
     if has_node && nodes.is_alive(name) {
         context.complain(&format!(
-            "Warning: if {name} still runs, its node returns, because it has the gossip key. Then switch it off, and run `{} \
-             force-leave -prune {name}`. If it was lost, rotate the gossip key",
+            "Warning: {name} is still a live member, because it has the gossip key, and its node returns while it runs. \
+             Switch it off, or block it in the network, and repeat this command until it no longer warns. If the board \
+             was lost, rotate the gossip key only after that: a connected board receives the new key from `{} keyring \
+             -install`",
             context.product.command()
         ));
     }
