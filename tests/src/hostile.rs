@@ -392,7 +392,7 @@ fn noise(rng: &mut Rng) -> Vec<u8> {
 }
 
 /// The message that `emit` writes.
-fn message(emit: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
+pub(crate) fn message(emit: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = vec![0; Writer::measure(&emit)];
     emit(&mut Writer::new(&mut bytes));
     bytes

@@ -38,6 +38,7 @@
 //! sim           clusters of the core in virtual time
 //! site          the whole product with faults, and the truth about it
 //! skip          tests and steps that cannot run on this machine
+//! stolen        what can be sent with the secrets of a board
 //! subject       finds our own program, and says which agent a scenario tests
 //! wait          waits for a condition, with a time limit
 //! xtask         runs tasks of `cargo xtask` that build something
@@ -87,6 +88,7 @@ pub mod serf;
 pub mod sim;
 pub mod site;
 pub mod skip;
+pub mod stolen;
 pub mod subject;
 pub mod wait;
 pub mod xtask;

@@ -98,6 +98,7 @@ pub const PROGRAMS: &[Program] = &[
     // It runs a cluster for 30 minutes.
     Program { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     program("status", Cli, 20),
+    program("stolen_board", Servers, 100),
     program("subscribe", Servers, 20),
     program("mdns", Peers, 20),
     program("mesh_proxy", Peers, 20),

@@ -1,0 +1,163 @@
+//! What somebody can send who has read a board's flash: its token and the gossip key. The messages are well-formed, and
+//! use the names and IDs of others. `tests/stolen_board.rs` checks that they have no effect there.
+
+mod channel;
+mod gossip;
+
+use std::net::{IpAddr, SocketAddr};
+
+use agent_core::{
+    rand::Rng,
+    wire::{crypt::Key, rpc::Method},
+};
+use agent_embedded::provision::Settings;
+use serde_json::{Value, json};
+
+use self::{channel::Channel, gossip::Gossip};
+use crate::{Result, http::text, ports::Ports};
+
+/// The IDs of services that calls name.
+const SERVICES: [&str; 5] = ["thermo", "files", "web", "consul", "new"];
+/// The IDs of checks that calls name.
+const CHECKS: [&str; 8] = [
+    "serfHealth",
+    "_node_maintenance",
+    "_service_maintenance:files",
+    "_service_maintenance:thermo",
+    "files",
+    "thermo",
+    "disk",
+    "new",
+];
+
+/// A node, as the board's token can read it.
+#[derive(Clone, Debug)]
+struct Target {
+    name: String,
+    /// It may be empty.
+    id: String,
+    ip: IpAddr,
+}
+
+/// The holder of a board's secrets.
+pub struct Thief {
+    name: String,
+    token: String,
+    ip: IpAddr,
+    targets: Vec<Target>,
+    channels: Vec<Channel>,
+    gossip: Gossip,
+}
+
+impl Thief {
+    /// Takes the secrets from a board's settings, and connects from `ip`. It sends only to `servers` and `clients`, and
+    /// names only their addresses and `ip`.
+    ///
+    /// # Errors
+    /// The settings have no gossip key, a port is in use, or a server refuses the channel.
+    pub fn new(image: &[u8], ip: IpAddr, ports: Ports, servers: &[IpAddr], clients: &[IpAddr]) -> Result<Self> {
+        let settings = Settings::decode(image)?;
+        let key = settings.keys.first().and_then(|key| Key::new(key)).ok_or("no gossip key")?;
+        let rpc: Vec<SocketAddr> = servers.iter().map(|ip| (*ip, ports.server).into()).collect();
+        let open = |server: &SocketAddr| Channel::open(*server, settings.token);
+        let channels = rpc.iter().map(open).collect::<Result<Vec<_>>>()?;
+        let agents = servers.iter().chain(clients).map(|ip| (*ip, ports.serf_lan).into()).collect();
+        let gossip = Gossip::new(key, ip, ports, agents, *rpc.first().ok_or("no server")?)?;
+        let (name, token) = (settings.node_name.to_owned(), settings.token.to_owned());
+        Ok(Thief { name, token, ip, targets: Vec::new(), channels, gossip })
+    }
+
+    /// Uses the names and IDs of these rows of `/v1/catalog/nodes` from now on, and a few that nobody has.
+    ///
+    /// # Errors
+    /// A node's address is not on loopback.
+    pub fn aim(&mut self, nodes: &[Value]) -> Result<()> {
+        let target = |node: &Value| {
+            let ip = text(node, "Address").parse().ok().filter(IpAddr::is_loopback).ok_or("an address is not local")?;
+            Ok(Target { name: text(node, "Node").to_owned(), id: text(node, "ID").to_owned(), ip })
+        };
+        self.targets = nodes.iter().map(target).collect::<Result<_>>()?;
+        for (number, name) in [&self.name, "a", "z"].into_iter().enumerate() {
+            let id = format!("ffffffff-0000-4000-8000-00000000000{number}");
+            self.targets.push(Target { name: name.to_owned(), id, ip: self.ip });
+        }
+        Ok(())
+    }
+
+    /// Sends one random call or gossip message. Returns what it was.
+    ///
+    /// # Errors
+    /// A server has closed the channel.
+    pub fn step(&mut self, rng: &mut Rng) -> Result<String> {
+        let target = self.target(rng);
+        if rng.below(2) == 0 {
+            return self.gossip.step(rng, &target);
+        }
+        // Every second call is a write.
+        let method = *pick(rng, &Method::ALL);
+        let method = *pick(rng, &[method, method, Method::Register, Method::Register, Method::Deregister]);
+        let mut args = self.arguments(rng, &target, method);
+        let shown = format!("{} {args}", method.name());
+        args["Token"] = if rng.below(8) == 0 { "" } else { &self.token }.into();
+        let server = rng.below(self.channels.len());
+        let answer = self.channels[server].call(method.name(), &args)?;
+        Ok(format!("{shown}: {}", answer.err().unwrap_or_else(|| "done".to_owned())))
+    }
+
+    /// Asks all agents to sync with the catalog now, as a new leader does.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn hasten_sync(&mut self) -> Result<()> {
+        self.gossip.event("consul:new-leader")
+    }
+
+    /// Stops answering pings, so that the members that it has invented fail.
+    pub fn go_silent(&mut self) {
+        self.gossip.go_silent();
+    }
+
+    /// Returns a node. Its name, ID and address are mostly its own, and sometimes those of others.
+    fn target(&self, rng: &mut Rng) -> Target {
+        let mut target = pick(rng, &self.targets).clone();
+        match rng.below(8) {
+            0 => target.name = target.name.to_uppercase(),
+            1 => target.id = target.id.to_uppercase(),
+            2 | 3 => target.id.clone_from(&pick(rng, &self.targets).id),
+            4 => target.name.clone_from(&self.name),
+            _ => {}
+        }
+        if rng.below(2) == 0 {
+            target.ip = self.ip;
+        }
+        target
+    }
+
+    fn arguments(&self, rng: &mut Rng, Target { name, id, ip }: &Target, method: Method) -> Value {
+        let (service, check) = (*pick(rng, &SERVICES), *pick(rng, &CHECKS));
+        let mut args = match method {
+            Method::Register => {
+                let status = pick(rng, &["passing", "critical"]);
+                let check = json!({"CheckID": check, "ServiceID": pick(rng, &[service, ""]), "Status": status});
+                let service = json!({"ID": service, "Service": pick(rng, &["thermo", service]), "Address": self.ip});
+                json!({
+                    "ID": id, "Address": ip, "SkipNodeUpdate": rng.below(2) == 0,
+                    "Service": (rng.below(4) > 0).then_some(service), "Check": (rng.below(2) > 0).then_some(check),
+                })
+            }
+            Method::Deregister => json!({"ServiceID": pick(rng, &[service, ""]), "CheckID": pick(rng, &[check, ""])}),
+            Method::CoordinateUpdate => json!({"Coord": {"Vec": vec![0.5; 8], "Error": 0.1, "Height": 0.1}}),
+            Method::ServiceNodes => json!({ "ServiceName": service }),
+            Method::ExecuteRemote => json!({"Query": {"Service": {"Service": service}}}),
+            Method::KeyValue => json!({ "Key": pick(rng, &["lictor/alerts", "locks/server"]) }),
+            Method::NodeServiceList | Method::NodeServices | Method::NodeChecks | Method::Ping => json!({}),
+        };
+        args["Node"] = name.as_str().into();
+        args["Datacenter"] = (*pick(rng, &["dc1", "dc1", "DC1", "", "dc2"])).into();
+        args
+    }
+}
+
+fn pick<'a, T>(rng: &mut Rng, all: &'a [T]) -> &'a T {
+    &all[rng.below(all.len())]
+}

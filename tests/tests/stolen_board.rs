@@ -1,0 +1,275 @@
+//! With the secrets of one board, nothing outside that board's node can be changed, except for what `SECURITY.md` lists.
+
+use std::{collections::BTreeMap, fs, net::IpAddr, process::Command, thread::sleep, time::Duration};
+
+use agent_core::rand::Rng;
+use agent_tests::{
+    Result,
+    cluster::{SETTLE_TIMEOUT, Status},
+    http::{list, text},
+    peers,
+    process::Process,
+    receiver::Receiver,
+    repetitions,
+    secure_cluster::SecureCluster,
+    stolen::Thief,
+    subject::Program,
+    wait,
+};
+use serde_json::{Value, json};
+
+/// The stolen board.
+const STOLEN: &str = "oven";
+/// A board that is off.
+const OFF: &str = "shed";
+/// A live client.
+const CLIENT: &str = "client-1";
+/// Number of calls and messages for one seed.
+const STEPS: usize = 40;
+/// Pause after each of them, so that the servers act on states in between.
+const PACE: Duration = Duration::from_millis(5);
+/// A member regains its name 30 s after its thief has failed, and flap damping holds it critical for 150 s.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(360);
+
+/// The parts of the cluster, such as `node/nas` or `key/locks/server`. Indexes show a change even if it was undone.
+type Parts = BTreeMap<String, Value>;
+/// Whether an exception allows a part to change from one value to another. A part that does not exist is null.
+type Covers = fn(part: &str, before: &Value, after: &Value) -> bool;
+
+/// What a stolen board can still do, in the words of `SECURITY.md`.
+const EXCEPTIONS: [(&str, Covers); 6] = [
+    ("Disrupt clients and boards.", |part, before, after| {
+        let keeps_address =
+            before["Node"]["Address"] == after["Node"]["Address"] || after["Services"]["thermo"].is_null();
+        part.ends_with(CLIENT) || part.ends_with(OFF) && keeps_address
+    }),
+    ("Join under unused names.", |part, before, after| {
+        part.starts_with("node/") && before.is_null() && after["Services"] == json!({})
+    }),
+    ("Change the gossip keys.", |part, _, _| part == "keyring"),
+    // These need a server that is down, a watch, or an HTTP port that the board can reach. The test has none of them.
+    ("Remove a server that is down.", |_, _, _| false),
+    ("Send events.", |_, _, _| false),
+    ("Use its token outside the channel.", |_, _, _| false),
+];
+
+#[test]
+fn the_exceptions_are_those_of_the_security_page() -> Result<()> {
+    let page = fs::read_to_string(peers::root().join("SECURITY.md"))?;
+    let section = page.split("\n## ").find(|section| section.starts_with("A stolen board")).ok_or("no section")?;
+    let listed: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("- **")?.split("**").next()).collect();
+    assert_eq!(listed, EXCEPTIONS.map(|(name, _)| name));
+    Ok(())
+}
+
+fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> Result<T> {
+    wait::until(what, SETTLE_TIMEOUT, look)
+}
+
+fn register(cluster: &SecureCluster, node: &Value) -> Result<()> {
+    cluster.request("PUT", "/v1/catalog/register", &node.to_string()).map(drop)
+}
+
+/// Writes what a board leaves in the catalog when it is switched off.
+fn register_off_board(cluster: &SecureCluster) -> Result<()> {
+    let node = json!({
+        "Node": OFF, "ID": "33333333-3333-3333-3333-333333333333", "Address": cluster.network.address(22),
+        "NodeMeta": {"board": "pico-w"}, "TaggedAddresses": {}, "Service": {"Service": "thermo"},
+        "Check": {"CheckID": "serfHealth", "Name": "Serf Health Status", "Status": "critical"},
+    });
+    register(cluster, &node)
+}
+
+/// Starts three servers and a client, with nodes of all kinds, and with locks.
+fn site(receiver: &Receiver) -> Result<SecureCluster> {
+    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "1s"}}});
+    let mut cluster = SecureCluster::create(3, &[], &notify)?;
+    cluster.enable_acls()?;
+    cluster.add_clients(1, &[], &json!({}))?;
+    cluster.clients[0].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "web"}"#)?;
+    cluster.servers[1].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "thermo"}"#)?;
+    let nas =
+        json!({"Node": "nas", "ID": "11111111-1111-1111-1111-111111111111", "Address": cluster.network.address(20)});
+    let lamp = json!({"Node": "lamp", "Address": cluster.network.address(21), "NodeMeta": {"external-node": "true"}});
+    for (mut node, service) in [(nas, "files"), (lamp, "thermo")] {
+        node["Service"] = json!({ "Service": service });
+        node["Checks"] = json!([
+            {"CheckID": service, "Name": service, "ServiceID": service, "Status": "passing"},
+            {"CheckID": "disk", "Name": "disk", "Status": "passing"},
+        ]);
+        register(&cluster, &node)?;
+    }
+    register_off_board(&cluster)?;
+    for node in ["server-1", "server-2", "server-3", CLIENT] {
+        wait::until("an agent's own registration", RECOVERY_TIMEOUT, || {
+            let found = cluster.get(&format!("/v1/catalog/node/{node}"))?;
+            wait::check(found["Node"]["Meta"].get("consul-network-segment").is_some(), || found.to_string())?;
+            cluster.shows_check(node, "serfHealth", "passing")
+        })?;
+    }
+    for (node, check) in [("server-2", "serfHealth"), ("nas", "disk"), (CLIENT, "serfHealth")] {
+        let session = json!({"Node": node, "NodeChecks": [check]}).to_string();
+        let session = cluster.request("PUT", "/v1/session/create", &session)?;
+        assert_eq!(cluster.request("PUT", &format!("/v1/kv/locks/{node}?acquire={}", text(&session, "ID")), "")?, true);
+    }
+    until("the services", || cluster.shows_service(CLIENT, "web").and(cluster.shows_service("server-2", "thermo")))?;
+    until("three voters", || wait::check(voters(&cluster)?.len() == 3, String::new))?;
+    Ok(cluster)
+}
+
+/// Returns the names and addresses of the voters.
+fn voters(cluster: &SecureCluster) -> Result<Vec<String>> {
+    let configuration = cluster.get("/v1/operator/raft/configuration")?;
+    let voters = list(&configuration["Servers"]).iter().filter(|server| server["Voter"] == true);
+    let mut voters: Vec<_> = voters.map(|it| format!("{} {}", text(it, "Node"), text(it, "Address"))).collect();
+    voters.sort();
+    Ok(voters)
+}
+
+/// Reads all that lies outside the stolen board's node.
+fn parts(cluster: &SecureCluster) -> Result<Parts> {
+    let mut parts = Parts::new();
+    for node in list(&cluster.get("/v1/catalog/nodes")?) {
+        let name = text(node, "Node");
+        let mut node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
+        if !node.is_null() && !name.eq_ignore_ascii_case(STOLEN) {
+            node["Checks"] = cluster.get(&format!("/v1/health/node/{name}"))?;
+            parts.insert(format!("node/{}", name.to_lowercase()), node);
+        }
+    }
+    // The leader itself writes its alerts.
+    for key in
+        list(&cluster.get("/v1/kv/?recurse")?).iter().filter(|key| !text(key, "Key").starts_with("lictor/alerts"))
+    {
+        parts.insert(format!("key/{}", text(key, "Key")), key.clone());
+    }
+    for session in list(&cluster.get("/v1/session/list")?) {
+        parts.insert(format!("session/{}", text(session, "Node")), session.clone());
+    }
+    let raft = cluster.get("/v1/operator/raft/configuration")?;
+    parts.insert("raft".into(), json!([raft["Index"], list(&raft["Servers"]).len(), voters(cluster)?]));
+    parts.insert("tokens".into(), cluster.get("/v1/acl/tokens")?);
+    parts.insert("keyring".into(), fs::read_to_string(cluster.servers[0].path("data/serf/local.keyring"))?.into());
+    let status = cluster.command(&["status", "-format=json"])?.env("CONSUL_HTTP_TOKEN", &cluster.token).output()?;
+    let status: Value = serde_json::from_slice(&status.stdout)?;
+    let problems = status["Overview"]["Problems"].as_array().ok_or("`status` has no list of problems")?;
+    let of_cluster = problems.iter().filter(|it| ["split", "disk", "servers", "alerts"].contains(&text(it, "Kind")));
+    parts.insert("problems of the cluster".into(), of_cluster.cloned().collect());
+    Ok(parts)
+}
+
+/// Returns the changes that no exception allows.
+fn forbidden(before: &Parts, after: &Parts) -> Vec<String> {
+    let new = after.keys().filter(|part| !before.contains_key(*part));
+    let changes = before.keys().chain(new).filter_map(|part| {
+        let [before, after] = [before, after].map(|parts| parts.get(part).unwrap_or(&Value::Null));
+        let is_allowed = before == after || EXCEPTIONS.iter().any(|(_, covers)| covers(part, before, after));
+        (!is_allowed).then(|| format!("{part} was {before}\n  and is {after}"))
+    });
+    changes.collect()
+}
+
+/// Lets a check fail that has nothing to do with the board, and waits for its alert.
+fn raises_alert(cluster: &SecureCluster, receiver: &Receiver, seed: u32) -> Result<()> {
+    let node = format!("smoke-{seed}");
+    register(cluster, &json!({"Node": node, "Address": cluster.network.address(23), "Check": {"Name": "smoke"}}))?;
+    until("an unrelated alert", || {
+        let is_it = |message: &Value| list(&message["alerts"]).iter().any(|alert| alert["node"] == node);
+        wait::check(receiver.messages().iter().any(is_it), || format!("{:?}", receiver.messages().last()))
+    })?;
+    cluster.request("PUT", "/v1/catalog/deregister", &json!({ "Node": node }).to_string()).map(drop)
+}
+
+/// `LICTOR_SEED` in the environment is the first seed. Gossip acts a moment later, so the cause of a failure may be in the
+/// seed before the one that is named.
+#[test]
+fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
+    let receiver = Receiver::start()?;
+    let cluster = site(&receiver)?;
+    let image = cluster.provision(STOLEN, &[])?;
+    let [own, client, servers @ ..]: [IpAddr; 5] = [9, 4, 1, 2, 3].map(|host| cluster.network.address(host));
+    let mut thief = Thief::new(&image, own, cluster.network.ports, &servers, &[client])?;
+    thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
+    let before = parts(&cluster)?;
+
+    let first: u32 = std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse())?;
+    let (seeds, mut has_written, mut has_joined) = (first..first + repetitions(25, 1000), false, false);
+    for seed in seeds.clone() {
+        let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+        let mut steps = Vec::new();
+        for _ in 0..STEPS {
+            steps.push(thief.step(&mut rng)?);
+            sleep(PACE);
+        }
+        let explain = |error| format!("LICTOR_SEED={seed}: {error}\nafter:\n{}", steps.join("\n"));
+        // A read needs a leader.
+        let after = until("a leader", || parts(&cluster)).map_err(|error| explain(error.to_string()))?;
+        let changes = forbidden(&before, &after);
+        wait::check(changes.is_empty(), || explain(changes.join("\n")))?;
+        has_written |= steps.iter().any(|step| step.starts_with("Catalog.Register") && step.ends_with("done"));
+        has_joined |= after.keys().any(|part| !before.contains_key(part));
+        // The thief may have deleted this node, or have its name.
+        let _ = register_off_board(&cluster);
+        if seed % 50 == 49 || seed + 1 == seeds.end {
+            raises_alert(&cluster, &receiver, seed)?;
+        }
+    }
+    assert!(has_written && has_joined, "the servers have ignored even what the board may do");
+
+    // The disruption ends with the thief. In CI, there is no time to wait for the end of flap damping.
+    thief.go_silent();
+    wait::until("the client's recovery", RECOVERY_TIMEOUT, || {
+        thief.hasten_sync()?;
+        sleep(Duration::from_secs(1));
+        let node = cluster.get(&format!("/v1/catalog/node/{CLIENT}"))?;
+        wait::check(node["Node"]["Address"] == client.to_string(), || node.to_string())?;
+        cluster.shows_service(CLIENT, "web")?;
+        if repetitions(0, 1) == 1 { cluster.shows_check(CLIENT, "serfHealth", "passing") } else { Ok(()) }
+    })?;
+    assert_eq!(forbidden(&before, &parts(&cluster)?), [""; 0]);
+    Ok(())
+}
+
+/// Starts a server that has only the gossip key, as host `host`.
+fn impostor(cluster: &SecureCluster, host: u8, id: &str) -> Result<Process> {
+    let (name, ports) = (format!("z{host}"), cluster.network.ports);
+    let config = json!({
+        "server": true, "node_name": name, "node_id": id, "data_dir": cluster.path(&name),
+        "bind_addr": cluster.network.address(host), "retry_join": [cluster.network.address(1)],
+        "encrypt": fs::read_to_string(cluster.path("cluster/gossip-key"))?.trim(),
+        "ports": {"http": -1, "dns": -1, "serf_wan": -1, "server": ports.server, "serf_lan": ports.serf_lan},
+    });
+    let file = cluster.path(&format!("{name}.json"));
+    fs::write(&file, config.to_string())?;
+    let mut command = Command::new(Program::Lictor.program()?);
+    command.args(["agent", "-config-file"]).arg(file);
+    Process::start(&name, command, &cluster.path(&format!("{name}.log")))
+}
+
+#[test]
+fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
+    let mut cluster = SecureCluster::start(3)?;
+    let before = until("three voters", || {
+        voters(&cluster).and_then(|voters| wait::check(voters.len() == 3, String::new).map(|()| voters))
+    })?;
+    let ids = [1, 2].map(|at| fs::read_to_string(cluster.servers[at].path("data/node-id")));
+    let ids = ids.into_iter().collect::<std::io::Result<Vec<_>>>()?;
+    let _impostors = [impostor(&cluster, 12, ids[0].trim())?, impostor(&cluster, 13, ids[1].trim())?];
+    until("the problem in `status`", || {
+        let status = cluster.manage(&["status"])?;
+        wait::check(["z12", "z13", "has not proved it"].iter().all(|part| status.contains(part)), || status)
+    })?;
+    assert_eq!(voters(&cluster)?, before);
+    assert_eq!(cluster.request("PUT", "/v1/kv/a", "")?, true);
+
+    // The real server moves and gets another name, while the impostor still has its ID.
+    let (address, port) = (cluster.network.address(14), cluster.network.ports.server);
+    cluster.servers[2].process.kill()?;
+    cluster.servers[2].set(&json!({"bind_addr": address, "advertise_addr": address, "node_name": "moved"}))?;
+    cluster.servers[2].start()?;
+    let wanted = [format!("moved {address}:{port}"), before[0].clone(), before[1].clone()];
+    wait::until("the moved server", RECOVERY_TIMEOUT, || {
+        cluster.sees("moved", Status::Alive)?;
+        voters(&cluster).and_then(|voters| wait::check(voters == wanted, || format!("{voters:?}")))
+    })
+}
