@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use agent_base::model::GoTime;
-use agent_health::{Finding, ProblemKind, tags::CERTIFICATE_ENDS};
+use agent_health::{Announced, Finding, ProblemKind};
 use agent_rpc::tls::Security;
 use tokio::time::timeout;
 
 use crate::{
+    announcer::Announcer,
     driver::{AgentKind, Handle},
-    tags::Announcement,
 };
 
 /// Time between two lines in the log.
@@ -22,14 +22,14 @@ const LOOK: Duration = Duration::from_secs(600);
 
 /// Keeps the tag up to date, also after a reload has replaced the certificate.
 pub(super) async fn announce(handle: Handle<AgentKind>, security: Security) {
-    let (mut changes, mut tag) = (security.changes(), Announcement::new(CERTIFICATE_ENDS, handle));
+    let (mut changes, announcer) = (security.changes(), Announcer::new(&handle));
     // The end that was logged, and when.
     let mut reminded = None::<(GoTime, GoTime)>;
     loop {
         let (end, now) = (changes.borrow_and_update().first_end(), GoTime::now());
         let finding = |end| Finding::certificate(ProblemKind::Certificate, "", "this agent's", end, now);
         let near = end.and_then(|end| Some((end, finding(end)?)));
-        tag.set(&near.as_ref().map(|(end, _)| end.to_string()).unwrap_or_default()).await;
+        announcer.set(near.as_ref().map(|(end, _)| Announced::CertificateEnds(*end))).await;
         if let Some((end, finding)) = near
             && reminded.is_none_or(|(known, last)| known != end || now.since(last).duration() >= REMINDER)
         {

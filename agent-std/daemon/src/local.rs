@@ -33,12 +33,12 @@ use agent_core::{
     local as core_local,
     pool::{MemberStatus, Pool},
 };
-use agent_health::tags;
 use agent_rpc::{Rpc, acl::own_tokens::OwnTokens, tls::Security};
 use tokio::sync::{Notify, broadcast, watch};
 
 use super::{
     SettingsReader,
+    announcer::Announcer,
     checks::last_results::LastResults,
     core_types::{self, checks, member, service},
     events::{EventMessage, listen},
@@ -48,7 +48,6 @@ use super::{
         self, Configured,
         persisted::{Entry, EntryKind, PersistedRegistrations, Report},
     },
-    tags::Announcement,
     wan::Wan,
 };
 use crate::driver::{AgentKind, CommandFailed, Handle, Scripts};
@@ -87,8 +86,8 @@ pub struct Local {
     /// TLS settings of HTTPS checks: the certificate to present, and the authorities to trust.
     pub(super) security: Security,
     members: Members,
-    /// The tag that says that a config file cannot be used.
-    bad_config: tokio::sync::Mutex<Announcement>,
+    /// Announces that a config file cannot be used.
+    bad_config: Announcer,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -162,7 +161,7 @@ impl Local {
         let dns = watch::Sender::new(Arc::new(dns::Settings::new(&config, &config)));
         let current = watch::Sender::new(config.clone());
         let security = Security::default();
-        let (members, bad_config) = (Members::default(), Announcement::new(tags::BAD_CONFIG, handle.clone()).into());
+        let (members, bad_config) = (Members::default(), Announcer::new(&handle));
         Local {
             handle,
             scripts,

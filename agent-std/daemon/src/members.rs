@@ -12,7 +12,7 @@ use std::{
 
 use agent_base::member::MemberInfo;
 use agent_core::pool::{MemberChange, MemberStatus};
-use agent_health::{Finding, ProblemKind, tags};
+use agent_health::{Denied, Finding, ProblemKind};
 use agent_rpc::ServerInfo;
 use agent_server::leader::{Conflict, MemberNews};
 use agent_store::state::State;
@@ -72,7 +72,7 @@ impl Members {
 
     /// Returns the members whose gateways for devices the servers refuse.
     pub fn powerless_gateways(&self) -> HashSet<String> {
-        let is_powerless = |member: &&MemberInfo| member.tag(tags::DENIED).is_some_and(tags::is_powerless);
+        let is_powerless = |member: &&MemberInfo| Denied::of(member).is_some_and(|denied| denied.gateway);
         self.read().values().filter(is_powerless).map(|member| member.name.clone()).collect()
     }
 
@@ -91,7 +91,8 @@ impl Members {
         let seen = self.troubles.read().unwrap_or_else(PoisonError::into_inner).of(Instant::now(), &member.name);
         let seen = (!seen.is_empty()).then(|| Finding::new(ProblemKind::Gossip, &member.name, seen));
         let announced = member.tags.iter().filter(|_| member.status == MemberStatus::Alive);
-        let announced = tags::findings(&member.name, announced.map(|(tag, value)| (tag.as_str(), value.as_str())));
+        let announced =
+            Finding::announced(&member.name, announced.map(|(tag, value)| (tag.as_str(), value.as_str())), true);
         seen.into_iter().chain(announced).collect()
     }
 

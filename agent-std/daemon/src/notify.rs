@@ -30,7 +30,7 @@ use agent_base::{
     whole_file,
 };
 use agent_config::{AlertFormat, Notify, Receiver, Settings};
-use agent_health::{Absence, Finding, Health, ProblemKind, Symptom, tags};
+use agent_health::{Absence, Announced, Delivery, DeliveryError, Finding, Health, ProblemKind, Symptom};
 use agent_rpc::{authorizer::ALERTS_KEY, tls::Security};
 use agent_server::server::{Findings, Server};
 use agent_store::{raft::Raft, state::command::Command};
@@ -47,10 +47,10 @@ use self::{
     record::{Alert, Message, Record, Status},
 };
 use crate::{
+    announcer::Announcer,
     driver::{AgentKind, Handle},
     members::Members,
     missing_leader,
-    tags::Announcement,
 };
 
 /// The name in the log.
@@ -117,7 +117,7 @@ impl Notifier {
     }
 
     async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>) {
-        let mut tag = Announcement::new(tags::NOTIFY, self.parts.handle.clone());
+        let announcer = Announcer::new(&self.parts.handle);
         loop {
             let notify = settings.borrow_and_update().notify.clone();
             let receiver = notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));
@@ -127,14 +127,14 @@ impl Notifier {
                     self.follow_leader(notify.after).await;
                     self.send_next(notify, receiver);
                     // One failure is no problem yet.
-                    if self.failures > 1 { tags::FAILING } else { tags::YES }
+                    Some(if self.failures > 1 { Delivery::Failing(DeliveryError::Unknown) } else { Delivery::Works })
                 }
                 None => {
                     self.leading = None;
-                    ""
+                    None
                 }
             };
-            let is_announced = tag.set(value).await;
+            let is_announced = announcer.set(value.map(Announced::Notify)).await;
             tokio::select! {
                 () = sleep(TICK), if receiver.is_some() || !is_announced => {}
                 Some(Ok((id, sent))) = self.sending.join_next() => self.end_delivery(&id, sent),
@@ -210,7 +210,7 @@ impl Notifier {
                 finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
                 vec![finding]
             }
-            Some(leader) if servers.iter().any(|it| it.name == leader.name && it.tag(tags::NOTIFY).is_none()) => {
+            Some(leader) if servers.iter().any(|it| it.name == leader.name && Delivery::of(it).is_none()) => {
                 let is_it = |it: &Finding| it.kind == ProblemKind::Alerts && it.node == leader.name;
                 findings().into_iter().filter(is_it).collect()
             }
@@ -220,7 +220,7 @@ impl Notifier {
         let present = health.symptoms().iter().map(|symptom| Alert::new(symptom, unix_millis())).collect();
         self.own.tracker.observe(present, unix_millis(), |_, _| Absence::Recovered);
         // All servers keep the time, but only one reports: the first one whose receiver works.
-        let senders = servers.iter().filter_map(|it| Some((it.tag(tags::NOTIFY)? == tags::FAILING, &it.name)));
+        let senders = servers.iter().filter_map(|it| Some((Delivery::of(it)? != Delivery::Works, &it.name)));
         let is_sender = senders.min().is_none_or(|(_, name)| *name == config.node_name);
         // Servers that cannot reach each other report the same outage, with the same ID.
         let id = |kind: Status, alerts: &[Alert]| match alerts {

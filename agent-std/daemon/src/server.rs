@@ -49,7 +49,6 @@ use super::{
     members::{self, Members, Proofs, rpc_address},
     recovery::{self, RecoveryError},
     startup::ServerParts,
-    tags,
     wan::Wan,
 };
 use crate::{
@@ -132,10 +131,11 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     let (disk, may_begin) = directory(&config, &own)?;
     if !may_begin {
         // With these tags, the leader of an existing cluster would wait for the result of a bootstrap.
-        let tags = tags::lan(&config, node_id).into_iter().filter(|(tag, _)| !["bootstrap", "expect"].contains(tag));
-        let tags: Vec<_> = tags.collect();
-        let says = handle.with(move |agent, now| {
-            let tags: Vec<(&str, &str)> = tags.iter().map(|(tag, value)| (*tag, value.as_str())).collect();
+        let says = handle.with(|agent, now| {
+            // The other tags may already announce problems.
+            let mut tags = agent_base::member::MemberInfo::from(&agent.pool().local()).tags;
+            tags.retain(|(tag, _)| !["bootstrap", "expect"].contains(&tag.as_str()));
+            let tags: Vec<(&str, &str)> = tags.iter().map(|(tag, value)| (tag.as_str(), value.as_str())).collect();
             agent.command(now, AgentCommand::SetTags(&tags)).map(drop)
         });
         if let Ok(Err(error)) = says.await {

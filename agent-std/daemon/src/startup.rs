@@ -6,7 +6,7 @@ use agent_api::dns;
 use agent_base::{logging, product::Product};
 use agent_config::Settings;
 use agent_core::config::ConfigError;
-use agent_health::tags;
+use agent_health::Announced;
 use agent_rpc::{Client, Pool, Router, Rpc, ServerInfo, tls::Security};
 use tokio::{
     net::{TcpListener, UdpSocket},
@@ -16,6 +16,7 @@ use tokio::{
 
 use super::{
     SettingsReader, StartError,
+    announcer::Announcer,
     certificate::Certificate,
     cloud_join, http_and_dns, join, lan,
     local::Local,
@@ -25,7 +26,6 @@ use super::{
     server::Running,
     stats::more_stats,
     systemd,
-    tags::Announcement,
     wan::{self, Wan},
 };
 use crate::driver::{AgentKind, Handle, Host, Scripts, Sockets};
@@ -115,7 +115,7 @@ impl Startup {
         tasks.spawn(super::certificate_end::announce(lan.clone(), self.security.clone()));
         if let Some(obstacle) = config.mesh.obstacle {
             // These settings only change with a restart.
-            Announcement::new(tags::MESH_OFF, lan.clone()).set(obstacle.key()).await;
+            Announcer::new(&lan).set([Announced::MeshOff(obstacle.key().to_owned())]).await;
         }
         let members = Members::default();
         let (servers_out, servers) = watch::channel(Vec::<ServerInfo>::new());
@@ -307,11 +307,10 @@ async fn rebalance(client: Arc<Client>) {
 
 /// Announces to the other members why the gateway's MQTT devices are out of date.
 async fn announce_broker(mut changes: watch::Receiver<agent_devices::BrokerProblems>, handle: Handle<AgentKind>) {
-    let mut lost = Announcement::new(tags::NO_BROKER, handle.clone());
-    let mut refused = Announcement::new(tags::MQTT_DENIED, handle);
+    let announcer = Announcer::new(&handle);
     while changes.changed().await.is_ok() {
         let problems = changes.borrow_and_update().clone();
-        lost.set_if(problems.is_lost).await;
-        refused.set(&problems.refused).await;
+        let refused = (!problems.refused.is_empty()).then_some(Announced::MqttDenied(problems.refused));
+        announcer.set(refused.into_iter().chain(problems.is_lost.then_some(Announced::NoBroker))).await;
     }
 }

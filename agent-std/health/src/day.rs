@@ -6,7 +6,7 @@ use agent_base::{
 };
 use serde::Serialize;
 
-use super::rows::{is_maintained, severity};
+use super::{Severity, rows::is_maintained};
 
 /// Length of a slice in milliseconds. Slices begin at full quarters of an hour, so that a page need not move them.
 const SLICE: u64 = 15 * 60 * 1000;
@@ -55,11 +55,11 @@ impl Day {
                     continue;
                 };
                 let slices = self.slices(from, until);
-                match status.map(severity) {
+                match status.map(Severity::parse) {
                     None => unknown |= slices,
-                    Some(0 | 1) => {}
-                    Some(2) => warning |= slices,
-                    Some(_) => critical |= slices,
+                    Some(Severity::Passing | Severity::Maintenance) => {}
+                    Some(Severity::Warning) => warning |= slices,
+                    Some(Severity::Critical) => critical |= slices,
                 }
             }
         }

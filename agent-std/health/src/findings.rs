@@ -8,11 +8,11 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{CRITICAL, GoTime, PASSING, WARNING},
+    model::{GoTime, PASSING},
 };
 use agent_config::DeviceGateway;
 
-use crate::{ProblemKind, device, registration, rows::has_failed, tags, updates};
+use crate::{Announced, Denied, ProblemKind, Severity, device, registration, rows::has_failed, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -21,14 +21,14 @@ const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub kind: ProblemKind,
-    /// `warning` or `critical`.
-    pub status: &'static str,
+    /// A warning, or critical.
+    pub status: Severity,
     /// Empty if it concerns the whole cluster.
     pub node: String,
     /// What is wrong, and what to do. It names no other node, because the reader may not be allowed to see that.
     pub text: String,
-    /// For [`ProblemKind::Refused`], the value of [`tags::DENIED`].
-    pub(crate) denied: String,
+    /// For [`ProblemKind::Refused`], what is refused.
+    pub(crate) denied: Option<Denied>,
     /// For [`ProblemKind::Registration`], whether the member is a board.
     pub(crate) is_board: bool,
 }
@@ -37,13 +37,25 @@ impl Finding {
     /// Creates a warning.
     pub fn new(kind: ProblemKind, node: &str, text: impl Into<String>) -> Self {
         let (node, text) = (node.to_owned(), text.into());
-        Finding { kind, status: WARNING, node, text, denied: String::new(), is_board: false }
+        Finding { kind, status: Severity::Warning, node, text, denied: None, is_board: false }
+    }
+
+    /// Returns the problems that the live member `node` announces in its tags. Those that only servers can have are
+    /// ignored unless `may_be_voter`.
+    pub fn announced<'a>(
+        node: &str,
+        tags: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+        may_be_voter: bool,
+    ) -> Vec<Finding> {
+        let is_board = || tags.clone().any(|(tag, value)| tag == "build" && registration::is_firmware(Some(value)));
+        let credible = Announced::parse(tags.clone()).filter(|one| may_be_voter || !one.is_of_server());
+        credible.filter_map(|one| Some(Finding { is_board: is_board(), ..one.finding(node)? })).collect()
     }
 
     /// Makes it critical.
     #[must_use]
     pub fn critical(self) -> Self {
-        Finding { status: CRITICAL, ..self }
+        Finding { status: Severity::Critical, ..self }
     }
 
     /// The cluster has no leader.
@@ -70,13 +82,9 @@ impl Finding {
         service: ServiceView<'_>,
         mut checks: impl Iterator<Item = CheckView<'a>>,
     ) -> bool {
-        match self.kind {
-            ProblemKind::Registration | ProblemKind::Unheard => true,
-            ProblemKind::Refused => {
-                tags::is_denied(&self.denied, "service", service.id())
-                    || checks.any(|check| tags::is_denied(&self.denied, "check", check.id()))
-            }
-            _ => false,
+        match &self.denied {
+            Some(denied) => denied.has_service(service.id()) || checks.any(|check| denied.has_check(check.id())),
+            None => matches!(self.kind, ProblemKind::Registration | ProblemKind::Unheard),
         }
     }
 }
@@ -126,7 +134,7 @@ impl<'a> Health<'a> {
     fn unheard_devices(&self) -> Vec<Finding> {
         let is_gateway = |node: &&NodeView<'_>| node.services.iter().any(|it| it.name() == DeviceGateway::SERVICE);
         let works = |node: &NodeView<'_>| {
-            !has_failed(node) && !self.of(node.name).iter().any(|finding| tags::is_powerless(&finding.denied))
+            !has_failed(node) && !self.of(node.name).iter().filter_map(|it| it.denied.as_ref()).any(|it| it.gateway)
         };
         if self.nodes.iter().filter(is_gateway).any(works) {
             return Vec::new();
@@ -160,8 +168,11 @@ mod tests {
             let end = now.plus(Duration::from_secs(seconds).into());
             Finding::certificate(ProblemKind::Certificate, "n", "its", end, now).map(|it| (it.status, it.text))
         };
-        assert_eq!(after(0), Some((CRITICAL, "its certificate ended at 2027-01-15T08:00:00Z".to_owned())));
-        assert_eq!(after(47 * hour), Some((WARNING, "its certificate ends in 47 h, at 2027-01-17T07:00:00Z".into())));
+        assert_eq!(after(0), Some((Severity::Critical, "its certificate ended at 2027-01-15T08:00:00Z".to_owned())));
+        assert_eq!(
+            after(47 * hour),
+            Some((Severity::Warning, "its certificate ends in 47 h, at 2027-01-17T07:00:00Z".into()))
+        );
         assert!(after(29 * 24 * hour).unwrap().1.starts_with("its certificate ends in 29 days, "));
         assert_eq!(after(30 * 24 * hour), None);
     }

@@ -11,6 +11,8 @@
 //! requests all nodes and creates the list itself.
 
 mod day;
+mod delivery;
+mod denied;
 pub mod device;
 mod expected_servers;
 mod findings;
@@ -18,27 +20,33 @@ mod kinds;
 mod leader;
 mod map;
 mod overview;
+mod problem_kinds;
 mod problems;
 mod progress;
 pub mod registration;
 mod rows;
 mod search;
 mod symptoms;
-pub mod tags;
 #[cfg(test)]
 mod tests;
 pub mod updates;
 
-pub use agent_base::listed::{CheckView, NodeView};
+pub use agent_base::{
+    listed::{CheckView, NodeView},
+    severity::Severity,
+};
 pub use day::Day;
+pub use delivery::{Delivery, DeliveryError};
+pub use denied::Denied;
 pub use expected_servers::{ExpectedServers, ServerName};
 pub use findings::{Finding, Health};
 pub use leader::Leader;
 pub use overview::{CHANGES, Overview, add_findings};
+pub use problem_kinds::{Announced, ProblemKind};
 pub use problems::Problem;
-pub use rows::{Counts, Item, ListingKind, ListingQuery, MAINTENANCE, MOST_ROWS, Page, ROWS, Since};
+pub use rows::{Counts, Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
-pub use symptoms::{Absence, ProblemKind, Symptom};
+pub use symptoms::{Absence, Symptom};
 
 /// The version of the model in a server's pages. An agent creates pages itself if the server's version is lower, because
 /// such a page would hide problems.

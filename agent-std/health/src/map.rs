@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_base::model::{CRITICAL, PASSING, WARNING};
 use serde::Serialize;
 
-use super::{kinds::NodeKind, rows::Item};
+use super::{Severity, kinds::NodeKind, rows::Item};
 
 /// Maximum number of groups. More would be no overview.
 const MOST_GROUPS: usize = 100;
@@ -81,10 +80,10 @@ impl<'a> Map<'a> {
 fn letter(node: &Item<'_>) -> char {
     match node.status() {
         _ if node.failed => 'f',
-        PASSING => 'p',
-        WARNING => 'w',
-        CRITICAL => 'c',
-        _ => 'm',
+        Severity::Passing => 'p',
+        Severity::Warning => 'w',
+        Severity::Critical => 'c',
+        Severity::Maintenance => 'm',
     }
 }
 

@@ -9,12 +9,12 @@ use agent_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Day, Finding, Health, MOST_ROWS,
+    Day, Finding, Health, MOST_ROWS, Severity,
     kinds::Kinds,
     map::Map,
     problems::{Problem, problems},
     progress::{Progress, rollouts},
-    rows::{Counts, ListingKind, Since, count, severity},
+    rows::{Counts, ListingKind, Since, count},
 };
 
 /// Number of problems in the overview, unless the request asks for more.
@@ -76,7 +76,7 @@ impl<'a> Overview<'a> {
         let problem_count = problems.len();
         // The index of a check also grows if only its output changes, so it does not show when the status changed. It
         // is only used to select the checks whose history is read.
-        problems.sort_by_key(|problem| Reverse((severity(problem.status), problem.down > 0, problem.newest)));
+        problems.sort_by_key(|problem| Reverse((problem.status, problem.down > 0, problem.newest)));
         problems.truncate(DATED.max(most));
         let mapped = if asked.by.is_some() { &all[..] } else { &[] };
         let mut kinds = Kinds::count(mapped);
@@ -117,7 +117,7 @@ impl<'a> Overview<'a> {
             (problem.since, problem.registered) = (first.unix_millis, first.registered);
         }
         // Findings come first, because they often cause the failures of checks.
-        self.problems.sort_by_key(|it| Reverse((severity(it.status), it.dated.is_empty(), it.down > 0, it.since)));
+        self.problems.sort_by_key(|it| Reverse((it.status, it.dated.is_empty(), it.down > 0, it.since)));
         self.problems.truncate(self.most);
         self.changes = changes;
     }
@@ -136,7 +136,7 @@ pub fn add_findings(overview: &str, mut findings: Vec<Finding>) -> serde_json::R
     for problem in &more {
         listed.push(serde_json::to_value(problem)?);
     }
-    listed.sort_by_key(|problem| Reverse(severity(problem["Status"].as_str().unwrap_or_default())));
+    listed.sort_by_key(|problem| Reverse(Severity::deserialize(&problem["Status"]).unwrap_or_default()));
     overview["ProblemCount"] = (overview["ProblemCount"].as_u64().unwrap_or(0) + more.len() as u64).into();
     Ok(overview.to_string())
 }

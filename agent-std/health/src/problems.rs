@@ -13,7 +13,7 @@ use agent_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Health, ProblemKind, Symptom,
+    Health, ProblemKind, Severity, Symptom,
     rows::{Item, checks_of},
 };
 
@@ -28,7 +28,7 @@ const OUTPUT: usize = 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Cause<'a> {
     kind: ProblemKind,
-    status: &'a str,
+    status: Severity,
     output: &'a str,
     node: &'a str,
     service: &'a str,
@@ -63,7 +63,7 @@ struct Affected<'a> {
 pub struct Problem<'a> {
     pub kind: ProblemKind,
     /// The status of its checks or findings. A service with other healthy instances is only degraded by a critical one.
-    pub status: &'a str,
+    pub status: Severity,
     /// Name of its checks, or the title of a finding. Empty if the names differ, and for failures and maintenance.
     pub name: &'a str,
     /// Output of its checks, the text of a finding, or the reason of a maintenance.

@@ -7,10 +7,7 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{
-        CRITICAL, ListingRequest, NODE_MAINTENANCE, PASSING, SERF_HEALTH, SERVICE_MAINTENANCE, WARNING, is_maintenance,
-        is_zero,
-    },
+    model::{ListingRequest, NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE, is_maintenance, is_zero},
 };
 use agent_embedded::{
     report::{BOARD, CHECK, FIRMWARE},
@@ -19,7 +16,7 @@ use agent_embedded::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Finding, Health, ProblemKind, device,
+    Finding, Health, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
@@ -38,9 +35,6 @@ const TAGS: usize = 10;
 const DATED: usize = 10;
 /// Maximum length of the reason in a row, in bytes.
 const REASON: usize = 200;
-
-/// The status of what is in maintenance: nobody is sent there, and that is intended.
-pub const MAINTENANCE: &str = "maintenance";
 
 /// Boards are counted by the values of these fields, so that the web UI can offer them as filters.
 const GROUPS: [Field; 3] = [Field::Board, Field::Firmware, Field::Reset];
@@ -83,7 +77,7 @@ pub struct ListingQuery<'a> {
     pub kind: ListingKind,
     search: Search,
     /// If this is empty, rows of any status are shown.
-    statuses: Vec<&'a str>,
+    statuses: Vec<Severity>,
     order: Order,
     descending: bool,
     offset: usize,
@@ -103,10 +97,9 @@ impl<'a> ListingQuery<'a> {
             "Size" => Order::Size,
             _ => return Err("Invalid sort: only Name, Status and Size are known".to_owned()),
         };
-        let statuses: Vec<&str> = asked.status.split(',').filter(|text| !text.is_empty()).collect();
-        if statuses.iter().any(|status| ![PASSING, WARNING, CRITICAL, MAINTENANCE].contains(status)) {
-            return Err("Invalid status: only passing, warning, critical and maintenance are known".to_owned());
-        }
+        let named = |name: &str| Severity::ALL.into_iter().find(|status| status.as_str() == name);
+        let statuses: Option<_> = asked.status.split(',').filter(|name| !name.is_empty()).map(named).collect();
+        let statuses = statuses.ok_or("Invalid status: only passing, warning, critical and maintenance are known")?;
         let limit = if asked.limit == 0 { ROWS } else { asked.limit.min(MOST_ROWS) };
         Ok(ListingQuery {
             kind: ListingKind::parse(&asked.list)
@@ -135,17 +128,22 @@ pub struct Counts {
 
 impl Counts {
     /// Each status with its number.
-    pub fn each(&self) -> [(&'static str, usize); 4] {
-        [(WARNING, self.warning), (PASSING, self.passing), (MAINTENANCE, self.maintenance), (CRITICAL, self.critical)]
+    pub fn each(&self) -> [(Severity, usize); 4] {
+        [
+            (Severity::Warning, self.warning),
+            (Severity::Passing, self.passing),
+            (Severity::Maintenance, self.maintenance),
+            (Severity::Critical, self.critical),
+        ]
     }
 
-    /// Counts one more. An unknown status counts as critical.
-    pub fn add(&mut self, status: &str) {
+    /// Counts one more.
+    pub fn add(&mut self, status: Severity) {
         match status {
-            PASSING => self.passing += 1,
-            WARNING => self.warning += 1,
-            MAINTENANCE => self.maintenance += 1,
-            _ => self.critical += 1,
+            Severity::Passing => self.passing += 1,
+            Severity::Warning => self.warning += 1,
+            Severity::Maintenance => self.maintenance += 1,
+            Severity::Critical => self.critical += 1,
         }
     }
 
@@ -158,12 +156,12 @@ impl Counts {
     }
 
     /// Returns the most severe status that was counted.
-    pub fn worst(&self) -> &'static str {
+    pub fn worst(&self) -> Severity {
         match self {
-            Counts { critical: 1.., .. } => CRITICAL,
-            Counts { warning: 1.., .. } => WARNING,
-            Counts { maintenance: 1.., .. } => MAINTENANCE,
-            _ => PASSING,
+            Counts { critical: 1.., .. } => Severity::Critical,
+            Counts { warning: 1.., .. } => Severity::Warning,
+            Counts { maintenance: 1.., .. } => Severity::Maintenance,
+            _ => Severity::Passing,
         }
     }
 
@@ -173,21 +171,11 @@ impl Counts {
     }
 }
 
-/// Returns a greater number for a more severe status.
-pub fn severity(status: &str) -> u8 {
-    match status {
-        PASSING => 0,
-        MAINTENANCE => 1,
-        WARNING => 2,
-        _ => 3,
-    }
-}
-
-/// Returns the status of a check of `node`. It is [`MAINTENANCE`] if that explains why the check does not pass.
-fn status_of<'a>(node: &NodeView<'_>, check: CheckView<'a>) -> &'a str {
-    match check.status() {
-        PASSING => PASSING,
-        _ if is_maintenance(check.id()) || is_maintained(node, check.service_id()) => MAINTENANCE,
+/// Returns the status of a check of `node`. It is [`Severity::Maintenance`] if that explains why the check does not pass.
+fn status_of(node: &NodeView<'_>, check: CheckView<'_>) -> Severity {
+    match Severity::parse(check.status()) {
+        Severity::Passing => Severity::Passing,
+        _ if is_maintenance(check.id()) || is_maintained(node, check.service_id()) => Severity::Maintenance,
         status => status,
     }
 }
@@ -200,7 +188,7 @@ pub fn is_maintained(node: &NodeView<'_>, id: &str) -> bool {
 
 /// Whether the other members do not reach this node, so that its other checks only have their last status.
 pub fn has_failed(node: &NodeView<'_>) -> bool {
-    node.checks.iter().any(|check| check.id() == SERF_HEALTH && severity(check.status()) == severity(CRITICAL))
+    node.checks.iter().any(|check| check.id() == SERF_HEALTH && Severity::parse(check.status()) == Severity::Critical)
 }
 
 /// A node, or all instances of a service.
@@ -231,22 +219,22 @@ impl<'a> Item<'a> {
     }
 
     /// Returns the status as users see it. A service is only critical if none of its instances is healthy.
-    pub fn status(&self) -> &'static str {
+    pub fn status(&self) -> Severity {
         let mut counts = self.counts;
         // What one agent has seen in gossip is a problem, but other agents would not give the node the same status.
         let shared = self.findings.iter().filter(|finding| finding.kind != ProblemKind::Gossip);
         shared.for_each(|finding| counts.add(finding.status));
         let worst = counts.worst();
         if self.node.is_some() {
-            return if self.maintained > 0 { MAINTENANCE } else { worst };
+            return if self.maintained > 0 { Severity::Maintenance } else { worst };
         }
         if self.healthy == self.instances.len() {
             return worst;
         }
         match self.healthy + self.unknown {
-            0 if self.maintained == self.instances.len() => MAINTENANCE,
-            0 => CRITICAL,
-            _ => WARNING,
+            0 if self.maintained == self.instances.len() => Severity::Maintenance,
+            0 => Severity::Critical,
+            _ => Severity::Warning,
         }
     }
 
@@ -257,19 +245,19 @@ impl<'a> Item<'a> {
     }
 
     /// The order of a list by status: the worst first, and among equal ones those with the fewest healthy instances.
-    fn rank(&self) -> (Reverse<u8>, bool, usize) {
-        (Reverse(severity(self.status())), !self.failed, self.healthy * 1000 / self.instances.len().max(1))
+    fn rank(&self) -> (Reverse<Severity>, bool, usize) {
+        (Reverse(self.status()), !self.failed, self.healthy * 1000 / self.instances.len().max(1))
     }
 
     /// Returns the checks that count for this item and have at least this severity.
-    pub fn checks(&self, least: u8) -> impl Iterator<Item = CheckView<'a>> {
+    pub fn checks(&self, least: Severity) -> impl Iterator<Item = CheckView<'a>> {
         let of_node = self.node.into_iter().flat_map(|node| node.checks.iter().map(move |check| (node, *check)));
         let instances = self.instances.iter().filter(move |_| self.node.is_none());
         let of_instances =
             instances.flat_map(|&(node, service)| checks_of(node, service).map(move |check| (node, check)));
         let only_health = self.failed;
         let all = of_node.chain(of_instances).filter(move |(_, check)| !only_health || check.id() == SERF_HEALTH);
-        all.filter(move |(node, check)| severity(status_of(node, *check)) >= least).map(|(_, check)| check)
+        all.filter(move |(node, check)| status_of(node, *check) >= least).map(|(_, check)| check)
     }
 
     /// All metadata of the node.
@@ -309,7 +297,7 @@ impl Searched for Item<'_> {
         let mut services = self.instances.iter().map(|(_, service)| *service);
         match field {
             Field::Board | Field::Firmware | Field::Reset => self.board_property(field).is_some_and(test),
-            Field::Status => test(self.status()),
+            Field::Status => test(self.status().as_str()),
             Field::Kind => NodeKind::of(self).is_some_and(|kind| test(kind.into())),
             Field::Tag => services.any(|service| service.any_tag(&mut |tag| test(tag))),
             Field::Service => services.any(|service| test(service.name())),
@@ -409,7 +397,7 @@ pub struct Since {
 #[serde(rename_all = "PascalCase")]
 struct Row<'a> {
     name: &'a str,
-    status: &'static str,
+    status: Severity,
     /// Start of this status in Unix milliseconds, or 0 if it is unknown.
     since: u64,
     /// Whether it has had this status since it was registered.
@@ -550,7 +538,7 @@ impl<'a> Page<'a> {
             let dates = row.worst.iter().map(|check| since(*check));
             // A row has been passing since the last of its checks recovered, and failing since the first of them
             // failed.
-            let since = if row.status == PASSING { dates.max() } else { dates.min() }.unwrap_or_default();
+            let since = if row.status == Severity::Passing { dates.max() } else { dates.min() }.unwrap_or_default();
             (row.since, row.registered) = (since.unix_millis, since.unix_millis > 0 && since.registered);
         }
     }
@@ -559,9 +547,9 @@ impl<'a> Page<'a> {
 impl<'a> Item<'a> {
     fn into_row(self, kind: ListingKind, leader: &str) -> Row<'a> {
         let status = self.status();
-        let causes = |check: &CheckView<'_>| status != MAINTENANCE || is_maintenance(check.id());
-        let worst: Vec<_> = self.checks(severity(status)).filter(causes).take(DATED).collect();
-        let has_reason = status != PASSING && matches!(kind, ListingKind::Boards | ListingKind::Devices);
+        let causes = |check: &CheckView<'_>| status != Severity::Maintenance || is_maintenance(check.id());
+        let worst: Vec<_> = self.checks(status).filter(causes).take(DATED).collect();
+        let has_reason = status != Severity::Passing && matches!(kind, ListingKind::Boards | ListingKind::Devices);
         let reason = worst.first().filter(|_| has_reason).map_or("", |check| check.output());
         let more = match self.node {
             Some(node) if kind == ListingKind::Boards => {

@@ -18,9 +18,11 @@ fn shown(nodes: &[NodeInfo], findings: Vec<Finding>, is_partial: bool) -> (Vec<S
     let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
     let health = Health::new(&views, findings, is_partial);
     let items = [ListingKind::Nodes, ListingKind::Services].into_iter().flat_map(|kind| health.items(kind));
-    let items = items.filter(|item| item.status() != "passing").map(|item| format!("{} {}", item.name, item.status()));
+    let items = items
+        .filter(|item| item.status() != Severity::Passing)
+        .map(|item| format!("{} {}", item.name, item.status().as_str()));
     let overview = Overview::new(&health, &ListingRequest::default());
-    let problem = |it: &Problem<'_>| format!("{} {} {}", it.kind.title(), it.status, it.nodes.join(","));
+    let problem = |it: &Problem<'_>| format!("{} {} {}", it.kind.title(), it.status.as_str(), it.nodes.join(","));
     let mut problems: Vec<String> = overview.problems.iter().map(problem).collect();
     problems.sort();
     (items.collect(), problems)
@@ -43,11 +45,11 @@ fn a_board_has_one_status_and_only_equal_outputs_are_joined() {
 #[test]
 fn what_cannot_be_updated_is_not_healthy() {
     let nodes = [node("n", json!({}), &["db", "mail", "web"], &[("c", "db", "passing", "")])];
-    let refused = |names| shown(&nodes, tags::findings("n", [(tags::DENIED, names)].into_iter()), false);
+    let refused = |names| shown(&nodes, Finding::announced("n", [("acl_denied", names)].into_iter(), true), false);
     assert_eq!(refused("service:web,check:c").0, ["n warning", "db warning", "web warning"]);
     assert_eq!(refused("service:web and 9 more").0.len(), 4);
     assert_eq!(refused("service:web").1, ["token refused warning n"]);
-    let (items, _) = shown(&nodes, tags::findings("n", [(tags::BAD_CONFIG, "a.hcl")].into_iter()), false);
+    let (items, _) = shown(&nodes, Finding::announced("n", [("bad_config", "a.hcl")].into_iter(), true), false);
     assert_eq!(items, ["n warning"], "its services are still known");
 }
 
@@ -60,7 +62,7 @@ fn a_device_is_unknown_if_no_gateway_works() {
     };
     assert!(is_unknown(&[door(), gateway("a", "critical")], Vec::new(), false));
     assert!(!is_unknown(&[door(), gateway("a", "critical"), gateway("b", "passing")], Vec::new(), false));
-    let powerless = tags::findings("a", [(tags::DENIED, "device-gateway")].into_iter());
+    let powerless = Finding::announced("a", [("acl_denied", "device-gateway")].into_iter(), true);
     assert!(is_unknown(&[door(), gateway("a", "passing")], powerless, false));
     // It has left, or ACLs hide it.
     assert_eq!([false, true].map(|is_partial| is_unknown(&[door()], Vec::new(), is_partial)), [true, false]);

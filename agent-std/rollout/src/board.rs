@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_base::severity::Severity;
 use agent_embedded::update::Metadata;
 use serde::{Deserialize, Serialize};
 
@@ -34,34 +35,6 @@ pub struct Check {
     pub severity: Severity,
     /// The ID of its service. Empty for a check of the node.
     pub service: String,
-}
-
-/// The status of a check, from the best to the worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    Passing,
-    Warning,
-    Critical,
-}
-
-impl Severity {
-    /// Reads the status of a check. One that is unknown is not healthy.
-    pub fn parse(status: &str) -> Self {
-        match status {
-            "passing" => Severity::Passing,
-            "warning" => Severity::Warning,
-            _ => Severity::Critical,
-        }
-    }
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Severity::Passing => "passing",
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
-        }
-    }
 }
 
 impl Board {

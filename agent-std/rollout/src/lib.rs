@@ -12,7 +12,8 @@ mod summary;
 mod trial;
 mod watch;
 
-pub use board::{Board, Boards, Check, Health, Severity};
+pub use agent_base::severity::Severity;
+pub use board::{Board, Boards, Check, Health};
 pub use plan::{Goal, Limits, Most, Plan};
 pub use records::{Baseline, Wanted};
 pub use rollout::{Action, Rollout};

@@ -36,7 +36,7 @@ use agent_base::{
     name_case,
 };
 use agent_core::pool::MemberStatus;
-use agent_health::{registration, tags};
+use agent_health::{Denied, registration};
 use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,
@@ -383,8 +383,7 @@ impl Leader {
             self.server.propose(Command::Deregister(request)).await?;
         }
         let held = self.flaps().held(&member.name, Instant::now());
-        let denied = member.tag(tags::DENIED).filter(|names| !names.is_empty());
-        let denied = denied.map(|names| format!("{ALIVE}, but {}", tags::denied_text(names)));
+        let denied = Denied::of(member).map(|denied| format!("{ALIVE}, but {}", denied.text()));
         let health = known.and_then(|entry| entry.checks.get(SERF_HEALTH));
         let is_unregistered = unregistered::is_unregistered(member, known);
         let is_mark_wrong = is_unregistered != known.is_some_and(unregistered::is_marked);

@@ -2,7 +2,7 @@
 //! agents have, too.
 
 use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
-use agent_health::{Finding, Health, tags};
+use agent_health::{Finding, Health};
 use serde::Deserialize;
 
 use super::{
@@ -93,7 +93,11 @@ impl Snapshot {
             let is_asked =
                 |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
             if all.get("dc").is_some_and(is_asked) {
-                findings.extend(tags::findings(&name, all.iter().map(|(tag, value)| (tag.as_str(), value.as_str()))));
+                findings.extend(Finding::announced(
+                    &name,
+                    all.iter().map(|(tag, value)| (tag.as_str(), value.as_str())),
+                    true,
+                ));
             }
         }
         // Each datacenter has at least one node.

@@ -52,7 +52,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let members: Vec<serde_json::Value> = client.get("/v1/agent/members", &[]).unwrap_or_default();
     let is_server = |member: &&serde_json::Value| member["Tags"]["role"] == "consul" && member["Status"] == 1;
     let (with, without): (Vec<_>, Vec<_>) =
-        members.iter().filter(is_server).partition(|server| server["Tags"][agent_health::tags::NOTIFY].is_string());
+        members.iter().filter(is_server).partition(|server| server["Tags"]["notify"].is_string());
     let text = "no alerts are sent while this server leads. Give it the same block, and run `lictor reload` there";
     // The tag of a server that was just reloaded may not be there yet.
     let names = without.iter().filter(|_| !with.is_empty()).filter_map(|server| Some((server["Name"].as_str()?, text)));

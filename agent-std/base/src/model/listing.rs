@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QueryOptions, common::QueryMeta, is_zero};
+use super::{Map, QueryOptions, common::QueryMeta, is_zero};
 
 /// `Internal.Listing`
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,13 @@ pub struct ListingRequest {
     /// Address and port of the leader, which is marked in a list of nodes.
     #[serde(skip_serializing_if = "is_zero")]
     pub leader: String,
+    /// Asks for the server's findings instead of the list. Servers with a `model` below 2 ignore it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub findings: bool,
+    /// What the requesting agent has observed in gossip itself, by the member's name. The page shows it as problems.
+    /// Servers with a `model` below 2 ignore it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub observed: Map<String>,
     /// Options of the read.
     #[serde(flatten)]
     pub options: QueryOptions,

@@ -14,6 +14,7 @@ use agent_core::{
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{MachineJob, MachineKind, Notice, QueryAnswer, Waiter};
+use crate::announcer::Publisher;
 
 /// Maximum number of jobs in the loop's queue. Senders wait while it is full.
 const JOBS: usize = 64;
@@ -26,6 +27,8 @@ pub struct Handle<K: MachineKind> {
     notices: broadcast::Sender<Notice>,
     unsent: Arc<AtomicU64>,
     senders: Senders,
+    /// The problems that this member announces in its tags.
+    pub(crate) publisher: Arc<Mutex<Publisher>>,
 }
 
 /// The addresses from which datagrams have come, while somebody wants to know them.
@@ -38,6 +41,7 @@ impl<K: MachineKind> Clone for Handle<K> {
             notices: self.notices.clone(),
             unsent: self.unsent.clone(),
             senders: self.senders.clone(),
+            publisher: self.publisher.clone(),
         }
     }
 }
@@ -64,7 +68,13 @@ pub fn channel<K: MachineKind>() -> (Handle<K>, Inbox<K>) {
     let (notices, _) = broadcast::channel(NOTICES);
     let unsent = Arc::new(AtomicU64::new(0));
     let senders = Senders::default();
-    let handle = Handle { jobs, notices: notices.clone(), unsent: unsent.clone(), senders: senders.clone() };
+    let handle = Handle {
+        jobs,
+        notices: notices.clone(),
+        unsent: unsent.clone(),
+        senders: senders.clone(),
+        publisher: Arc::default(),
+    };
     (handle, Inbox { jobs: inbox, notices, unsent, senders })
 }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use agent_api::{dns, http::local::LocalError};
 use agent_base::{config_entry::ConfigEntry, model::ConfigEntryRequest};
 use agent_config::{Settings, definition::Check};
-use agent_health::tags;
+use agent_health::Announced;
 use agent_rpc::RpcError;
 
 use super::Local;
@@ -19,7 +19,7 @@ use crate::registrations::{
     tidy::Live,
 };
 
-/// Maximum length of the file name in the tag [`tags::BAD_CONFIG`], in bytes.
+/// Maximum length of the file name in [`Announced::BadConfig`], in bytes.
 const MAX_FILE_NAME: usize = 48;
 
 impl Local {
@@ -46,8 +46,8 @@ impl Local {
     /// its content.
     pub(crate) async fn announce_config(&self, invalid: &[InvalidConfig]) {
         let file = invalid.iter().find_map(|one| Path::new(one.file.as_ref()?).file_name()?.to_str());
-        let file = file.filter(|name| name.len() <= MAX_FILE_NAME).unwrap_or(tags::YES);
-        self.bad_config.lock().await.set(if invalid.is_empty() { "" } else { file }).await;
+        let file = file.filter(|name| name.len() <= MAX_FILE_NAME).map(str::to_owned);
+        self.bad_config.set((!invalid.is_empty()).then_some(Announced::BadConfig(file))).await;
     }
 
     /// Applies what may change, and returns the definitions that were left out.

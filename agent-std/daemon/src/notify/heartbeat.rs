@@ -3,21 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use agent_config::Settings;
-use agent_health::tags;
+use agent_health::{Announced, DeliveryError};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
 use super::{LOG, Parts, deliver, is_confirmed};
-use crate::tags::Announcement;
+use crate::announcer::Announcer;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Time until a call that has failed is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(parts: &Parts, mut settings: watch::Receiver<Arc<Settings>>) {
-    let mut tag = Announcement::new(tags::NO_HEARTBEAT, parts.handle.clone());
+    let announcer = Announcer::new(&parts.handle);
     let (consensus, mut failures) = (parts.server.consensus(), 0_u32);
     loop {
         let (view, mut next) = (consensus.view(), Instant::now() + INTERVAL);
@@ -37,7 +37,7 @@ pub(super) async fn run(parts: &Parts, mut settings: watch::Receiver<Arc<Setting
                 }
             },
         }
-        tag.set(if failures > 1 { tags::YES } else { "" }).await;
+        announcer.set((failures > 1).then_some(Announced::NoHeartbeat(DeliveryError::Unknown))).await;
         tokio::select! {
             () = sleep_until(next) => {}
             () = consensus.leadership_change(&view) => {}

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use agent_base::model::{CRITICAL, is_zero};
-use agent_health::{ProblemKind, Symptom};
+use agent_base::model::is_zero;
+use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
 
 /// The version of the stored format.
@@ -54,7 +54,7 @@ impl Alert {
             service: cut(symptom.service, NAME),
             name: cut(symptom.name, NAME),
             output: cut(symptom.output.trim(), OUTPUT),
-            is_critical: symptom.status == CRITICAL,
+            is_critical: symptom.status == Severity::Critical,
             since,
             ..Alert::default()
         }

@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use agent_base::model::{NodeRequest, NodeServiceListReply, QueryOptions};
 use agent_core::agent::SyncProblem;
-use agent_health::tags::UNSYNCED;
+use agent_health::Announced;
 use tokio::time::{sleep, timeout};
 
-use crate::{local::Local, tags::Announcement};
+use crate::{announcer::Announcer, local::Local};
 
 /// How often the state of the core is read.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 impl Local {
     /// Keeps the tag up to date until the driver stops.
     pub async fn announce_unsynced(self: Arc<Self>) {
-        let mut tag = Announcement::new(UNSYNCED, self.handle.clone());
+        let announcer = Announcer::new(&self.handle);
         loop {
             sleep(INTERVAL).await;
             let found = self.handle.with(|agent, _| (agent.sync_problem(), agent.local().has_denied())).await;
@@ -27,7 +27,7 @@ impl Local {
                 SyncProblem::TokenRefused => !has_denied,
                 _ => true,
             });
-            tag.set(problem.map_or("", SyncProblem::as_str)).await;
+            announcer.set(problem.map(|problem| Announced::Unsynced(problem.as_str().to_owned()))).await;
             // `acl enable` creates the token that the agent already has. The core would wait up to 30 s to try it again.
             if problem == Some(SyncProblem::TokenRefused) && self.is_token_known().await {
                 let _ = self.handle.with(|agent, now| agent.end_sync_pause(now)).await;

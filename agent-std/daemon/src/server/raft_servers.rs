@@ -51,7 +51,7 @@ pub(super) async fn follow_pool(
     let alone = begins_alone(&config);
     let mut expected = ExpectedServers::default();
     let mut complaint = String::new();
-    let mut split = crate::tags::Announcement::new(agent_health::tags::SPLIT, pools.0.clone());
+    let split = crate::announcer::Announcer::new(&pools.0);
     let mut leadership = raft.leader_changes();
     loop {
         // A follower only waits for changes, because the leader makes the changes to the configuration.
@@ -77,7 +77,7 @@ pub(super) async fn follow_pool(
         } else if raft.status().role != Role::Leader {
             // The next leader makes its own observations.
             stability = leader::Stability::default();
-            split.set_if(false).await;
+            split.set(None).await;
         } else {
             let (autopilot, health) = (server.store().state().autopilot(), server.server_health());
             let span = autopilot.server_stabilization_time.duration();
@@ -96,7 +96,7 @@ pub(super) async fn follow_pool(
                     own.name
                 );
             }
-            split.set_if(!text.is_empty()).await;
+            split.set((!text.is_empty()).then_some(agent_health::Announced::Split)).await;
             complaint = text;
             for server in turned_into_clients(&known, &members.records()) {
                 log::info!("removing server {}: it is a client now", server.name);

@@ -5,15 +5,15 @@ use std::{sync::Arc, time::Duration};
 use agent_base::model::GoTime;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
-use agent_health::{Finding, ProblemKind, tags, updates::WantedReleases};
+use agent_health::{Announced, Delivery, Finding, ProblemKind, updates::WantedReleases};
 use agent_server::server::Findings;
 use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;
 
 use crate::{
+    announcer::Announcer,
     driver::{AgentKind, Handle},
     members::Members,
-    tags::Announcement,
 };
 
 /// Time between two looks at raft.
@@ -65,7 +65,7 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
         );
         found.push(Finding::new(ProblemKind::Servers, "", text));
     }
-    let (senders, others): (Vec<_>, Vec<_>) = alive.iter().partition(|server| server.tag(tags::NOTIFY).is_some());
+    let (senders, others): (Vec<_>, Vec<_>) = alive.iter().partition(|server| Delivery::of(server).is_some());
     let text = "no alerts are sent while this server leads: give it the block lictor { notify { … } } of the others";
     let others = others.into_iter().filter(|_| !senders.is_empty());
     found.extend(others.map(|server| Finding::new(ProblemKind::Alerts, &server.name, text)));
@@ -74,12 +74,12 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
 
 /// Announces a full disk and a lost leader for as long as they last. In gossip, such a server looks healthy.
 pub(super) async fn announce(raft: Raft, handle: Handle<AgentKind>) {
-    let [mut disk, mut leader] = [tags::DISK_FULL, tags::NO_LEADER].map(|tag| Announcement::new(tag, handle.clone()));
+    let announcer = Announcer::new(&handle);
     let mut looks: u32 = 0;
     loop {
-        disk.set_if(raft.is_disk_full()).await;
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
-        leader.set_if(looks >= LOOKS_WITHOUT_LEADER).await;
+        let disk = raft.is_disk_full().then_some(Announced::DiskFull);
+        announcer.set(disk.into_iter().chain((looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader))).await;
         sleep(LOOK_INTERVAL).await;
     }
 }
@@ -97,7 +97,7 @@ mod tests {
         let config = Settings::resolve(config, true).unwrap();
         let kinds = |third: MemberStatus, senders: u8| {
             let server = |number: u8| {
-                let all = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("expect", "3"), (tags::NOTIFY, "1")];
+                let all = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("expect", "3"), ("notify", "1")];
                 let all = &all[..if number <= senders { 5 } else { 4 }];
                 MemberInfo {
                     name: format!("s{number}"),

@@ -5,7 +5,7 @@ use agent_base::{
     member::MemberInfo,
     model::{CRITICAL, HealthCheck, RegisterRequest, SERF_HEALTH},
 };
-use agent_health::tags::DENIED_CRITICAL;
+use agent_health::Announced;
 use agent_rpc::RpcError;
 
 use super::Leader;
@@ -15,7 +15,8 @@ const OUTPUT: &str = "its agent has announced by gossip that this check fails. I
 
 impl Leader {
     pub(super) async fn mark_denied_checks(&self, member: &MemberInfo) -> Result<(), RpcError> {
-        let Some(ids) = member.tag(DENIED_CRITICAL).map(|ids| format!(",{ids},")) else { return Ok(()) };
+        let ids = |one| if let Announced::DeniedCritical(ids) = one { Some(format!(",{ids},")) } else { None };
+        let Some(ids) = Announced::of(member).find_map(ids) else { return Ok(()) };
         let Some(node) = self.server.store().state().node(&member.name).map(|node| node.info()) else { return Ok(()) };
         let is_named =
             |check: &HealthCheck| check.check_id != SERF_HEALTH && ids.contains(&format!(",{},", check.check_id));

@@ -531,7 +531,7 @@ async fn a_node_that_is_too_large_to_be_renamed_delays_no_other_member() {
 async fn the_catalog_says_which_registrations_an_agent_may_not_write() {
     let (server, _) = fake_consensus::server();
     let mut blocked = member("n1", "node", MemberStatus::Alive);
-    blocked.tags.push((agent_health::tags::DENIED.to_owned(), "service:web".to_owned()));
+    blocked.tags.push(("acl_denied".to_owned(), "service:web".to_owned()));
     let list = vec![member("s1", "consul", MemberStatus::Alive), blocked];
     let (tell, news) = mpsc::channel(8);
     let members: Members = Arc::new(move || list.clone());

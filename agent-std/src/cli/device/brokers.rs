@@ -46,7 +46,7 @@ fn meta<'a>(node: &'a NodeInfo, key: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use agent_health::tags;
+    use agent_health::Finding;
     use serde_json::json;
 
     use super::*;
@@ -66,7 +66,7 @@ mod tests {
             {"Key": "lictor/mqtt/former:1883"},
         ]))
         .unwrap();
-        let findings = tags::findings("gw", [(tags::NO_BROKER, tags::YES), (tags::NO_LEADER, tags::YES)].into_iter());
+        let findings = Finding::announced("gw", [("no_broker", "1"), ("no_leader", "1")].into_iter(), true);
         let lines = outdated(&Snapshot { nodes, findings, is_partial: false }, &keys);
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].starts_with("gw: it cannot connect to its MQTT broker"), "{lines:?}");

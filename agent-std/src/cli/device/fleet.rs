@@ -2,8 +2,8 @@
 
 use agent_base::model::{Map, NodeInfo, SERF_HEALTH};
 use agent_embedded::report::{CHECK, Reset};
-use agent_health::{Finding, ProblemKind, reported, updates};
-use agent_rollout::{Board, Check, Health, Severity};
+use agent_health::{Finding, ProblemKind, Severity, reported, updates};
+use agent_rollout::{Board, Check, Health};
 
 use crate::cli::health::Snapshot;
 
@@ -61,7 +61,6 @@ pub fn board(node: &NodeInfo, findings: &[Finding]) -> Board {
 
 #[cfg(test)]
 mod tests {
-    use agent_health::tags;
     use serde_json::json;
 
     use super::*;
@@ -74,7 +73,7 @@ mod tests {
         ]);
         let node = json!({"Node": "a", "Meta": {"board": "pico-w", "release": "3"}, "Checks": checks});
         let node: NodeInfo = serde_json::from_value(node).unwrap();
-        let findings = |name| tags::findings(name, [("sync", "denied")].into_iter());
+        let findings = |name| Finding::announced(name, [("sync", "denied")].into_iter(), true);
         let seen = board(&node, &findings("b"));
         assert_eq!((seen.is_member, seen.problem, seen.metadata.unwrap().crashes), (true, None, 1));
         assert_eq!(Vec::from_iter(seen.health.checks.keys()), ["board"]);

@@ -176,7 +176,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         address: node.address.to_owned(),
         board: meta(BOARD).unwrap_or_default(),
         firmware: meta(FIRMWARE).unwrap_or_default(),
-        status: if item.failed { MISSING } else { item.status() }.to_owned(),
+        status: if item.failed { MISSING } else { item.status().as_str() }.to_owned(),
         causes,
         missing_since: None,
         problem: item.registration_problem().map(str::to_owned),
@@ -252,7 +252,7 @@ fn table(devices: &[&Device]) -> String {
 #[cfg(test)]
 mod tests {
     use agent_base::model::{HealthCheck, NodeInfo};
-    use agent_health::{Finding, registration, tags};
+    use agent_health::{Finding, registration};
     use serde_json::{Value, json};
 
     use super::*;
@@ -322,8 +322,11 @@ mod tests {
             check("revoked", "serfHealth", "warning", "refused"),
             check("revoked", "board", "passing", "uptime=3d"),
         ]);
-        let found =
-            listed(nodes, checks, tags::findings("tagged", [("build", "1.8.7"), ("sync", "no-token")].into_iter()));
+        let found = listed(
+            nodes,
+            checks,
+            Finding::announced("tagged", [("build", "1.8.7"), ("sync", "no-token")].into_iter(), true),
+        );
         let statuses: Vec<String> = found.iter().map(|one| format!("{} {}", one.node, one.status)).collect();
         assert_eq!(
             statuses,

@@ -1,6 +1,6 @@
 //! `services list`: the services of a datacenter with their statuses.
 
-use agent_health::{Health, ListingKind};
+use agent_health::{Health, ListingKind, Severity};
 use clap::ArgMatches;
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ pub(crate) const SPEC: Spec = Spec {
 #[serde(rename_all = "PascalCase")]
 struct Listed {
     name: String,
-    status: &'static str,
+    status: Severity,
     instance_count: usize,
     healthy: usize,
     unknown: usize,
@@ -50,7 +50,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut rows = vec![row(["Service", "Status", "Instances"])];
     for Listed { name, status, instance_count, healthy, unknown, .. } in &services {
         let unknown = if *unknown > 0 { format!(", {unknown} unknown") } else { String::new() };
-        rows.push(row([name, status, &format!("{healthy} of {instance_count} healthy{unknown}")]));
+        rows.push(row([name, status.as_str(), &format!("{healthy} of {instance_count} healthy{unknown}")]));
     }
     context.say(&columns(&rows));
     Ok(())

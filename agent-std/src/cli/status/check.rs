@@ -1,10 +1,7 @@
 //! `status -check`: the exit code and the first line of a Nagios plugin.
 
-use agent_base::{
-    model::{CRITICAL, WARNING},
-    text::one_line,
-};
-use agent_health::Problem;
+use agent_base::text::one_line;
+use agent_health::{Problem, Severity};
 
 use super::text::{Shown, places, subject};
 
@@ -16,13 +13,14 @@ const NAMED: usize = 3;
 /// Returns the exit code and the first line. `missing` says which servers are missing.
 pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
     let problems = &shown.overview.problems;
-    let with = |status: &'static str| problems.iter().filter(move |problem| problem.status == status);
-    let (critical, warning) = (with(CRITICAL).count(), with(WARNING).count());
+    let with = |status: Severity| problems.iter().filter(move |problem| problem.status == status);
+    let (critical, warning) = (with(Severity::Critical).count(), with(Severity::Warning).count());
     let name = |problem: &Problem<'_>| match places(problem) {
         places if places.is_empty() => subject(problem),
         places => format!("{} on {places}", subject(problem)),
     };
-    let mut named: Vec<String> = with(CRITICAL).chain(with(WARNING)).take(NAMED).map(name).collect();
+    let mut named: Vec<String> =
+        with(Severity::Critical).chain(with(Severity::Warning)).take(NAMED).map(name).collect();
     named.extend((critical + warning > NAMED).then(|| format!("and {} more", critical + warning - NAMED)));
     let summary = format!("{critical} critical, {warning} warning: {}", named.join("; "));
     let other = shown.troubles().into_iter().next().or(missing.map(str::to_owned));

@@ -92,7 +92,7 @@ impl Shown<'_> {
         let optional = [("Boards", &overview.boards), ("Devices", &overview.devices)];
         for (name, counts) in always.into_iter().chain(optional.into_iter().filter(|(_, counts)| total(counts) > 0)) {
             let parts = counts.each().into_iter().filter(|(_, count)| *count > 0);
-            let parts: Vec<String> = parts.map(|(status, count)| format!("{count} {status}")).collect();
+            let parts: Vec<String> = parts.map(|(status, count)| format!("{count} {}", status.as_str())).collect();
             rows.push(row([name, &total(counts).to_string(), &parts.join(", ")]));
         }
         columns(&rows)
@@ -108,7 +108,7 @@ fn table(overview: &Overview<'_>) -> String {
     for problem in overview.problems.iter().take(ROWS) {
         let age = time(problem.since).map(|since| SystemTime::now().duration_since(since).unwrap_or_default());
         let since = age.map(span).unwrap_or_default();
-        rows.push(row([&subject(problem), problem.status, &places(problem), &since, &cause(problem)]));
+        rows.push(row([&subject(problem), problem.status.as_str(), &places(problem), &since, &cause(problem)]));
     }
     match overview.problem_count.saturating_sub(rows.len() - 1) {
         0 => columns(&rows),

@@ -1,0 +1,347 @@
+//! All kinds of problems, and the gossip tags in which members announce theirs. A new kind of problem changes this file,
+//! and the one that detects it.
+//!
+//! Members use gossip, because a refused token, a full disk or a lost quorum may prevent a write to the catalog. A tag is
+//! missing unless its problem exists. Older agents read these tags too, so their names and values never change.
+
+use agent_base::{member::MemberInfo, model::GoTime};
+use agent_embedded::core::agent::SyncProblem;
+use serde::{Deserialize, Serialize};
+
+use crate::{Delivery, DeliveryError, Denied, Finding, registration};
+
+/// The kinds of causes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ProblemKind {
+    /// The servers have no leader.
+    NoLeader,
+    /// The other members do not reach a node.
+    Failed,
+    /// The cluster has fewer servers than it should, or one of them does not follow the leader.
+    Servers,
+    /// The servers form more than one cluster.
+    Split,
+    /// The disk of a server is full.
+    Disk,
+    /// Nodes cannot register.
+    Registration,
+    /// ACLs refuse some services or checks of a node.
+    Refused,
+    /// An agent cannot use a config file.
+    Config,
+    /// The certificate of an agent ends.
+    Certificate,
+    /// The root certificate of the cluster ends.
+    Root,
+    /// A server runs without the service mesh.
+    Mesh,
+    /// An agent has seen a duplicate name or ID, or a link that works in one direction only.
+    Gossip,
+    /// A gateway cannot connect to its MQTT broker.
+    Broker,
+    /// No gateway tracks the deadline of a device.
+    Unheard,
+    /// A board crashes again and again, or has rolled back because of that.
+    CrashLoop,
+    /// A board lags behind the wanted release, or cannot get one.
+    Update,
+    /// Some alerts would not be sent.
+    Alerts,
+    /// A server cannot deliver alerts.
+    Delivery,
+    /// The leader cannot call `heartbeat_url`.
+    Heartbeat,
+    /// A node or a service is in maintenance.
+    Maintenance,
+    /// A check fails. A kind that only later versions know is read as this one.
+    #[default]
+    #[serde(other)]
+    Check,
+}
+
+impl ProblemKind {
+    /// A few words for tables and messages.
+    pub fn title(self) -> &'static str {
+        match self {
+            ProblemKind::NoLeader => "no leader",
+            ProblemKind::Failed => "no answer",
+            ProblemKind::Servers => "servers",
+            ProblemKind::Split => "split cluster",
+            ProblemKind::Disk => "disk full",
+            ProblemKind::Registration => "registration",
+            ProblemKind::Refused => "token refused",
+            ProblemKind::Config => "config file",
+            ProblemKind::Certificate => "certificate",
+            ProblemKind::Root => "root certificate",
+            ProblemKind::Mesh => "service mesh",
+            ProblemKind::Gossip => "gossip",
+            ProblemKind::Broker => "MQTT broker",
+            ProblemKind::Unheard => "no gateway",
+            ProblemKind::CrashLoop => "crash loop",
+            ProblemKind::Update => "OTA update",
+            ProblemKind::Alerts => "alerts",
+            ProblemKind::Delivery => "alert delivery",
+            ProblemKind::Heartbeat => "heartbeat",
+            ProblemKind::Maintenance => "maintenance",
+            ProblemKind::Check => "check",
+        }
+    }
+}
+
+/// What a member announces in its tags. The most important come first: if the 512 bytes of a member's tags do not
+/// suffice, the last ones lose their details first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Announced {
+    /// This server leads, and other servers of the pool belong to another cluster.
+    Split,
+    /// The disk of a server is full.
+    DiskFull,
+    /// The end of the agent's certificate is near, or has passed.
+    CertificateEnds(GoTime),
+    /// The IDs of the refused checks that are critical, with commas between them. The leader marks them critical in the
+    /// catalog, so that DNS does not return a service that is down. Those that do not fit are left out.
+    DeniedCritical(String),
+    /// One thing that a gateway's token may not write for its MQTT devices: `node:NAME`, `session:NODE` or `key:PREFIX`.
+    MqttDenied(String),
+    /// A server has a receiver for alerts.
+    Notify(Delivery),
+    /// A server has had no leader for some time.
+    NoLeader,
+    /// Why a board cannot register: the name of a [`SyncProblem`], or of one that only later firmware has.
+    CannotRegister(String),
+    /// Why the agent of a machine cannot update the catalog: the name of a [`SyncProblem`]. Unlike
+    /// [`Announced::CannotRegister`], it does not change the check `serfHealth`, so DNS answers as before.
+    Unsynced(String),
+    /// The servers refuse some services or checks.
+    Denied(Denied),
+    /// A gateway cannot connect to its MQTT broker.
+    NoBroker,
+    /// The leader cannot call `heartbeat_url`.
+    NoHeartbeat(DeliveryError),
+    /// The setting because of which a server runs without the mesh.
+    MeshOff(String),
+    /// The agent cannot use its config files. It has the name of the first file, if that is known.
+    BadConfig(Option<String>),
+}
+
+/// The value of a tag that has no details.
+const YES: &str = "1";
+
+impl Announced {
+    /// Reads the tags of a member. Other tags, and values that cannot be read, are ignored.
+    pub fn parse<'a>(tags: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> impl Iterator<Item = Self> {
+        tags.clone().filter(|(_, value)| !value.is_empty()).filter_map(move |(tag, value)| {
+            Some(match tag {
+                "split" => Self::Split,
+                "disk_full" => Self::DiskFull,
+                "cert_ends" => Self::CertificateEnds(GoTime::parse_rfc3339(value)?),
+                "acl_critical" => Self::DeniedCritical(value.to_owned()),
+                "mqtt_denied" => Self::MqttDenied(value.to_owned()),
+                "notify" if value == "failing" => {
+                    let cause = tags.clone().find(|(tag, _)| *tag == "notify_error").unwrap_or_default().1;
+                    Self::Notify(Delivery::Failing(DeliveryError::parse(cause)))
+                }
+                "notify" => Self::Notify(Delivery::Works),
+                "no_leader" => Self::NoLeader,
+                registration::TAG => Self::CannotRegister(value.to_owned()),
+                "unsynced" => Self::Unsynced(value.to_owned()),
+                "acl_denied" => Self::Denied(Denied::parse(value)),
+                "no_broker" => Self::NoBroker,
+                "no_heartbeat" => Self::NoHeartbeat(DeliveryError::parse(value)),
+                "mesh_off" => Self::MeshOff(value.to_owned()),
+                "bad_config" => Self::BadConfig((value != YES).then(|| value.to_owned())),
+                _ => return None,
+            })
+        })
+    }
+
+    /// Reads the tags of a member, whatever its status.
+    pub fn of(member: &MemberInfo) -> impl Iterator<Item = Self> {
+        Self::parse(member.tags.iter().map(|(tag, value)| (tag.as_str(), value.as_str())))
+    }
+
+    /// Returns its tags with their values.
+    pub fn tags(&self) -> Vec<(&'static str, String)> {
+        let tag = |name, value: &str| vec![(name, value.to_owned())];
+        match self {
+            Self::Split => tag("split", YES),
+            Self::DiskFull => tag("disk_full", YES),
+            Self::CertificateEnds(end) => tag("cert_ends", &end.to_string()),
+            Self::DeniedCritical(ids) => tag("acl_critical", ids),
+            Self::MqttDenied(what) => tag("mqtt_denied", what),
+            Self::Notify(Delivery::Works) => tag("notify", YES),
+            Self::Notify(Delivery::Failing(cause)) => {
+                // Older servers compare the whole value, so the cause has its own tag.
+                tag("notify", "failing").into_iter().chain(cause.value().map(|it| ("notify_error", it))).collect()
+            }
+            Self::NoLeader => tag("no_leader", YES),
+            Self::CannotRegister(reason) => tag(registration::TAG, reason),
+            Self::Unsynced(reason) => tag("unsynced", reason),
+            Self::Denied(denied) => tag("acl_denied", &denied.to_string()),
+            Self::NoBroker => tag("no_broker", YES),
+            Self::NoHeartbeat(cause) => tag("no_heartbeat", cause.value().as_deref().unwrap_or(YES)),
+            Self::MeshOff(setting) => tag("mesh_off", setting),
+            Self::BadConfig(file) => tag("bad_config", file.as_deref().unwrap_or(YES)),
+        }
+    }
+
+    /// Leaves out one detail, to make room for other tags. Returns false if there is none left.
+    pub fn shorten(&mut self) -> bool {
+        match self {
+            Self::DeniedCritical(ids) => ids.rfind(',').map(|last| ids.truncate(last)).is_some(),
+            Self::MqttDenied(what) => {
+                let short = format!("{}:…", what.split(':').next().unwrap_or_default());
+                std::mem::replace(what, short) != *what
+            }
+            Self::Notify(Delivery::Failing(cause)) | Self::NoHeartbeat(cause) => {
+                std::mem::replace(cause, DeliveryError::Unknown) != DeliveryError::Unknown
+            }
+            Self::Denied(denied) => denied.shorten(),
+            Self::BadConfig(file) => file.take().is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether only a server can have this problem. Any holder of the gossip key can join with such a tag.
+    pub(crate) fn is_of_server(&self) -> bool {
+        matches!(
+            self,
+            Self::Split | Self::DiskFull | Self::Notify(_) | Self::NoLeader | Self::NoHeartbeat(_) | Self::MeshOff(_)
+        )
+    }
+
+    /// Returns the problem that it means for the member `node`, if any.
+    pub(crate) fn finding(self, node: &str) -> Option<Finding> {
+        let new = |kind, text: &str| Finding::new(kind, node, text);
+        let undelivered = |kind, what: &str, cause: DeliveryError| match cause.text() {
+            Some(cause) => new(kind, &format!("it cannot {what}: {cause}. That server's log has the details")),
+            None => new(kind, &format!("it cannot {what}. `lictor notify test` on that server shows why")),
+        };
+        Some(match self {
+            Self::Split => {
+                let text = "this datacenter has more than one cluster: the log of each leader names the other servers";
+                new(ProblemKind::Split, text).critical()
+            }
+            Self::DiskFull => new(ProblemKind::Disk, "the disk of data_dir is full").critical(),
+            Self::CertificateEnds(end) => {
+                Finding::certificate(ProblemKind::Certificate, node, "its", end, GoTime::now())?
+            }
+            Self::DeniedCritical(_) | Self::Notify(Delivery::Works) => return None,
+            Self::MqttDenied(what) => {
+                let text = format!(
+                    "its `agent` token may not write {what}, so MQTT devices are missing or show an outdated status. \
+                     `lictor device policy -gateway` prints the rules that it needs"
+                );
+                new(ProblemKind::Broker, &text).critical()
+            }
+            Self::Notify(Delivery::Failing(cause)) => undelivered(ProblemKind::Delivery, "deliver alerts", cause),
+            Self::NoLeader => new(ProblemKind::Servers, {
+                "this server has no contact with a leader. Check that the servers reach each other at port 8300, and its log"
+            }),
+            Self::CannotRegister(why) => new(ProblemKind::Registration, &registration::reported_problem(Some(&why))?),
+            Self::Unsynced(why) => new(ProblemKind::Registration, &unsynced_text(&why)),
+            Self::Denied(denied) => {
+                let text = denied.text();
+                Finding { denied: Some(denied), ..new(ProblemKind::Refused, &text) }
+            }
+            Self::NoBroker => {
+                let text = "it cannot connect to its MQTT broker, so the states of the devices there are out of date. \
+                            Its log says why";
+                new(ProblemKind::Broker, text)
+            }
+            Self::NoHeartbeat(cause) => undelivered(ProblemKind::Heartbeat, "call heartbeat_url", cause),
+            Self::MeshOff(key) => {
+                new(ProblemKind::Mesh, &format!("its service mesh is off because of connect.{key}: its log says why"))
+            }
+            Self::BadConfig(file) => {
+                let file = file.map(|name| format!(" {name}")).unwrap_or_default();
+                let advice = "`lictor reload` on that node, or its log, shows the error";
+                new(ProblemKind::Config, &format!("its config file{file} cannot be used. {advice}"))
+            }
+        })
+    }
+}
+
+/// Explains the reason in [`Announced::Unsynced`].
+fn unsynced_text(value: &str) -> String {
+    let why = match SyncProblem::parse(value) {
+        Some(SyncProblem::NoServer) => "no server is reachable. Check that it can connect to the servers' port 8300",
+        Some(SyncProblem::TokenRefused) => {
+            "the servers do not know its `agent` token. Run `lictor acl enable`, or `lictor acl set-agent-token agent` there"
+        }
+        Some(SyncProblem::Rejected) => "the servers reject its node, or a service or check. Its log has their error",
+        _ => "its log says why",
+    };
+    format!("cannot register: {why}")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Tags as releases write them. Never rewrite these.
+    const RELEASED: [(&str, &str); 16] = [
+        ("split", "1"),
+        ("disk_full", "1"),
+        ("cert_ends", "2027-01-15T08:00:00Z"),
+        ("acl_critical", "a,b"),
+        ("mqtt_denied", "node:lamp"),
+        ("notify", "1"),
+        ("notify", "failing"),
+        ("no_leader", "1"),
+        ("sync", "denied"),
+        ("unsynced", "rejected"),
+        ("acl_denied", "device-gateway,service:web,check:disk and 2 more"),
+        ("no_broker", "1"),
+        ("no_heartbeat", "1"),
+        ("mesh_off", "ca_provider"),
+        ("bad_config", "1"),
+        ("bad_config", "web.hcl"),
+    ];
+
+    #[test]
+    fn released_tags_are_written_as_they_are_read() {
+        let written: Vec<_> = Announced::parse(RELEASED.into_iter()).flat_map(|one| one.tags()).collect();
+        assert_eq!(written, RELEASED.map(|(tag, value)| (tag, value.to_owned())));
+    }
+
+    #[test]
+    fn only_problems_are_findings() {
+        let kinds = |tags: &[(&str, &str)]| -> Vec<ProblemKind> {
+            Announced::parse(tags.iter().copied()).filter_map(|one| Some(one.finding("n")?.kind)).collect()
+        };
+        assert_eq!(kinds(&[("role", "node"), ("notify", "1"), ("acl_denied", ""), ("cert_ends", "no time")]), []);
+        assert_eq!(
+            kinds(&[("notify", "failing"), ("bad_config", "web.hcl"), ("disk_full", "1")]),
+            [ProblemKind::Delivery, ProblemKind::Config, ProblemKind::Disk]
+        );
+    }
+
+    #[test]
+    fn the_cause_of_a_failed_delivery_is_named_and_older_servers_still_see_the_failure() {
+        let tags = Announced::Notify(Delivery::Failing(DeliveryError::Status(413))).tags();
+        assert_eq!(tags, [("notify", "failing".to_owned()), ("notify_error", "http-413".to_owned())]);
+        let text =
+            |tags: &[(&str, &str)]| Announced::parse(tags.iter().copied()).next().unwrap().finding("n").unwrap().text;
+        assert!(text(&[("notify_error", "http-413"), ("notify", "failing")]).contains("HTTP status 413."));
+        assert!(text(&[("no_heartbeat", "tls")]).contains("heartbeat_url: the TLS handshake fails."));
+        assert_eq!(text(&[("no_heartbeat", "https://example.com")]), text(&[("no_heartbeat", "1")]));
+    }
+
+    proptest! {
+        #[test]
+        fn any_value_is_read_and_shortening_it_ends(
+            tag in prop::sample::select(&RELEASED[..]),
+            value in "(service:|check:|,| and | more|9|é|:|device-gateway){0,12}",
+        ) {
+            for mut announced in Announced::parse([(tag.0, value.as_str())].into_iter()) {
+                let is_problem = announced.clone().finding("n").is_some();
+                prop_assert!((0..20).any(|_| !announced.shorten()));
+                prop_assert_eq!(announced.finding("n").is_some(), is_problem);
+            }
+        }
+    }
+}
