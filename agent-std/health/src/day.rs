@@ -2,11 +2,11 @@
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{NODE_MAINTENANCE, SERF_HEALTH, is_maintenance},
+    model::{SERF_HEALTH, is_maintenance},
 };
 use serde::Serialize;
 
-use super::{Severity, rows::is_maintained};
+use super::{Node, Severity};
 
 /// Length of a slice in milliseconds. Slices begin at full quarters of an hour, so that a page need not move them.
 const SLICE: u64 = 15 * 60 * 1000;
@@ -39,15 +39,15 @@ impl Day {
 
     /// Adds a node. `past` returns the periods of a check, the oldest first: when each began in Unix milliseconds, and
     /// the status then, or `None` if that is unknown.
-    pub fn add<'a, P>(&mut self, node: &NodeView<'a>, past: impl Fn(CheckView<'a>) -> P)
+    pub fn add<'a, P>(&mut self, node: &'a NodeView<'a>, past: impl Fn(CheckView<'a>) -> P)
     where
         P: IntoIterator<Item = (u64, Option<&'a str>)>,
     {
         let (mut critical, mut warning, mut unknown) = (0, 0, 0);
-        let is_node_maintained = node.checks.iter().any(|check| check.id() == NODE_MAINTENANCE);
+        let node = Node::new(node);
         for check in node.checks.iter().filter(|check| !is_maintenance(check.id())) {
             let is_excused =
-                check.id() != SERF_HEALTH && (is_node_maintained || is_maintained(node, check.service_id()));
+                check.id() != SERF_HEALTH && (node.maintenance.is_some() || node.is_maintained(check.service_id()));
             let mut periods = past(*check).into_iter().peekable();
             while let Some((from, status)) = periods.next() {
                 self.begin = self.begin.min(from);
@@ -85,7 +85,7 @@ impl Day {
 
 #[cfg(test)]
 mod tests {
-    use agent_base::model::{HealthCheck, NodeInfo};
+    use agent_base::model::{HealthCheck, NODE_MAINTENANCE, NodeInfo};
 
     use super::*;
 

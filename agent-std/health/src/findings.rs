@@ -2,6 +2,7 @@
 //! token, a full disk or a lost quorum may prevent a write to the catalog.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, HashMap},
     time::Duration,
 };
@@ -12,7 +13,7 @@ use agent_base::{
 };
 use agent_config::DeviceGateway;
 
-use crate::{Announced, Denied, ProblemKind, Severity, device, registration, rows::has_failed, updates};
+use crate::{Announced, Denied, Node, ProblemKind, Severity, device, registration, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -76,22 +77,21 @@ impl Finding {
         }
     }
 
-    /// Whether the catalog may have an outdated state of this instance. `checks` are those that count for it.
-    pub(crate) fn outdates<'a>(
-        &self,
-        service: ServiceView<'_>,
-        mut checks: impl Iterator<Item = CheckView<'a>>,
-    ) -> bool {
-        match &self.denied {
-            Some(denied) => denied.has_service(service.id()) || checks.any(|check| denied.has_check(check.id())),
-            None => matches!(self.kind, ProblemKind::Registration | ProblemKind::Unheard),
+    /// Returns a function that says whether the catalog may have an outdated state of an instance on `node`.
+    pub(crate) fn outdates<'a>(&'a self, node: &'a Node<'a>) -> impl Fn(ServiceView<'_>) -> bool {
+        let has_any = |denied: &Denied, checks: &[CheckView<'_>]| checks.iter().any(|it| denied.has_check(it.id()));
+        let outdates_all = matches!(self.kind, ProblemKind::Registration | ProblemKind::Unheard)
+            || self.denied.as_ref().is_some_and(|denied| has_any(denied, node.own_checks()));
+        move |service| {
+            let is_denied = |it: &Denied| it.has_service(service.id()) || has_any(it, node.checks_of(service));
+            outdates_all || self.denied.as_ref().is_some_and(is_denied)
         }
     }
 }
 
 /// The nodes and findings that one reader may see. All statuses and problems are derived from this.
 pub struct Health<'a> {
-    pub(crate) nodes: &'a [NodeView<'a>],
+    pub(crate) nodes: Vec<Node<'a>>,
     /// By node.
     findings: BTreeMap<String, Vec<Finding>>,
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
@@ -101,7 +101,7 @@ pub struct Health<'a> {
 impl<'a> Health<'a> {
     /// `is_partial`: the reader may not see all nodes and services.
     pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
-        let mut health = Health { nodes, findings: BTreeMap::new(), is_partial };
+        let mut health = Health { nodes: nodes.iter().map(Node::new).collect(), findings: BTreeMap::new(), is_partial };
         findings.into_iter().for_each(|finding| health.add(finding));
         for node in nodes {
             // The leader has written the tag into the catalog, or has found that a board registers nothing.
@@ -125,6 +125,11 @@ impl<'a> Health<'a> {
         self.findings.get(node).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the nodes by their names.
+    pub(crate) fn by_name(&self) -> HashMap<&'a str, &Node<'a>> {
+        self.nodes.iter().map(|node| (node.name, node)).collect()
+    }
+
     /// Returns all findings.
     pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
         self.findings.values().flatten()
@@ -132,22 +137,20 @@ impl<'a> Health<'a> {
 
     /// Finds the passing devices whose deadlines nobody tracks, because no gateway works. They would pass for ever.
     fn unheard_devices(&self) -> Vec<Finding> {
-        let is_gateway = |node: &&NodeView<'_>| node.services.iter().any(|it| it.name() == DeviceGateway::SERVICE);
-        let works = |node: &NodeView<'_>| {
-            !has_failed(node) && !self.of(node.name).iter().filter_map(|it| it.denied.as_ref()).any(|it| it.gateway)
+        let is_gateway = |node: &&Node<'_>| node.services.iter().any(|it| it.name() == DeviceGateway::SERVICE);
+        let works = |node: &Node<'_>| {
+            !node.has_failed && !self.of(node.name).iter().filter_map(|it| it.denied.as_ref()).any(|it| it.gateway)
         };
         if self.nodes.iter().filter(is_gateway).any(works) {
             return Vec::new();
         }
-        let mut gateways: HashMap<&str, bool> = HashMap::new();
+        let by_name = LazyCell::new(|| self.by_name());
         let mut found = Vec::new();
-        for node in self.nodes {
+        for node in &self.nodes {
             let Some(meta) = node.meta.filter(|meta| meta.contains_key(device::DEVICE)) else { continue };
             let Some(gateway) = meta.get(device::GATEWAY) else { continue };
             // A gateway without the right to register its service still tracks its own devices.
-            let is_heard = *gateways
-                .entry(gateway)
-                .or_insert_with(|| self.nodes.iter().find(|node| node.name == gateway).map_or(self.is_partial, works));
+            let is_heard = by_name.get(gateway.as_str()).map_or(self.is_partial, |gateway| works(gateway));
             if !is_heard && node.checks.iter().any(|check| check.id() == device::CHECK && check.status() == PASSING) {
                 let text = "unknown: no gateway for devices works, so a failure of the device would not be noticed";
                 found.push(Finding::new(ProblemKind::Unheard, node.name, text));

@@ -10,6 +10,7 @@
 //! would take 11 MiB. Consul's servers cannot create such lists. In their clusters, the agent that serves the web UI
 //! requests all nodes and creates the list itself.
 
+mod counts;
 mod day;
 mod delivery;
 mod denied;
@@ -19,6 +20,7 @@ mod findings;
 mod kinds;
 mod leader;
 mod map;
+mod node;
 mod overview;
 mod problem_kinds;
 mod problems;
@@ -35,16 +37,18 @@ pub use agent_base::{
     listed::{CheckView, NodeView},
     severity::Severity,
 };
+pub use counts::Counts;
 pub use day::Day;
 pub use delivery::{Delivery, DeliveryError};
 pub use denied::Denied;
 pub use expected_servers::{ExpectedServers, ServerName};
 pub use findings::{Finding, Health};
 pub use leader::Leader;
+pub use node::Node;
 pub use overview::{CHANGES, Overview, add_findings};
 pub use problem_kinds::{Announced, ProblemKind};
 pub use problems::Problem;
-pub use rows::{Counts, Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
+pub use rows::{Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
 pub use symptoms::{Absence, Symptom};
 

@@ -9,12 +9,12 @@ use agent_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Day, Finding, Health, MOST_ROWS, Severity,
+    Counts, Day, Finding, Health, MOST_ROWS, Severity,
     kinds::Kinds,
     map::Map,
     problems::{Problem, problems},
     progress::{Progress, rollouts},
-    rows::{Counts, ListingKind, Since, count},
+    rows::{ListingKind, Since, count},
 };
 
 /// Number of problems in the overview, unless the request asks for more.
@@ -72,12 +72,7 @@ impl<'a> Overview<'a> {
         let mut checks = Counts::default();
         all.iter().for_each(|node| checks.join(node.counts));
         let services = health.items(ListingKind::Services);
-        let mut problems = problems(health, &services);
-        let problem_count = problems.len();
-        // The index of a check also grows if only its output changes, so it does not show when the status changed. It
-        // is only used to select the checks whose history is read.
-        problems.sort_by_key(|problem| Reverse((problem.status, problem.down > 0, problem.newest)));
-        problems.truncate(DATED.max(most));
+        let (problems, problem_count) = problems(health, &services, DATED.max(most));
         let mapped = if asked.by.is_some() { &all[..] } else { &[] };
         let mut kinds = Kinds::count(mapped);
         let named: HashSet<&str> = problems.iter().filter_map(|problem| problem.nodes.first().copied()).collect();
@@ -132,7 +127,7 @@ pub fn add_findings(overview: &str, mut findings: Vec<Finding>) -> serde_json::R
     let Some(listed) = overview["Problems"].as_array_mut() else { return Ok(overview.to_string()) };
     findings.retain(|finding| listed.iter().all(|problem| problem["Output"] != finding.text));
     let health = Health::new(&[], findings, false);
-    let more = problems(&health, &[]);
+    let (more, _) = problems(&health, &[], usize::MAX);
     for problem in &more {
         listed.push(serde_json::to_value(problem)?);
     }

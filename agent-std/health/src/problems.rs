@@ -3,19 +3,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
 };
 
-use agent_base::{
-    listed::{CheckView, NodeView},
-    model::is_zero,
-};
+use agent_base::{listed::CheckView, model::is_zero};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Health, ProblemKind, Severity, Symptom,
-    rows::{Item, checks_of},
-};
+use super::{Health, Node, ProblemKind, Severity, Symptom, rows::Item};
 
 /// Maximum number of nodes, and of services, that a problem names.
 const NAMED: usize = 5;
@@ -90,47 +84,70 @@ pub struct Problem<'a> {
     /// Whether it exists since its check was registered.
     #[serde(skip_serializing_if = "is_zero")]
     pub registered: bool,
-    /// Raft index of the last change.
-    #[serde(skip)]
-    pub newest: u64,
     #[serde(skip)]
     pub dated: Vec<CheckView<'a>>,
 }
 
-/// Returns all problems. `services` are all services, sorted by name.
-pub fn problems<'a>(health: &'a Health<'a>, services: &[Item<'a>]) -> Vec<Problem<'a>> {
+/// Returns the `most` important problems, and the number of all. `services` are all services, sorted by name.
+///
+/// A check of a node affects all services there. Listing them for every problem would cost the product of both numbers,
+/// so the problems are ranked first.
+pub fn problems<'a>(health: &'a Health<'a>, services: &[Item<'a>], most: usize) -> (Vec<Problem<'a>>, usize) {
     let mut groups: BTreeMap<Cause<'a>, Vec<Symptom<'a>>> = BTreeMap::new();
     for symptom in health.symptoms() {
         groups.entry(Cause::of(&symptom)).or_default().push(symptom);
     }
-    let nodes = health.nodes.iter().filter(|_| !groups.is_empty()).map(|node| (node.name, node)).collect();
-    groups.into_iter().map(|(cause, symptoms)| problem(cause, &symptoms, &nodes, services)).collect()
+    let nodes = if groups.is_empty() { HashMap::new() } else { health.by_name() };
+    let down = services.iter().filter(|service| service.is_down());
+    let with_down: HashSet<&str> = down.flat_map(|service| &service.instances).map(|(node, _)| node.name).collect();
+    let takes_down = |symptom: &Symptom<'a>| match is_of_node(symptom) {
+        true => with_down.contains(symptom.node),
+        false => affected(symptom, &nodes).into_iter().any(|name| find(services, name).is_some_and(Item::is_down)),
+    };
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_cached_key(|(cause, symptoms)| {
+        // The index of a check also grows if only its output changes, so it does not show when the status changed. It
+        // only selects the checks whose history is read. Findings have no index, and are never left out for checks.
+        let newest = symptoms.iter().map(|it| it.check.map_or(u64::MAX, |check| check.modify_index())).max();
+        Reverse((cause.status, symptoms.iter().any(takes_down), newest))
+    });
+    let first = groups.iter().take(most).map(|(cause, symptoms)| problem(*cause, symptoms, &nodes, services));
+    (first.collect(), groups.len())
+}
+
+/// Whether it is a check of a node itself.
+fn is_of_node(symptom: &Symptom<'_>) -> bool {
+    symptom.service.is_empty() && symptom.finding.is_none()
+}
+
+fn find<'a, 'b>(services: &'b [Item<'a>], name: &str) -> Option<&'b Item<'a>> {
+    services.binary_search_by_key(&name, |item| item.name).ok().map(|at| &services[at])
 }
 
 /// Returns the names of the services that a symptom affects.
-fn affected<'a>(symptom: &Symptom<'a>, nodes: &HashMap<&str, &'a NodeView<'a>>) -> Vec<&'a str> {
+fn affected<'a>(symptom: &Symptom<'a>, nodes: &HashMap<&str, &'a Node<'a>>) -> Vec<&'a str> {
     if !symptom.service.is_empty() {
         return vec![symptom.service];
     }
     let Some(node) = nodes.get(symptom.node) else { return Vec::new() };
-    let services = node.services.iter().filter(|service| {
-        symptom.finding.is_none_or(|finding| finding.outdates(**service, checks_of(node, **service)))
-    });
+    let outdates = symptom.finding.map(|finding| finding.outdates(node));
+    let services = node.services.iter().filter(|service| outdates.as_ref().is_none_or(|outdates| outdates(**service)));
     services.map(|service| service.name()).collect()
 }
 
 fn problem<'a>(
     cause: Cause<'a>,
     symptoms: &[Symptom<'a>],
-    nodes: &HashMap<&str, &'a NodeView<'a>>,
+    nodes: &HashMap<&str, &'a Node<'a>>,
     services: &[Item<'a>],
 ) -> Problem<'a> {
     let Cause { kind, status, output, .. } = cause;
     let mut checks: Vec<CheckView<'a>> = symptoms.iter().filter_map(|symptom| symptom.check).collect();
     checks.sort_by_key(|check| Reverse(check.modify_index()));
-    let names: BTreeSet<&str> = symptoms.iter().flat_map(|symptom| affected(symptom, nodes)).collect();
-    let items = names.into_iter().filter_map(|name| services.binary_search_by_key(&name, |item| item.name).ok());
-    let items: Vec<&Item<'a>> = items.map(|at| &services[at]).collect();
+    let mut read = HashSet::new();
+    let distinct = symptoms.iter().filter(|symptom| !is_of_node(symptom) || read.insert(symptom.node));
+    let names: BTreeSet<&str> = distinct.flat_map(|symptom| affected(symptom, nodes)).collect();
+    let items: Vec<&Item<'a>> = names.into_iter().filter_map(|name| find(services, name)).collect();
     let affected =
         |item: &&Item<'a>| Affected { healthy: item.healthy, instances: item.instances.len(), name: item.name };
     let mut affected: Vec<Affected<'a>> = items.iter().map(affected).collect();
@@ -154,11 +171,9 @@ fn problem<'a>(
         checks: checks.len(),
         service_count: affected.len(),
         services: affected.into_iter().take(NAMED).collect(),
-        down: items.iter().filter(|item| item.healthy + item.unknown == 0).count(),
+        down: items.iter().filter(|item| item.is_down()).count(),
         since: 0,
         registered: false,
-        // Findings have no index, and are never left out for checks.
-        newest: checks.first().map_or(u64::MAX, |check| check.modify_index()),
         dated: checks.into_iter().take(DATED).collect(),
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Progress<'a> {
 pub(crate) fn rollouts<'a>(nodes: &[Item<'a>]) -> Vec<Progress<'a>> {
     let mut models: BTreeMap<&str, Vec<(Metadata, bool)>> = BTreeMap::new();
     for item in nodes {
-        if let (Some(model), Some(metadata)) = (item.meta(BOARD), item.node.and_then(updates::metadata)) {
+        if let (Some(model), Some(metadata)) = (item.meta(BOARD), item.node.and_then(|node| updates::metadata(node))) {
             models.entry(model).or_default().push((metadata, item.failed));
         }
     }

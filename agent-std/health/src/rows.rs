@@ -7,16 +7,16 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{ListingRequest, NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE, is_maintenance, is_zero},
+    model::{ListingRequest, SERF_HEALTH, is_maintenance, is_zero},
 };
 use agent_embedded::{
     report::{BOARD, CHECK, FIRMWARE},
     update::{RELEASE, UPDATE},
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{
-    Finding, Health, ProblemKind, Severity, device,
+    Counts, Finding, Health, Node, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
@@ -115,88 +115,12 @@ impl<'a> ListingQuery<'a> {
     }
 }
 
-/// Number of checks or of items by status.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Counts {
-    passing: usize,
-    warning: usize,
-    critical: usize,
-    #[serde(skip_serializing_if = "is_zero")]
-    maintenance: usize,
-}
-
-impl Counts {
-    /// Each status with its number.
-    pub fn each(&self) -> [(Severity, usize); 4] {
-        [
-            (Severity::Warning, self.warning),
-            (Severity::Passing, self.passing),
-            (Severity::Maintenance, self.maintenance),
-            (Severity::Critical, self.critical),
-        ]
-    }
-
-    /// Counts one more.
-    pub fn add(&mut self, status: Severity) {
-        match status {
-            Severity::Passing => self.passing += 1,
-            Severity::Warning => self.warning += 1,
-            Severity::Maintenance => self.maintenance += 1,
-            Severity::Critical => self.critical += 1,
-        }
-    }
-
-    /// Adds other numbers.
-    pub fn join(&mut self, other: Counts) {
-        self.passing += other.passing;
-        self.warning += other.warning;
-        self.critical += other.critical;
-        self.maintenance += other.maintenance;
-    }
-
-    /// Returns the most severe status that was counted.
-    pub fn worst(&self) -> Severity {
-        match self {
-            Counts { critical: 1.., .. } => Severity::Critical,
-            Counts { warning: 1.., .. } => Severity::Warning,
-            Counts { maintenance: 1.., .. } => Severity::Maintenance,
-            _ => Severity::Passing,
-        }
-    }
-
-    /// Whether DNS gives the address of an instance with these checks.
-    fn is_healthy(&self) -> bool {
-        self.critical == 0 && self.maintenance == 0
-    }
-}
-
-/// Returns the status of a check of `node`. It is [`Severity::Maintenance`] if that explains why the check does not pass.
-fn status_of(node: &NodeView<'_>, check: CheckView<'_>) -> Severity {
-    match Severity::parse(check.status()) {
-        Severity::Passing => Severity::Passing,
-        _ if is_maintenance(check.id()) || is_maintained(node, check.service_id()) => Severity::Maintenance,
-        status => status,
-    }
-}
-
-/// Whether the instance `id` is in maintenance, or is the sidecar of one that is. Its alias check fails then.
-pub fn is_maintained(node: &NodeView<'_>, id: &str) -> bool {
-    let is_it = |own: &str| own == id || id.strip_suffix("-sidecar-proxy") == Some(own);
-    !id.is_empty() && node.checks.iter().any(|check| check.id().strip_prefix(SERVICE_MAINTENANCE).is_some_and(is_it))
-}
-
-/// Whether the other members do not reach this node, so that its other checks only have their last status.
-pub fn has_failed(node: &NodeView<'_>) -> bool {
-    node.checks.iter().any(|check| check.id() == SERF_HEALTH && Severity::parse(check.status()) == Severity::Critical)
-}
-
 /// A node, or all instances of a service.
 pub struct Item<'a> {
     pub name: &'a str,
-    pub instances: Vec<(&'a NodeView<'a>, ServiceView<'a>)>,
+    pub instances: Vec<(&'a Node<'a>, ServiceView<'a>)>,
     /// The node itself.
-    pub node: Option<&'a NodeView<'a>>,
+    pub node: Option<&'a Node<'a>>,
     /// Number of its checks by status.
     pub counts: Counts,
     /// Number of instances that are known to have no critical check. It is only counted for services.
@@ -212,8 +136,8 @@ pub struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    fn new(name: &'a str, node: Option<&'a NodeView<'a>>) -> Self {
-        let failed = node.is_some_and(has_failed);
+    fn new(name: &'a str, node: Option<&'a Node<'a>>) -> Self {
+        let failed = node.is_some_and(|node| node.has_failed);
         let (instances, counts) = (Vec::new(), Counts::default());
         Item { name, instances, node, counts, healthy: 0, unknown: 0, findings: &[], maintained: 0, failed }
     }
@@ -244,20 +168,30 @@ impl<'a> Item<'a> {
         found.map(|finding| finding.text.as_str())
     }
 
+    /// Whether it is a service without any instance that may be healthy.
+    pub(crate) fn is_down(&self) -> bool {
+        self.healthy + self.unknown == 0
+    }
+
     /// The order of a list by status: the worst first, and among equal ones those with the fewest healthy instances.
     fn rank(&self) -> (Reverse<Severity>, bool, usize) {
         (Reverse(self.status()), !self.failed, self.healthy * 1000 / self.instances.len().max(1))
     }
 
     /// Returns the checks that count for this item and have at least this severity.
-    pub fn checks(&self, least: Severity) -> impl Iterator<Item = CheckView<'a>> {
-        let of_node = self.node.into_iter().flat_map(|node| node.checks.iter().map(move |check| (node, *check)));
-        let instances = self.instances.iter().filter(move |_| self.node.is_none());
-        let of_instances =
-            instances.flat_map(|&(node, service)| checks_of(node, service).map(move |check| (node, check)));
-        let only_health = self.failed;
-        let all = of_node.chain(of_instances).filter(move |(_, check)| !only_health || check.id() == SERF_HEALTH);
-        all.filter(move |(node, check)| status_of(node, *check) >= least).map(|(_, check)| check)
+    fn checks(&self, least: Severity) -> impl Iterator<Item = CheckView<'a>> {
+        let of_node = self.node.map(|node| (node, &node.checks[..]));
+        let instances = if self.node.is_none() { &self.instances[..] } else { &[] };
+        // The checks of a node are read once for all its instances.
+        let of_instances = instances.chunk_by(|a, b| std::ptr::eq(a.0, b.0)).flat_map(|instances| {
+            let node = instances[0].0;
+            let of_services = instances.iter().map(move |(_, service)| (node, node.checks_of(*service)));
+            std::iter::once((node, node.own_checks())).chain(of_services)
+        });
+        let all = of_node.into_iter().chain(of_instances);
+        let all =
+            all.flat_map(move |(node, checks)| checks.iter().filter(move |check| node.status_of(**check) >= least));
+        all.copied().filter(|check| !self.failed || check.id() == SERF_HEALTH)
     }
 
     /// All metadata of the node.
@@ -280,11 +214,6 @@ impl<'a> Item<'a> {
             _ => None,
         }
     }
-}
-
-/// Returns the checks that count for an instance: its own and those of its node.
-pub fn checks_of<'a>(node: &'a NodeView<'a>, service: ServiceView<'a>) -> impl Iterator<Item = CheckView<'a>> {
-    node.checks.iter().copied().filter(move |check| ["", service.id()].contains(&check.service_id()))
 }
 
 /// Returns the last report of a board, or an empty text if there is none yet.
@@ -334,24 +263,24 @@ impl Health<'_> {
 }
 
 fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
-    let nodes = health.nodes;
+    let nodes = &health.nodes;
     if kind != ListingKind::Services {
         let has = |node: &NodeView<'_>, key| node.meta.is_some_and(|meta| meta.contains_key(key));
-        let is_listed = |node: &&NodeView<'_>| match kind {
+        let is_listed = |node: &&Node<'_>| match kind {
             // A board that has just joined is not listed yet, because it would count as healthy. Consul's servers do
             // not mark it.
             ListingKind::Boards => {
                 let is_marked = has(node, UNREGISTERED);
                 let is_refused = |it: &Finding| it.kind == ProblemKind::Registration && (is_marked || it.is_board);
-                has(node, BOARD) || (is_marked && has_failed(node)) || health.of(node.name).iter().any(is_refused)
+                has(node, BOARD) || (is_marked && node.has_failed) || health.of(node.name).iter().any(is_refused)
             }
             ListingKind::Devices => has(node, device::DEVICE),
             ListingKind::Nodes | ListingKind::Services => true,
         };
         let items = nodes.iter().filter(is_listed).map(|node| {
             let mut item = Item { findings: health.of(node.name), ..Item::new(node.name, Some(node)) };
-            node.checks.iter().for_each(|check| item.counts.add(status_of(node, *check)));
-            item.maintained = node.checks.iter().any(|check| check.id() == NODE_MAINTENANCE).into();
+            item.counts = node.count(&node.checks);
+            item.maintained = node.maintenance.is_some().into();
             item.instances = node.services.iter().map(|service| (node, *service)).collect();
             item
         });
@@ -360,18 +289,21 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
         return items;
     }
     let mut services: BTreeMap<&str, Item<'_>> = BTreeMap::new();
-    for (node, service) in nodes.iter().flat_map(|node| node.services.iter().map(move |own| (node, *own))) {
-        let item = services.entry(service.name()).or_insert_with(|| Item::new(service.name(), None));
-        item.instances.push((node, service));
-        let mut counts = Counts::default();
-        checks_of(node, service).for_each(|check| counts.add(status_of(node, check)));
-        // The leader registers the service of a server, and needs no token for it.
-        let is_outdated = service.name() != "consul"
-            && health.of(node.name).iter().any(|finding| finding.outdates(service, checks_of(node, service)));
-        item.healthy += usize::from(counts.is_healthy() && !is_outdated);
-        item.unknown += usize::from(counts.is_healthy() && is_outdated);
-        item.maintained += usize::from(counts.maintenance > 0);
-        item.counts.join(counts);
+    for node in nodes {
+        let of_node = node.count(node.own_checks());
+        let outdated: Vec<_> = health.of(node.name).iter().map(|finding| finding.outdates(node)).collect();
+        for &service in &node.services {
+            let item = services.entry(service.name()).or_insert_with(|| Item::new(service.name(), None));
+            item.instances.push((node, service));
+            let mut counts = node.count(node.checks_of(service));
+            counts.join(of_node);
+            // The leader registers the service of a server, and needs no token for it.
+            let is_outdated = service.name() != "consul" && outdated.iter().any(|outdates| outdates(service));
+            item.healthy += usize::from(counts.is_healthy() && !is_outdated);
+            item.unknown += usize::from(counts.is_healthy() && is_outdated);
+            item.maintained += usize::from(counts.maintenance > 0);
+            item.counts.join(counts);
+        }
     }
     services.into_values().collect()
 }

@@ -1,17 +1,14 @@
 //! Symptoms: the failing checks and the findings that nothing else explains. [Problems](crate::Problem) are groups of
 //! symptoms with the same cause, and alerts follow each symptom by itself.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::OnceLock};
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{NODE_MAINTENANCE, PASSING, SERF_HEALTH, is_maintenance},
+    model::{PASSING, SERF_HEALTH, is_maintenance},
 };
 
-use crate::{
-    Finding, Health, ProblemKind, Severity,
-    rows::{has_failed, is_maintained},
-};
+use crate::{Finding, Health, ProblemKind, Severity};
 
 /// One thing that is wrong.
 #[derive(Clone, Copy)]
@@ -55,11 +52,11 @@ impl Health<'_> {
     pub fn symptoms(&self) -> Vec<Symptom<'_>> {
         let mut found = Vec::new();
         let mut planned = Vec::new();
-        for node in self.nodes {
+        for node in &self.nodes {
             let failing = || node.checks.iter().copied().filter(|check| check.status() != PASSING);
-            let maintenance = failing().find(|check| check.id() == NODE_MAINTENANCE);
+            let maintenance = node.maintenance.filter(|check| check.status() != PASSING);
             planned.extend(maintenance.map(|_| node.name));
-            if let Some(check) = failing().find(|check| check.id() == SERF_HEALTH && has_failed(node)) {
+            if let Some(check) = failing().find(|check| check.id() == SERF_HEALTH && node.has_failed) {
                 let failed = of_check(ProblemKind::Failed, node, check);
                 found.push(maintenance.map_or(failed, |it| Symptom {
                     status: Severity::Maintenance,
@@ -72,7 +69,7 @@ impl Health<'_> {
                 for check in failing().filter(|check| check.id() != SERF_HEALTH) {
                     if is_maintenance(check.id()) {
                         found.push(of_check(ProblemKind::Maintenance, node, check));
-                    } else if !is_maintained(node, check.service_id()) {
+                    } else if !node.is_maintained(check.service_id()) {
                         found.push(of_check(ProblemKind::Check, node, check));
                     }
                 }
@@ -98,15 +95,16 @@ impl Health<'_> {
 
     /// Returns a function that says why a node, or its check with this ID, has no symptom. The ID may be empty.
     pub fn absence(&self) -> impl Fn(&str, &str) -> Absence + '_ {
-        let nodes: HashMap<&str, &NodeView<'_>> = self.nodes.iter().map(|node| (node.name, node)).collect();
+        let nodes: HashMap<&str, _> = self.nodes.iter().map(|node| (node.name, (node, OnceLock::new()))).collect();
         move |name, id| {
-            let Some(node) = nodes.get(name) else {
+            let Some((node, services)) = nodes.get(name) else {
                 return if name.is_empty() { Absence::Recovered } else { Absence::Removed };
             };
-            let find = |id: &str| node.checks.iter().find(|check| check.id() == id);
-            match find(id) {
-                _ if has_failed(node) || find(NODE_MAINTENANCE).is_some() => Absence::Unknown,
-                Some(check) if is_maintained(node, check.service_id()) => Absence::Unknown,
+            let by_check = || node.checks.iter().map(|check| (check.id(), check.service_id())).collect();
+            let services: &HashMap<&str, &str> = services.get_or_init(by_check);
+            match services.get(id) {
+                _ if node.has_failed || node.maintenance.is_some() => Absence::Unknown,
+                Some(service) if node.is_maintained(service) => Absence::Unknown,
                 None if !id.is_empty() => Absence::Removed,
                 _ => Absence::Recovered,
             }

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod cost;
+
 /// A node with services, and with checks as `(ID, service, status, output)`.
 fn node(name: &str, meta: Value, services: &[&str], checks: &[(&str, &str, &str, &str)]) -> NodeInfo {
     let check = |(id, service, status, output): &(&str, &str, &str, &str)| json!({"Node": name, "CheckID": id, "ServiceID": service, "ServiceName": service, "Status": status, "Output": output});

@@ -9,7 +9,7 @@ use agent_embedded::{
 };
 use agent_rollout::Wanted;
 
-use crate::{Finding, ProblemKind, rows::has_failed};
+use crate::{Finding, ProblemKind, node::has_failed};
 
 /// So many crashes in a row are a problem. A single one only shows in `device list`.
 pub(crate) const CRASHES: u8 = 2;
