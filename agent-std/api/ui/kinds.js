@@ -73,8 +73,7 @@ export function readings({ uptime, reset, rssi, battery }) {
  */
 export function reports(row, view) {
   if (row.Last) return [[since(Date.parse(row.Last), view.now()), ' ago'], status('critical', 'overdue')];
-  // A gateway that has not heard the device writes `unknown`.
-  const within = row.Within && !row.Findings && !/^(unknown|offline)/.test(row.Reason) && span(row.Within * 1000);
+  const within = row.Within && row.OnTime && !row.Findings && span(row.Within * 1000);
   return within ? [`less than ${within} ago`, `within ${within}`] : [];
 }
 

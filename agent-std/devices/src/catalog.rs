@@ -13,7 +13,7 @@ use agent_base::{
     text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
-pub use agent_health::device::{BROKER, CHECK, DEVICE, GATEWAY, LATE, WITHIN};
+pub use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, GATEWAY, Silence, WITHIN};
 use serde::Deserialize;
 
 use crate::{
@@ -119,7 +119,7 @@ impl About {
 impl Entry {
     /// Whether the check already says that the device has broken its promise.
     pub fn is_late(&self) -> bool {
-        self.status == Status::Critical && self.output.starts_with(LATE)
+        self.status == Status::Critical && DeviceOutput::is_late(&self.output)
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use agent_embedded::sleeping::Status;
 
 use crate::{
-    catalog::{About, Change, Entry, LATE},
+    catalog::{About, Change, DeviceOutput, Entry, Silence},
     record::{KEYS, Record},
 };
 
@@ -135,15 +135,12 @@ pub(crate) enum Step {
     Wait,
 }
 
-/// The output of a check whose device may work or not begins with this.
-const UNKNOWN: &str = "unknown: ";
-/// What the device itself has said comes after this.
-const BEFORE: &str = " Before: ";
-
 /// Returns what the device has said, if this gateway or another one has only added that it is silent.
 fn reported(output: &str) -> &str {
-    let is_silent = output.strip_prefix(UNKNOWN).is_some_and(|rest| rest.starts_with(LATE));
-    output.split_once(BEFORE).filter(|_| is_silent).map_or(output, |(_, before)| before)
+    match DeviceOutput::parse(output) {
+        DeviceOutput::Unheard(Silence { before: Some(before), .. }) => before,
+        _ => output,
+    }
 }
 
 impl Said {
@@ -297,21 +294,22 @@ impl Device {
         if news == News::Claim {
             (entry.gateway, entry.start) = (own.name.clone(), own.start.clone());
         } else if news == News::Late && self.is_abandoned(own) {
-            entry.output = format!("unknown: no gateway reads the MQTT broker {} any more", entry.gateway).into();
+            let why = format!("no gateway reads the MQTT broker {} any more", entry.gateway);
+            entry.output = DeviceOutput::Unknown(&why).to_string().into();
             entry.status = Status::Warning;
         } else if news == News::Late && self.is_unreadable(own) {
-            entry.output = format!("unknown: {} cannot read the record {KEYS}{name}", own.name).into();
+            let why = format!("{} cannot read the record {KEYS}{name}", own.name);
+            entry.output = DeviceOutput::Unknown(&why).to_string().into();
             entry.status = Status::Warning;
         } else if matches!(news, News::Late | News::Unheard) {
             let silent = now.saturating_sub(self.since.unwrap_or_default());
-            let since = humantime::format_rfc3339_seconds(date.checked_sub(silent).unwrap_or(date));
-            let (within, before) = (entry.within, reported(&entry.output));
-            let late = format!("{LATE}{since}, promised within {within} s.");
+            let since = humantime::format_rfc3339_seconds(date.checked_sub(silent).unwrap_or(date)).to_string();
+            let silence = Silence { since: &since, within: entry.within, before: Some(reported(&entry.output)) };
             // A broker may have repeated the report since. It must not count again when the promise begins anew.
             self.is_spent = true;
             (entry.status, entry.output) = match news {
-                News::Unheard => (Status::Warning, format!("{UNKNOWN}{late}{BEFORE}{before}").into()),
-                _ => (Status::Critical, format!("{late}{BEFORE}{before}").into()),
+                News::Unheard => (Status::Warning, DeviceOutput::Unheard(silence).to_string().into()),
+                _ => (Status::Critical, DeviceOutput::Late(silence).to_string().into()),
             };
         }
         let record = self.record.as_ref().filter(|_| self.said.is_some());

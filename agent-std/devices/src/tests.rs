@@ -11,7 +11,7 @@ use agent_embedded::sleeping::{Device, Exchange, Key, MAX_DATAGRAM, Memory, Prog
 use proptest::prelude::*;
 
 use crate::{
-    catalog::{Change, Entry, LATE},
+    catalog::{Change, Entry},
     device::{Gateways, Own},
     gateway::{Action, Gateway, WriteError},
     record::{KEYS, Record, RecordRow, Service},
@@ -440,7 +440,11 @@ fn an_old_report_does_not_revive_a_dead_device() {
             bench.end(Err(WriteError::Refused("Permission denied".to_owned())));
         }
     }
-    bench.node = Some(Entry { status: Status::Critical, output: format!("{LATE}yesterday").into(), ..node });
+    bench.node = Some(Entry {
+        status: Status::Critical,
+        output: "no report since yesterday, promised within 60 s.".into(),
+        ..node
+    });
     for _ in 0..60 {
         bench.pass(10);
         assert!(bench.changes.is_empty(), "{:?}", bench.changes);

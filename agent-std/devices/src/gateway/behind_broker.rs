@@ -7,7 +7,7 @@ use agent_embedded::sleeping::Status;
 
 use super::{Gateway, consider};
 use crate::{
-    catalog::{Entry, LATE},
+    catalog::{DeviceOutput, Entry},
     device::{Device, NEVER, Said},
 };
 
@@ -25,7 +25,7 @@ impl Gateway {
         let node = device.node.as_ref();
         let is_late = node.into_iter().chain(device.change.as_ref().map(|change| &change.entry)).any(Entry::is_late);
         // A report that agrees may have new metadata.
-        let agrees = said.status == Status::Critical && said.text.starts_with(LATE);
+        let agrees = said.status == Status::Critical && DeviceOutput::is_late(&said.text);
         if !is_alive && said.within != NEVER && is_late && !agrees {
             return;
         }
@@ -39,12 +39,14 @@ impl Gateway {
     /// Says of devices of this broker that nobody knows any more how they are. Those that are worse already stay as
     /// they are.
     pub fn give_up(&mut self, now: Duration, why: &str, is_affected: impl Fn(&str) -> bool) {
-        let is_better = |node: &Entry| match node.status {
-            Status::Passing => true,
+        let text = DeviceOutput::Unknown(why).to_string();
+        let is_better = |node: &Entry| match (node.status, DeviceOutput::parse(&node.output)) {
             // The reason why it is unknown may be out of date.
-            Status::Warning => node.output.starts_with("unknown: ") && *node.output != *why,
-            // Gateways of earlier releases called devices critical whose broker did not answer.
-            Status::Critical => node.output.contains("the MQTT broker "),
+            (Status::Warning, DeviceOutput::Unknown(old)) => old != why,
+            (Status::Passing, _)
+            | (Status::Warning, DeviceOutput::Unheard(_))
+            | (Status::Critical, DeviceOutput::BrokerLost(_)) => true,
+            _ => false,
         };
         // Those that are just being removed need no other status.
         for (name, device) in self.devices.iter_mut().filter(|(_, device)| !is_leaving(device)) {
@@ -53,7 +55,15 @@ impl Gateway {
                 device.hear(
                     now,
                     device.count,
-                    Said { status: Status::Warning, within: NEVER, text: why.into(), address, id, about, stale },
+                    Said {
+                        status: Status::Warning,
+                        within: NEVER,
+                        text: text.as_str().into(),
+                        address,
+                        id,
+                        about,
+                        stale,
+                    },
                 );
             }
         }

@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
                     log::error!("the status of MQTT devices is unknown: {why}");
                     // If this machine is cut off from the servers too, another gateway may have taken over.
                     if self.holds_lock().await {
-                        self.gateway.give_up(self.start.elapsed(), &format!("unknown: {why}"), |_| true);
+                        self.gateway.give_up(self.start.elapsed(), &why, |_| true);
                         self.finish().await;
                     }
                     return;

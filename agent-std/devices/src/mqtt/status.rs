@@ -14,7 +14,7 @@ use std::{
 };
 
 use agent_embedded::sleeping::Status;
-use agent_health::device::ONLY_SHARED;
+use agent_health::device::DeviceOutput;
 
 use super::{
     availability::{Judgement, Rule, Verdict},
@@ -77,7 +77,7 @@ impl Health {
     }
 
     pub fn unknown(why: &str) -> Self {
-        Health { status: Status::Warning, text: format!("unknown: {why}"), is_certain: false }
+        Health { status: Status::Warning, text: DeviceOutput::Unknown(why).to_string(), is_certain: false }
     }
 }
 
@@ -192,7 +192,7 @@ pub(super) fn combine(
             let topics = entities.iter().flat_map(|(rule, _)| &rule.sources).map(|source| &*source.topic);
             if !entities.is_empty() && topics.clone().all(&is_shared) {
                 let topics = Vec::from_iter(BTreeSet::from_iter(topics)).join(" and ");
-                health.text = format!("{ONLY_SHARED}{topics}, which other devices share");
+                health.text = DeviceOutput::OnlyShared(&format!("{topics}, which other devices share")).to_string();
             }
             Some(health)
         }

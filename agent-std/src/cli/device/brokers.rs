@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent_base::model::NodeInfo;
 use agent_devices::{BROKER, CHECK, LOCKS, WITHIN};
-use agent_health::{ProblemKind, device::ONLY_SHARED};
+use agent_health::{ProblemKind, device::DeviceOutput};
 
 use super::orders::Pair;
 use crate::cli::{
@@ -28,9 +28,10 @@ pub(super) fn outdated(snapshot: &Snapshot, keys: &[Pair]) -> Vec<String> {
 /// Returns the passing devices that cannot be told apart, because they have the same availability topics and no timeout.
 /// A single device with such topics is the bridge itself.
 pub(super) fn indistinct(nodes: &[NodeInfo]) -> Vec<String> {
+    let is_shared = |output: &str| matches!(DeviceOutput::parse(output), DeviceOutput::OnlyShared(_));
     let mut groups = BTreeMap::<_, Vec<&str>>::new();
     for node in nodes.iter().filter(|node| meta(node, WITHIN).is_none()) {
-        let check = node.checks.iter().flatten().find(|it| it.check_id == CHECK && it.output.starts_with(ONLY_SHARED));
+        let check = node.checks.iter().flatten().find(|it| it.check_id == CHECK && is_shared(&it.output));
         if let Some((broker, check)) = meta(node, BROKER).zip(check) {
             groups.entry((broker, check.output.as_str())).or_default().push(&node.node);
         }
@@ -75,7 +76,7 @@ mod tests {
 
     #[test]
     fn devices_with_the_same_topics_are_named() {
-        let (plain, by) = (json!({"broker": "mq"}), |topic: &str| format!("{ONLY_SHARED}{topic}"));
+        let (plain, by) = (json!({"broker": "mq"}), |topic: &str| DeviceOutput::OnlyShared(topic).to_string());
         let nodes = [
             node("a", plain.clone(), &by("lwt")),
             node("b", plain.clone(), &by("lwt")),

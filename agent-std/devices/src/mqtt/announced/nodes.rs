@@ -35,7 +35,7 @@ impl Announced {
 
     /// Sets this broker's nodes to unknown if no announced device owns them.
     pub fn give_up_others(&self, now: Duration, catalog: &mut Gateway) {
-        catalog.give_up(now, "unknown: it is not announced any more", |name| !self.has_node(name));
+        catalog.give_up(now, "it is not announced any more", |name| !self.has_node(name));
     }
 
     /// Returns one of the nodes that the servers refuse to create, change or remove.

@@ -9,7 +9,7 @@ use agent_embedded::sleeping::{MAX_TEXT, Status};
 
 use super::{Clock, Device};
 use crate::{
-    catalog::{Entry, LATE},
+    catalog::{DeviceOutput, Entry, Silence},
     device::{NEVER, Said},
     mqtt::status::Health,
 };
@@ -51,7 +51,10 @@ impl Device {
         let (status, text, within) = match (kept, found) {
             (Some(node), _) => (node.status, node.output.clone(), node.within),
             (None, Some((mut health, within))) => {
-                if health.status != Status::Passing && self.readings.is_in_doubt() && !health.text.starts_with(LATE) {
+                if health.status != Status::Passing
+                    && self.readings.is_in_doubt()
+                    && !DeviceOutput::is_late(&health.text)
+                {
                     health.text += ". The broker now retains \"available\", but only a live message proves it";
                 }
                 let plain = health.text.chars().map(|c| if c.is_control() { ' ' } else { c });
@@ -127,6 +130,7 @@ impl Device {
 
 /// Returns the health of a device that has been silent for more than `within` seconds.
 fn late(since: SystemTime, within: u32) -> Health {
-    let text = format!("{LATE}{}, promised within {within} s.", humantime::format_rfc3339_seconds(since));
+    let since = humantime::format_rfc3339_seconds(since).to_string();
+    let text = DeviceOutput::Late(Silence { since: &since, within, before: None }).to_string();
     Health { status: Status::Critical, text, is_certain: true }
 }

@@ -211,7 +211,7 @@ fn a_sleep_from_before_an_outage_stays_unknown_until_it_is_over() {
         bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
         bench.write("tele/door/LWT", "Offline");
         bench.pass(2);
-        bench.gateway.give_up(bench.now, "unknown: the broker cannot be reached", |_| true);
+        bench.gateway.give_up(bench.now, "the broker cannot be reached", |_| true);
         bench.take_over();
         bench.pass_overdue();
         assert_eq!(&*bench.catalog["door"].output, "unknown: it has not woken up since the outage");
@@ -377,7 +377,7 @@ fn an_unreadable_message_or_result_does_not_prolong_a_heartbeat() {
 #[test]
 fn the_cause_of_an_unknown_status_is_updated() {
     let mut bench = lamp();
-    bench.gateway.give_up(bench.now, "unknown: the broker cannot be reached", |_| true);
+    bench.gateway.give_up(bench.now, "the broker cannot be reached", |_| true);
     bench.kept.remove("a/status");
     bench.reconnect();
     bench.pass_overdue();

@@ -147,7 +147,7 @@ impl World {
                 self.ask(number, topics);
             }
             State::Connecting(until) if now >= until => {
-                let why = "unknown: the MQTT broker cannot be reached";
+                let why = "the MQTT broker cannot be reached";
                 station.gateway.give_up(time, why, |_| true);
                 station.state = State::End;
             }
@@ -170,7 +170,7 @@ impl World {
             if !*is_overdue && now >= *since + OVERDUE_TIME {
                 *is_overdue = true;
                 let announced = &station.announced;
-                station.gateway.give_up(time, "unknown", |name| !announced.has_node(name));
+                station.gateway.give_up(time, "it is not announced any more", |name| !announced.has_node(name));
             }
         }
         let further = station.announced.requests();
