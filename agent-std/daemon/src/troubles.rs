@@ -5,8 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Maximum number of members whose problems are stored.
-const MAX_PROBLEMS: usize = 64;
+use agent_health::MAX_OBSERVED;
+
 /// Time for which a problem is stored after its last report.
 const PROBLEM_TTL: Duration = Duration::from_secs(600);
 /// The same time for problems of this agent. They are reported every minute while they last, but nothing reports their
@@ -21,7 +21,7 @@ impl Troubles {
     /// Records a problem of a member, whether it is new or continues.
     pub fn begin(&mut self, now: Instant, member: String, text: String, own: &str) {
         self.0.retain(|_, (until, _)| *until > now);
-        if self.0.len() < MAX_PROBLEMS || self.0.contains_key(&member) {
+        if self.0.len() < MAX_OBSERVED || self.0.contains_key(&member) {
             let until = now + if member == own { OWN_PROBLEM_TTL } else { PROBLEM_TTL };
             self.0.insert(member, (until, text));
         }
@@ -61,12 +61,12 @@ mod tests {
     #[test]
     fn a_problem_that_continues_stays_when_there_are_many() {
         let (now, mut troubles) = (Instant::now(), Troubles::default());
-        for number in 0..=MAX_PROBLEMS {
+        for number in 0..=MAX_OBSERVED {
             troubles.begin(now, number.to_string(), "deaf".into(), "own");
         }
         let later = now + PROBLEM_TTL / 2;
         troubles.begin(later, "0".into(), "still deaf".into(), "own");
         assert_eq!(troubles.of(now + PROBLEM_TTL, "0"), "still deaf");
-        assert_eq!(troubles.of(now, &MAX_PROBLEMS.to_string()), "");
+        assert_eq!(troubles.of(now, &MAX_OBSERVED.to_string()), "");
     }
 }

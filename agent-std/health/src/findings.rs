@@ -9,9 +9,10 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{GoTime, PASSING},
+    model::{GoTime, PASSING, is_zero},
 };
 use agent_config::DeviceGateway;
+use serde::{Deserialize, Serialize};
 
 use crate::{Announced, Denied, Node, ProblemKind, Severity, device, registration, updates};
 
@@ -19,7 +20,8 @@ use crate::{Announced, Denied, Node, ProblemKind, Severity, device, registration
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A problem of a member or of the whole cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct Finding {
     pub kind: ProblemKind,
     /// A warning, or critical.
@@ -29,9 +31,23 @@ pub struct Finding {
     /// What is wrong, and what to do. It names no other node, because the reader may not be allowed to see that.
     pub text: String,
     /// For [`ProblemKind::Refused`], what is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) denied: Option<Denied>,
     /// For [`ProblemKind::Registration`], whether the member is a board.
+    #[serde(default, rename = "Board", skip_serializing_if = "is_zero")]
     pub(crate) is_board: bool,
+}
+
+/// The answer of `/v1/internal/ui/list/findings`: what [`Health::new`] needs besides the nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Findings {
+    /// The findings that the token may see.
+    pub findings: Vec<Finding>,
+    /// Whether ACLs hide nodes or services from the token.
+    pub hidden: bool,
+    /// Whether a server has gathered them. Otherwise they only come from gossip.
+    pub complete: bool,
 }
 
 impl Finding {

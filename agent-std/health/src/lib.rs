@@ -33,6 +33,7 @@ mod symptoms;
 mod tests;
 pub mod updates;
 
+use agent_base::model::ListingRequest;
 pub use agent_base::{
     listed::{CheckView, NodeView},
     severity::Severity,
@@ -42,19 +43,28 @@ pub use day::Day;
 pub use delivery::{Delivery, DeliveryError};
 pub use denied::Denied;
 pub use expected_servers::{ExpectedServers, ServerName};
-pub use findings::{Finding, Health};
+pub use findings::{Finding, Findings, Health};
 pub use leader::Leader;
 pub use node::Node;
-pub use overview::{CHANGES, Overview, add_findings};
+pub use overview::{CHANGES, Overview};
 pub use problem_kinds::{Announced, ProblemKind};
 pub use problems::Problem;
 pub use rows::{Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
 pub use symptoms::{Absence, Symptom};
 
-/// The version of the model in a server's pages. An agent creates pages itself if the server's version is lower, because
-/// such a page would hide problems.
-pub const MODEL: u64 = 1;
+/// The version of the model in a server's pages. It is 1 since they have findings, and 2 since servers read `findings` and
+/// `observed` in a request.
+pub const MODEL: u64 = 2;
+
+/// Whether a server with this version of the model has answered all of a request. If not, the agent creates the page
+/// itself, because the server's would hide problems.
+pub fn is_answered(request: &ListingRequest, model: u64) -> bool {
+    model >= if request.findings || !request.observed.is_empty() { 2 } else { 1 }
+}
+
+/// Maximum number of members of which an agent remembers what it has observed in gossip.
+pub const MAX_OBSERVED: usize = 64;
 
 /// The name by which a request for a list asks for the overview instead.
 pub const OVERVIEW: &str = "overview";

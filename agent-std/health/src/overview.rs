@@ -9,7 +9,7 @@ use agent_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Counts, Day, Finding, Health, MOST_ROWS, Severity,
+    Counts, Day, Health, MOST_ROWS,
     kinds::Kinds,
     map::Map,
     problems::{Problem, problems},
@@ -116,22 +116,4 @@ impl<'a> Overview<'a> {
         self.problems.truncate(self.most);
         self.changes = changes;
     }
-}
-
-/// Adds findings to an overview in JSON, unless it has a problem with the same text.
-///
-/// # Errors
-/// The text is no JSON.
-pub fn add_findings(overview: &str, mut findings: Vec<Finding>) -> serde_json::Result<String> {
-    let mut overview: serde_json::Value = serde_json::from_str(overview)?;
-    let Some(listed) = overview["Problems"].as_array_mut() else { return Ok(overview.to_string()) };
-    findings.retain(|finding| listed.iter().all(|problem| problem["Output"] != finding.text));
-    let health = Health::new(&[], findings, false);
-    let (more, _) = problems(&health, &[], usize::MAX);
-    for problem in &more {
-        listed.push(serde_json::to_value(problem)?);
-    }
-    listed.sort_by_key(|problem| Reverse(Severity::deserialize(&problem["Status"]).unwrap_or_default()));
-    overview["ProblemCount"] = (overview["ProblemCount"].as_u64().unwrap_or(0) + more.len() as u64).into();
-    Ok(overview.to_string())
 }

@@ -88,15 +88,6 @@ fn a_maintenance_covers_the_sidecar_and_a_reboot() {
     assert_eq!([absence("c", "disk"), absence("", "")], [Absence::Recovered; 2]);
 }
 
-#[test]
-fn an_agent_adds_what_the_server_has_not_seen() {
-    let finding = |text: &str| Finding::new(ProblemKind::Gossip, "n", text);
-    let page = json!({"Problems": [{"Status": "maintenance", "Output": "known"}], "ProblemCount": 1}).to_string();
-    let page: Value =
-        serde_json::from_str(&add_findings(&page, vec![finding("known"), finding("new")]).unwrap()).unwrap();
-    assert_eq!((&page["ProblemCount"], &page["Problems"][0]["Output"]), (&json!(2), &json!("new")));
-}
-
 /// Returns the overview as the web UI requests it.
 fn overview(nodes: &[NodeInfo]) -> Value {
     let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();

@@ -1,8 +1,8 @@
-//! Reads what the model of [`agent_health`] needs, for commands that list statuses. It only uses routes that Consul's
-//! agents have, too.
+//! Reads what the model of [`agent_health`] needs, for commands that list statuses. The findings come from the
+//! agent. Only Consul's agents and older ones of Lictor have none, so the commands read the members' tags there.
 
 use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
-use agent_health::{Finding, Health};
+use agent_health::{Finding, Findings, Health};
 use serde::Deserialize;
 
 use super::{
@@ -13,14 +13,19 @@ use super::{
 /// What commands say if ACLs have hidden something.
 pub(super) const HIDDEN: &str = "ACLs hide nodes or services from this token, and their problems, too. To see all, use a \
                                  token with node:read and service:read for all names: see -token and -token-file.";
+/// The endpoint that returns [`Findings`].
+pub(super) const FINDINGS: &str = "/v1/internal/ui/list/findings";
 /// [`Member::status`] of a member that is alive.
 const ALIVE: u8 = 1;
 
 /// The nodes and findings that the token may see.
 pub(super) struct Snapshot {
     pub nodes: Vec<NodeInfo>,
+    /// Sorted by node.
     pub findings: Vec<Finding>,
     pub is_partial: bool,
+    /// Whether a server has gathered the findings, see [`Findings::complete`].
+    pub is_complete: bool,
 }
 
 /// The fields of `/v1/internal/ui/nodes` that statuses depend on. Others differ between versions of Consul.
@@ -84,43 +89,51 @@ impl From<Node> for NodeInfo {
     }
 }
 
+/// Returns what the live members of `datacenter` announce. That is the value of the flag.
+pub(super) fn announced(members: Vec<Member>, datacenter: Option<&str>) -> Findings {
+    let is_asked = |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
+    let mut findings = Vec::new();
+    for Member { name, tags, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
+        let Some(tags) = tags.filter(|tags| tags.get("dc").is_some_and(is_asked)) else { continue };
+        findings.extend(Finding::announced(&name, tags.iter().map(|(tag, value)| (&**tag, &**value)), true));
+    }
+    Findings { findings, ..Findings::default() }
+}
+
 impl Snapshot {
-    /// Combines the answers of an agent. `datacenter` is the value of that flag.
-    pub fn new(nodes: Vec<Node>, members: Vec<Member>, datacenter: Option<&str>) -> Self {
-        let mut findings = Vec::new();
-        for Member { name, tags: all, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
-            let all = all.unwrap_or_default();
-            let is_asked =
-                |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
-            if all.get("dc").is_some_and(is_asked) {
-                findings.extend(Finding::announced(
-                    &name,
-                    all.iter().map(|(tag, value)| (tag.as_str(), value.as_str())),
-                    true,
-                ));
-            }
-        }
+    /// Combines the answers of an agent.
+    pub fn new(nodes: Vec<NodeInfo>, Findings { mut findings, hidden, complete }: Findings) -> Self {
+        findings.sort_by(|a, b| a.node.cmp(&b.node));
         // Each datacenter has at least one node.
-        Snapshot { is_partial: nodes.is_empty(), nodes: nodes.into_iter().map(Into::into).collect(), findings }
+        Snapshot { is_partial: hidden || nodes.is_empty(), is_complete: complete, nodes, findings }
     }
 
-    /// Reads the catalog and the members. Warns if the result is incomplete or may be out of date. `datacenter` is the
+    /// Returns the findings of a node.
+    pub fn findings_of(&self, node: &str) -> &[Finding] {
+        let rest = &self.findings[self.findings.partition_point(|finding| *finding.node < *node)..];
+        &rest[..rest.partition_point(|finding| finding.node == node)]
+    }
+
+    /// Reads the catalog and the findings. Warns if the result is incomplete or may be out of date. `datacenter` is the
     /// value of that flag.
     ///
     /// # Errors
     /// The catalog cannot be read.
     pub fn read(context: &mut Context<'_>, client: &Client, datacenter: Option<&str>) -> Result<Self, ClientError> {
-        // Consul's agents have neither of Lictor's own routes.
+        // Consul's agents have none of Lictor's own routes.
         let is_stale = client.get::<Notes>("/v1/internal/ui/list/leader", &[]).is_ok_and(|notes| !notes.leader);
         let stale: &[_] = if is_stale { &[("stale", "")] } else { &[] };
         let nodes: Option<Vec<Node>> = client.get("/v1/internal/ui/nodes", stale)?;
-        let notes = client.get::<Notes>("/v1/internal/ui/list/nodes", &[("limit", "1"), ("stale", "")]);
-        let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
-            context.complain(&format!("Warning: members that cannot register may be missing or look healthy: {error}"));
-            Vec::new()
+        let findings = client.get(FINDINGS, stale).unwrap_or_else(|_| {
+            let notes = client.get::<Notes>("/v1/internal/ui/list/nodes", &[("limit", "1"), ("stale", "")]);
+            let members = client.get("/v1/agent/members", &[]).unwrap_or_else(|error| {
+                let warning = "Warning: members that cannot register may be missing or look healthy";
+                context.complain(&format!("{warning}: {error}"));
+                Vec::new()
+            });
+            Findings { hidden: notes.is_ok_and(|notes| notes.hidden), ..announced(members, datacenter) }
         });
-        let mut snapshot = Snapshot::new(nodes.unwrap_or_default(), members, datacenter);
-        snapshot.is_partial |= notes.is_ok_and(|notes| notes.hidden);
+        let snapshot = Snapshot::new(nodes.into_iter().flatten().map(Into::into).collect(), findings);
         if is_stale {
             context.complain("Warning: the cluster has no leader, so these are the last known states.");
         }

@@ -44,18 +44,18 @@ export default function service(view, name, only, opened) {
       const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status !== 'critical');
       // Instances also fail with the checks of their nodes.
       const failing = all.filter((/** @type {any} */ one) => here(one) && (only || one.Checks.some((/** @type {any} */ check) => check.Status !== 'passing')));
-      const [own, ofNodes, members, troubled, rules, row] = await Promise.all([
+      const [own, ofNodes, members, findings, rules, row] = await Promise.all([
         historyOrNull(view.read('health/transitions', { service: name, registrations: 1, stale: '1' })),
         failing.length ? historyOrNull(view.read('health/transitions', { node: failing.slice(0, DATED).map((/** @type {any} */ one) => one.Node.Node), registrations: 1, stale: '1' })) : [],
         view.dc !== agent.dc || all.filter(here).every(lives) ? null : view.read('agent/members').catch(() => null),
-        view.read('internal/ui/list/servers').then(({ Rows }) => Rows, () => []),
+        view.read('internal/ui/list/findings', { registrations: 1, stale: '1' }).then(({ Findings }) => Findings, () => []),
         only ? null : concerning(view, name),
         only ? null : listed(view, 'services', name),
       ]);
       const history = own && [...own, ...(ofNodes ?? []).filter((/** @type {any} */ one) => !one.ServiceID)].sort((a, b) => b.UnixMillis - a.UnixMillis);
-      return { history, members, troubled, rules, row };
+      return { history, members, findings, rules, row };
     },
-    draw(all, { history, members, troubled, rules, row }) {
+    draw(all, { history, members, findings, rules, row }) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
@@ -66,7 +66,7 @@ export default function service(view, name, only, opened) {
       const healthy = instances.filter((/** @type {any} */ one) => ['passing', 'warning'].includes(one.status)).length;
       // A service only counts as down if none of its instances is healthy.
       const most = instances[0].status;
-      const refused = instances.map((/** @type {any} */ one) => refusal(one, troubled)).filter(Boolean);
+      const refused = instances.map((/** @type {any} */ one) => refusal(one, findings)).filter(Boolean);
       const level = (healthy && healthy < instances.length) || (refused.length && most === 'passing') ? 'warning' : most;
       return [
         h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc)),
@@ -110,15 +110,13 @@ export const intentionTable = (view, all) =>
     short(one.Description ?? ''),
   ], { class: 'rows intentions' }));
 
-/** Says so if the servers refuse what the agent of an instance tells them, for example because its token was deleted. @param {any} one @param {any[]} troubled what gossip knows about members with a problem */
-function refusal({ Node: node, Service: own, Checks: checks }, troubled) {
-  const problem = troubled.find((member) => member.Name === node.Node)?.Problem || registrationProblem(checks);
-  if (problem) return `${node.Node}: ${problem}`;
-  // The leader writes the same into the check, a little later. This is how other datacenters know it.
-  const said = troubled.find((member) => member.Name === node.Node)?.Trouble || checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth')?.Output || '';
-  const names = [`service:${own.ID}`, ...checks.filter((/** @type {any} */ check) => check.ServiceID).map((/** @type {any} */ check) => `check:${check.CheckID}`)];
-  // The names are in a list with commas.
-  return said.split(/[,\s]+/).some((/** @type {string} */ word) => names.includes(word.replace(/:$/, ''))) && `${node.Node}: ${said}`;
+/** Says so if the servers refuse what the agent of an instance tells them, for example because its token was deleted. @param {any} one @param {any[]} findings of members whose registrations fail */
+function refusal({ Node: node, Service: own, Checks: checks }, findings) {
+  const has = (/** @type {any} */ { Omitted, Services, Checks }) => Omitted || Services.includes(own.ID) || checks.some((/** @type {any} */ check) => Checks.includes(check.CheckID));
+  // The leader registers the service of a server, and needs no token for it.
+  const found = own.Service !== 'consul' && findings.find((one) => one.Node === node.Node && (!one.Denied || has(one.Denied)));
+  const problem = found ? found.Text : registrationProblem(checks);
+  return problem && `${node.Node}: ${problem}`;
 }
 
 /**

@@ -3,7 +3,10 @@
 use std::time::SystemTime;
 
 use agent_base::listed::{CheckView, NodeView};
-use agent_health::{CHANGES, Day, Health, ListingQuery, MODEL, OVERVIEW, Overview, Page, Since};
+use agent_health::{
+    CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, MODEL, OVERVIEW, Overview, Page, ProblemKind,
+    Since,
+};
 
 use super::{transitions::newest, *};
 
@@ -13,10 +16,17 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let mut is_partial = false;
         let nodes: Vec<_> = context.state.nodes().filter_map(|node| seen(context.may, node, &mut is_partial)).collect();
         let mut findings = (context.shared.config.findings)();
+        // This server may be the agent that asks.
+        let observed = args.observed.iter().map(|(node, text)| Finding::new(ProblemKind::Gossip, node, text));
+        let observed: Vec<_> = observed.take(MAX_OBSERVED).collect();
+        findings.retain(|finding| !observed.contains(finding));
+        findings.extend(observed);
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
-        let health = Health::new(&nodes, findings, is_partial);
         let since = |check: CheckView<'_>| since(context.state, check);
-        let page = if args.list == OVERVIEW {
+        let page = if args.findings {
+            serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
+        } else if args.list == OVERVIEW {
+            let health = Health::new(&nodes, findings, is_partial);
             let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
             if args.by.is_some() {
@@ -25,6 +35,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
             serde_json::to_string(&overview)
         } else {
             let wish = ListingQuery::new(args).map_err(CallError::refused)?;
+            let health = Health::new(&nodes, findings, is_partial);
             let mut page = Page::new(&health, &wish);
             page.date(since);
             serde_json::to_string(&page)

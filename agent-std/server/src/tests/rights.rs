@@ -400,3 +400,19 @@ async fn disabled_features_answer_as_in_consul() {
         assert!(reply.contains(part), "{method}: {reply}");
     }
 }
+
+#[tokio::test]
+async fn what_an_agent_has_observed_is_a_problem_if_the_token_may_read_the_node() {
+    let (_, guarded) = filled().await;
+    let page = async |list: &str, findings| {
+        let observed = ["mine", "other"].map(|node| (node.to_owned(), format!("{node} is deaf"))).into();
+        let options = QueryOptions { token: "mine".into(), ..<_>::default() };
+        let request = ListingRequest { list: list.into(), findings, observed, options, ..<_>::default() };
+        guarded.call::<_, ListingReply>("Internal.Listing", &request).await.unwrap().page
+    };
+    let own = r#"{"Kind":"gossip","Status":"warning","Node":"mine","Text":"mine is deaf"}"#;
+    assert_eq!(page("", true).await, format!(r#"{{"Findings":[{own}],"Hidden":true,"Complete":true}}"#));
+    let overview = page("overview", false).await;
+    assert!(overview.contains("mine is deaf"), "{overview}");
+    assert!(!overview.contains("other is deaf"), "{overview}");
+}

@@ -96,7 +96,8 @@ impl Job for Configure {
 
     fn boards(&mut self, snapshot: &Snapshot) -> Boards {
         let nodes = by_name(snapshot);
-        let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &snapshot.findings)).unwrap_or_default();
+        let find =
+            |name: &str| nodes.get(name).map(|node| fleet::board(node, snapshot.findings_of(name))).unwrap_or_default();
         let board = |(name, image): (&String, &Image)| {
             let old = find(name);
             // Both names are members for a moment after each restart.

@@ -33,7 +33,7 @@ pub fn meta<'a>(node: &'a NodeInfo, key: &str) -> Option<&'a str> {
     node.meta.as_ref().and_then(|meta: &Map<String>| meta.get(key)).map(String::as_str)
 }
 
-/// Returns how a board is. `findings` are those of all members.
+/// Returns how a board is. `findings` are its own.
 pub fn board(node: &NodeInfo, findings: &[Finding]) -> Board {
     let services = node.services.iter().flatten().map(|service| service.id.clone()).collect();
     let health = Health { services, ..Health::default() };
@@ -53,9 +53,8 @@ pub fn board(node: &NodeInfo, findings: &[Finding]) -> Board {
             metadata.crashes = reported(&check.output).any(|(name, value)| name == "reset" && is_crash(value)).into();
         }
     }
-    let is_own =
-        |it: &&Finding| it.node == node.node && matches!(it.kind, ProblemKind::Registration | ProblemKind::Refused);
-    board.problem = findings.iter().find(is_own).map(|finding| finding.text.clone()).or(board.problem);
+    let is_cause = |it: &&Finding| matches!(it.kind, ProblemKind::Registration | ProblemKind::Refused);
+    board.problem = findings.iter().find(is_cause).map(|finding| finding.text.clone()).or(board.problem);
     board
 }
 
@@ -73,10 +72,10 @@ mod tests {
         ]);
         let node = json!({"Node": "a", "Meta": {"board": "pico-w", "release": "3"}, "Checks": checks});
         let node: NodeInfo = serde_json::from_value(node).unwrap();
-        let findings = |name| Finding::announced(name, [("sync", "denied")].into_iter(), true);
-        let seen = board(&node, &findings("b"));
+        let findings = Finding::announced("a", [("sync", "denied")].into_iter(), true);
+        let seen = board(&node, &[]);
         assert_eq!((seen.is_member, seen.problem, seen.metadata.unwrap().crashes), (true, None, 1));
         assert_eq!(Vec::from_iter(seen.health.checks.keys()), ["board"]);
-        assert!(board(&node, &findings("a")).problem.unwrap().contains("cannot register"));
+        assert!(board(&node, &findings).problem.unwrap().contains("cannot register"));
     }
 }

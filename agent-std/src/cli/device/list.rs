@@ -8,7 +8,7 @@ use std::{
 
 use agent_devices as sleeping;
 use agent_health::{
-    Health, Item, ListingKind, ProblemKind, reported,
+    Findings, Health, Item, ListingKind, ProblemKind, reported,
     updates::{self, WantedReleases},
 };
 use clap::ArgMatches;
@@ -113,7 +113,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if flags::is_on(matches, "unusable") {
         return unusable::run(context, &client, &snapshot, wants_json);
     }
-    snapshot.findings.extend(wanted(&client).lagging(snapshot.nodes.iter().map(Into::into)));
+    if !snapshot.is_complete {
+        let Snapshot { nodes, mut findings, is_partial: hidden, .. } = snapshot;
+        findings.extend(wanted(&client).lagging(nodes.iter().map(Into::into)));
+        snapshot = Snapshot::new(nodes, Findings { findings, hidden, complete: false });
+    }
     let mut devices = snapshot.with(devices);
     if devices.iter().any(|device| device.status == MISSING) {
         // Consul's servers have no such list.
@@ -154,7 +158,8 @@ fn date(devices: &mut [Device], changes: &[Transition]) {
 /// Returns the boards and devices, sorted by name.
 fn devices(health: &Health<'_>) -> Vec<Device> {
     let mut causes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for symptom in health.symptoms().into_iter().filter(|symptom| symptom.kind != ProblemKind::Failed) {
+    // The status `missing` needs no cause, and what one agent observes in gossip changes no status.
+    for symptom in health.symptoms().iter().filter(|it| !matches!(it.kind, ProblemKind::Failed | ProblemKind::Gossip)) {
         let is_named = symptom.check.is_some_and(|check| check.id() != sleeping::CHECK);
         let parts = [symptom.service, if is_named { symptom.name } else { "" }, symptom.output.trim()];
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
@@ -262,7 +267,7 @@ mod tests {
         for check in serde_json::from_value::<Vec<HealthCheck>>(checks).unwrap() {
             nodes.iter_mut().find(|node| node.node == check.node).unwrap().checks.get_or_insert_default().push(check);
         }
-        Snapshot { nodes, findings, is_partial: false }.with(devices)
+        Snapshot::new(nodes, Findings { findings, ..Findings::default() }).with(devices)
     }
 
     #[test]

@@ -20,7 +20,7 @@ use super::fleet;
 use crate::cli::{
     client::{Client, ClientError},
     context::{Context, Failure, Outcome},
-    health::{Notes, Snapshot},
+    health::{self, Notes, Snapshot},
     remote::{Remote, succeeded},
     session::{Session, TTL},
 };
@@ -177,12 +177,15 @@ impl Cluster {
         !limited(self.remote.get("/v1/acl/token/self", &[])).await.is_ok_and(|answer| answer.status().as_u16() == 401)
     }
 
-    /// Reads the catalog and the members.
+    /// Reads the catalog and the findings.
     pub async fn snapshot(&self) -> Result<Snapshot, ClientError> {
-        let (nodes, members) =
-            (self.get("/v1/internal/ui/nodes", &[]).await?, self.get("/v1/agent/members", &[]).await?);
+        let nodes: Vec<health::Node> = self.get("/v1/internal/ui/nodes", &[]).await?;
         let datacenter = self.remote.common.iter().find(|(name, _)| *name == "dc").map(|(_, name)| name.as_str());
-        Ok(Snapshot::new(nodes, members, datacenter))
+        let findings = match self.get(health::FINDINGS, &[("registrations", "")]).await {
+            Ok(Some(findings)) => findings,
+            Ok(None) | Err(_) => health::announced(self.get("/v1/agent/members", &[]).await?, datacenter),
+        };
+        Ok(Snapshot::new(nodes.into_iter().map(Into::into).collect(), findings))
     }
 
     /// The same at the start of a command.

@@ -115,7 +115,7 @@ impl Update {
     /// Returns the boards of this kind that `is_wanted`.
     fn of_kind(kind: &str, snapshot: &Snapshot, mut is_wanted: impl FnMut(&NodeInfo) -> bool) -> Boards {
         let nodes = snapshot.nodes.iter().filter(|node| fleet::meta(node, BOARD) == Some(kind) && is_wanted(node));
-        nodes.map(|node| (node.node.clone(), fleet::board(node, &snapshot.findings))).collect()
+        nodes.map(|node| (node.node.clone(), fleet::board(node, snapshot.findings_of(&node.node)))).collect()
     }
 
     fn all_boards(&self, snapshot: &Snapshot) -> Boards {

@@ -352,6 +352,28 @@ async fn a_lost_leader_is_noticed() {
 }
 
 #[tokio::test]
+async fn findings_come_from_the_server_unless_it_is_older() {
+    let finding = |kind| json!({"Kind": kind, "Status": "warning", "Node": "n2", "Text": "why"});
+    let all = json!({"Findings": [finding("update"), finding("registration")], "Hidden": true, "Complete": true});
+    let page = |model, page: &Value| Ok(json!({"Index": 1, "Model": model, "Page": page.to_string()}));
+    let own = json!({"Findings": [], "Hidden": false, "Complete": false});
+    for (reply, query, expected) in [
+        (page(2, &all), "", all.clone()),
+        (
+            page(2, &all),
+            "?registrations",
+            json!({"Findings": [finding("registration")], "Hidden": true, "Complete": true}),
+        ),
+        (page(1, &json!({"Rows": []})), "", own.clone()),
+        (unknown(), "", own),
+    ] {
+        let bench = Bench::start().await;
+        bench.cluster.answer("Internal.Listing", reply);
+        assert_eq!(bench.get(&format!("/v1/internal/ui/list/findings{query}")).await.json(), expected);
+    }
+}
+
+#[tokio::test]
 async fn users_share_the_list_of_all_nodes() {
     let bench = bench().await;
     bench.cluster.answer("Internal.CheckTransitions", Ok(changes()));

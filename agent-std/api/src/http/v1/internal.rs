@@ -22,8 +22,8 @@ use agent_base::{
     },
 };
 use agent_health::{
-    CHANGES, ListingKind, ListingQuery, MODEL, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS, Since,
-    add_findings,
+    CHANGES, Findings, Health, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS,
+    Since, is_answered,
 };
 use serde::{Deserialize, Serialize};
 
@@ -171,6 +171,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     match ask.rest.as_str() {
         "agent-token" => return Ok(agent_token::compare(api, ask)),
         "expected-servers" => return expected_servers::list(api, ask).await,
+        "findings" => return findings(api, ask).await,
         "keys" => return keys::keys(api, ask).await,
         "leader" => return servers::leader(api, ask).await,
         "mesh" => return mesh::state(api, ask).await,
@@ -202,12 +203,27 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     }
     let all = node_list_cache::nodes(api, ask).await?;
     let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
-    let health = own_view::health(api, ask, &nodes).await;
+    let Findings { findings, hidden, .. } = own_view::findings(api, ask, &nodes).await;
+    let health = Health::new(&nodes, findings, hidden);
     let mut page = Page::new(&health, &ListingQuery::new(&request).map_err(HttpError::bad)?);
     if let Some(history) = last_changes(api, ask, page.watched()).await? {
         page.date(|check| history.since(check));
     }
     Ok(shown(ask, &page, &all.1))
+}
+
+/// Returns the problems that the catalog does not show. With `registrations`, only those that make it outdated.
+async fn findings(api: &Api, ask: &ApiRequest) -> Result {
+    // Older servers answer with the list, which should be short then.
+    let request = ListingRequest { datacenter: api.datacenter(ask), findings: true, limit: 1, ..<_>::default() };
+    let mut found: Findings = match made(api, ask, &request).await? {
+        Some(reply) => serde_json::from_str(&reply.page).map_err(|error| HttpError::new(500, error.to_string()))?,
+        None => own_view::findings(api, ask, &[]).await,
+    };
+    if ask.params.has("registrations") {
+        found.findings.retain(|finding| matches!(finding.kind, ProblemKind::Registration | ProblemKind::Refused));
+    }
+    Ok(Reply::json(&found))
 }
 
 pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
@@ -216,20 +232,16 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
         list: OVERVIEW.to_owned(),
         limit: number(ask, "limit", 0)?,
         by: ask.params.has("by").then(|| ask.params.first("by").to_owned()),
+        observed: own_view::observed(api, ask).await,
         ..ListingRequest::default()
     };
     let (page, meta) = match made(api, ask, &request).await? {
-        Some(ListingReply { page, meta, .. }) => {
-            // The server knows all tags, but not what this agent has seen itself.
-            let mut seen = own_view::findings(api, ask).await;
-            seen.retain(|finding| finding.kind == ProblemKind::Gossip);
-            let page = if seen.is_empty() { Ok(page) } else { add_findings(&page, seen) };
-            (page.map_err(|error| HttpError::new(500, error.to_string()))?, meta)
-        }
+        Some(ListingReply { page, meta, .. }) => (page, meta),
         None => {
             let all = node_list_cache::nodes(api, ask).await?;
             let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
-            let health = own_view::health(api, ask, &nodes).await;
+            let Findings { findings, hidden, .. } = own_view::findings(api, ask, &nodes).await;
+            let health = Health::new(&nodes, findings, hidden);
             let mut overview = Overview::new(&health, &request);
             let history = last_changes(api, ask, overview.watched()).await?;
             let newest = TransitionsRequest { limit: CHANGES, ..TransitionsRequest::default() };
@@ -257,7 +269,7 @@ async fn made(
     }
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
-        reply => reply.map(|reply: ListingReply| (reply.model >= MODEL).then_some(reply)),
+        reply => reply.map(|reply: ListingReply| (is_answered(request, reply.model)).then_some(reply)),
     }
 }
 
