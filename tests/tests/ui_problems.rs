@@ -128,3 +128,36 @@ fn a_member_that_cannot_register_is_a_problem() {
         cannot_register(server, &Browser::start().unwrap()).unwrap();
     }
 }
+
+#[test]
+fn a_member_without_a_vote_raises_only_its_own_problems() {
+    let network = Network::free(3).unwrap();
+    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({})).unwrap();
+    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"ui": true})).unwrap();
+    server.ready().unwrap();
+    client.ready().unwrap();
+    let stranger = Serf::start(network, 3, "serf", None).unwrap();
+    let tags = "dc=dc1 role=node split=1 disk_full=1 no_leader=1 notify=failing no_heartbeat=1 mesh_off=ca_provider";
+    let set = |tags: &str| tags.split(' ').for_each(|tag| drop(stranger.call(&["tags", "-set", tag]).unwrap()));
+    set(tags);
+    set("acl_denied=service:web");
+    stranger.call(&["join", &server.gossip().to_string()]).unwrap();
+    for agent in [&server, &client] {
+        prints(agent, &["status", "-check"], &["WARNING - 0 critical, 1 warning: token refused on serf-3 |"]).unwrap();
+    }
+
+    // The command and the web UI both know that the state of this instance may be outdated.
+    let web =
+        json!({"Node": "serf-3", "Address": network.address(3), "SkipNodeUpdate": true, "Service": {"Service": "web"}});
+    server.http.put("/v1/catalog/register", &web.to_string()).unwrap();
+    prints(&client, &["services", "list"], &["0 of 1 healthy, 1 unknown"]).unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(&client.http, "/ui/dc1/services/web").unwrap();
+    browser.sees(&["serf-3: the ACL tokens of its registrations may not write service:web"]).unwrap();
+
+    set("expect=5 port=1 raft_vsn=3 vsn=2 id=5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11 role=consul bad_config=1");
+    for agent in [&server, &client] {
+        let status = prints(agent, &["status", "-check"], &["WARNING - 0 critical", "config file"]).unwrap();
+        assert!(!status.contains("expected servers") && !status.contains("no alerts are sent"), "{status}");
+    }
+}

@@ -98,6 +98,7 @@ pub(super) fn member(info: MemberInfo) -> Member {
         delegate_cur,
         trouble: String::new(),
         findings: Vec::new(),
+        has_no_vote: false,
     }
 }
 

@@ -301,7 +301,8 @@ impl LocalAgent for Local {
             let told = |info: MemberInfo| {
                 let findings = if wan { Vec::new() } else { self.members.findings_of(&info) };
                 let texts: Vec<&str> = findings.iter().map(|finding| finding.text.as_str()).collect();
-                Member { trouble: texts.join("; "), findings, ..member(info) }
+                let has_no_vote = !wan && !self.members.may_be_voter(&info);
+                Member { trouble: texts.join("; "), findings, has_no_vote, ..member(info) }
             };
             all.into_iter().map(told).collect()
         })

@@ -15,7 +15,7 @@ use agent_core::pool::{MemberChange, MemberStatus};
 use agent_health::{Denied, Finding, ProblemKind};
 use agent_rpc::ServerInfo;
 use agent_server::leader::{Conflict, MemberNews};
-use agent_store::state::State;
+use agent_store::{raft, state::State};
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
 pub use self::proof::Proofs;
@@ -34,6 +34,8 @@ pub struct Members {
     troubles: Arc<RwLock<Troubles>>,
     /// The claims about servers that the table does not follow.
     unproved: Arc<RwLock<Vec<Finding>>>,
+    /// The voters in raft's configuration. Empty on a client, and on a server that belongs to no cluster yet.
+    voters: Arc<RwLock<Vec<raft::Server>>>,
 }
 
 impl Members {
@@ -76,9 +78,28 @@ impl Members {
         self.read().values().filter(is_powerless).map(|member| member.name.clone()).collect()
     }
 
-    /// Returns the number of servers of `datacenter` with this status.
-    pub fn count_servers(&self, datacenter: &str, status: MemberStatus) -> usize {
-        self.read().values().filter(|member| member.status == status && is_server(member, datacenter)).count()
+    /// Returns the servers of `datacenter` with this status that [may be voters](Self::may_be_voter).
+    pub fn voters(&self, datacenter: &str, status: MemberStatus) -> Vec<MemberInfo> {
+        let is_wanted = |it: &&MemberInfo| it.status == status && is_server(it, datacenter) && self.may_be_voter(it);
+        self.read().values().filter(is_wanted).cloned().collect()
+    }
+
+    /// Whether a voter has the ID, name and address of this member, or this agent knows no voters. Any holder of the gossip
+    /// key can join with the tags of a server.
+    pub fn may_be_voter(&self, member: &MemberInfo) -> bool {
+        let voters = self.voters.read().unwrap_or_else(PoisonError::into_inner);
+        let is_it = |voter: &raft::Server| {
+            voter.name == member.name
+                && Some(voter.address) == rpc_address(member)
+                && member.tag("id").is_some_and(|id| id.eq_ignore_ascii_case(&voter.id))
+        };
+        voters.is_empty() || voters.iter().any(is_it)
+    }
+
+    /// Takes the voters from raft's configuration.
+    pub fn set_voters(&self, servers: &raft::Servers) {
+        let voters = servers.iter().filter(|server| server.suffrage == raft::Suffrage::Voter).cloned().collect();
+        *self.voters.write().unwrap_or_else(PoisonError::into_inner) = voters;
     }
 
     /// Returns the findings of all members.
@@ -91,8 +112,11 @@ impl Members {
         let seen = self.troubles.read().unwrap_or_else(PoisonError::into_inner).of(Instant::now(), &member.name);
         let seen = (!seen.is_empty()).then(|| Finding::new(ProblemKind::Gossip, &member.name, seen));
         let announced = member.tags.iter().filter(|_| member.status == MemberStatus::Alive);
-        let announced =
-            Finding::announced(&member.name, announced.map(|(tag, value)| (tag.as_str(), value.as_str())), true);
+        let announced = Finding::announced(
+            &member.name,
+            announced.map(|(tag, value)| (tag.as_str(), value.as_str())),
+            self.may_be_voter(member),
+        );
         seen.into_iter().chain(announced).collect()
     }
 

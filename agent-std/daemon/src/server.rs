@@ -249,7 +249,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), handle.clone()));
     tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
-    tasks.spawn(trouble::announce(raft.clone(), handle.clone()));
+    tasks.spawn(trouble::announce(raft.clone(), members.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));

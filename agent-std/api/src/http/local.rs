@@ -46,6 +46,9 @@ pub struct Member {
     /// The same, one by one.
     #[serde(skip)]
     pub findings: Vec<agent_health::Finding>,
+    /// Whether this agent knows raft's voters, and the member is none of them.
+    #[serde(skip)]
+    pub has_no_vote: bool,
 }
 
 /// What the agent knows about itself.

@@ -21,16 +21,19 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of looks without a leader that no election explains.
 const LOOKS_WITHOUT_LEADER: u32 = 15;
 
-/// Returns the function that lists the findings of all members, and those of the cluster as a whole.
+/// Returns the function that gathers the findings of all members, and those of the cluster as a whole. Commands, the web UI
+/// and alerts all get them from here.
 pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
     Arc::new(move || {
+        let servers = raft.servers();
+        members.set_voters(&servers);
         let mut found = members.findings();
         if raft.status().leader.is_none() {
             // That explains what the other servers announce.
             found.retain(|finding| finding.kind != ProblemKind::Servers);
             found.push(Finding::no_leader());
         }
-        found.extend(of_servers(&config, raft.servers().len(), &members));
+        found.extend(of_servers(&config, servers.voters(), &members));
         let state = store.state();
         found.extend(members.unproved());
         if config.acl.enabled {
@@ -50,18 +53,18 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
 }
 
 /// Finds servers that have left or were forgotten, and servers without a receiver for alerts. `in_raft` is the number of
-/// servers in raft's configuration.
+/// voters in raft's configuration.
 fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Finding> {
-    let alive = members.servers(&config.datacenter);
+    let alive = members.voters(&config.datacenter, MemberStatus::Alive);
     let announced = alive.iter().filter_map(|server| server.tag("expect")?.parse::<usize>().ok());
     let expected = announced.fold(in_raft.max(config.bootstrap_expect.into()), usize::max);
     let mut found = Vec::new();
     // A server that has failed is a problem of its own.
-    let known = alive.len() + members.count_servers(&config.datacenter, MemberStatus::Failed);
+    let known = alive.len() + members.voters(&config.datacenter, MemberStatus::Failed).len();
     if known < expected {
         let text = format!(
-            "the cluster knows only {known} of {expected} expected servers. Start the others. If they were removed \
-             permanently, repeat `lictor cluster create`, or lower bootstrap_expect"
+            "the cluster knows only {known} of {expected} expected servers. Start the others, which count once they are \
+             voters. If they were removed permanently, repeat `lictor cluster create`, or lower bootstrap_expect"
         );
         found.push(Finding::new(ProblemKind::Servers, "", text));
     }
@@ -72,11 +75,13 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
     found
 }
 
-/// Announces a full disk and a lost leader for as long as they last. In gossip, such a server looks healthy.
-pub(super) async fn announce(raft: Raft, handle: Handle<AgentKind>) {
+/// Announces a full disk and a lost leader for as long as they last. In gossip, such a server looks healthy. It also
+/// keeps the voters in `members` up to date.
+pub(super) async fn announce(raft: Raft, members: Members, handle: Handle<AgentKind>) {
     let announcer = Announcer::new(&handle);
     let mut looks: u32 = 0;
     loop {
+        members.set_voters(&raft.servers());
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
         let disk = raft.is_disk_full().then_some(Announced::DiskFull);
         announcer.set(disk.into_iter().chain((looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader))).await;
@@ -88,27 +93,42 @@ pub(super) async fn announce(raft: Raft, handle: Handle<AgentKind>) {
 mod tests {
     use agent_base::member::MemberInfo;
     use agent_config::load::Loaded;
+    use agent_store::raft;
 
     use super::*;
 
+    fn server(number: u8, more: &[(&str, &str)]) -> MemberInfo {
+        let id = format!("id-{number}");
+        let all = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("id", &id), ("expect", "3")];
+        MemberInfo {
+            name: format!("s{number}"),
+            address: ([10, 0, 0, number], 8301).into(),
+            tags: more.iter().chain(&all).map(|(tag, value)| ((*tag).into(), (*value).into())).collect(),
+            status: MemberStatus::Alive,
+            vsn: [1, 5, 2, 2, 5, 4],
+        }
+    }
+
+    /// Returns the findings if the servers with the numbers up to `voters` are voters, and number 9 has no vote.
+    fn found(members: Vec<MemberInfo>, voters: u8) -> Vec<(ProblemKind, String)> {
+        let config = Loaded::from_json(serde_json::json!({"bind_addr": "127.0.0.1"})).unwrap();
+        let (config, members) = (Settings::resolve(config, true).unwrap(), Members::of(members));
+        members.set_voters(&raft::Servers::new((1..=voters).chain([9]).map(|number| raft::Server {
+            id: format!("ID-{number}"),
+            name: format!("s{number}"),
+            address: ([10, 0, 0, number], 8300).into(),
+            suffrage: if number == 9 { raft::Suffrage::NonVoter } else { raft::Suffrage::Voter },
+        })));
+        let found = [members.findings(), of_servers(&config, voters.into(), &members)].concat();
+        found.into_iter().map(|finding| (finding.kind, finding.node)).collect()
+    }
+
     #[test]
     fn servers_that_are_gone_or_have_no_receiver_are_findings() {
-        let config = Loaded::from_json(serde_json::json!({"bind_addr": "127.0.0.1"})).unwrap();
-        let config = Settings::resolve(config, true).unwrap();
-        let kinds = |third: MemberStatus, senders: u8| {
-            let server = |number: u8| {
-                let all = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("expect", "3"), ("notify", "1")];
-                let all = &all[..if number <= senders { 5 } else { 4 }];
-                MemberInfo {
-                    name: format!("s{number}"),
-                    address: ([10, 0, 0, number], 8301).into(),
-                    tags: all.iter().map(|(tag, value)| ((*tag).into(), (*value).into())).collect(),
-                    status: if number == 3 { third } else { MemberStatus::Alive },
-                    vsn: [1, 5, 2, 2, 5, 4],
-                }
-            };
-            let found = of_servers(&config, 2, &Members::of([1, 2, 3].map(server).into()));
-            found.into_iter().map(|finding| (finding.kind, finding.node)).collect::<Vec<_>>()
+        let kinds = |status: MemberStatus, senders: u8| {
+            let server = |number| server(number, if number <= senders { &[("notify", "1")] } else { &[] });
+            let voters = if status == MemberStatus::Left { 2 } else { 3 };
+            found(vec![server(1), server(2), MemberInfo { status, ..server(3) }], voters)
         };
         assert_eq!(
             [kinds(MemberStatus::Alive, 0), kinds(MemberStatus::Alive, 3), kinds(MemberStatus::Failed, 2)].concat(),
@@ -116,5 +136,37 @@ mod tests {
         );
         assert_eq!(kinds(MemberStatus::Left, 0), [(ProblemKind::Servers, String::new())]);
         assert_eq!(kinds(MemberStatus::Alive, 2), [(ProblemKind::Alerts, "s3".to_owned())]);
+    }
+
+    const OF_SERVERS: [(&str, &str); 7] = [
+        ("split", "1"),
+        ("disk_full", "1"),
+        ("no_leader", "1"),
+        ("notify", "failing"),
+        ("no_heartbeat", "1"),
+        ("mesh_off", "ca_provider"),
+        ("expect", "7"),
+    ];
+
+    #[test]
+    fn only_voters_raise_or_hide_problems_of_the_cluster() {
+        let with = |more: &[MemberInfo], voters| found([&[server(1, &[]), server(2, &[])], more].concat(), voters);
+        let third = server(3, &OF_SERVERS);
+        for stranger in [
+            server(4, &OF_SERVERS),
+            server(9, &OF_SERVERS),
+            MemberInfo { name: "other".into(), ..third.clone() },
+            MemberInfo { address: ([10, 0, 0, 4], 8301).into(), ..third.clone() },
+            server(3, &[&OF_SERVERS[..], &[("id", "other")]].concat()),
+        ] {
+            // The third voter is missing, and the stranger does not replace it.
+            assert_eq!(with(&[stranger], 3), [(ProblemKind::Servers, String::new())]);
+        }
+        assert_eq!(with(&[server(3, &[]), server(4, &OF_SERVERS)], 3), []);
+        let own_problem = with(&[server(3, &[]), server(4, &[("bad_config", "1")])], 3);
+        assert_eq!(own_problem, [(ProblemKind::Config, "s4".to_owned())]);
+
+        // Six tags, too few servers, and two servers without a receiver. Before the bootstrap, all servers count.
+        assert_eq!([3, 0].map(|voters| with(std::slice::from_ref(&third), voters).len()), [9, 9]);
     }
 }

@@ -82,7 +82,7 @@ impl Shown<'_> {
         };
         let servers: Vec<String> = members.iter().filter(|one| one.server && one.alive).map(name).collect();
         // The token may not see their names, but everybody may know how many there are.
-        let found = expected.map_or(0, |all| all.found.len()).max(servers.len());
+        let found = expected.map_or(servers.len(), |all| all.found.len());
         let count = match expected.map_or(0, |all| all.expected) {
             all if all > found => format!("{found} of {all}"),
             _ => found.to_string(),

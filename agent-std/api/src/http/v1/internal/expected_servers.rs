@@ -47,7 +47,11 @@ fn compare(members: &[Member], peers: Option<&[String]>, bootstrap_expect: usize
         members.iter().filter(|member| member.tags.get("role").is_some_and(|role| role == "consul")).collect();
     servers.sort_by_key(|server| &server.name);
     let name = |member: &Member| ServerName { name: member.name.clone(), address: member.addr.clone() };
-    let with = |status| servers.iter().copied().filter(move |server| server.status == status);
+    // Any holder of the gossip key can join with the tags of a server.
+    let in_raft: Vec<SocketAddr> = peers.into_iter().flatten().filter_map(|peer| peer.parse().ok()).collect();
+    let address = |it: &Member| Some(SocketAddr::new(ip(&it.addr)?, it.tags.get("port")?.parse().ok()?));
+    let counts = |server: &Member| in_raft.is_empty() || address(server).is_some_and(|own| in_raft.contains(&own));
+    let with = |status| servers.iter().copied().filter(move |server| server.status == status && counts(server));
     let (found, mut missing): (Vec<_>, Vec<_>) = (with(ALIVE).map(name).collect(), with(FAILED).map(name).collect());
     let add = |missing: &mut Vec<ServerName>, ip: IpAddr| {
         let address = ip.to_string();
@@ -58,7 +62,9 @@ fn compare(members: &[Member], peers: Option<&[String]>, bootstrap_expect: usize
         }
     };
     peers.into_iter().flatten().filter_map(|peer| ip(peer)).for_each(|ip| add(&mut missing, ip));
-    let announced = with(ALIVE).filter_map(|server| server.tags.get("expect")?.parse::<usize>().ok());
+    let announced = with(ALIVE)
+        .filter(|server| !server.has_no_vote)
+        .filter_map(|server| server.tags.get("expect")?.parse::<usize>().ok());
     let expected = announced.fold(bootstrap_expect, usize::max).max(found.len() + missing.len());
     let has_begun = peers.is_none_or(|peers| !peers.is_empty());
     if found.len() + missing.len() < expected || found.is_empty() || !has_begun {
@@ -78,7 +84,7 @@ mod tests {
     use super::*;
 
     fn server(number: u8, status: u8) -> Member {
-        let tags = [("role".to_owned(), "consul".to_owned())].into();
+        let tags = [("role", "consul"), ("port", "8300")].map(|(tag, value)| (tag.to_owned(), value.to_owned())).into();
         Member { name: format!("s{number}"), addr: format!("10.0.0.{number}"), status, tags, ..Member::default() }
     }
 
@@ -100,5 +106,15 @@ mod tests {
             members.extend(third.map(|status| server(3, status)));
             assert_eq!(compare(&members, Some(peers), expect, &seeds).shortage(), text, "{third:?} {peers:?}");
         }
+    }
+
+    #[test]
+    fn a_member_outside_raft_neither_causes_nor_hides_a_shortage() {
+        let peers = ["10.0.0.1:8300".to_owned()];
+        let mut members = [server(1, ALIVE), server(2, ALIVE), server(3, FAILED)];
+        members[1].tags.insert("expect".into(), "7".into());
+        assert_eq!(compare(&members, Some(&peers), 1, &[]).shortage(), None);
+        assert_eq!(compare(&members, Some(&peers), 2, &[]).shortage().unwrap(), "1 of 2 expected servers found: s1");
+        assert_eq!(compare(&members, Some(&[]), 0, &[]).expected, 7, "before the bootstrap, all servers count");
     }
 }
