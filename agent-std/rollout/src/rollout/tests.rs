@@ -249,6 +249,16 @@ fn only_a_board_that_is_named_gets_a_lower_number_or_a_release_that_has_crashed_
 }
 
 #[test]
+fn a_reported_crash_loop_counts_as_one_failure() {
+    for (tolerate, orders) in [(0, 0), (1, 2)] {
+        let mut fleet = Fleet::new(3, Limits { tolerate, ..LIMITS });
+        fleet.metadata("b0").crash_loop = Some(17);
+        fleet.restart();
+        assert_eq!((fleet.finish().failed, fleet.orders.len()), (1, orders));
+    }
+}
+
+#[test]
 fn without_boards_there_is_no_success() {
     assert!(!Fleet::new(0, LIMITS).finish().is_success());
 }
