@@ -37,7 +37,7 @@ type Parts = BTreeMap<String, Value>;
 type Covers = fn(part: &str, before: &Value, after: &Value) -> bool;
 
 /// What a stolen board can still do, in the words of `SECURITY.md`.
-const EXCEPTIONS: [(&str, Covers); 6] = [
+const EXCEPTIONS: [(&str, Covers); 7] = [
     ("Disrupt clients and boards.", |part, before, after| {
         let keeps_address =
             before["Node"]["Address"] == after["Node"]["Address"] || after["Services"]["thermo"].is_null();
@@ -47,8 +47,9 @@ const EXCEPTIONS: [(&str, Covers); 6] = [
         part.starts_with("node/") && before.is_null() && after["Services"] == json!({})
     }),
     ("Change the gossip keys.", |part, _, _| part == "keyring"),
-    // These need a server that is down, a watch, or an HTTP port that the board can reach. The test has none of them.
+    // These need a server that is down, a rollout, a watch, or an HTTP port that the board can reach. The test has none of them.
     ("Remove a server that is down.", |_, _, _| false),
+    ("Stop rollouts.", |_, _, _| false),
     ("Send events.", |_, _, _| false),
     ("Use its token outside the channel.", |_, _, _| false),
 ];
@@ -201,7 +202,10 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
             steps.push(thief.step(&mut rng)?);
             sleep(PACE);
         }
-        let explain = |error| format!("LICTOR_SEED={seed}: {error}\nafter:\n{}", steps.join("\n"));
+        let explain = |error| {
+            println!("{}", steps.join("\n"));
+            format!("LICTOR_SEED={seed}: {error}")
+        };
         // A read needs a leader.
         let after = until("a leader", || parts(&cluster)).map_err(|error| explain(error.to_string()))?;
         let changes = forbidden(&before, &after);
@@ -218,6 +222,8 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
 
     // The disruption ends with the thief. In CI, there is no time to wait for the end of flap damping.
     thief.go_silent();
+    assert_eq!(forbidden(&before, &parts(&cluster)?), [""; 0]);
+    cluster.run(&["device", "remove", "-cluster=cluster", STOLEN])?;
     wait::until("the client's recovery", RECOVERY_TIMEOUT, || {
         thief.hasten_sync()?;
         sleep(Duration::from_secs(1));
@@ -225,9 +231,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         wait::check(node["Node"]["Address"] == client.to_string(), || node.to_string())?;
         cluster.shows_service(CLIENT, "web")?;
         if repetitions(0, 1) == 1 { cluster.shows_check(CLIENT, "serfHealth", "passing") } else { Ok(()) }
-    })?;
-    assert_eq!(forbidden(&before, &parts(&cluster)?), [""; 0]);
-    Ok(())
+    })
 }
 
 /// Starts a server that has only the gossip key, as host `host`.

@@ -13,7 +13,7 @@ use agent_base::{
     text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
-pub use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, GATEWAY, Silence, WITHIN};
+pub use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, GATEWAY, IDENTIFIER, MQTT, Silence, WITHIN};
 use serde::Deserialize;
 
 use crate::{
@@ -23,11 +23,6 @@ use crate::{
 
 /// The value of [`DEVICE`] for devices that report by datagrams.
 pub const UDP: &str = "udp";
-/// The value of [`DEVICE`] for devices behind an MQTT broker.
-pub const MQTT: &str = "mqtt";
-/// Node metadata: by what such a device tells itself apart from all others. Gateways of the first release did not write
-/// it.
-pub const IDENTIFIER: &str = "identifier";
 /// Node metadata: the name that the owner has given such a device. It is missing if the device announces none, and so
 /// are the next three.
 pub const DISPLAY_NAME: &str = "display_name";

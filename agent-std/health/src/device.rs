@@ -12,6 +12,11 @@ use super::reported;
 
 /// Node metadata: how the device reports. Other nodes do not have it.
 pub const DEVICE: &str = "device";
+/// The value of [`DEVICE`] for devices behind an MQTT broker.
+pub const MQTT: &str = "mqtt";
+/// Node metadata: by what such a device tells itself apart from all others. Gateways of the first release did not write
+/// it.
+pub const IDENTIFIER: &str = "identifier";
 /// Node metadata: the broker of a device behind one, as `HOST:PORT`. The gateway that reads it looks after the node.
 pub const BROKER: &str = "broker";
 /// Node metadata: the node of the gateway that has heard the device last.

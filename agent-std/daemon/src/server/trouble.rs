@@ -1,6 +1,6 @@
 //! The problems that a server knows of, and that are not in the catalog.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use agent_base::model::GoTime;
 use agent_config::Settings;
@@ -35,10 +35,14 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         }
         found.extend(of_servers(&config, servers.voters(), &members));
         let state = store.state();
-        found.extend(members.unproved());
         if config.acl.enabled {
-            found.extend(members.conflicts(&state));
+            let conflicts = members.conflicts(&state);
+            // What such a member announces is not about the node with its name.
+            let ignored: HashSet<&String> = conflicts.iter().map(|conflict| &conflict.node).collect();
+            found.retain(|finding| !ignored.contains(&finding.node));
+            found.extend(conflicts);
         }
+        found.extend(members.unproved());
         let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
         let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));
         found.extend(WantedReleases::read(wanted).lagging(state.nodes().map(Into::into)));

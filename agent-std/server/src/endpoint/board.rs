@@ -4,6 +4,7 @@
 //! the channel's own token must be allowed to write the node.
 
 use agent_core::wire::rpc::Method;
+use agent_health::device::{DEVICE, IDENTIFIER, MQTT};
 
 use super::{permissions::Change, *};
 
@@ -26,7 +27,15 @@ pub(crate) fn dispatch<'a>(
 
 fn require_own_node(call: Call<'_>, method: Method, secret: &str) -> Result<(), CallError> {
     let (datacenter, node, id) = match method {
-        Method::Register => call.decode().map(|it: RegisterRequest| (it.datacenter, it.node, it.id))?,
+        Method::Register => {
+            let RegisterRequest { datacenter, node, id, node_meta, .. } = call.decode()?;
+            // A gateway would move the device with this identifier here, and delete its real node.
+            let meta = node_meta.unwrap_or_default();
+            if meta.get(DEVICE).is_some_and(|kind| kind == MQTT) && meta.contains_key(IDENTIFIER) {
+                return Err(CallError::refused("a board cannot have the node metadata of an MQTT device"));
+            }
+            (datacenter, node, id)
+        }
         Method::Deregister => call.decode().map(|it: DeregisterRequest| (it.datacenter, it.node, String::new()))?,
         Method::CoordinateUpdate => {
             call.decode().map(|it: CoordinateRequest| (it.datacenter, it.node, String::new()))?

@@ -215,6 +215,9 @@ async fn a_board_changes_only_its_own_node_whatever_token_a_call_has() {
         args["Token"] = MASTER.into();
         assert_eq!(board.call(method, args.clone()).await, "Permission denied", "{args}");
     }
+    let meta = json!({"device": "mqtt", "identifier": "0x02"});
+    let device = json!({"Node": "oven", "Address": "10.0.0.1", "NodeMeta": meta, "Token": "Board"});
+    assert_eq!(board.call("Catalog.Register", device).await, "a board cannot have the node metadata of an MQTT device");
     assert_eq!(site.server.store().state().catalog_index(), before);
     // A service may have a token of its own.
     let own = json!({"Node": "oven", "Address": "10.0.0.1", "Service": service, "Token": MASTER});
