@@ -277,3 +277,29 @@ fn the_id_of_a_server_moves_only_with_its_certificate() -> Result<()> {
         voters(&cluster).and_then(|voters| wait::check(voters == wanted, || format!("{voters:?}")))
     })
 }
+
+#[test]
+fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
+    let mut cluster = SecureCluster::start(1)?;
+    cluster.add_clients(1, &[], &json!({"leave_on_terminate": false}))?;
+    cluster.clients[0].request("PUT", "/v1/agent/service/register", &cluster.token, r#"{"Name": "web"}"#)?;
+    until("the service", || cluster.shows_service(CLIENT, "web"))?;
+    // The new token may not write the former name.
+    let token = json!({"NodeIdentities": [{"NodeName": "renamed", "Datacenter": "dc1"}]});
+    let token = cluster.request("PUT", "/v1/acl/token", &token.to_string())?;
+    let renamed = json!({"node_name": "renamed", "acl": {"tokens": {"agent": token["SecretID"]}}});
+    for (host, mut settings) in [(2, renamed), (5, json!({}))] {
+        let address = cluster.network.address(host);
+        (settings["bind_addr"], settings["advertise_addr"]) = (json!(address), json!(address));
+        cluster.clients[0].stop()?;
+        cluster.clients[0].set(&settings)?;
+        cluster.clients[0].start()?;
+        wait::until("the service at its new place", RECOVERY_TIMEOUT, || {
+            let found = cluster.get("/v1/health/service/web?passing")?;
+            let node = &found[0]["Node"];
+            let is_there = node["Node"] == "renamed" && node["Address"] == json!(address);
+            wait::check(is_there && list(&found).len() == 1, || found.to_string())
+        })?;
+    }
+    Ok(())
+}

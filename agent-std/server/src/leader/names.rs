@@ -5,13 +5,13 @@
 
 use agent_base::{
     member::MemberInfo,
-    model::{CRITICAL, Node, SERF_HEALTH, TxnCheckOp, TxnNodeOp, TxnOp, TxnServiceOp},
+    model::{CRITICAL, DeregisterRequest, Node, SERF_HEALTH, TxnCheckOp, TxnNodeOp, TxnOp, TxnServiceOp},
 };
 use agent_core::pool::MemberStatus;
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, command::Command};
 
-use super::{LOG, Leader};
+use super::{CONSUL, LOG, Leader};
 
 fn lives(member: &MemberInfo) -> bool {
     matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
@@ -75,6 +75,12 @@ impl Leader {
             return Ok(());
         }
         let (old, node) = (former.node.node.clone(), member.name.clone());
+        if self.server.acls().is_some() && member.tag("role") != Some(CONSUL) {
+            // Only a token may put services on the new name. The agent can do that as soon as its ID is free.
+            log::info!(target: LOG, "member {old} is called {node} now: its agent has to register its services again");
+            let request = DeregisterRequest { node: old, ..DeregisterRequest::default() };
+            return self.server.propose(Command::Deregister(request)).await.map(drop);
+        }
         log::info!(target: LOG, "member {old} is called {node} now: its services go with it");
         let named = Node { node: node.clone(), ..(*former.node).clone() };
         let on_node =

@@ -66,3 +66,14 @@ async fn the_node_of_an_agent_moves_only_with_its_token() {
         assert!(leader.conflicts().is_empty());
     }
 }
+
+#[tokio::test]
+async fn a_renamed_member_frees_its_id_but_takes_no_services_along() {
+    let server = fake_consensus::with_acls(json!({}), json!({}));
+    register(&server, 7, &json!({"NodeMeta": {}, "TaggedAddresses": {}})).await;
+    let leader = Leader::new(server.clone(), "s1".into(), Arc::new(Vec::new));
+    leader.reconcile(&with_id("new", 7, MemberStatus::Alive)).await.unwrap();
+    let state = server.store().state();
+    let node = state.node_by_id(ID).unwrap();
+    assert!(node.node.node == "new" && node.services.is_empty() && state.node("nas").is_none());
+}
