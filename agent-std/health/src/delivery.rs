@@ -40,14 +40,12 @@ pub enum DeliveryError {
     ProgramFailed,
     /// The program cannot be started.
     ProgramNotStarted,
-    /// Messages were skipped, because the receiver refused them.
-    Skipped,
     /// Any other cause, or one that an older server does not announce.
     Unknown,
 }
 
 /// The causes without a number: their value in a tag, and their text.
-const CAUSES: [(DeliveryError, &str, &str); 8] = [
+const CAUSES: [(DeliveryError, &str, &str); 7] = [
     (DeliveryError::UnknownHost, "unknown-host", "the host name cannot be resolved"),
     (DeliveryError::ConnectionRefused, "refused", "the connection is refused"),
     (DeliveryError::Connection, "connection", "the connection fails"),
@@ -55,7 +53,6 @@ const CAUSES: [(DeliveryError, &str, &str); 8] = [
     (DeliveryError::Tls, "tls", "the TLS handshake fails"),
     (DeliveryError::ProgramFailed, "program-failed", "the program fails"),
     (DeliveryError::ProgramNotStarted, "program-not-started", "the program cannot be started"),
-    (DeliveryError::Skipped, "skipped", "the receiver has refused messages, which were skipped"),
 ];
 
 impl DeliveryError {
