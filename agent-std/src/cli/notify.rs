@@ -1,7 +1,8 @@
 //! `notify test`: makes a server send a test alert.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, thread, time::Duration};
 
+use agent_health::{Announced, Delivery};
 use clap::ArgMatches;
 
 use super::{
@@ -27,15 +28,17 @@ pub(super) const TEST: Spec = Spec {
     synopsis: "Sends a test alert, and shows why it failed",
     usage: "[options]",
     about: "Makes a server send a test alert to its receiver and call heartbeat_url, with the settings of its last \
-            start or reload. Run it on each server, because any of them may become the leader. It needs the \
-            permission agent:write.\n\n\
+            start or reload. Run it on each server, because any of them may become the leader. It also fails while \
+            a server cannot deliver real alerts. It needs the permission agent:write.\n\n\
             $ {cmd} notify test",
     kind: CommandKind::Leaf { flags: flags::http, run },
     ours: true,
 };
 
-/// The server waits up to 30 s for a program, and 10 s for the heartbeat.
+/// The server waits up to 30 s for the receiver, and 10 s for the heartbeat.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// After a reload, a server needs a moment to retry and to announce its success: this many polls, at this interval.
+const POLLS: (u32, Duration) = (8, Duration::from_millis(250));
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
@@ -49,13 +52,41 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     })?;
     let lines: Vec<String> = serde_json::from_slice(&answer).map_err(|error| ClientError::from(error).to_string())?;
     lines.iter().for_each(|line| context.say(line));
-    let members: Vec<serde_json::Value> = client.get("/v1/agent/members", &[]).unwrap_or_default();
-    let is_server = |member: &&serde_json::Value| member["Tags"]["role"] == "consul" && member["Status"] == 1;
-    let (with, without): (Vec<_>, Vec<_>) =
-        members.iter().filter(is_server).partition(|server| server["Tags"]["notify"].is_string());
+    let mut servers = deliveries(&client);
+    for _ in 0..POLLS.0 {
+        if servers.values().any(|delivery| matches!(delivery, Some(Delivery::Failing(_)))) {
+            thread::sleep(POLLS.1);
+            servers = deliveries(&client);
+        }
+    }
     let text = "no alerts are sent while this server leads. Give it the same block, and run `lictor reload` there";
     // The tag of a server that was just reloaded may not be there yet.
-    let names = without.iter().filter(|_| !with.is_empty()).filter_map(|server| Some((server["Name"].as_str()?, text)));
-    trouble_lines(names).iter().for_each(|line| context.complain(&format!("Warning: {line}")));
-    Ok(())
+    let is_announced = servers.values().any(Option::is_some);
+    let without = servers.iter().filter(|(_, delivery)| is_announced && delivery.is_none());
+    let warnings = trouble_lines(without.map(|(name, _)| (name.as_str(), text)));
+    warnings.iter().for_each(|line| context.complain(&format!("Warning: {line}")));
+    let failing = servers.iter().filter_map(|(name, delivery)| {
+        let Some(Delivery::Failing(cause)) = delivery else { return None };
+        let cause = cause.text().unwrap_or_else(|| "the cause is unknown".to_owned());
+        Some(format!(
+            "{} cannot deliver real alerts: {cause}. Its log has the details. It retries by itself, and at once after \
+             `lictor reload`",
+            agent_base::text::one_line(name)
+        ))
+    });
+    let failing: Vec<String> = failing.collect();
+    if failing.is_empty() { Ok(()) } else { Err(failing.join("\n").into()) }
+}
+
+/// Returns what each live server announces about its receiver, by its name.
+fn deliveries(client: &Client) -> BTreeMap<String, Option<Delivery>> {
+    let members: Vec<serde_json::Value> = client.get("/v1/agent/members", &[]).unwrap_or_default();
+    let servers = members.iter().filter(|member| member["Tags"]["role"] == "consul" && member["Status"] == 1);
+    let deliveries = servers.filter_map(|server| {
+        let tags = server["Tags"].as_object()?.iter().filter_map(|(tag, value)| Some((tag.as_str(), value.as_str()?)));
+        let delivery = Announced::parse(tags.collect::<Vec<_>>().into_iter())
+            .find_map(|one| if let Announced::Notify(delivery) = one { Some(delivery) } else { None });
+        Some((server["Name"].as_str()?.to_owned(), delivery))
+    });
+    deliveries.collect()
 }
