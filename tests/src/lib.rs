@@ -79,6 +79,7 @@ pub mod preload;
 pub mod process;
 pub mod proxy;
 pub mod qemu;
+pub mod real_receivers;
 pub mod receiver;
 pub mod releases;
 pub mod sample;

@@ -6,7 +6,7 @@ use std::{
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -27,14 +27,19 @@ pub struct Request {
     pub head: String,
     /// Null if it is no JSON.
     pub body: Value,
-    /// Whether the answer was 200. Otherwise it was 503.
+    /// Whether the answer was 200.
     pub is_accepted: bool,
+    /// When it arrived.
+    pub time: Instant,
 }
+
+/// Returns for the body of a request the status with which it is refused, and any further header lines.
+pub type Refusal = fn(&str) -> Option<&'static str>;
 
 #[derive(Debug, Default)]
 struct State {
     requests: Vec<Request>,
-    is_down: bool,
+    refusal: Option<Refusal>,
     is_over: bool,
 }
 
@@ -63,7 +68,12 @@ impl Receiver {
 
     /// While it is down, it answers 503 and quotes the request's path.
     pub fn set_down(&self, is_down: bool) {
-        lock(&self.state).is_down = is_down;
+        self.refuse(if is_down { |_| Some("503 X") } else { |_| None });
+    }
+
+    /// Refuses these requests from now on.
+    pub fn refuse(&self, refusal: Refusal) {
+        lock(&self.state).refusal = Some(refusal);
     }
 
     /// Returns all requests, the oldest first.
@@ -100,8 +110,9 @@ fn answer(mut stream: &TcpStream, state: &Mutex<State>) -> Result<()> {
     reader.read_exact(&mut body)?;
     let path = head.split(' ').nth(1).ok_or("no request")?.to_owned();
     let mut state = lock(state);
-    let is_accepted = !state.is_down;
-    state.requests.push(Request { head, body: serde_json::from_slice(&body).unwrap_or_default(), is_accepted });
-    let (status, said) = if is_accepted { (200, String::new()) } else { (503, format!("nobody serves {path}")) };
-    Ok(write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{said}", said.len())?)
+    let refused = state.refusal.and_then(|refusal| refusal(&String::from_utf8_lossy(&body)));
+    let body = serde_json::from_slice(&body).unwrap_or_default();
+    state.requests.push(Request { head, body, is_accepted: refused.is_none(), time: Instant::now() });
+    let (status, said) = refused.map_or(("200 X", String::new()), |status| (status, format!("nobody serves {path}")));
+    Ok(write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{said}", said.len())?)
 }

@@ -1,23 +1,32 @@
 //! Alerts: servers send a message when a problem begins, and one when it ends. `docs/alerts.md` is the manual.
 //!
 //! ```text
-//! symptoms ─> tracker (when) ─> record (open alerts, queue) ─> format (what) ─> deliver (where)
+//! symptoms ─> tracker (when) ─> backlog (unconfirmed) ─> sender (what next) ─> format (how) ─> deliver (where)
+//!             └─────────────── outbox: no clock, no I/O ────────────────────┘
 //! ```
 //!
 //! A server has two [`Outbox`]es:
 //!
-//! - That of the cluster belongs to the leader, and is stored by raft. A message is stored before it is sent, and removed
-//!   after that. So the next leader loses none, and repeats one only with the same ID.
+//! - That of the cluster belongs to the leader, and is stored by raft. A change is stored before it is sent, and removed
+//!   when the receiver confirms it. So the next leader loses none.
 //! - Its own one is for what no leader can report: that there is none, or that it has no receiver. It is stored in a file.
+//!   Every server sends these itself. Choosing one would need gossip, which any member can forge.
 
+mod alert;
+mod alertmanager;
+mod backlog;
 mod deliver;
 mod format;
 mod heartbeat;
 mod outbox;
 mod record;
+mod sender;
+#[cfg(test)]
+mod simulation;
 mod tracker;
 
 use std::{
+    collections::HashSet,
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -29,12 +38,14 @@ use agent_base::{
     model::{ByteString, DirEntry, KvsRequest},
     whole_file,
 };
-use agent_config::{AlertFormat, Notify, Receiver, Settings};
+use agent_config::{Notify, Receiver, Settings};
 use agent_health::{Absence, Announced, Delivery, DeliveryError, Finding, Health, ProblemKind, Symptom};
 use agent_rpc::{authorizer::ALERTS_KEY, tls::Security};
 use agent_server::server::{Findings, Server};
-use agent_store::{raft::Raft, state::command::Command};
-use sha2::{Digest as _, Sha256};
+use agent_store::{
+    raft::Raft,
+    state::{State, command::Command},
+};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -43,8 +54,11 @@ use tokio::{
 
 pub(crate) use self::deliver::test;
 use self::{
-    outbox::Outbox,
-    record::{Alert, Message, Record, Status},
+    alert::{Alert, Now, service_name},
+    format::Style,
+    outbox::{Delivered, Outbox},
+    record::Record,
+    sender::Failure,
 };
 use crate::{
     announcer::Announcer,
@@ -59,10 +73,8 @@ const LOG: &str = "agent.notify";
 const TICK: Duration = Duration::from_millis(500);
 /// Timeout for a write or a barrier of raft.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The first and the longest pause after a message could not be delivered.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// Time after which Alertmanager gets the open alerts again, because it forgets them when it restarts.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// The same cause of failed deliveries is logged once in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// The file of the server's own outbox in `data_dir`.
 const FILE: &str = "alerts.json";
 
@@ -80,7 +92,9 @@ pub(crate) struct Parts {
 
 /// Sends alerts and heartbeats while `settings` ask for them. It never ends by itself.
 pub(crate) async fn run(parts: Parts, settings: watch::Receiver<Arc<Settings>>) {
-    tokio::join!(heartbeat::run(&parts, settings.clone()), Notifier::new(parts.clone()).run(settings));
+    let is_failing = watch::Sender::new(false);
+    let heartbeat = heartbeat::run(&parts, settings.clone(), is_failing.subscribe());
+    tokio::join!(heartbeat, Notifier::new(parts.clone()).run(settings, is_failing));
 }
 
 /// The outbox of the cluster, while this server leads.
@@ -100,47 +114,58 @@ struct Notifier {
     start: Instant,
     own: Outbox,
     leading: Option<Leading>,
-    /// At most one delivery. It returns the ID of its message, which is empty for a refresh.
-    sending: JoinSet<(String, Result<(), String>)>,
-    /// Number of deliveries in a row that have failed.
-    failures: u32,
-    retry_at: Instant,
-    refresh_at: Instant,
+    /// At most one delivery.
+    sending: JoinSet<Delivered>,
+    /// The style of the last delivery, and the ID of its message unless that is a repeat.
+    sent: Option<(Style, Option<String>)>,
+    /// The cause of the last failure that was logged, and when.
+    logged: Option<(DeliveryError, Instant)>,
 }
 
 impl Notifier {
     fn new(parts: Parts) -> Self {
         let stored = file(&parts).and_then(|file| std::fs::read(file).ok());
-        let (now, own) = (Instant::now(), Outbox::new(read(stored.as_deref(), FILE)));
-        let sending = JoinSet::new();
-        Notifier { parts, start: now, own, leading: None, sending, failures: 0, retry_at: now, refresh_at: now }
+        let (start, own) = (Instant::now(), Outbox::new(read(stored.as_deref(), FILE)));
+        Notifier { parts, start, own, leading: None, sending: JoinSet::new(), sent: None, logged: None }
     }
 
-    async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>) {
+    fn now(&self) -> Now {
+        Now { elapsed: self.start.elapsed(), unix_millis: unix_millis() }
+    }
+
+    fn outboxes(&mut self) -> impl Iterator<Item = &mut Outbox> {
+        self.leading.iter_mut().map(|leading| &mut leading.outbox).chain([&mut self.own])
+    }
+
+    async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>, is_failing: watch::Sender<bool>) {
         let announcer = Announcer::new(&self.parts.handle);
         loop {
             let notify = settings.borrow_and_update().notify.clone();
             let receiver = notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));
-            let value = match receiver {
+            let delivery = match receiver {
                 Some((notify, receiver)) => {
                     self.follow_cluster(notify.after).await;
                     self.follow_leader(notify.after).await;
                     self.send_next(notify, receiver);
-                    // One failure is no problem yet.
-                    Some(if self.failures > 1 { Delivery::Failing(DeliveryError::Unknown) } else { Delivery::Works })
+                    let cause = self.outboxes().find_map(|outbox| outbox.sender.failing());
+                    Some(cause.map_or(Delivery::Works, Delivery::Failing))
                 }
                 None => {
                     self.leading = None;
                     None
                 }
             };
-            let is_announced = announcer.set(value.map(Announced::Notify)).await;
+            let fails = matches!(delivery, Some(Delivery::Failing(_)));
+            is_failing.send_if_modified(|failed| std::mem::replace(failed, fails) != fails);
+            let is_announced = announcer.set(delivery.map(Announced::Notify)).await;
             tokio::select! {
                 () = sleep(TICK), if receiver.is_some() || !is_announced => {}
-                Some(Ok((id, sent))) = self.sending.join_next() => self.end_delivery(&id, sent),
+                Some(joined) = self.sending.join_next() => self.end_delivery(&joined.unwrap_or_else(|error| {
+                    Err(Failure { cause: DeliveryError::Unknown, text: error.to_string(), is_sent: true, retry_after: None })
+                })),
                 changed = settings.changed() => match changed {
                     // The operator may have corrected the receiver.
-                    Ok(()) => (self.retry_at, self.refresh_at) = (Instant::now(), Instant::now()),
+                    Ok(()) => self.outboxes().for_each(Outbox::restart),
                     Err(_) => return,
                 },
             }
@@ -152,47 +177,42 @@ impl Notifier {
         let Parts { server, findings, .. } = &self.parts;
         let view = server.consensus().view();
         self.leading.take_if(|leading| !view.is_leader || leading.term != view.term);
-        let stored = || server.store().state().kv(ALERTS_KEY).1.cloned();
+        let index = |state: &State| state.kv(ALERTS_KEY).1.map_or(0, |entry| entry.modify_index);
+        let record = |state: &State| {
+            read(state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..])), ALERTS_KEY)
+        };
         if self.leading.is_none() && view.is_leader && is_confirmed(server).await {
-            let entry = stored();
-            let record = read(entry.as_ref().and_then(|entry| Some(&entry.value.as_ref()?.0[..])), ALERTS_KEY);
-            let index = entry.map_or(0, |entry| entry.modify_index);
-            self.leading =
-                Some(Leading { outbox: Outbox::new(record), term: view.term, index, may_send: false, seen: None });
+            let state = server.store().state();
+            let outbox = Outbox::new(record(&state));
+            self.leading = Some(Leading { outbox, term: view.term, index: index(&state), may_send: false, seen: None });
         }
+        let now = self.now();
         let Some(leading) = &mut self.leading else { return };
         {
-            let state = server.store().state();
-            let seen = Some((state.catalog_index().max(state.restored_index()), findings()));
-            if let Some((_, findings)) = seen.clone().filter(|_| seen != leading.seen) {
-                let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
-                let health = Health::new(&nodes, findings, false);
-                let alert = |symptom: &Symptom<'_>| {
-                    let since = symptom.check.map(|check| agent_server::check_since(&state, check).unix_millis);
-                    Alert::new(symptom, since.filter(|since| *since > 0).unwrap_or_else(unix_millis))
-                };
-                // A message about a receiver that is down would only arrive after the end of that problem.
-                let is_wanted = |symptom: &&Symptom<'_>| {
-                    !symptom.is_planned() && ![ProblemKind::Delivery, ProblemKind::NoLeader].contains(&symptom.kind)
-                };
-                let present = health.symptoms().iter().filter(is_wanted).map(alert).collect();
-                leading.outbox.tracker.observe(present, unix_millis(), health.absence());
-                leading.seen = seen;
+            let (findings, state) = (findings(), server.store().state());
+            leading.outbox.follow_restores(state.restored_index(), || record(&state), now);
+            let seen = (state.catalog_index().max(state.restored_index()), findings);
+            if leading.seen.as_ref() != Some(&seen) {
+                observe(&mut leading.outbox, &state, seen.1.clone(), now);
+                leading.seen = Some(seen);
+            }
+            leading.outbox.advance(now, after);
+            // A user may have replaced the key. What this leader has sent is still true.
+            if index(&state) != leading.index {
+                leading.outbox.set_changed(true);
             }
         }
-        leading.outbox.advance(self.start.elapsed(), after, true, |_, _| agent_base::text::uuid());
-        // A restore or a user may have replaced the key. What this leader has sent is still true.
-        leading.outbox.is_changed |= stored().map_or(0, |entry| entry.modify_index) != leading.index;
-        leading.may_send = !leading.outbox.is_changed;
+        leading.may_send = !leading.outbox.is_changed();
         if leading.may_send {
             return;
         }
-        let value = Some(ByteString(leading.outbox.encode()));
+        let value = Some(ByteString(leading.outbox.encode(now)));
         let dir_ent = DirEntry { key: ALERTS_KEY.to_owned(), value, ..DirEntry::default() };
         let command = Command::Kvs(KvsRequest { op: "set".to_owned(), dir_ent, ..KvsRequest::default() });
         if let Ok(Ok(_)) = timeout(RAFT_TIMEOUT, server.propose(command)).await {
-            leading.index = stored().map_or(0, |entry| entry.modify_index);
-            (leading.outbox.is_changed, leading.may_send) = (false, true);
+            leading.index = index(&server.store().state());
+            leading.outbox.set_changed(false);
+            leading.may_send = true;
         } else if is_confirmed(server).await {
             // The disks are full, for example, and somebody must be told.
             log_seldom!(warn, "alerts cannot be stored, so a change of leader may repeat them with other IDs");
@@ -203,97 +223,101 @@ impl Notifier {
     /// Follows what no leader can report.
     async fn follow_leader(&mut self, after: Duration) {
         let Parts { config, raft, members, findings, .. } = &self.parts;
-        let (status, servers) = (raft.status(), members.servers(&config.datacenter));
+        let (status, now) = (raft.status(), self.now());
+        let lacks_receiver = |name: &str| {
+            let servers = members.servers(&config.datacenter);
+            name != config.node_name && servers.iter().any(|it| it.name == name && Delivery::of(it).is_none())
+        };
+        let mut outage = String::new();
         let found = match &status.leader {
             None => {
                 let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
                 finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
+                // Servers that cannot reach each other report the same outage, with the same ID.
+                let mut ids: Vec<String> = raft.servers().iter().map(|server| server.id.clone()).collect();
+                ids.sort();
+                if !ids.is_empty() {
+                    outage = format!("{ids:?} {}", status.last_log_term);
+                }
                 vec![finding]
             }
-            Some(leader) if servers.iter().any(|it| it.name == leader.name && Delivery::of(it).is_none()) => {
+            Some(leader) if lacks_receiver(&leader.name) => {
                 let is_it = |it: &Finding| it.kind == ProblemKind::Alerts && it.node == leader.name;
                 findings().into_iter().filter(is_it).collect()
             }
             Some(_) => Vec::new(),
         };
         let health = Health::new(&[], found, false);
-        let present = health.symptoms().iter().map(|symptom| Alert::new(symptom, unix_millis())).collect();
-        self.own.tracker.observe(present, unix_millis(), |_, _| Absence::Recovered);
-        // All servers keep the time, but only one reports: the first one whose receiver works.
-        let senders = servers.iter().filter_map(|it| Some((Delivery::of(it)? != Delivery::Works, &it.name)));
-        let is_sender = senders.min().is_none_or(|(_, name)| *name == config.node_name);
-        // Servers that cannot reach each other report the same outage, with the same ID.
-        let id = |kind: Status, alerts: &[Alert]| match alerts {
-            [alert] if kind == Status::Firing && alert.kind == ProblemKind::NoLeader => {
-                let mut ids: Vec<String> = raft.servers().iter().map(|server| server.id.clone()).collect();
-                ids.sort();
-                (!ids.is_empty()).then(|| outage_id(&format!("{ids:?} {}", status.last_log_term)))
-            }
-            _ => None,
-        };
-        let id = |kind, alerts: &[Alert]| id(kind, alerts).unwrap_or_else(agent_base::text::uuid);
-        self.own.advance(self.start.elapsed(), after, is_sender, id);
-        if std::mem::take(&mut self.own.is_changed)
+        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.clone(), ..Alert::new(symptom, now.unix_millis) };
+        let present = health.symptoms().iter().map(alert).collect();
+        self.own.tracker.observe(present, now.unix_millis, |_| Absence::Recovered, |_| false);
+        self.own.advance(now, after);
+        if self.own.is_changed()
             && let Some(file) = file(&self.parts)
         {
-            let bytes = self.own.encode();
+            let bytes = self.own.encode(now);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
                 log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
             }
         }
+        self.own.set_changed(false);
     }
 
-    /// Begins to deliver the oldest message, unless a delivery is under way or has just failed.
+    /// Begins the next delivery, unless one is under way.
     fn send_next(&mut self, notify: &Notify, receiver: &Receiver) {
-        let now = Instant::now();
         if !self.sending.is_empty() {
             return;
         }
-        let outboxes = || self.leading.iter().map(|leading| &leading.outbox).chain([&self.own]);
-        let sendable = self.leading.iter().filter(|leading| leading.may_send).map(|leading| &leading.outbox);
-        let oldest = sendable.chain([&self.own]).filter_map(Outbox::next).min_by_key(|message| message.time);
-        let open = || outboxes().flat_map(|outbox| outbox.tracker.open());
-        let is_empty = outboxes().all(|outbox| outbox.next().is_none());
-        let needs_refresh = notify.format == AlertFormat::Alertmanager && is_empty && open().next().is_some();
-        let message = match oldest {
-            Some(message) => message.clone(),
-            None if needs_refresh && now >= self.refresh_at => {
-                Message::new(String::new(), Status::Firing, open().cloned().collect())
-            }
-            None => {
-                if is_empty && !needs_refresh {
-                    // Another leader has taken over the messages that failed.
-                    self.failures = 0;
-                }
-                return;
-            }
-        };
-        if now < self.retry_at {
+        let (style, now) =
+            (Style { format: notify.format, datacenter: self.parts.config.datacenter.clone() }, self.now());
+        let of_cluster = self.leading.iter_mut().filter(|leading| leading.may_send).map(|leading| &mut leading.outbox);
+        let Some(message) = [&mut self.own].into_iter().chain(of_cluster).find_map(|it| it.next(&style, now)) else {
             return;
-        }
-        let body = format::body(notify.format, &self.parts.config.datacenter, &message);
+        };
+        self.sent = Some((style.clone(), (!message.is_repeat).then(|| message.id())));
         let (receiver, security) = (receiver.clone(), self.parts.security.clone());
-        self.sending.spawn(async move { (message.id, deliver::send(&receiver, body, &security).await) });
+        self.sending.spawn(async move { deliver::send(&receiver, &style, &message, &security).await });
     }
 
-    fn end_delivery(&mut self, id: &str, sent: Result<(), String>) {
-        if let Err(why) = sent {
-            let pause = BACKOFF.0.saturating_mul(1 << self.failures.min(8)).min(BACKOFF.1);
-            // The first failures, and then one in ten minutes.
-            if self.failures < 2 || self.failures.is_multiple_of(20) {
-                log::error!(target: LOG, "an alert cannot be delivered, and is tried again: {why}");
+    fn end_delivery(&mut self, delivered: &Delivered) {
+        let (Some((style, id)), now) = (self.sent.take(), self.now()) else { return };
+        match (delivered, id) {
+            (Ok(_), Some(id)) => {
+                log::info!(target: LOG, "alert delivered: id={id}");
+                self.logged = None;
             }
-            (self.failures, self.retry_at) = (self.failures + 1, Instant::now() + pause);
-            return;
+            (Err(Failure { cause, text, .. }), _)
+                if self.logged.is_none_or(|(logged, at)| logged != *cause || at.elapsed() > LOG_INTERVAL) =>
+            {
+                log::error!(target: LOG, "an alert cannot be delivered, and is retried: {text}");
+                self.logged = Some((*cause, Instant::now()));
+            }
+            _ => {}
         }
-        self.failures = 0;
-        if id.is_empty() {
-            self.refresh_at = Instant::now() + REFRESH_INTERVAL;
-            return;
-        }
-        log::info!(target: LOG, "alert delivered: id={id}");
-        self.leading.iter_mut().map(|leading| &mut leading.outbox).chain([&mut self.own]).for_each(|it| it.remove(id));
+        self.outboxes().for_each(|outbox| outbox.finish(delivered, &style, now));
     }
+}
+
+/// Passes the symptoms of the catalog and the `findings` to the outbox.
+fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, now: Now) {
+    let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
+    let health = Health::new(&nodes, findings, false);
+    let alert = |symptom: &Symptom<'_>| {
+        let since = symptom.check.map(|check| agent_server::check_since(state, check).unix_millis);
+        Alert::new(symptom, since.filter(|since| *since > 0).unwrap_or(now.unix_millis))
+    };
+    // A message about a receiver that is down would only arrive after the end of that problem.
+    let is_wanted = |symptom: &&Symptom<'_>| {
+        !symptom.is_planned() && ![ProblemKind::Delivery, ProblemKind::NoLeader].contains(&symptom.kind)
+    };
+    let present = health.symptoms().iter().filter(is_wanted).map(alert).collect();
+    let names: HashSet<&str> = nodes.iter().flat_map(|node| &node.services).map(|service| service.name()).collect();
+    let services: HashSet<String> = names.into_iter().map(service_name).collect();
+    let is_extinct = |alert: &Alert| {
+        !alert.service.is_empty() && !services.contains(&alert.service) && state.node(&alert.node).is_some()
+    };
+    let absence = health.absence();
+    outbox.tracker.observe(present, now.unix_millis, |alert| absence(&alert.node, &alert.check), is_extinct);
 }
 
 /// Whether a majority follows this server, and its store has all that earlier leaders have written.
@@ -311,12 +335,6 @@ fn read(stored: Option<&[u8]>, place: &str) -> Record {
         log::error!(target: LOG, "{place} is replaced, and open alerts are sent again: {why}");
         Record::default()
     })
-}
-
-/// Returns an ID in the form of a UUID that depends only on `text`.
-fn outage_id(text: &str) -> String {
-    let hex: String = Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect();
-    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
 }
 
 fn unix_millis() -> u64 {

@@ -12,19 +12,28 @@ use agent_base::{
 use agent_config::AlertFormat;
 use serde_json::{Value, json};
 
-use super::record::{Alert, Message, Status};
+use super::{
+    alert::{Alert, MAX_OUTPUT, Message, Topic, cut},
+    alertmanager::{self, Clocks},
+};
 
-/// Maximum length of the lines about alerts in bytes. ntfy turns a message of more than 4,096 into an attachment.
-const MAX_TEXT: usize = 3500;
+/// Maximum length of the lines about alerts in bytes. With the other lines, a text stays below Discord's 2,000 characters.
+const MAX_TEXT: usize = 1600;
+/// The lengths to which outputs are cut, in bytes. A text has the first one with which all its causes fit.
+const OUTPUTS: [usize; 3] = [MAX_OUTPUT + "…".len(), 80, 0];
 /// Maximum number of nodes that a line names.
 const NAMED: usize = 10;
-/// Alertmanager ends an alert by itself at this time after it was last sent. Its default of five minutes would resolve all
-/// alerts of a site that goes dark.
-const VALIDITY: u64 = 30 * 24 * 3600 * 1000;
-/// The same for a test, in milliseconds.
-const TEST_VALIDITY: u64 = 5 * 60 * 1000;
 /// The last time that RFC 3339 can express, in Unix milliseconds.
 const LAST_TIME: u64 = 253_402_300_799_000;
+/// What is shown instead of the output of an alert that has ended without a recovery.
+pub(super) const REMOVED: &str = "it was still failing when it left the catalog";
+
+/// How this server writes messages.
+#[derive(Clone, Debug)]
+pub(super) struct Style {
+    pub format: AlertFormat,
+    pub datacenter: String,
+}
 
 /// A message in one format.
 pub(super) struct Body {
@@ -33,76 +42,138 @@ pub(super) struct Body {
     pub headers: Vec<(&'static str, String)>,
 }
 
-pub(super) fn body(format: AlertFormat, datacenter: &str, message: &Message) -> Body {
-    let (title, lines) = (title(datacenter, message), lines(message));
-    let mut headers = vec![("Content-Type", "application/json".to_owned())];
-    let text = match format {
-        AlertFormat::Json => json!({
-            "id": message.id, "status": message.status, "time": time(message.time), "datacenter": datacenter,
-            "title": title, "text": lines, "dropped": message.dropped,
-            "alerts": message.alerts.iter().map(as_json).collect::<Value>(),
-        })
-        .to_string(),
-        AlertFormat::Text => {
-            let (priority, tag) = match message.status {
-                Status::Firing if message.alerts.iter().any(|alert| alert.is_critical) => ("high", "rotating_light"),
-                Status::Firing => ("default", "warning"),
-                Status::Resolved | Status::Test => ("default", "white_check_mark"),
-            };
-            let own = [
-                ("Content-Type", "text/plain; charset=utf-8"),
-                ("Title", &title),
-                ("Priority", priority),
-                ("Tags", tag),
-            ];
-            headers = own.map(|(name, value)| (name, value.to_owned())).into();
-            format!("{lines}\n{}", footer(message))
-        }
-        AlertFormat::Slack => {
-            let text = format!("{title}\n{lines}\n{}", footer(message));
-            let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-            json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
-                .to_string()
-        }
-        AlertFormat::Alertmanager => for_alertmanager(datacenter, message).to_string(),
-    };
-    headers.extend((!message.id.is_empty()).then(|| ("Idempotency-Key", message.id.clone())));
-    Body { text, headers }
-}
+impl Style {
+    /// Whether messages have only the text, and no entry for each alert.
+    pub fn is_text(&self) -> bool {
+        matches!(self.format, AlertFormat::Text | AlertFormat::Slack)
+    }
 
-fn title(datacenter: &str, message: &Message) -> String {
-    let problems = match message.alerts.len() {
-        1 => "1 problem".to_owned(),
-        count => format!("{count} problems"),
-    };
-    match message.status {
-        Status::Firing => format!("Lictor {datacenter}: {problems}"),
-        Status::Resolved => format!("Lictor {datacenter}: {problems} ended"),
-        Status::Test => format!("Lictor {datacenter}: test"),
+    /// Whether the message has at most `limit` bytes, and names all its causes.
+    pub fn fits(&self, message: &Message, limit: usize) -> bool {
+        (!self.is_text() || length(&lines(message, 0)) <= MAX_TEXT) && self.size(message) <= limit
+    }
+
+    /// Returns the size of its body in bytes.
+    pub fn size(&self, message: &Message) -> usize {
+        self.body(message, Clocks::same(message.time)).text.len()
+    }
+
+    pub fn body(&self, message: &Message, clocks: Clocks) -> Body {
+        let (id, title) = (message.id(), self.title(message));
+        let signed = || format!("{}\n{}, ID {id}", self.text(message), time(message.time));
+        let mut headers = vec![("Content-Type", "application/json".to_owned())];
+        let text = match self.format {
+            AlertFormat::Json => json!({
+                "id": id, "status": message.topic.status(), "time": time(message.time), "datacenter": self.datacenter,
+                "title": title, "text": self.text(message), "dropped": message.dropped,
+                "reset": message.topic == Topic::Reset, "alerts": message.alerts.iter().map(as_json).collect::<Value>(),
+            })
+            .to_string(),
+            AlertFormat::Text => {
+                let is_critical = message.alerts.iter().any(|alert| alert.is_critical);
+                let (priority, tag) = match message.topic {
+                    Topic::Firing if is_critical => ("high", "rotating_light"),
+                    Topic::Recovered | Topic::Test => ("default", "white_check_mark"),
+                    _ => ("default", "warning"),
+                };
+                let own = [
+                    ("Content-Type", "text/plain; charset=utf-8"),
+                    ("Title", &title),
+                    ("Priority", priority),
+                    ("Tags", tag),
+                ];
+                headers = own.map(|(name, value)| (name, value.to_owned())).into();
+                signed()
+            }
+            AlertFormat::Slack => {
+                let text = format!("{title}\n{}", signed());
+                let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
+                    .to_string()
+            }
+            AlertFormat::Alertmanager => alertmanager::body(self, message, clocks).to_string(),
+        };
+        headers.extend((!message.is_repeat).then_some(("Idempotency-Key", id)));
+        Body { text, headers }
+    }
+
+    pub fn title(&self, message: &Message) -> String {
+        let problems = match message.alerts.len() {
+            1 => "1 problem".to_owned(),
+            count => format!("{count} problems"),
+        };
+        let what = match message.topic {
+            Topic::Firing => problems,
+            Topic::Recovered => format!("{problems} ended"),
+            Topic::Removed => format!("{problems} removed, not recovered"),
+            Topic::Missed => format!("{problems} began and ended"),
+            Topic::Skipped => "alerts were skipped".to_owned(),
+            Topic::Reset => "alerts start over".to_owned(),
+            Topic::Test => "test".to_owned(),
+        };
+        format!("Lictor {}: {what}", self.datacenter)
+    }
+
+    /// Returns the text without its title.
+    pub fn text(&self, message: &Message) -> String {
+        let mut shown = Vec::new();
+        for limit in OUTPUTS {
+            shown = lines(message, limit);
+            if length(&shown) <= MAX_TEXT {
+                break;
+            }
+        }
+        let (all, mut total) = (shown.len(), 0);
+        shown.retain(|line| {
+            total += line.len() + 1;
+            total <= MAX_TEXT
+        });
+        if shown.len() < all {
+            shown.push(format!("and {} more causes: see `lictor status`", all - shown.len()));
+        }
+        match message.topic {
+            Topic::Missed => {
+                let first = time(message.alerts.iter().map(|alert| alert.since).min().unwrap_or(message.time));
+                shown.push(format!("This began at {first} or later, and ended before an alert could be delivered"));
+            }
+            Topic::Reset => shown.push(
+                "The record of earlier alerts is incomplete, for example after a restore. All alerts that are still \
+                 open are sent again now. Any other one is over"
+                    .to_owned(),
+            ),
+            _ => {}
+        }
+        if message.dropped > 0 {
+            let count = message.dropped;
+            shown.push(format!("Alerts that could not be delivered and were skipped: {count}. See `lictor status`"));
+        }
+        shown.join("\n")
     }
 }
 
-fn footer(message: &Message) -> String {
-    format!("{}, ID {}", time(message.time), message.id)
+fn length(lines: &[String]) -> usize {
+    lines.iter().map(|line| line.len() + 1).sum()
 }
 
-/// Returns a line for each cause, the most severe first.
-fn lines(message: &Message) -> String {
+/// Returns a line for each cause, the most severe first. Outputs are cut to `limit` bytes.
+fn lines(message: &Message, limit: usize) -> Vec<String> {
     let mut causes: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for alert in &message.alerts {
-        let (word, output) = match message.status {
-            Status::Firing if alert.is_critical => ("CRITICAL", alert.output.as_str()),
-            Status::Firing => ("WARNING", alert.output.as_str()),
-            Status::Resolved if alert.is_removed => ("REMOVED", "it is no longer in the catalog"),
-            Status::Resolved => ("RESOLVED", ""),
-            Status::Test => ("TEST", alert.output.as_str()),
+        let (word, output) = match (message.topic, alert.is_critical) {
+            (Topic::Recovered, _) => ("RESOLVED", ""),
+            (Topic::Removed, _) => ("REMOVED", REMOVED),
+            (Topic::Missed, _) if alert.is_removed => ("REMOVED", REMOVED),
+            (Topic::Missed, true) => ("WAS CRITICAL", alert.output.as_str()),
+            (Topic::Missed, false) => ("WAS WARNING", alert.output.as_str()),
+            (Topic::Test, _) => ("TEST", alert.output.as_str()),
+            (_, true) => ("CRITICAL", alert.output.as_str()),
+            (_, false) => ("WARNING", alert.output.as_str()),
         };
+        let output = if limit == 0 { String::new() } else { cut(output, limit) };
         let nodes = causes.entry((word, alert.kind, subject(alert), output, alert.is_flapping)).or_default();
         nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
     }
-    let mut lines = Vec::new();
-    let (mut length, all) = (0, causes.len());
-    for ((word, _, subject, output, is_flapping), nodes) in causes {
+    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping), nodes)| {
         let place = match nodes.len() {
             0 => String::new(),
             1..=NAMED => format!(" on {}", nodes.join(", ")),
@@ -111,82 +182,30 @@ fn lines(message: &Message) -> String {
         let (note, colon) = (if is_flapping { " (flapping)" } else { "" }, if output.is_empty() { "" } else { ": " });
         let mut line = one_line(&format!("{word} {subject}{place}{note}{colon}{output}"));
         line.truncate(line.floor_char_boundary(MAX_TEXT - 1));
-        length += line.len() + 1;
-        if length > MAX_TEXT {
-            lines.push(format!("and {} more causes: see `lictor status`", all - lines.len()));
-            break;
-        }
-        lines.push(line);
-    }
-    lines.extend(dropped(message));
-    lines.join("\n")
+        line
+    });
+    lines.collect()
 }
 
-fn dropped(message: &Message) -> Option<String> {
-    let count = message.dropped;
-    (count > 0).then(|| format!("Earlier messages that were dropped from the full queue: {count}. See `lictor status`"))
-}
-
-fn subject(alert: &Alert) -> String {
+pub(super) fn subject(alert: &Alert) -> String {
     if alert.service.is_empty() { alert.name.clone() } else { format!("{}: {}", alert.service, alert.name) }
 }
 
-fn severity(is_critical: bool) -> &'static str {
+pub(super) fn severity(is_critical: bool) -> &'static str {
     if is_critical { CRITICAL } else { WARNING }
 }
 
 fn as_json(alert: &Alert) -> Value {
-    let Alert { kind, node, check, service, name, output, is_flapping, is_removed, .. } = alert;
+    let Alert { kind, node, check, service, name, output, is_flapping, is_removed, is_missed, .. } = alert;
     json!({
         "kind": kind, "severity": severity(alert.is_critical), "node": node, "service": service, "check": check,
         "name": name, "output": output, "since": time(alert.since), "flapping": is_flapping, "removed": is_removed,
+        "missed": is_missed,
     })
 }
 
-/// Alertmanager tells alerts apart by their labels, so one whose severity rises ends, and another one begins.
-fn for_alertmanager(datacenter: &str, message: &Message) -> Value {
-    let now = super::unix_millis().max(message.time);
-    let one = |alert: &Alert, is_critical, end: u64| {
-        let name = if message.status == Status::Test { "LictorTest" } else { "LictorProblem" };
-        let mut labels = json!({
-            "alertname": name, "datacenter": datacenter, "kind": alert.kind, "severity": severity(is_critical),
-        });
-        for (label, value) in [("node", &alert.node), ("service", &alert.service), ("check", &alert.check)] {
-            if !value.is_empty() {
-                labels[label] = value.as_str().into();
-            }
-        }
-        let place = if alert.node.is_empty() { String::new() } else { format!(" on {}", alert.node) };
-        let output = if alert.is_removed { "it is no longer in the catalog" } else { &alert.output };
-        let annotations = json!({"summary": one_line(&(subject(alert) + &place)), "description": one_line(output)});
-        // It refuses an alert that ends before it starts, and the clocks of two leaders may differ.
-        let start = time(alert.since.min(message.time));
-        json!({"labels": labels, "annotations": annotations, "startsAt": start, "endsAt": time(end)})
-    };
-    let mut all = Vec::new();
-    for alert in &message.alerts {
-        if alert.was_warning && message.status == Status::Firing && !message.id.is_empty() {
-            all.push(one(alert, false, message.time));
-        }
-        all.push(one(
-            alert,
-            alert.is_critical,
-            match message.status {
-                Status::Firing => now + VALIDITY,
-                Status::Resolved => message.time,
-                Status::Test => now + TEST_VALIDITY,
-            },
-        ));
-    }
-    all.extend(dropped(message).map(|output| {
-        let kind = agent_health::ProblemKind::Delivery;
-        let alert = Alert { kind, name: kind.title().to_owned(), output, since: message.time, ..Alert::default() };
-        one(&alert, false, now + TEST_VALIDITY)
-    }));
-    all.into()
-}
-
-fn time(unix_millis: u64) -> String {
+/// Returns a time in RFC 3339.
+pub(super) fn time(unix_millis: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_millis.min(LAST_TIME))).to_string()
 }
 
@@ -198,19 +217,22 @@ mod tests {
 
     const HOSTILE: &str = "<!channel> & \"x\"\r\nTitle: y\u{1b}[2J";
 
-    fn message(status: Status, alerts: Vec<Alert>) -> Message {
-        Message { id: "id-1".into(), status, time: 60_000, alerts, dropped: 0 }
+    fn style(format: AlertFormat) -> Style {
+        Style { format, datacenter: "dc1".into() }
+    }
+
+    fn body(format: AlertFormat, topic: Topic, alerts: Vec<Alert>) -> Body {
+        style(format).body(&Message::new(topic, alerts, 0), Clocks::same(60_000))
     }
 
     fn check(node: &str, output: &str) -> Alert {
         let [node, check, service, name, output] = [node, "c", "web", "HTTP", output].map(str::to_owned);
-        Alert { node, check, service, name, output, is_critical: true, ..Alert::default() }
+        Alert { node, check, service, name, output, is_critical: true, changed: 60_000, ..Alert::default() }
     }
 
     #[test]
     fn names_and_outputs_stay_text() {
-        let message = message(Status::Firing, vec![check(HOSTILE, HOSTILE)]);
-        let of = |format| body(format, "dc1", &message);
+        let of = |format| body(format, Topic::Firing, vec![check(HOSTILE, HOSTILE)]);
         let json = |format| serde_json::from_str::<Value>(&of(format).text).unwrap();
         assert_eq!(json(AlertFormat::Json)["alerts"][0]["output"], HOSTILE);
         assert_eq!(json(AlertFormat::Alertmanager)[0]["labels"]["node"], HOSTILE);
@@ -227,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equal_causes_share_a_line_and_a_long_text_says_what_it_leaves_out() {
+    fn only_equal_causes_share_a_line() {
         let failed = |n| Alert {
             kind: ProblemKind::Failed,
             name: "no answer".into(),
@@ -236,24 +258,44 @@ mod tests {
         };
         let alerts = (0..200).map(failed).chain([check("smoke", "smoke"), check("door", "battery")]).collect();
         assert_eq!(
-            lines(&message(Status::Firing, alerts)),
+            style(AlertFormat::Text).text(&Message::new(Topic::Firing, alerts, 0)),
             "CRITICAL no answer on b0, b1, b2, b3, b4, b5, b6, b7, b8, b9 and 190 more\n\
              CRITICAL web: HTTP on door: battery\nCRITICAL web: HTTP on smoke: smoke"
         );
-        let many = Message {
-            dropped: 4,
-            ..message(Status::Firing, (0..500).map(|n| check("n", &format!("{n:300}"))).collect())
+    }
+
+    #[test]
+    fn a_long_text_cuts_outputs_first_and_says_what_it_leaves_out() {
+        let (slack, json) = (style(AlertFormat::Slack), style(AlertFormat::Json));
+        let message = |count: usize| {
+            let one = |n| Alert { name: format!("check {n:03}"), ..check("n", &"x".repeat(300)) };
+            Message::new(Topic::Missed, (0..count).map(one).collect(), 4)
         };
-        let text = body(AlertFormat::Text, "dc1", &many).text;
-        assert!(text.len() < 4096 && text.contains("and 490 more causes") && text.contains("full queue: 4"), "{text}");
-        let ended = message(Status::Resolved, vec![check("a", "500"), Alert { is_removed: true, ..check("b", "500") }]);
-        assert_eq!(lines(&ended), "REMOVED web: HTTP on b: it is no longer in the catalog\nRESOLVED web: HTTP on a");
+        let first = |count| slack.text(&message(count)).lines().next().unwrap().matches('x').count();
+        assert_eq!([first(4), first(12), first(40)], [300, 80, 0]);
+        assert!(slack.fits(&message(40), usize::MAX));
+        assert!(!slack.fits(&message(500), usize::MAX));
+        assert!(json.fits(&message(500), usize::MAX));
+        let text =
+            serde_json::from_str::<Value>(&slack.body(&message(500), Clocks::same(0)).text).unwrap()["text"].take();
+        let text = text.as_str().unwrap();
+        assert!(text.len() < 2000, "{text}");
+        assert!(text.contains("and 452 more causes"), "{text}");
+        assert!(text.contains("were skipped: 4"), "{text}");
+    }
+
+    #[test]
+    fn a_removal_does_not_look_like_a_recovery() {
+        let Body { text, headers } =
+            body(AlertFormat::Text, Topic::Removed, vec![Alert { is_removed: true, ..check("b", "500") }]);
+        assert!(text.starts_with("REMOVED web: HTTP on b: it was still failing"), "{text}");
+        assert_eq!([&headers[1].1, &headers[3].1], ["Lictor dc1: 1 problem removed, not recovered", "warning"]);
     }
 
     #[test]
     fn alertmanager_ends_the_warning_of_an_alert_that_is_critical_now() {
-        let alerts =
-            for_alertmanager("dc1", &message(Status::Firing, vec![Alert { was_warning: true, ..check("a", "") }]));
+        let body = body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { was_warning: true, ..check("a", "") }]);
+        let alerts: Value = serde_json::from_str(&body.text).unwrap();
         let shown = [0, 1].map(|at| (alerts[at]["labels"]["severity"].as_str(), alerts[at]["endsAt"] == time(60_000)));
         assert_eq!(shown, [(Some(WARNING), true), (Some(CRITICAL), false)]);
     }

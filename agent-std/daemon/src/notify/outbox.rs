@@ -1,97 +1,149 @@
-//! A tracker with the bounded queue of its messages.
+//! All decisions about alerts, from symptoms to messages. It has no clock and no I/O, so the simulation runs it as it is.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use agent_config::AlertFormat;
 
 use super::{
-    record::{Alert, Message, Record, Status},
+    LOG,
+    alert::{Alert, Key, Message, Now, Status, Topic},
+    backlog::Backlog,
+    format::Style,
+    record::Record,
+    sender::{Failure, Sender},
     tracker::Tracker,
 };
 
-/// Maximum number of messages that wait.
-const MAX_MESSAGES: usize = 100;
-/// Maximum size of a record in bytes, unless it has a single message. One entry of raft's log holds 2 MiB.
-const MAX_RECORD: usize = 1536 * 1024;
+/// Time after which Alertmanager gets the open alerts again, because it forgets them when it restarts.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The result of a delivery. For a [`Topic::Reset`], Alertmanager returns the alerts that it has open.
+pub(super) type Delivered = Result<Vec<Alert>, Failure>;
 
 pub(super) struct Outbox {
     pub tracker: Tracker,
-    queue: VecDeque<Message>,
-    /// Whether it differs from what is stored.
-    pub is_changed: bool,
+    pub sender: Sender,
+    backlog: Backlog,
+    /// The message that is under way.
+    sending: Option<Message>,
+    repeat_at: Duration,
+    /// See [`Record::restored`].
+    restored: Option<u64>,
 }
 
 impl Outbox {
+    /// Continues a stored record.
     pub fn new(record: Record) -> Self {
-        Outbox { tracker: Tracker::new(record.open), queue: record.queue, is_changed: false }
+        let mut backlog = Backlog::default();
+        (backlog.skipped, backlog.reset) = (record.skipped, record.reset);
+        backlog.load(record.queue);
+        backlog.is_changed = false;
+        let (tracker, sender) = (Tracker::new(record.open), Sender::default());
+        Outbox { tracker, sender, backlog, sending: None, repeat_at: Duration::ZERO, restored: record.restored }
     }
 
-    /// Queues the messages that are due, see [`Tracker::advance`]. `id` returns the ID of a new message.
-    pub fn advance(
-        &mut self,
-        now: Duration,
-        after: Duration,
-        may_begin: bool,
-        id: impl Fn(Status, &[Alert]) -> String,
-    ) {
-        for (status, alerts) in self.tracker.advance(now, after, may_begin) {
-            self.queue.push_back(Message::new(id(status, &alerts), status, alerts));
-            self.is_changed = true;
-            if self.queue.len() > MAX_MESSAGES {
-                self.drop_oldest();
+    /// Takes the store's index of its last restore. After a restore, the receiver may know of alerts that no server does,
+    /// so it gets a reset. `stored` returns the record from the snapshot.
+    pub fn follow_restores(&mut self, index: u64, stored: impl FnOnce() -> Record, now: Now) {
+        let before = self.restored.replace(index);
+        self.backlog.is_changed |= before != Some(index);
+        if before.is_some_and(|before| before != index) {
+            // On empty disks, only the snapshot knows what the receiver had, and what it had missed.
+            let (Record { open, mut queue, .. }, known) = (stored(), self.tracker.open().map(Alert::key));
+            let known: BTreeSet<Key> = known.collect();
+            queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
+            self.backlog.load(queue);
+            self.tracker.adopt(open);
+            self.backlog.reset = Some(now.unix_millis);
+        }
+    }
+
+    /// Lets the time pass, see [`Tracker::advance`].
+    pub fn advance(&mut self, now: Now, after: Duration) {
+        for (status, alerts) in self.tracker.advance(now, after) {
+            self.backlog.add(status, alerts, now.unix_millis);
+        }
+        self.backlog.expire(now);
+    }
+
+    /// Whether it differs from what is stored. It must be stored before the next message is sent, so that the next leader
+    /// ends every alert whose beginning may have arrived.
+    pub fn is_changed(&self) -> bool {
+        self.backlog.is_changed
+    }
+
+    pub fn set_changed(&mut self, is_changed: bool) {
+        self.backlog.is_changed = is_changed;
+    }
+
+    /// Returns the record to store.
+    pub fn encode(&self, now: Now) -> Vec<u8> {
+        let [ends, beginnings] = [Status::Resolved, Status::Firing].map(|status| self.backlog.unconfirmed(status));
+        let mut record = Record::new(self.tracker.open().cloned().collect(), &ends, &beginnings);
+        (record.skipped, record.reset, record.restored) = (self.backlog.skipped, self.backlog.reset, self.restored);
+        record.encode(now.unix_millis)
+    }
+
+    /// Ends all waits, because the receiver may be another one now.
+    pub fn restart(&mut self) {
+        self.sender.restart();
+        self.repeat_at = Duration::ZERO;
+    }
+
+    /// Returns the message to send now, unless one is under way.
+    pub fn next(&mut self, style: &Style, now: Now) -> Option<Message> {
+        if self.sending.is_some() {
+            return None;
+        }
+        if style.format == AlertFormat::Alertmanager && now.elapsed >= self.repeat_at {
+            self.backlog.repeat(self.tracker.open());
+            self.repeat_at = now.elapsed + REPEAT_INTERVAL;
+        }
+        self.sending = self.sender.next(&self.backlog, style, now);
+        self.sending.clone()
+    }
+
+    /// Takes the result of the message that is under way. It does nothing if that was another outbox's.
+    pub fn finish(&mut self, delivered: &Delivered, style: &Style, now: Now) {
+        match (self.sending.take(), delivered) {
+            (None, Ok(_)) => {}
+            (None, Err(failure)) => self.sender.respect(failure, now),
+            (Some(message), Err(failure)) => {
+                if self.sender.fail(&message, failure, &mut self.backlog, style, now) {
+                    let (id, why) = (message.id(), &failure.text);
+                    log::error!(target: LOG, "an alert is skipped, because only other messages are accepted: id={id}: {why}");
+                }
+            }
+            (Some(message), Ok(listed)) => {
+                self.sender.confirm(&message, &mut self.backlog, now);
+                if message.topic == Topic::Reset {
+                    self.reset(message.time, listed, now);
+                }
             }
         }
     }
 
-    /// Returns the oldest message.
-    pub fn next(&self) -> Option<&Message> {
-        self.queue.front()
-    }
-
-    /// Removes a message that was delivered.
-    pub fn remove(&mut self, id: &str) {
-        self.is_changed |= self.queue.pop_front_if(|message| message.id == id).is_some();
-    }
-
-    /// Returns the record to store. Drops the oldest messages if it would be too large.
-    pub fn encode(&mut self) -> Vec<u8> {
-        loop {
-            let open = self.tracker.open().map(|alert| Alert { output: String::new(), ..alert.clone() }).collect();
-            let bytes = serde_json::to_vec(&Record::new(open, self.queue.clone())).unwrap_or_default();
-            if bytes.len() <= MAX_RECORD || self.queue.len() <= 1 {
-                return bytes;
+    /// Begins all open alerts again, and ends those that only the receiver has.
+    fn reset(&mut self, time: u64, listed: &[Alert], now: Now) {
+        self.backlog.reset.take_if(|due| *due == time);
+        self.backlog.is_changed = true;
+        // A new time gives them a new ID. The receiver would drop a message whose ID it knows.
+        let renewed = |alert: &Alert| Alert { changed: now.unix_millis, ..alert.clone() };
+        let open: BTreeMap<Key, &Alert> = self.tracker.open().map(|alert| (alert.key(), alert)).collect();
+        let mut stale: BTreeMap<Key, Alert> = BTreeMap::new();
+        for alert in listed {
+            if open.get(&alert.key()).is_none_or(|open| open.is_critical != alert.is_critical) {
+                let both = |other: &mut Alert| (other.is_critical, other.was_warning) = (true, true);
+                stale
+                    .entry(alert.key())
+                    .and_modify(both)
+                    .or_insert_with(|| Alert { since: now.unix_millis, ..renewed(alert) });
             }
-            self.drop_oldest();
         }
-    }
-
-    /// The next message then says how many are missing.
-    fn drop_oldest(&mut self) {
-        let dropped = self.queue.pop_front().map_or(0, |oldest| oldest.dropped + 1);
-        self.queue.front_mut().into_iter().for_each(|next| next.dropped += dropped);
-        agent_base::log_seldom!(error, "the queue of alerts is full, so its oldest message is dropped");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use agent_health::Absence;
-
-    use super::*;
-
-    #[test]
-    fn a_full_queue_drops_the_oldest_messages_and_counts_them() {
-        let (mut outbox, mut alerts, second) = (Outbox::new(Record::default()), Vec::new(), Duration::from_secs(1));
-        for number in 0..MAX_MESSAGES as u32 + 3 {
-            alerts.push(Alert { node: number.to_string(), ..Alert::default() });
-            outbox.tracker.observe(alerts.clone(), 0, |_, _| Absence::Recovered);
-            (0..3).for_each(|step| {
-                outbox.advance(second * (3 * number + step), second, true, |_, new| new[0].node.clone())
-            });
-        }
-        let mut successor = Outbox::new(Record::decode(&outbox.encode()).unwrap());
-        assert_eq!((successor.queue.len(), successor.tracker.open().count()), (MAX_MESSAGES, MAX_MESSAGES + 3));
-        successor.remove("0");
-        assert_eq!(successor.next().map(|message| (message.id.as_str(), message.dropped)), Some(("3", 3)));
-        successor.remove("3");
-        assert_eq!(successor.next().map(|message| (message.id.as_str(), message.dropped)), Some(("4", 0)));
+        self.backlog.add(Status::Resolved, stale.into_values(), now.unix_millis);
+        self.backlog.add(Status::Firing, open.into_values().map(renewed), now.unix_millis);
     }
 }

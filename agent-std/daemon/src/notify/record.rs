@@ -1,116 +1,84 @@
-//! Alerts and messages, and the format in which they are stored: JSON with the field `format`.
-
-use std::collections::VecDeque;
+//! The format in which alerts are stored: JSON with the field `format`.
+//!
+//! The receiver has confirmed `open`, except for the beginnings and ends in `queue`. Earlier releases send `queue` message
+//! by message, and ignore the fields that they lack. So either release continues the other one's record.
 
 use agent_base::model::is_zero;
-use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
+
+use super::alert::{Alert, Message, Status, Topic};
 
 /// The version of the stored format.
 const FORMAT: u32 = 1;
-/// Outputs are cut to this many bytes, and the names of services and checks to [`NAME`].
-const OUTPUT: usize = 400;
-const NAME: usize = 128;
-
-/// A symptom, as alerts follow it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Alert {
-    pub kind: ProblemKind,
-    pub node: String,
-    /// The ID of its check. Empty for other kinds.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub check: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub service: String,
-    pub name: String,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub output: String,
-    /// Otherwise it is a warning.
-    pub is_critical: bool,
-    /// When it began, in Unix milliseconds.
-    pub since: u64,
-    /// An earlier message has reported it as a warning.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub was_warning: bool,
-    /// It has returned so often that its end is reported late.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_flapping: bool,
-    /// It has ended because its node or check was removed.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_removed: bool,
-}
-
-/// What tells alerts apart: kind, node and check.
-pub(super) type Key = (ProblemKind, String, String);
-
-impl Alert {
-    pub fn new(symptom: &Symptom<'_>, since: u64) -> Self {
-        let check = symptom.check.filter(|_| symptom.kind == ProblemKind::Check);
-        Alert {
-            kind: symptom.kind,
-            node: symptom.node.to_owned(),
-            check: check.map_or("", |check| check.id()).to_owned(),
-            service: cut(symptom.service, NAME),
-            name: cut(symptom.name, NAME),
-            output: cut(symptom.output.trim(), OUTPUT),
-            is_critical: symptom.status == Severity::Critical,
-            since,
-            ..Alert::default()
-        }
-    }
-
-    pub fn key(&self) -> Key {
-        (self.kind, self.node.clone(), self.check.clone())
-    }
-}
-
-fn cut(text: &str, most: usize) -> String {
-    if text.len() <= most { text.to_owned() } else { format!("{}…", &text[..text.floor_char_boundary(most)]) }
-}
-
-/// What a message says about its alerts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Status {
-    Firing,
-    Resolved,
-    Test,
-}
-
-/// One message for the receiver.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Message {
-    /// It stays the same if the message is sent again.
-    pub id: String,
-    pub status: Status,
-    /// When it was created, in Unix milliseconds.
-    pub time: u64,
-    pub alerts: Vec<Alert>,
-    /// Number of messages before this one that a full queue has dropped.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub dropped: u64,
-}
-
-impl Message {
-    pub fn new(id: String, status: Status, alerts: Vec<Alert>) -> Self {
-        Message { id, status, time: super::unix_millis(), alerts, dropped: 0 }
-    }
-}
+/// Maximum size of a record in bytes. One entry of raft's log holds 2 MiB.
+const MAX_RECORD: usize = 1536 * 1024;
+/// Maximum number of alerts in an entry of `queue`, which an earlier release sends as one message.
+const MAX_BATCH: usize = 250;
 
 /// What must survive a restart or a change of leader.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     format: u32,
-    /// The alerts whose beginning has a message, and whose end has none yet. They have no output.
+    /// The alerts that have begun and not ended. They have no output.
     pub open: Vec<Alert>,
-    /// The messages that are not delivered yet, the oldest first.
-    pub queue: VecDeque<Message>,
+    /// The beginnings and ends that the receiver has not confirmed.
+    pub queue: Vec<Batch>,
+    /// Number of skipped beginnings and ends that no message has counted yet.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
+    /// Since when a [`Topic::Reset`] is due, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<u64>,
+    /// The store's index of its last restore, when this was written. Another one shows that this is from a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<u64>,
+}
+
+/// Beginnings or ends.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Batch {
+    id: String,
+    pub status: Status,
+    /// In Unix milliseconds.
+    pub time: u64,
+    pub alerts: Vec<Alert>,
+    /// Number of messages before this one that an earlier release has dropped from its full queue.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub dropped: u64,
 }
 
 impl Record {
-    pub fn new(open: Vec<Alert>, queue: VecDeque<Message>) -> Self {
-        Record { format: FORMAT, open, queue }
+    /// `ends` and `beginnings` are what the receiver has not confirmed.
+    pub fn new(open: Vec<Alert>, ends: &[Alert], beginnings: &[Alert]) -> Self {
+        let mut queue = Vec::new();
+        for (topic, alerts) in [(Topic::Recovered, ends), (Topic::Firing, beginnings)] {
+            queue.extend(alerts.chunks(MAX_BATCH).map(|alerts| {
+                let message = Message::new(topic, alerts.to_vec(), 0);
+                let (id, status) = (message.id(), topic.status());
+                Batch { id, status, time: message.time, alerts: message.alerts, dropped: 0 }
+            }));
+        }
+        let open = open.into_iter().map(|alert| Alert { output: String::new(), ..alert }).collect();
+        Record { format: FORMAT, open, queue, ..Record::default() }
+    }
+
+    /// Returns at most [`MAX_RECORD`] bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
+    /// the leader that reads it sends a reset.
+    pub fn encode(mut self, unix_millis: u64) -> Vec<u8> {
+        let mut has_outputs = true;
+        loop {
+            let bytes = serde_json::to_vec(&self).unwrap_or_default();
+            if bytes.len() <= MAX_RECORD {
+                return bytes;
+            }
+            if std::mem::take(&mut has_outputs) {
+                self.queue.iter_mut().flat_map(|batch| &mut batch.alerts).for_each(|alert| alert.output.clear());
+            } else {
+                self.queue.truncate(self.queue.len() / 2);
+                self.open.truncate(self.open.len() / 2);
+                self.reset = Some(unix_millis);
+            }
+        }
     }
 
     /// # Errors
@@ -125,17 +93,34 @@ impl Record {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// Format 1. Never rewrite this text.
-    const FIRST: &str = r#"{"format":1,"open":[{"kind":"failed","node":"oven","name":"no answer","is_critical":true,"since":5}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"check","node":"n","check":"c","service":"web","name":"HTTP","output":"500","is_critical":true,"since":7,"was_warning":true,"is_flapping":true,"is_removed":true}],"dropped":2}]}"#;
+    pub const FIRST: &str = r#"{"format":1,"open":[{"kind":"failed","node":"oven","name":"no answer","is_critical":true,"since":5}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"check","node":"n","check":"c","service":"web","name":"HTTP","output":"500","is_critical":true,"since":7,"was_warning":true,"is_flapping":true,"is_removed":true}],"dropped":2}]}"#;
+    /// Format 1 with all fields that were added to it. Never rewrite this text.
+    const SECOND: &str = r#"{"format":1,"open":[{"kind":"alerts","node":"","name":"too many problems","is_critical":true,"since":5,"changed":6,"hidden":3}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"no-leader","node":"","name":"no leader","is_critical":true,"since":7,"is_missed":true,"changed":9,"outage":"x"}]}],"skipped":2,"reset":8,"restored":40}"#;
 
     #[test]
-    fn the_first_format_is_read_whole() {
-        assert_eq!(serde_json::to_string(&Record::decode(FIRST.as_bytes()).unwrap()).unwrap(), FIRST);
+    fn stored_records_are_read_whole() {
+        for stored in [FIRST, SECOND] {
+            assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
+        }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);
         assert!(Record::decode(later.as_bytes()).unwrap_err().contains("format 2"));
         assert!(Record::decode(b"{").is_err());
+    }
+
+    #[test]
+    fn a_record_that_is_too_large_loses_outputs_and_then_asks_for_a_reset() {
+        let stored = |check: usize| {
+            let alert = Alert { check: "c".repeat(check), output: "o".repeat(1000), ..Alert::default() };
+            let all = vec![alert; 1600];
+            Record::decode(&Record::new(all.clone(), &[], &all).encode(9)).unwrap()
+        };
+        let record = stored(1);
+        assert_eq!((record.open.len(), record.queue[0].alerts[0].output.len(), record.reset), (1600, 0, None));
+        let record = stored(600);
+        assert_eq!((record.open.len(), record.reset), (800, Some(9)));
     }
 }

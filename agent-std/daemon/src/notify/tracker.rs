@@ -6,15 +6,27 @@
 //!   more than a third of the time is reported, too.
 //! - Its end is due after a third of `after`. That time grows if the symptom returns, see [`Entry::hold`].
 //! - A message waits while more symptoms of the same kind are about to be due, so that one outage is one message.
+//!
+//! Alerts follow services: a failing check continues the entry of a removed one with the same node and service, and a
+//! service whose last instance was removed while it failed is still a symptom.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use agent_health::{Absence, ProblemKind};
 
-use super::record::{Alert, Key, Status};
+use super::alert::{Alert, Key, Now, Status};
 
-/// Maximum number of symptoms that are followed one by one. One more alert stands for all others.
-pub(super) const MAX_ALERTS: usize = 2000;
+/// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many. One more
+/// alert stands for all others.
+pub(super) const MAX_WARNINGS: usize = 2000;
+/// `deregister_critical_service_after` is at least a minute, of which the catalog may have seen a little less. A service
+/// that was critical for a shorter time was deregistered on purpose.
+const DEREGISTERED_AFTER: Duration = Duration::from_secs(45);
+/// The alert of a service without instances ends after this time, because nothing else would end it.
+const EXTINCT_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A longer time between two steps does not count, because nothing was observed in it.
 const LONGEST_STEP: Duration = Duration::from_secs(5);
 /// A new leader observes an old symptom for this long before it reports it.
@@ -36,7 +48,7 @@ pub(super) struct Tracker {
 
 #[derive(Default)]
 struct Entry {
-    /// What was last observed.
+    /// What was last observed. Its check differs from the entry's key if the service has a new instance.
     alert: Alert,
     /// `None` while the symptom is there.
     absence: Option<Absence>,
@@ -45,6 +57,8 @@ struct Entry {
     lasted: Duration,
     critical_for: Duration,
     absent_for: Duration,
+    /// For how long its service has had no instance.
+    extinct_for: Duration,
     /// It has lasted long enough, and is reported even if it ends while its message waits.
     is_due: bool,
     /// What the receiver knows. `None` if it is not open.
@@ -68,6 +82,10 @@ impl Entry {
             self.lasted = age.min(after.saturating_sub(CONFIRMATION));
             return;
         }
+        if self.absence.is_none() && self.alert.is_removed {
+            self.extinct_for += time;
+            self.absence = (self.extinct_for > EXTINCT_FOR).then_some(Absence::Removed);
+        }
         match self.absence {
             None => {
                 self.lasted = (self.lasted + time).min(after);
@@ -75,7 +93,10 @@ impl Entry {
                 self.absent_for = Duration::ZERO;
                 self.is_due |= match &self.reported {
                     None => self.lasted >= after,
-                    Some(reported) => !reported.is_critical && self.critical_for >= after,
+                    Some(reported) if self.alert.is_removed && !reported.is_removed => true,
+                    Some(reported) => {
+                        (!reported.is_critical || self.alert.hidden > reported.hidden) && self.critical_for >= after
+                    }
                 };
             }
             Some(Absence::Unknown) => {
@@ -101,29 +122,69 @@ impl Entry {
         }
     }
 
-    fn report(&mut self, status: Status) -> Option<Alert> {
+    fn report(&mut self, status: Status, changed: u64) -> Option<Alert> {
         if status == Status::Firing {
-            let alert = Alert { is_flapping: self.ends > 1, ..self.alert.clone() };
-            // It was critical for long enough, even if it is a warning again by now.
-            let was_warning = self.reported.is_some();
-            self.is_due = false;
-            self.reported = Some(Alert { is_critical: alert.is_critical || was_warning, was_warning, ..alert });
+            let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
+            if let Some(reported) = self.reported.take() {
+                // It was critical for long enough, even if it is a warning again by now.
+                alert.is_critical = true;
+                alert.was_warning = reported.was_warning || !reported.is_critical;
+                (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
+            }
+            (self.is_due, self.critical_for) = (false, Duration::ZERO);
+            self.reported = Some(alert);
             return self.reported.clone();
         }
         (self.lasted, self.absent_for, self.ends) = (Duration::ZERO, Duration::ZERO, self.ends.saturating_add(1));
         let is_removed = self.absence == Some(Absence::Removed);
-        self.reported.take().map(|alert| Alert { is_removed, is_flapping: false, ..alert })
+        self.reported.take().map(|alert| Alert { is_removed, is_flapping: false, changed, ..alert })
+    }
+
+    /// Its symptom is there.
+    fn see(&mut self, alert: Alert) {
+        let goes_on = self.reported.is_some() || !self.lasted.is_zero();
+        let since = if goes_on { self.alert.since } else { alert.since };
+        if let Some(reported) = &mut self.reported {
+            reported.output.clone_from(&alert.output);
+            reported.hidden = reported.hidden.min(alert.hidden);
+        }
+        if !alert.is_removed {
+            self.extinct_for = Duration::ZERO;
+        }
+        (self.alert, self.absence) = (Alert { since, ..alert }, None);
+    }
+
+    /// Its symptom is not there. `is_extinct`: its service has no instance.
+    fn miss(&mut self, absence: Absence, is_extinct: bool, unix_millis: u64) {
+        let lasted = Duration::from_millis(unix_millis.saturating_sub(self.alert.since));
+        let has_failed_last = self.absence.is_none() && self.alert.is_critical;
+        if absence == Absence::Removed && is_extinct && has_failed_last && lasted >= DEREGISTERED_AFTER {
+            let output = "the service has no instance left: the last one was deregistered while it failed".to_owned();
+            return self.see(Alert { is_removed: true, output, ..self.alert.clone() });
+        }
+        let is_back = self.absence.is_none() && self.alert.is_removed && !is_extinct;
+        let has_recovered = is_back || self.absence == Some(Absence::Recovered);
+        self.absence = Some(if absence == Absence::Removed && has_recovered { Absence::Recovered } else { absence });
     }
 }
 
 impl Tracker {
     /// Continues with the alerts that were open.
     pub fn new(open: Vec<Alert>) -> Self {
-        let entry = |alert: Alert| {
-            let (absence, ends) = (Some(Absence::Unknown), if alert.is_flapping { 2 } else { 0 });
-            (alert.key(), Entry { reported: Some(alert.clone()), alert, absence, ends, ..Entry::default() })
-        };
-        Tracker { entries: open.into_iter().map(entry).collect(), ..Tracker::default() }
+        let mut tracker = Tracker::default();
+        tracker.adopt(open);
+        tracker
+    }
+
+    /// Takes more alerts as open. [`Tracker::observe`] must follow.
+    pub fn adopt(&mut self, open: impl IntoIterator<Item = Alert>) {
+        for alert in open {
+            let entry = self.entries.entry(alert.key()).or_default();
+            if entry.reported.is_none() {
+                let ends = if alert.is_flapping { 2 } else { 0 };
+                *entry = Entry { reported: Some(alert.clone()), alert, ends, ..Entry::default() };
+            }
+        }
     }
 
     /// Returns the alerts whose beginning was reported, and whose end was not.
@@ -131,45 +192,95 @@ impl Tracker {
         self.entries.values().filter_map(|entry| entry.reported.as_ref())
     }
 
-    /// Takes all symptoms that exist now. `absence` says for a node and a check ID why it has no symptom.
-    pub fn observe(&mut self, mut present: Vec<Alert>, unix_millis: u64, absence: impl Fn(&str, &str) -> Absence) {
+    /// Takes all symptoms that exist now. For an earlier one, `absence` says why it is not there, and `is_extinct` whether
+    /// its node is still in the catalog while its service has no instance anywhere.
+    pub fn observe(
+        &mut self,
+        present: Vec<Alert>,
+        unix_millis: u64,
+        absence: impl Fn(&Alert) -> Absence,
+        is_extinct: impl Fn(&Alert) -> bool,
+    ) {
         let is_first = self.last_step.is_none();
-        if present.len() > MAX_ALERTS {
-            let is_open = |alert: &Alert| self.entries.get(&alert.key()).is_some_and(|it| it.reported.is_some());
-            present.sort_by_cached_key(|alert| (!is_open(alert), !alert.is_critical));
-            let rest = present.split_off(MAX_ALERTS);
-            present.push(Alert {
-                kind: ProblemKind::Alerts,
-                name: "too many problems".to_owned(),
-                output: format!("{} more checks or nodes fail: see `lictor status`", rest.len()),
-                is_critical: rest.iter().any(|alert| alert.is_critical),
-                since: unix_millis,
-                ..Alert::default()
-            });
+        let mut present: BTreeMap<Key, Alert> = present.into_iter().map(|alert| (alert.key(), alert)).collect();
+        self.follow_services(&mut present, &absence);
+        self.limit(&mut present, unix_millis);
+        let failing: BTreeSet<&str> = present.values().map(|alert| alert.service.as_str()).collect();
+        for (_, entry) in self.entries.iter_mut().filter(|(key, _)| !present.contains_key(key)) {
+            if is_first && entry.alert.is_removed {
+                entry.extinct_for = Duration::from_millis(unix_millis.saturating_sub(entry.alert.changed));
+            }
+            // An instance that fails on another node is no recovery.
+            let still_fails = entry.alert.is_removed && failing.contains(entry.alert.service.as_str());
+            entry.miss(absence(&entry.alert), still_fails || is_extinct(&entry.alert), unix_millis);
         }
-        for entry in self.entries.values_mut() {
-            entry.absence = Some(absence(&entry.alert.node, &entry.alert.check));
-        }
-        for alert in present {
+        for (key, alert) in present {
             // The time under the previous leader counts, too.
             let age = Duration::from_millis(if is_first { unix_millis.saturating_sub(alert.since) } else { 0 });
-            let entry = self.entries.entry(alert.key()).or_insert_with(|| Entry { age: Some(age), ..Entry::default() });
-            let goes_on = entry.reported.is_some() || !entry.lasted.is_zero();
-            let since = if goes_on { entry.alert.since } else { alert.since };
-            if let Some(reported) = &mut entry.reported {
-                reported.output.clone_from(&alert.output);
-            }
-            (entry.alert, entry.absence) = (Alert { since, ..alert }, None);
+            self.entries.entry(key).or_insert_with(|| Entry { age: Some(age), ..Entry::default() }).see(alert);
         }
     }
 
-    /// Lets the time pass until `now`, and returns the messages that are due. Without `may_begin`, there are only ends.
-    pub fn advance(&mut self, now: Duration, after: Duration, may_begin: bool) -> Vec<(Status, Vec<Alert>)> {
-        let time = self.last_step.replace(now).map_or(Duration::ZERO, |last| now.saturating_sub(last));
+    /// Lets new failing checks continue the entries of removed ones. An open alert keeps its key, because the receiver
+    /// knows it by that.
+    fn follow_services(&mut self, present: &mut BTreeMap<Key, Alert>, absence: impl Fn(&Alert) -> Absence) {
+        let mut heirs: BTreeMap<(String, String), Vec<Key>> = BTreeMap::new();
+        let is_new = |key: &Key| self.entries.get(key).is_none_or(|entry| entry.reported.is_none() && !entry.is_due);
+        for (key, alert) in present.iter().filter(|(key, alert)| !alert.service.is_empty() && is_new(key)) {
+            heirs.entry((alert.node.clone(), alert.service.clone())).or_default().push(key.clone());
+        }
+        let is_orphan = |(key, entry): &(&Key, &Entry)| {
+            !present.contains_key(key)
+                && (entry.reported.is_some() || entry.absence.is_none() || !entry.lasted.is_zero())
+                && (present.contains_key(&entry.alert.key()) || absence(&entry.alert) == Absence::Removed)
+        };
+        let mut orphans: Vec<_> = self.entries.iter().filter(is_orphan).collect();
+        orphans.sort_by_key(|(_, entry)| entry.reported.is_none());
+        let pairs = orphans.into_iter().filter_map(|(key, entry)| {
+            let heirs = heirs.get_mut(&(entry.alert.node.clone(), entry.alert.service.clone()))?;
+            Some((key.clone(), heirs.pop()?, entry.reported.is_some(), entry.lasted))
+        });
+        for (key, heir, is_open, lasted) in pairs.collect::<Vec<_>>() {
+            if is_open {
+                self.entries.remove(&heir);
+                let alert = present.remove(&heir);
+                present.extend(alert.map(|alert| (key, alert)));
+            } else if let Some(entry) = self.entries.remove(&key)
+                && self.entries.get(&heir).is_none_or(|own| own.lasted < lasted)
+            {
+                self.entries.insert(heir, entry);
+            }
+        }
+    }
+
+    /// Replaces the symptoms above the limits by one that counts them. Open alerts always stay.
+    fn limit(&self, present: &mut BTreeMap<Key, Alert>, unix_millis: u64) {
+        let is_open = |key: &Key| self.entries.get(key).is_some_and(|entry| entry.reported.is_some());
+        let mut rest = Alert { kind: ProblemKind::Alerts, since: unix_millis, ..Alert::default() };
+        let (mut count, all) = (self.open().count() - usize::from(is_open(&rest.key())), present.len());
+        for (is_critical, limit) in [(true, 2 * MAX_WARNINGS), (false, MAX_WARNINGS)] {
+            present.retain(|key, alert| {
+                let is_new = alert.is_critical == is_critical && !is_open(key);
+                let is_hidden = is_new && count >= limit;
+                count += usize::from(is_new && !is_hidden);
+                rest.hidden += usize::from(is_hidden && is_critical);
+                !is_hidden
+            });
+        }
+        if present.len() < all {
+            let (more, critical) = (all - present.len(), rest.hidden);
+            rest.name = "too many problems".to_owned();
+            rest.output = format!("{more} more checks or nodes fail, {critical} of them critical: see `lictor status`");
+            rest.is_critical = critical > 0;
+            present.insert(rest.key(), rest);
+        }
+    }
+
+    /// Lets the time pass until `now`, and returns the ends and the beginnings that are due.
+    pub fn advance(&mut self, now: Now, after: Duration) -> Vec<(Status, Vec<Alert>)> {
+        let time = self.last_step.replace(now.elapsed).map_or(Duration::ZERO, |last| now.elapsed.saturating_sub(last));
         self.entries.retain(|_, entry| {
             entry.pass(time.min(LONGEST_STEP), after);
-            // Another server has reported it.
-            entry.is_due &= may_begin || entry.absence.is_none();
             let is_remembered = entry.absent_for < if entry.ends > 0 { after * MEMORY } else { after };
             entry.absence.is_none()
                 || entry.reported.is_some()
@@ -177,11 +288,11 @@ impl Tracker {
                 || !entry.lasted.is_zero()
                 || is_remembered
         });
-        let statuses = [Status::Resolved].into_iter().chain(may_begin.then_some(Status::Firing));
+        let statuses = [Status::Resolved, Status::Firing].into_iter();
         statuses.filter_map(|status| Some((status, self.message(status, now, after)?))).collect()
     }
 
-    fn message(&mut self, status: Status, now: Duration, after: Duration) -> Option<Vec<Alert>> {
+    fn message(&mut self, status: Status, now: Now, after: Duration) -> Option<Vec<Alert>> {
         let coming = || self.entries.values().filter_map(|it| Some((it.alert.kind, it.due_in(status, after)?)));
         let mut due: BTreeMap<ProblemKind, usize> = BTreeMap::new();
         coming().filter(|(_, time)| time.is_zero()).for_each(|(kind, _)| *due.entry(kind).or_default() += 1);
@@ -191,122 +302,15 @@ impl Tracker {
         };
         let must_wait = coming().any(is_near);
         let waiting = &mut self.waiting[usize::from(status == Status::Resolved)];
-        if must_wait && now < *waiting.get_or_insert(now) + after * LONGEST_WAIT {
+        if must_wait && now.elapsed < *waiting.get_or_insert(now.elapsed) + after * LONGEST_WAIT {
             return None;
         }
         *waiting = None;
         let entries = self.entries.values_mut().filter(|entry| entry.due_in(status, after) == Some(Duration::ZERO));
-        Some(entries.filter_map(|entry| entry.report(status)).collect()).filter(|alerts: &Vec<_>| !alerts.is_empty())
+        let alerts: Vec<Alert> = entries.filter_map(|entry| entry.report(status, now.unix_millis)).collect();
+        (!alerts.is_empty()).then_some(alerts)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{
-        Status::{Firing, Resolved},
-        *,
-    };
-
-    const AFTER: Duration = Duration::from_secs(30);
-
-    fn alert(node: impl ToString, is_critical: bool) -> Alert {
-        Alert { node: node.to_string(), is_critical, ..Alert::default() }
-    }
-
-    /// Runs for an hour. Returns the second, the status and the alerts of each message.
-    fn run(
-        mut tracker: Tracker,
-        present: impl Fn(u64) -> Vec<Alert>,
-        absence: impl Fn(u64) -> Absence,
-    ) -> Vec<(u64, Status, Vec<Alert>)> {
-        let mut messages = Vec::new();
-        for second in 0..3600 {
-            tracker.observe(present(second), second * 1000, |_, _| absence(second));
-            let due = tracker.advance(Duration::from_secs(second), AFTER, true);
-            messages.extend(due.into_iter().map(|(status, alerts)| (second, status, alerts)));
-        }
-        assert!(tracker.entries.is_empty(), "what has ended long ago is forgotten");
-        messages
-    }
-
-    /// The messages about one check that fails in these seconds.
-    fn of_one(fails: impl Fn(u64) -> bool) -> Vec<(u64, Status)> {
-        let present = |second| fails(second).then(|| alert("a", true)).into_iter().collect();
-        run(Tracker::default(), present, |_| Absence::Recovered).into_iter().map(|it| (it.0, it.1)).collect()
-    }
-
-    #[test]
-    fn a_problem_has_one_beginning_and_one_end_and_a_short_one_has_none() {
-        assert_eq!(of_one(|second| (10..200).contains(&second)), [(40, Firing), (209, Resolved)]);
-        assert_eq!(of_one(|second| second < 1000 && second % 100 < 29), []);
-    }
-
-    #[test]
-    fn flapping_is_reported_but_does_not_flood() {
-        for (up, down, most) in [(1, 1, 2), (5, 25, 2), (15, 20, 4), (40, 40, 4), (120, 120, 6), (500, 60, 6)] {
-            let messages = of_one(|second| second < 2000 && second % (up + down) >= up);
-            assert!((2..=most).contains(&messages.len()), "{up} {down}: {messages:?}");
-            assert!(messages.chunks(2).all(|pair| matches!(pair, [(_, Firing), (_, Resolved)])), "{messages:?}");
-        }
-    }
-
-    #[test]
-    fn two_hundred_failures_within_100_seconds_are_one_message() {
-        let present =
-            |second| (0..200).filter(|n| (n / 2..500 + n / 4).contains(&second)).map(|n| alert(n, true)).collect();
-        let messages = run(Tracker::default(), present, |_| Absence::Recovered);
-        let sizes: Vec<_> = messages.iter().map(|(_, status, alerts)| (*status, alerts.len())).collect();
-        assert_eq!(sizes, [(Firing, 200), (Resolved, 200)]);
-    }
-
-    #[test]
-    fn an_unrelated_problem_delays_no_message() {
-        let present =
-            |second| [0, 20].into_iter().filter(|n| (*n..100).contains(&second)).map(|n| alert(n, true)).collect();
-        let times: Vec<u64> = run(Tracker::default(), present, |_| Absence::Recovered).iter().map(|it| it.0).collect();
-        assert_eq!(times, [30, 50, 109]);
-    }
-
-    #[test]
-    fn a_warning_that_becomes_critical_is_reported_once_more() {
-        let present = |second| (second < 500).then(|| alert("a", second % 200 >= 100)).into_iter().collect();
-        let messages = run(Tracker::default(), present, |_| Absence::Removed);
-        let shown = |(second, _, alerts): &(u64, Status, Vec<Alert>)| {
-            (*second, alerts[0].is_critical, alerts[0].was_warning, alerts[0].is_removed)
-        };
-        assert_eq!(
-            messages.iter().map(shown).collect::<Vec<_>>(),
-            [(30, false, false, false), (129, true, true, false), (509, true, true, true)]
-        );
-    }
-
-    #[test]
-    fn a_maintenance_or_a_failed_node_ends_nothing() {
-        let present = |second| matches!(second, 0..100 | 1000..1100).then(|| alert("a", true)).into_iter().collect();
-        let absence = |second| if second < 2000 { Absence::Unknown } else { Absence::Recovered };
-        let times: Vec<u64> = run(Tracker::default(), present, absence).iter().map(|it| it.0).collect();
-        assert_eq!(times, [30, 2009]);
-    }
-
-    #[test]
-    fn a_new_leader_continues() {
-        let mut tracker = Tracker::new(vec![alert("open", true), alert("ended", true)]);
-        let present = vec![alert("open", true), Alert { since: 80_000, ..alert("young", true) }];
-        tracker.observe(present, 100_000, |_, _| Absence::Recovered);
-        let messages = (0..100).flat_map(|second| {
-            let due = tracker.advance(Duration::from_secs(second), AFTER, true);
-            due.into_iter().map(move |(status, alerts)| (second, status, alerts[0].node.clone(), alerts.len()))
-        });
-        assert_eq!(messages.collect::<Vec<_>>(), [(10, Resolved, "ended".into(), 1), (10, Firing, "young".into(), 1)]);
-    }
-
-    #[test]
-    fn symptoms_above_the_limit_are_counted() {
-        let mut tracker = Tracker::default();
-        tracker.observe((0..MAX_ALERTS + 7).map(|n| alert(n, n == MAX_ALERTS)).collect(), 0, |_, _| Absence::Recovered);
-        let messages: Vec<_> = (0..40).flat_map(|at| tracker.advance(Duration::from_secs(at), AFTER, true)).collect();
-        let [(Firing, alerts)] = &messages[..] else { panic!("{} messages", messages.len()) };
-        assert!(alerts.len() == MAX_ALERTS + 1 && alerts.iter().any(|alert| alert.output.starts_with("7 more")));
-        assert!(alerts.iter().any(|alert| alert.is_critical), "critical ones come first");
-    }
-}
+mod tests;
