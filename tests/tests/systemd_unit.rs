@@ -15,6 +15,7 @@ use agent_tests::{
     http::Client,
     peers::root,
     process::Process,
+    skip,
     subject::Program,
     wait,
 };
@@ -62,6 +63,8 @@ struct Machine {
     agent: Option<Process>,
     host: Host,
     socket: UnixDatagram,
+    /// More variables for the agent.
+    env: &'static [(&'static str, &'static str)],
     _switch: Switch,
 }
 
@@ -75,7 +78,7 @@ impl Machine {
         fs::write(host.opt.join("etc/lictor/agent.json"), SETTINGS)?;
         let socket = UnixDatagram::bind(host.opt.join("notify"))?;
         socket.set_read_timeout(Some(STEP_TIMEOUT))?;
-        Ok(Machine { agent: None, host, socket, _switch: switch })
+        Ok(Machine { agent: None, host, socket, env: &[], _switch: switch })
     }
 
     /// Returns the command line with this name in the unit, for this program and this machine's folders.
@@ -97,9 +100,21 @@ impl Machine {
     fn start_as(&mut self, by: &str, program: &str) -> Result<()> {
         let mut command = self.host.command("sh");
         command.args(["-c", &format!("exec {by} {}", Self::line("ExecStart", program)?)]);
+        command.envs(self.env.iter().copied());
         command.env("NOTIFY_SOCKET", "/opt/notify").env("WATCHDOG_USEC", "3000000").env("DAEMON_ARGS", FLAGS);
         self.agent = Some(Process::start("the unit", command, &self.host.opt.join("log"))?);
         Ok(())
+    }
+
+    /// Starts the agent as an ordinary user, with the unit's restrictions.
+    fn start_in_sandbox(&mut self) -> Result<()> {
+        let opt = &self.host.opt;
+        fs::copy(packaged("lictor.service"), opt.join("lictor.service"))?;
+        fs::write(opt.join("sandbox.py"), include_str!("../clients/sandbox.py"))?;
+        // An ordinary user may not read the folder where the program was built.
+        fs::copy(Program::Lictor.program()?, opt.join("lictor"))?;
+        succeeds(Command::new("chown").args(["-R", "65534"]).arg(opt))?;
+        self.start_as("/usr/bin/python3 /opt/sandbox.py /opt/lictor.service", "/opt/lictor")
     }
 
     /// Waits until the agent has told systemd all of `words`, in this order. Returns everything from the first on.
@@ -128,18 +143,13 @@ impl Machine {
 fn usual_checks_pass_in_the_sandbox_of_the_unit() {
     let mut machine = Machine::new().unwrap();
     let opt = machine.host.opt.clone();
-    fs::copy(packaged("lictor.service"), opt.join("lictor.service")).unwrap();
-    fs::write(opt.join("sandbox.py"), include_str!("../clients/sandbox.py")).unwrap();
     let checks = CHECKS.iter().map(|line| {
         let args = ["sh", "-c", line];
         json!({"name": line, "args": args, "interval": "1s", "timeout": "20s"})
     });
     let checks = json!({"enable_local_script_checks": true, "checks": checks.collect::<Vec<_>>()});
     fs::write(opt.join("etc/consul.d/checks.json"), checks.to_string()).unwrap();
-    // An ordinary user may not read the folder where the program was built.
-    fs::copy(Program::Lictor.program().unwrap(), opt.join("lictor")).unwrap();
-    succeeds(Command::new("chown").args(["-R", "65534"]).arg(&opt)).unwrap();
-    machine.start_as("/usr/bin/python3 /opt/sandbox.py /opt/lictor.service", "/opt/lictor").unwrap();
+    machine.start_in_sandbox().unwrap();
     let agent = Client::new(SocketAddr::from(([127, 0, 0, 1], 8500)));
     let all_pass = || {
         let checks = agent.get("/v1/agent/checks")?;
@@ -148,6 +158,72 @@ fn usual_checks_pass_in_the_sandbox_of_the_unit() {
         wait::check(bad.is_empty(), || format!("{bad:#?}"))
     };
     machine.host.inside(|| wait::until("all checks pass", STEP_TIMEOUT, all_pass)).unwrap();
+}
+
+/// The hosts of the services in `docs/alerts.md`. On the machine, they are names of its loopback address.
+const SERVICE_HOSTS: [&str; 5] =
+    ["smtp.example.com", "api.telegram.org", "discord.com", "gotify.example.com", "teams.example.com"];
+
+/// Sends an alert to these services, with the block and the lines of `docs/alerts.md`.
+fn alert_with_apprise(mut machine: Machine, services: &[&str]) -> Result<()> {
+    let (opt, manual) = (machine.host.opt.clone(), fs::read_to_string(root().join("docs/alerts.md"))?);
+    let block =
+        manual.split("```").find(|block| block.starts_with("hcl") && block.contains("apprise")).ok_or("no block")?;
+    let block =
+        block.trim_start_matches("hcl").replace("/etc/", "/opt/etc/").replace("format", "after = \"1s\"\nformat");
+    fs::write(opt.join("etc/lictor/alerts.hcl"), block)?;
+    let line = |service: &&str| {
+        manual.lines().find_map(|row| row.strip_prefix(&format!("| {service} | `"))?.split('`').next())
+    };
+    let lines = services.iter().map(line).collect::<Option<Vec<_>>>().ok_or("a service has no line")?.join("\n");
+    let lines = lines.replace("BOT_TOKEN/CHAT_ID", "123:TOKEN/456").replace("WORKFLOW_HOST", SERVICE_HOSTS[4]);
+    fs::write(opt.join("etc/lictor/apprise.txt"), lines)?;
+    fs::write(opt.join("etc/lictor/check.hcl"), r#"check { name = "smoke", ttl = "9m" }"#)?;
+
+    fs::write(opt.join("hosts"), format!("127.0.0.1 localhost {}\n", SERVICE_HOSTS.join(" ")))?;
+    succeeds(machine.host.command("mount").args(["--bind", "/opt/hosts", "/etc/hosts"]))?;
+    let mut mocks = machine.host.command("/usr/bin/python3");
+    mocks.arg(root().join("tests/clients/notification_services.py")).arg("/opt").args(SERVICE_HOSTS);
+    let mocks = Process::start("the services", mocks, &opt.join("services.log"))?;
+    let has = |service: &str, text: &str| {
+        wait::until(service, STEP_TIMEOUT, || {
+            let received = fs::read_to_string(opt.join("received"))?;
+            let is_it = |line: &str| line.starts_with(&service.to_lowercase()) && line.contains(text);
+            let log = || fs::read_to_string(opt.join("log")).unwrap_or_default() + &mocks.log();
+            wait::check(received.lines().any(is_it), || format!("{received}{}", log()))
+        })
+    };
+    has("mocks", "ready")?;
+    machine.env = &[
+        ("PATH", "/opt/apprise/bin:/usr/sbin:/usr/bin"),
+        ("PYTHONPATH", "/opt/apprise"),
+        ("HOME", "/opt/var/lib/lictor"),
+        ("SSL_CERT_FILE", "/opt/services.pem"),
+        ("REQUESTS_CA_BUNDLE", "/opt/services.pem"),
+        ("no_proxy", "*"),
+    ];
+    machine.start_in_sandbox()?;
+    services.iter().try_for_each(|service| has(service, "smoke"))
+}
+
+#[test]
+fn the_manuals_receivers_get_alerts_from_the_sandbox_of_the_unit() {
+    alert_with_apprise(Machine::new().unwrap(), &["email", "Telegram", "Discord", "Gotify"]).unwrap();
+}
+
+/// Debian's Apprise is too old for Teams.
+#[test]
+#[ignore = "long"]
+fn they_also_get_them_with_apprise_from_pypi() {
+    let machine = Machine::new().unwrap();
+    let target = machine.host.opt.join("apprise");
+    let mut install = Command::new("python3");
+    if succeeds(install.args(["-m", "pip", "install", "apprise==2.4.0", "--target"]).arg(&target)).is_err() {
+        skip::test("pip cannot install Apprise");
+    }
+    // The Python that has pip may be in a home directory.
+    fs::write(target.join("bin/apprise"), "#!/usr/bin/python3\nfrom apprise.cli import main\nmain()\n").unwrap();
+    alert_with_apprise(machine, &["email", "Telegram", "Discord", "Gotify", "Teams"]).unwrap();
 }
 
 fn succeeds(command: &mut Command) -> Result<String> {

@@ -53,6 +53,12 @@ pub const PACKAGES: [Package; 3] = [
 ];
 /// A receiver of alerts.
 pub const ALERTMANAGER: Package = Package { name: "prometheus-alertmanager", provides: "prometheus-alertmanager" };
+/// The program that the manual uses for alerts by email and chat, and what its test needs for a mail server.
+pub const APPRISE: [Package; 3] = [
+    Package { name: "apprise", provides: "/usr/bin/apprise" },
+    Package { name: "python3-aiosmtpd", provides: "/usr/lib/python3/dist-packages/aiosmtpd" },
+    Package { name: "openssl", provides: "openssl" },
+];
 /// Creates network namespaces for tests.
 pub const IP: Package = Package { name: "iproute2", provides: "ip" };
 

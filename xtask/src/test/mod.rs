@@ -74,12 +74,13 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
         packages::ensure(&[packages::SYSTEMD, browser, driver])?;
         packages::ensure(&packages::MOSQUITTO)?;
         packages::ensure(&packages::CHECKS)?;
+        packages::ensure(&packages::APPRISE)?;
     }
     if long && has(Area::Cli) {
         packages::ensure(&packages::PATRONI)?;
         packages::ensure(&packages::PACKAGES)?;
     }
-    if long && has(Area::Servers) {
+    if long && (has(Area::Servers) || has(Area::Boards)) {
         packages::ensure(&[packages::ALERTMANAGER])?;
     }
     if long && has(Area::Boards) {
