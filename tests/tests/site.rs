@@ -2,14 +2,20 @@
 //! UI's data and the alerts must agree with what the test has done. See `agent_tests::site`.
 
 use std::{
+    collections::BTreeSet,
     sync::Mutex,
     thread,
     time::{Duration, Instant},
 };
 
 use agent_tests::{
-    Result, keep_figures,
-    site::{Fault, Site, Step, plan},
+    Result,
+    http::text,
+    keep_figures,
+    real_receivers::RealReceiver,
+    receiver::Receiver,
+    site::{Fault, OUTLETS, Site, Step, plan},
+    wait,
 };
 
 /// Number of faults of each seed.
@@ -29,8 +35,44 @@ fn run(seed: u64, steps: &[Step]) -> Result<Duration> {
 
 #[test]
 fn a_few_faults_are_shown_everywhere() {
-    let faults = [Fault::BoardHot(0), Fault::LampOff(0), Fault::ShopToken];
+    let faults = [Fault::BoardHot(0), Fault::LampOff(0), Fault::ShopToken, Fault::RackDown];
     run(0, &[faults.map(Step::Break), faults.map(Step::Repair)].concat()).unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn ntfy_and_alertmanager_get_every_check_of_a_large_outage() {
+    let (mut site, after_it, limit) = (Site::start(0).unwrap(), Receiver::start().unwrap(), Duration::from_secs(120));
+    let steps = [(Step::Break(Fault::RackDown), "CRITICAL", OUTLETS), (Step::Repair(Fault::RackDown), "RESOLVED", 0)];
+    let ntfy = RealReceiver::ntfy().unwrap();
+    site.send_alerts_to(ntfy.notify.clone()).unwrap();
+    for (step, word, _) in steps {
+        site.apply(step).unwrap();
+        let names_all = || {
+            let messages = ntfy.messages()?;
+            let lines = messages.iter().flat_map(|message| text(message, "message").lines());
+            let named: BTreeSet<_> =
+                lines.filter_map(|line| line.strip_prefix(word)?.split(" on rack").next()).collect();
+            wait::check(named.len() == OUTLETS, || format!("{} are named", named.len()))
+        };
+        // More polls would use up ntfy's rate limit, which they share with the alerts.
+        wait::until(word, limit, || names_all().inspect_err(|_| thread::sleep(Duration::from_secs(5)))).unwrap();
+    }
+    let count = ntfy.messages().unwrap().len();
+    assert!(count <= 24, "{count} messages are a flood");
+
+    let alertmanager = RealReceiver::alertmanager(&after_it.url("/")).unwrap();
+    site.send_alerts_to(alertmanager.notify.clone()).unwrap();
+    for (step, word, expected) in steps {
+        site.apply(step).unwrap();
+        let open = || alertmanager.alerts("LictorProblem").map(|alerts| alerts.len());
+        wait::until(word, limit, || {
+            open().and_then(|open| wait::check(open == expected, || format!("{open} are open")))
+        })
+        .unwrap();
+    }
+    keep_figures("site-outage", &format!("site: {OUTLETS} checks failed and recovered in {count} messages to ntfy\n"))
+        .unwrap();
 }
 
 /// `LICTOR_SEEDS=3,7` runs other seeds.

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{LAMPS, SERVERS, Site};
+use super::{LAMPS, OUTLETS, RACK, SERVERS, Site};
 use crate::{
     Result,
     devices::{Kind, Thing},
@@ -41,6 +41,8 @@ pub enum Fault {
     BadService,
     /// A config file of `server-2` has a syntax error.
     BadSyntax,
+    /// All checks of the rack's outlets fail at once.
+    RackDown,
     /// The client is killed.
     ClientDown,
     /// The leader is killed.
@@ -51,7 +53,7 @@ pub enum Fault {
 
 use Fault::*;
 
-const ALL: [Fault; 17] = [
+const ALL: [Fault; 18] = [
     BoardOff(0),
     LampOff(0),
     ShopToken,
@@ -69,6 +71,7 @@ const ALL: [Fault; 17] = [
     BoardHot(0),
     ShopMaintenance,
     LampOff(1),
+    RackDown,
 ];
 
 /// One step of a test.
@@ -91,6 +94,7 @@ impl Fault {
             ShopDown | ShopMaintenance => vec!["shop"],
             ShopToken => vec!["shop", "files"],
             BadService => vec!["files"],
+            RackDown => vec![RACK],
             ClientDown => vec![LAMPS[0], LAMPS[1], "door", "shop", "files"],
             BadSyntax | LeaderDown | NoQuorum => vec!["servers"],
         }
@@ -126,7 +130,11 @@ pub fn plan(seed: u64, count: usize) -> Vec<Step> {
 }
 
 impl Site {
-    pub(super) fn apply(&mut self, step: Step) -> Result<()> {
+    /// Takes a step without waiting for its consequences. Only [`Site::take`] updates the truth.
+    ///
+    /// # Errors
+    /// A command or a request fails.
+    pub fn apply(&mut self, step: Step) -> Result<()> {
         let (Step::Break(fault) | Step::Repair(fault)) = step;
         let breaks = step == Step::Break(fault);
         match (fault, breaks) {
@@ -160,6 +168,13 @@ impl Site {
                 self.command(self.client(), &["maint", if breaks { "-enable" } else { "-disable" }, "-service=shop"])?;
             }
             (BadService | BadSyntax, _) => self.edit_file(fault, breaks)?,
+            (RackDown, _) => {
+                let (status, output) = if breaks { ("critical", "no power") } else { ("passing", "230 V") };
+                let check = |n| json!({"CheckID": format!("o{n}"), "Name": format!("outlet {n}"), "Status": status, "Output": output});
+                let rack =
+                    json!({"Node": RACK, "Address": "10.0.0.1", "Checks": (0..OUTLETS).map(check).collect::<Value>()});
+                self.request("PUT", "/v1/catalog/register", &rack.to_string())?;
+            }
             (ClientDown, true) => self.cluster.clients[0].process.kill()?,
             (ClientDown, false) => self.cluster.clients[0].start()?,
             (LeaderDown | NoQuorum, true) => {

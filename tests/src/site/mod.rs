@@ -21,7 +21,7 @@ use std::{
 };
 
 use agent_embedded::{provision::Settings, sleeping::Key};
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub use self::faults::{Fault, Step, plan};
 use self::truth::Truth;
@@ -42,6 +42,10 @@ const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 const CLIENT: &str = "client-1";
 const BOARDS: [&str; 2] = ["oven", "fridge"];
 const LAMPS: [&str; 2] = ["lamp-1", "lamp-2"];
+/// A node without an agent.
+const RACK: &str = "rack";
+/// The number of its checks, which [`Fault::RackDown`] makes critical. They are named `outlet 0` and so on.
+pub const OUTLETS: usize = 500;
 /// The sleeping device, and its service.
 const DOOR: &str = "door";
 /// Its deadline in seconds.
@@ -127,17 +131,27 @@ impl Site {
             switch,
         };
         site.start_door();
+        site.apply(Step::Repair(Fault::RackDown))?;
         site.define("web")?;
         site.shop_token = site.define("shop")?;
         site.settle(&Truth::of(&[], &[]))?;
 
-        let alerts = format!("lictor {{ notify {{ url = \"{}\", after = \"10s\" }} }}", site.receiver.url("/"));
-        for server in &site.cluster.servers {
-            fs::write(server.path("alerts.hcl"), &alerts)?;
-            site.command(server, &["reload"])?;
-        }
+        site.send_alerts_to(json!({"url": site.receiver.url("/")}))?;
         site.settle(&Truth::of(&[], &[]))?;
         Ok(site)
+    }
+
+    /// Gives all servers this block `notify`. [`Site::take`] only works with the site's own receiver.
+    ///
+    /// # Errors
+    /// A reload fails.
+    pub fn send_alerts_to(&self, mut notify: Value) -> Result<()> {
+        notify["after"] = "10s".into();
+        for server in &self.cluster.servers {
+            fs::write(server.path("notify.json"), json!({"lictor": {"notify": notify}}).to_string())?;
+            self.command(server, &["reload"])?;
+        }
+        Ok(())
     }
 
     /// Takes a step, and waits until everything that users see agrees with the truth. Returns how long that took.
@@ -203,7 +217,7 @@ impl Site {
     fn define(&self, name: &str) -> Result<String> {
         let identity = format!("-service-identity={name}");
         let token = self.command(self.server(), &["acl", "token", "create", &identity, "-format=json"])?;
-        let token: serde_json::Value = serde_json::from_str(&token)?;
+        let token: Value = serde_json::from_str(&token)?;
         let [shop, of_shop, of_web, upstream] = self.addresses;
         let tcp = |name: &str, to: SocketAddr| json!({"name": name, "tcp": to, "interval": "1s", "timeout": "20s"});
         let public = if name == "shop" { of_shop } else { of_web };

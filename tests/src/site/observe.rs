@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    BOARDS, CLIENT, DOOR, LAMPS, SERVERS, Site,
+    BOARDS, CLIENT, DOOR, LAMPS, OUTLETS, RACK, SERVERS, Site,
     truth::{CRITICAL, Instance, MAINTENANCE, Truth, Wrong},
 };
 use crate::{
@@ -27,9 +27,10 @@ impl Site {
     pub(super) fn compare(&self, truth: &Truth) -> Result<()> {
         let overview = self.request("GET", "/v1/internal/ui/overview?stale", "")?;
         same_problems("the web UI's overview", &problems(&overview), truth, |_| true)?;
-        same_problems("the open alerts", &open_alerts(&self.receiver.messages())?, truth, |it| {
-            it.status != MAINTENANCE
-        })?;
+        let open = open_alerts(&self.receiver.messages())?;
+        same_problems("the open alerts", &open, truth, |it| it.status != MAINTENANCE)?;
+        let outlets = if truth.wrong.iter().any(|wrong| wrong.node == RACK) { OUTLETS } else { 0 };
+        same("the alerts about outlets", open.iter().filter(|alert| alert[1] == RACK).count(), outlets)?;
         let is_client_up = truth.wrong.iter().all(|wrong| (wrong.kind, wrong.node) != ("failed", CLIENT));
         for agent in [self.server()].into_iter().chain(is_client_up.then(|| self.client())) {
             let (code, shown, _) = self.run(agent, &["status", "-format=json"])?;
@@ -46,7 +47,7 @@ impl Site {
 
     fn compare_lists(&self, truth: &Truth) -> Result<()> {
         let devices = [&LAMPS[..], &[DOOR]].concat();
-        let nodes = [&SERVERS[..], &[CLIENT], &BOARDS, &devices].concat();
+        let nodes = [&SERVERS[..], &[CLIENT, RACK], &BOARDS, &devices].concat();
         let rows = |kind| {
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(
                 self.request("GET", &format!("/v1/internal/ui/list/{kind}?stale"), "")?["Rows"].take(),

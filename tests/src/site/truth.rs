@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{BOARDS, CLIENT, DOOR, Fault, LAMPS, SERVERS};
+use super::{BOARDS, CLIENT, DOOR, Fault, LAMPS, RACK, SERVERS};
 
 pub(super) const PASSING: &str = "passing";
 pub(super) const MAINTENANCE: &str = "maintenance";
@@ -62,6 +62,7 @@ impl Truth {
                 Fault::ShopMaintenance => vec![wrong("maintenance", CLIENT, "shop", MAINTENANCE, "")],
                 Fault::BadService => vec![wrong("config", CLIENT, "", WARNING, "typo.hcl")],
                 Fault::BadSyntax => vec![wrong("config", SERVERS[1], "", WARNING, "typo.hcl")],
+                Fault::RackDown => vec![wrong("check", RACK, "", CRITICAL, "no power")],
                 Fault::ClientDown => {
                     [&unknown_lamps[..], &[failed(CLIENT), wrong("unheard", DOOR, "", WARNING, "no gateway")]].concat()
                 }
