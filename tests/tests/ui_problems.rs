@@ -155,9 +155,11 @@ fn a_member_without_a_vote_raises_only_its_own_problems() {
     browser.open(&client.http, "/ui/dc1/services/web").unwrap();
     browser.sees(&["serf-3: the ACL tokens of its registrations may not write service:web"]).unwrap();
 
-    set("expect=5 port=1 raft_vsn=3 vsn=2 id=5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11 role=consul bad_config=1");
+    set("expect=5 port=1 raft_vsn=3 vsn=2 id=5f1d7b0e-8c3a-4a7e-9d52-1c6f0a9b3e11 role=consul");
     for agent in [&server, &client] {
-        let status = prints(agent, &["status", "-check"], &["WARNING - 0 critical", "config file"]).unwrap();
-        assert!(!status.contains("expected servers") && !status.contains("no alerts are sent"), "{status}");
+        let status =
+            prints(agent, &["status", "-check"], &["WARNING - 0 critical", "gossip on serf-3", "lictor-1 (leader)\n"])
+                .unwrap();
+        assert!(!status.contains("expected servers"), "{status}");
     }
 }

@@ -80,7 +80,10 @@ impl Shown<'_> {
             [leader] if leader.name == one.name => format!("{} (leader)", one.name),
             _ => one.name.clone(),
         };
-        let servers: Vec<String> = members.iter().filter(|one| one.server && one.alive).map(name).collect();
+        // Any member can claim the role of a server.
+        let is_found = |one: &&Member| expected.is_none_or(|all| all.found.iter().any(|it| it.name == one.name));
+        let servers: Vec<String> =
+            members.iter().filter(|one| one.server && one.alive).filter(is_found).map(name).collect();
         // The token may not see their names, but everybody may know how many there are.
         let found = expected.map_or(servers.len(), |all| all.found.len());
         let count = match expected.map_or(0, |all| all.expected) {
