@@ -309,3 +309,16 @@ fn a_lost_board_is_locked_out_and_commands_warn_while_it_is_connected() -> Resul
     kept.set_sensor(345);
     site.shows_check("hall", "warning")
 }
+
+#[test]
+fn a_board_with_a_new_address_returns_to_dns() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    for host in [2, 3] {
+        let _board = cluster.start_board(&LM3S6965EVB, "oven", host)?;
+        wait::until("the board at its address", RETRY_TIMEOUT, || {
+            let found = cluster.get("/v1/health/service/thermo?passing")?;
+            wait::check(found[0]["Node"]["Address"] == json!(cluster.network.address(host)), || found.to_string())
+        })?;
+    }
+    Ok(())
+}

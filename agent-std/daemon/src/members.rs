@@ -157,7 +157,6 @@ impl Members {
     }
 
     fn change(&self, change: MemberChange, member: MemberInfo) {
-        self.troubles.write().unwrap_or_else(PoisonError::into_inner).end(&member.name);
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         if change == MemberChange::Reaped {
             table.remove(&member.name);
@@ -258,6 +257,7 @@ pub async fn follow(
                 if change != MemberChange::Joined || !members.has(&member) {
                     names.log(change, &member, &datacenter);
                 }
+                members.troubles.write().unwrap_or_else(PoisonError::into_inner).end(&member.name);
                 let mut changes = vec![(change, member)];
                 proofs.iter_mut().for_each(|proofs| proofs.screen(&members, &mut changes));
                 apply(&members, changes, &news).await;

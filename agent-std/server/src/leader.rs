@@ -14,6 +14,7 @@ mod unregistered;
 
 pub use autopilot::{Stability, succession};
 pub use conflict::Conflict;
+pub(crate) use conflict::with_new_address;
 
 use std::{
     collections::HashSet,
@@ -363,10 +364,7 @@ impl Leader {
             return Ok(());
         }
         if conflict == Some(Conflict::Address) {
-            // No member is at the node's address. Until its agent registers a new one, DNS must not return it.
-            let state = self.server.store().state();
-            let Some(entry) = state.node(&member.name) else { return Ok(()) };
-            return self.mark_critical(entry, member).await;
+            return self.await_new_address(member).await;
         }
         self.rename(member).await?;
         self.mark_denied_checks(member).await?;

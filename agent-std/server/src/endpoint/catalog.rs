@@ -6,7 +6,7 @@ use agent_base::metrics::by_service::{CATALOG, ServiceRead};
 use agent_store::state::command;
 
 use super::{permissions::Change, *};
-use crate::endpoint::sort_by_distance::by_distance;
+use crate::{endpoint::sort_by_distance::by_distance, leader::with_new_address};
 
 pub(super) async fn register(call: Call<'_>) -> CallResult {
     let args: &RegisterRequest = &*call.value()?;
@@ -19,8 +19,13 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
 
 /// Checks a registration and the rights of its sender, and returns the command that stores it.
 fn registration(call: &Call<'_>, args: &RegisterRequest) -> Result<Vec<u8>, CallError> {
-    let request = checked(args, &call.shared.config.datacenter)?;
+    let mut request = checked(args, &call.shared.config.datacenter)?;
     let may = call.shared.authorizer(&args.token)?;
+    if call.shared.config.acls.is_some() {
+        let state = call.shared.config.store.state();
+        let moved = with_new_address(&request, &state).filter(|moved| require_rights(&*may, moved, &state).is_ok());
+        request = moved.map_or(request, Cow::Owned);
+    }
     if !may.allows_all() {
         require_rights(&*may, &request, &call.shared.config.store.state())?;
     }

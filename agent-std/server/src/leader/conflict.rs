@@ -4,10 +4,18 @@
 //! alive. It neither takes over a node that has no agent, nor moves one that an agent has registered: only a token
 //! does that.
 
-use agent_base::{member::MemberInfo, model::SERF_HEALTH};
+use agent_base::{
+    member::MemberInfo,
+    model::{Map, RegisterRequest, SERF_HEALTH},
+};
+use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
 use super::{CONSUL, LOG, Leader};
+
+/// Node metadata of a board that gossip has at another address. The board finds a difference at its next sync, and writes
+/// its node again, even if it has nothing else to register.
+const MOVED: &str = "lictor-moved";
 
 /// Why a live member does not get the node that it claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,24 +45,21 @@ impl Conflict {
 
     /// Says what is wrong with `member`, and what to do.
     pub fn text(self, member: &MemberInfo) -> String {
-        let (claim, remedy) = match self {
-            Conflict::Name => (
-                "has the name of a node that was registered without an agent",
-                "Rename the member, or give it a token that may write this node",
-            ),
-            Conflict::Id => (
-                "has the node ID of a node that was registered without an agent",
-                "Give the member another ID, or deregister that node",
-            ),
-            Conflict::Address => (
-                "has the name of a node that is registered with another address",
-                "If the agent has moved, it needs a token that may write this node",
-            ),
+        let text = match self {
+            Conflict::Name => {
+                "has the name of a node that was registered without an agent, and is ignored. Rename it. With a token that \
+                 may write this node, it would take the node over and remove its services"
+            }
+            Conflict::Id => {
+                "has the node ID of a node that was registered without an agent, and is ignored. Give it another ID, or \
+                 deregister that node"
+            }
+            Conflict::Address => {
+                "is not at the address that a token has registered for its node. Either two agents use this name, or it \
+                 has moved and has not registered yet, for which its token needs node:write"
+            }
         };
-        format!(
-            "the gossip member at {} {claim}, and is ignored. {remedy}. If it is not yours, rotate the gossip key",
-            { member.address }
-        )
+        format!("the gossip member at {} {text}", member.address)
     }
 }
 
@@ -67,9 +72,27 @@ fn has_no_agent(entry: &NodeEntry) -> bool {
 /// Whether an agent has written the node. The leader's own record of a member has no tagged addresses.
 fn is_from_agent(entry: &NodeEntry) -> bool {
     let (node, Some(meta)) = (&entry.node, &entry.node.meta) else { return false };
-    // The agents of machines add this key. Boards send an empty map of addresses, which other callers omit.
-    let is_board = node.tagged_addresses.as_ref().is_some_and(|addresses| addresses.is_empty());
-    !node.id.is_empty() && (meta.contains_key("consul-network-segment") || is_board)
+    // The agents of machines add this key.
+    !node.id.is_empty() && (meta.contains_key("consul-network-segment") || is_empty(node.tagged_addresses.as_ref()))
+}
+
+/// Whether a map is there, but empty. Boards send their tagged addresses like that, and other callers omit them.
+fn is_empty(map: Option<&Map<String>>) -> bool {
+    map.is_some_and(Map::is_empty)
+}
+
+/// Returns a board's registration of a service or check as one that also moves its node, if that has another address.
+/// A board does not compare its address with the catalog, so it would never write the new one by itself.
+pub(crate) fn with_new_address(request: &RegisterRequest, state: &State) -> Option<RegisterRequest> {
+    let node = &state.node(&request.node)?.node;
+    let is_board = is_empty(request.tagged_addresses.as_ref()) && node.tagged_addresses.iter().all(Map::is_empty);
+    let has_moved = !request.address.is_empty() && request.address != node.address;
+    (request.skip_node_update && is_board && !request.id.is_empty() && has_moved).then(|| RegisterRequest {
+        skip_node_update: false,
+        id: node.id.clone(),
+        node_meta: Some(node.meta.clone().unwrap_or_default()),
+        ..request.clone()
+    })
 }
 
 impl Leader {
@@ -86,6 +109,25 @@ impl Leader {
             None => drop(self.conflicts().remove(&member.name)),
         }
         conflict
+    }
+
+    /// Handles [`Conflict::Address`]. No member is at the node's address, so DNS must not return it.
+    pub(super) async fn await_new_address(&self, member: &MemberInfo) -> Result<(), RpcError> {
+        let state = self.server.store().state();
+        let Some(entry) = state.node(&member.name) else { return Ok(()) };
+        let (node, mut meta) = (&entry.node, entry.node.meta.clone().unwrap_or_default());
+        if is_empty(node.tagged_addresses.as_ref()) && meta.insert(MOVED.into(), "true".into()).is_none() {
+            let marked = RegisterRequest {
+                id: node.id.clone(),
+                node: node.node.clone(),
+                address: node.address.clone(),
+                tagged_addresses: node.tagged_addresses.clone(),
+                node_meta: Some(meta),
+                ..RegisterRequest::default()
+            };
+            self.register(marked).await?;
+        }
+        self.mark_critical(entry, member).await
     }
 
     /// Handles a member that has failed or is gone. Returns whether the node with its name is not its own.

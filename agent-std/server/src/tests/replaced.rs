@@ -101,3 +101,20 @@ async fn a_recursive_delete_spares_the_keys_of_lictor() {
     }
     assert_eq!(server.store().state().keys_below("").count(), 0);
 }
+
+#[tokio::test]
+async fn any_registration_of_a_board_moves_its_node_if_its_token_may_write_that() {
+    let (rpc, server, board) = site().await;
+    let of_service = token(&rpc, "thermo", r#"service "thermo" { policy = "write" }"#).await;
+    let mut request = json!({
+        "Node": "oven", "ID": NAS_ID.replace('1', "2"), "Address": "10.0.0.1", "TaggedAddresses": {},
+        "NodeMeta": {"board": "pico-w"}, "Service": {"Service": "thermo"},
+    });
+    assert_eq!(ask(&rpc, "Catalog.Register", &board, request.clone()).await, json!({}));
+    (request["Address"], request["NodeMeta"], request["SkipNodeUpdate"]) = ("10.0.0.2".into(), json!({}), true.into());
+    for (token, address) in [(&of_service, "10.0.0.1"), (&board, "10.0.0.2")] {
+        assert_eq!(ask(&rpc, "Catalog.Register", token, request.clone()).await, json!({}));
+        let node = server.store().state().node("oven").unwrap().node.clone();
+        assert_eq!(json!([node.address, node.meta]), json!([address, {"board": "pico-w"}]));
+    }
+}

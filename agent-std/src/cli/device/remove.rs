@@ -104,7 +104,8 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     context.say(&format!("Removed board: {name}{}", if tokens.is_empty() { "" } else { ", and deleted its token" }));
     if acls.is_some() && policy.is_none() && tokens.is_empty() {
         context.complain(&format!(
-            "Warning: `device provision -cluster` did not create the token of {name}. If it has one, delete it yourself"
+            "Warning: no token of {name} was found. If it has one that `device provision -cluster` did not create, delete \
+             that yourself"
         ));
     }
     if has_node && nodes.is_alive(name) {

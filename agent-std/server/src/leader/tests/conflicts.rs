@@ -60,6 +60,8 @@ async fn the_node_of_an_agent_moves_only_with_its_token() {
         assert_eq!(seen(), "10.0.0.7 passing");
         leader.reconcile(&moved).await.unwrap();
         assert_eq!(seen(), "10.0.0.7 critical");
+        let meta = json!(server.store().state().node("nas").unwrap().node.meta);
+        assert_eq!(meta != fields["NodeMeta"], fields["NodeMeta"] == json!({}), "only a board needs a reason to sync");
         register(&server, 8, &fields).await;
         leader.reconcile_waiting().await;
         assert_eq!(seen(), "10.0.0.8 passing");
