@@ -10,6 +10,8 @@ use sha2::{Digest as _, Sha256};
 /// Outputs are cut to this many bytes, and the names of services and checks to [`MAX_NAME`].
 pub(super) const MAX_OUTPUT: usize = 400;
 const MAX_NAME: usize = 128;
+/// Length of a name in the short form, in bytes.
+const SHORT_NAME: usize = 40;
 
 /// The current time, by two clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,6 +80,11 @@ impl Alert {
             since,
             ..Alert::default()
         }
+    }
+
+    /// Returns the form for a receiver that has refused the whole one.
+    pub fn short(&self) -> Self {
+        Alert { name: cut(&self.name, SHORT_NAME), output: String::new(), ..self.clone() }
     }
 
     pub fn key(&self) -> Key {

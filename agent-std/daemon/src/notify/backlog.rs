@@ -3,7 +3,7 @@
 //! Each alert has at most one beginning and one end here, however long the receiver is away. A change stays until the
 //! receiver confirms it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     alert::{Alert, Key, Now, Status, Topic},
@@ -48,6 +48,8 @@ pub(super) struct Backlog {
     changes: BTreeMap<Id, Change>,
     /// The ends that were confirmed within [`REPEAT_ENDS`].
     recent: BTreeMap<Key, Alert>,
+    /// See [`Backlog::shorten_repeats`].
+    refused: BTreeSet<Key>,
     /// Number of changes that were given up, and that no message has counted yet.
     pub skipped: u64,
     /// Since when the receiver may have open alerts that are unknown here, in Unix milliseconds.
@@ -113,11 +115,26 @@ impl Backlog {
         }
     }
 
-    /// Adds the open alerts and the recent ends once more, behind everything else.
-    pub fn repeat<'a>(&mut self, open: impl Iterator<Item = &'a Alert>) {
+    /// Adds the open alerts and the recent ends once more, behind everything else. Returns false, and adds nothing, while the
+    /// previous round is not over: its last alerts would never get their turn.
+    pub fn repeat<'a>(&mut self, open: impl Iterator<Item = &'a Alert>) -> bool {
+        if self.changes.values().any(|change| change.is_repeat) {
+            return false;
+        }
         let ends = self.recent.values().map(|alert| (Status::Resolved, Alert { is_missed: false, ..alert.clone() }));
+        let mut refused = std::mem::take(&mut self.refused);
         for (status, alert) in open.map(|alert| (Status::Firing, alert.clone())).chain(ends) {
+            let is_refused = refused.take(&alert.key()).is_some_and(|key| self.refused.insert(key));
+            let alert = if is_refused { alert.short() } else { alert };
             self.changes.entry((status, alert.key())).or_insert(Change { status, alert, is_repeat: true, probes: 0 });
+        }
+        true
+    }
+
+    /// The receiver has only accepted the short form of this alert. Its repeats have that form from the start.
+    pub fn shorten_repeats(&mut self, key: Key) {
+        if self.refused.len() < MAX_ENDS {
+            self.refused.insert(key);
         }
     }
 

@@ -98,8 +98,10 @@ impl Outbox {
         if self.sending.is_some() {
             return None;
         }
-        if style.format == AlertFormat::Alertmanager && now.elapsed >= self.repeat_at {
-            self.backlog.repeat(self.tracker.open());
+        if style.format == AlertFormat::Alertmanager
+            && now.elapsed >= self.repeat_at
+            && self.backlog.repeat(self.tracker.open())
+        {
             self.repeat_at = now.elapsed + REPEAT_INTERVAL;
         }
         self.sending = self.sender.next(&self.backlog, style, now);

@@ -16,7 +16,7 @@ use std::{cmp::Reverse, time::Duration};
 use agent_health::DeliveryError;
 
 use super::{
-    alert::{Alert, Message, Now, Topic, cut},
+    alert::{Alert, Message, Now, Topic},
     backlog::{Backlog, Change, Id},
     format::Style,
 };
@@ -31,8 +31,6 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 const NOTICE_RETRY: Duration = Duration::from_secs(60);
 /// Time between two notices as probes, so that a receiver that refuses all real alerts gets no flood of them.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(300);
-/// Length of a name in the short form, in bytes.
-const SHORT_NAME: usize = 40;
 
 /// Why a message was not delivered.
 #[derive(Clone, Debug)]
@@ -123,7 +121,9 @@ impl Sender {
             self.step = Step::Full;
             return self.full(backlog, style).or_else(|| self.notice(backlog, now));
         };
-        let alone = |change: &Change, alert| Some(Message::new(change.topic(), vec![alert], backlog.skipped));
+        let alone = |change: &Change, alert| {
+            Some(Message { is_repeat: change.is_repeat, ..Message::new(change.topic(), vec![alert], backlog.skipped) })
+        };
         if let Step::Probe(id) = &self.step {
             let others = backlog.sorted().filter(|change| !change.is_repeat && change.id() != *id);
             match others.min_by_key(|change| (change.probes, Reverse(change.alert.changed))) {
@@ -138,10 +138,7 @@ impl Sender {
                 None
             }
             Step::Notice(_) => Some(Message::notice(Topic::Skipped, now.unix_millis, backlog.skipped + 1)),
-            _ => {
-                let name = cut(&suspect.alert.name, SHORT_NAME);
-                alone(suspect, Alert { name, output: String::new(), ..suspect.alert.clone() })
-            }
+            _ => alone(suspect, suspect.alert.short()),
         }
     }
 
@@ -183,7 +180,10 @@ impl Sender {
         (self.backoffs, self.has_failed, self.failing) = (0, false, None);
         match std::mem::take(&mut self.step) {
             Step::Full => self.limit = self.limit.map(|limit| (limit + limit / 4).min(MAX_BODY)),
-            Step::Short(_) | Step::LastTry { .. } => self.start_over(),
+            Step::Short(id) | Step::LastTry { id, .. } => {
+                backlog.shorten_repeats(id.1);
+                self.start_over();
+            }
             Step::Probe(id) => self.step = Step::LastTry { id, is_counted: false },
             Step::Notice(id) => {
                 self.probe_notice_at = now.elapsed + NOTICE_INTERVAL;
