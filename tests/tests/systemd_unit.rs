@@ -114,6 +114,9 @@ impl Machine {
         // An ordinary user may not read the folder where the program was built.
         fs::copy(Program::Lictor.program()?, opt.join("lictor"))?;
         succeeds(Command::new("chown").args(["-R", "65534"]).arg(opt))?;
+        // As systemd does, read the messages for the watchdog. The agent would block at a full socket.
+        let socket = self.socket.try_clone()?;
+        std::thread::spawn(move || while socket.recv(&mut [0; 4096]).is_ok() {});
         self.start_as("/usr/bin/python3 /opt/sandbox.py /opt/lictor.service", "/opt/lictor")
     }
 
