@@ -38,7 +38,7 @@ use agent_base::{
     model::{ByteString, DirEntry, KvsRequest},
     whole_file,
 };
-use agent_config::{Notify, Receiver, Settings};
+use agent_config::{AlertFormat, Notify, Receiver, Settings};
 use agent_health::{Absence, Announced, Delivery, DeliveryError, Finding, Health, ProblemKind, Symptom};
 use agent_rpc::{authorizer::ALERTS_KEY, tls::Security};
 use agent_server::server::{Findings, Server};
@@ -100,6 +100,8 @@ pub(crate) async fn run(parts: Parts, settings: watch::Receiver<Arc<Settings>>) 
 /// The outbox of the cluster, while this server leads.
 struct Leading {
     outbox: Outbox,
+    /// The receiver that has got its alerts.
+    receiver: Receiver,
     term: u64,
     /// The index of the key when it was last read or written. 0 if it did not exist.
     index: u64,
@@ -144,7 +146,7 @@ impl Notifier {
             let receiver = notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));
             let delivery = match receiver {
                 Some((notify, receiver)) => {
-                    self.follow_cluster(notify.after).await;
+                    self.follow_cluster(notify, receiver).await;
                     self.follow_leader(notify.after).await;
                     self.send_next(notify, receiver);
                     let cause = self.outboxes().find_map(|outbox| outbox.sender.failing());
@@ -173,7 +175,7 @@ impl Notifier {
     }
 
     /// Follows all symptoms while this server leads.
-    async fn follow_cluster(&mut self, after: Duration) {
+    async fn follow_cluster(&mut self, notify: &Notify, receiver: &Receiver) {
         let Parts { server, findings, .. } = &self.parts;
         let view = server.consensus().view();
         self.leading.take_if(|leading| !view.is_leader || leading.term != view.term);
@@ -183,8 +185,13 @@ impl Notifier {
         };
         if self.leading.is_none() && view.is_leader && is_confirmed(server).await {
             let state = server.store().state();
-            let outbox = Outbox::new(record(&state));
-            self.leading = Some(Leading { outbox, term: view.term, index: index(&state), may_send: false, seen: None });
+            let mut outbox = Outbox::new(record(&state));
+            // The server that has reported a lost quorum may be gone. Only Alertmanager takes a reset silently.
+            if notify.format == AlertFormat::Alertmanager {
+                outbox.start_over(self.now());
+            }
+            let (term, index, receiver) = (view.term, index(&state), receiver.clone());
+            self.leading = Some(Leading { outbox, receiver, term, index, may_send: false, seen: None });
         }
         let now = self.now();
         let Some(leading) = &mut self.leading else { return };
@@ -196,7 +203,14 @@ impl Notifier {
                 observe(&mut leading.outbox, &state, seen.1.clone(), now);
                 leading.seen = Some(seen);
             }
-            leading.outbox.advance(now, after);
+            if std::mem::replace(&mut leading.receiver, receiver.clone()) != *receiver
+                && leading.outbox.tracker.open().next().is_some()
+            {
+                leading.outbox.start_over(now);
+            }
+            leading.outbox.advance(now, notify.after);
+            // Alerts that have ended make room for those above the limit.
+            leading.seen.take_if(|_| leading.outbox.is_changed());
             // A user may have replaced the key. What this leader has sent is still true.
             if index(&state) != leading.index {
                 leading.outbox.set_changed(true);

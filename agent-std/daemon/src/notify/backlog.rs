@@ -50,6 +50,8 @@ pub(super) struct Backlog {
     recent: BTreeMap<Key, Alert>,
     /// See [`Backlog::shorten_repeats`].
     refused: BTreeSet<Key>,
+    /// The changes that were refused, and are offered again now and then. They are not stored.
+    set_aside: BTreeMap<Key, (Status, Alert)>,
     /// Number of changes that were given up, and that no message has counted yet.
     pub skipped: u64,
     /// Since when the receiver may have open alerts that are unknown here, in Unix milliseconds.
@@ -75,6 +77,7 @@ impl Backlog {
     pub fn add(&mut self, status: Status, alerts: impl IntoIterator<Item = Alert>, unix_millis: u64) {
         for alert in alerts {
             self.recent.remove(&alert.key());
+            self.set_aside.remove(&alert.key());
             let alert = if status == Status::Firing { self.begin(alert) } else { self.end(alert) };
             self.changes.insert((status, alert.key()), Change { status, alert, is_repeat: false, probes: 0 });
             self.is_changed = true;
@@ -138,6 +141,13 @@ impl Backlog {
         }
     }
 
+    /// Adds the refused changes once more, behind everything else.
+    pub fn retry_refused(&mut self) {
+        for (key, (status, alert)) in self.set_aside.clone() {
+            self.changes.entry((status, key)).or_insert(Change { status, alert, is_repeat: true, probes: 0 });
+        }
+    }
+
     /// Forgets the ends that need no repeat any more.
     pub fn expire(&mut self, now: Now) {
         self.recent.retain(|_, alert| now.unix_millis.abs_diff(alert.changed) < REPEAT_ENDS);
@@ -149,6 +159,7 @@ impl Backlog {
             let id = (status, alert.key());
             if self.changes.get(&id).is_some_and(|change| change.alert.changed == alert.changed) {
                 self.is_changed |= self.take(status, alert).is_some();
+                self.set_aside.remove(&id.1);
                 let has_returned = self.changes.contains_key(&(Status::Firing, alert.key()));
                 if status == Status::Resolved && !has_returned && self.recent.len() < MAX_ENDS {
                     self.recent.insert(alert.key(), alert.clone());
@@ -169,6 +180,16 @@ impl Backlog {
             self.skipped += 1;
             self.is_changed = true;
         }
+    }
+
+    /// Skips a change that the receiver has refused, but keeps it for [`Backlog::retry_refused`].
+    pub fn refuse(&mut self, id: &Id) {
+        // An end that is followed by a beginning must not arrive after that.
+        let is_last = id.0 == Status::Firing || !self.changes.contains_key(&(Status::Firing, id.1.clone()));
+        if let Some(change) = self.changes.get(id).filter(|_| is_last && self.set_aside.len() < MAX_ENDS) {
+            self.set_aside.insert(id.1.clone(), (change.status, change.alert.clone()));
+        }
+        self.skip(id);
     }
 
     pub fn get(&self, id: &Id) -> Option<&Change> {
@@ -242,6 +263,24 @@ mod tests {
         backlog.add(Resolved, [alert("a", true)], 0);
         backlog.confirm(Firing, &[alert("a", true)]);
         assert_eq!(backlog.sorted().map(Change::topic).collect::<Vec<_>>(), [Topic::Recovered]);
+    }
+
+    #[test]
+    fn a_refused_change_is_retried_until_it_is_confirmed_or_out_of_date() {
+        let mut backlog = Backlog::default();
+        for (status, node) in [(Firing, "a"), (Resolved, "b"), (Resolved, "c")] {
+            backlog.add(status, [alert(node, true)], 0);
+            backlog.refuse(&(status, alert(node, true).key()));
+        }
+        assert_eq!((backlog.is_empty(), backlog.skipped), (true, 3));
+        backlog.add(Firing, [alert("c", true)], 0);
+        backlog.confirm(Firing, &[alert("c", true)]);
+        backlog.retry_refused();
+        let retried: Vec<_> = backlog.sorted().map(|it| (it.status, it.alert.clone())).collect();
+        assert_eq!(retried, [(Firing, alert("a", true)), (Resolved, alert("b", true))]);
+        retried.into_iter().for_each(|(status, alert)| backlog.confirm(status, &[alert]));
+        backlog.retry_refused();
+        assert!(backlog.is_empty());
     }
 
     #[test]

@@ -20,6 +20,9 @@ use super::{
 /// Time after which Alertmanager gets the open alerts again, because it forgets them when it restarts.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The first and the longest time after which skipped alerts are offered again. The refusal may have been chance.
+const RETRY_REFUSED: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(3600));
+
 /// The result of a delivery. For a [`Topic::Reset`], Alertmanager returns the alerts that it has open.
 pub(super) type Delivered = Result<Vec<Alert>, Failure>;
 
@@ -30,6 +33,8 @@ pub(super) struct Outbox {
     /// The message that is under way.
     sending: Option<Message>,
     repeat_at: Duration,
+    /// When skipped alerts are offered again, and the pause before that.
+    retry: (Duration, Duration),
     /// See [`Record::restored`].
     restored: Option<u64>,
 }
@@ -42,7 +47,8 @@ impl Outbox {
         backlog.load(record.queue);
         backlog.is_changed = false;
         let (tracker, sender) = (Tracker::new(record.open), Sender::default());
-        Outbox { tracker, sender, backlog, sending: None, repeat_at: Duration::ZERO, restored: record.restored }
+        let (repeat_at, retry) = (Duration::ZERO, (Duration::ZERO, RETRY_REFUSED.0));
+        Outbox { tracker, sender, backlog, sending: None, repeat_at, retry, restored: record.restored }
     }
 
     /// Takes the store's index of its last restore. After a restore, the receiver may know of alerts that no server does,
@@ -90,7 +96,12 @@ impl Outbox {
     /// Ends all waits, because the receiver may be another one now.
     pub fn restart(&mut self) {
         self.sender.restart();
-        self.repeat_at = Duration::ZERO;
+        (self.repeat_at, self.retry.0) = (Duration::ZERO, Duration::ZERO);
+    }
+
+    /// Sends a reset, because the receiver may have other open alerts than this outbox.
+    pub fn start_over(&mut self, now: Now) {
+        self.backlog.reset = Some(now.unix_millis);
     }
 
     /// Returns the message to send now, unless one is under way.
@@ -104,6 +115,11 @@ impl Outbox {
         {
             self.repeat_at = now.elapsed + REPEAT_INTERVAL;
         }
+        if now.elapsed >= self.retry.0 {
+            self.backlog.retry_refused();
+            let pause = (self.retry.1 * 2).min(RETRY_REFUSED.1);
+            self.retry = (now.elapsed + pause, pause);
+        }
         self.sending = self.sender.next(&self.backlog, style, now);
         self.sending.clone()
     }
@@ -115,8 +131,11 @@ impl Outbox {
             (None, Err(failure)) => self.sender.respect(failure, now),
             (Some(message), Err(failure)) => {
                 if self.sender.fail(&message, failure, &mut self.backlog, style, now) {
-                    let (id, why) = (message.id(), &failure.text);
-                    log::error!(target: LOG, "an alert is skipped, because only other messages are accepted: id={id}: {why}");
+                    self.retry = (now.elapsed + RETRY_REFUSED.0, RETRY_REFUSED.0);
+                    for Alert { node, name, .. } in &message.alerts {
+                        let why = &failure.text;
+                        log::error!(target: LOG, "an alert is skipped, and retried later: {name:?} on {node:?}: {why}");
+                    }
                 }
             }
             (Some(message), Ok(listed)) => {

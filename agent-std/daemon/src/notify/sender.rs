@@ -230,7 +230,7 @@ impl Sender {
                 self.step = Step::Notice(suspect);
             }
             (Step::LastTry { id, is_counted }, _) => {
-                backlog.skip(&id);
+                backlog.refuse(&id);
                 backlog.skipped = backlog.skipped.saturating_sub(is_counted.into());
                 self.start_over();
                 return true;
