@@ -22,7 +22,10 @@ pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
     let mut named: Vec<String> =
         with(Severity::Critical).chain(with(Severity::Warning)).take(NAMED).map(name).collect();
     named.extend((critical + warning > NAMED).then(|| format!("and {} more", critical + warning - NAMED)));
-    let summary = format!("{critical} critical, {warning} warning: {}", named.join("; "));
+    let all = shown.overview.problem_count;
+    let part =
+        if all > problems.len() { format!(" among the worst {} of {all}", problems.len()) } else { String::new() };
+    let summary = format!("{critical} critical, {warning} warning{part}: {}", named.join("; "));
     let other = shown.troubles().into_iter().next().or(missing.map(str::to_owned));
     let (code, line) = match (critical, warning, other) {
         _ if !shown.leader.leader => no_leader(),
