@@ -15,7 +15,10 @@ use agent_core::pool::{MemberChange, MemberStatus};
 use agent_health::{Denied, Finding, ProblemKind};
 use agent_rpc::ServerInfo;
 use agent_server::leader::{Conflict, MemberNews};
-use agent_store::{raft, state::State};
+use agent_store::{
+    raft,
+    state::{NodeEntry, State},
+};
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
 pub use self::proof::Proofs;
@@ -54,12 +57,33 @@ impl Members {
         self.unproved.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns a finding for each live member that the leader keeps from the node that it claims, if ACLs are on.
+    /// Returns a finding for each member that the leader keeps from the node that it claims, if ACLs are on.
     pub fn conflicts(&self, state: &State) -> Vec<Finding> {
         let finding = |member: &MemberInfo| {
-            Some(Finding::new(ProblemKind::Gossip, &member.name, Conflict::of(member, state)?.text(member)))
+            let conflict = Conflict::of(member, state)?;
+            let is_there = |entry: &NodeEntry| entry.node.address == member.address.ip().to_string();
+            let text = match member.status {
+                MemberStatus::Alive => conflict.text(member),
+                // It may have registered services there, and nothing else shows that they are gone.
+                MemberStatus::Failed if conflict == Conflict::Name && state.node(&member.name).is_some_and(is_there) => {
+                    "an agent with this node's name and address has failed, but DNS still returns the node, because it was \
+                     registered without an agent. Give the agent a token that may write it, or `force-leave` the agent"
+                        .to_owned()
+                }
+                _ => return None,
+            };
+            Some(Finding::new(ProblemKind::Gossip, &member.name, text))
         };
-        self.read().values().filter(|member| member.status == MemberStatus::Alive).filter_map(finding).collect()
+        self.read().values().filter_map(finding).collect()
+    }
+
+    /// Ends the problems that this agent has seen of a member. If it is gone, those with its ID have no twin any more.
+    fn end_troubles(&self, member: &MemberInfo) {
+        let id = member.tag("id").filter(|_| member.status != MemberStatus::Alive);
+        let is_twin = |name: &str| id.is_some() && self.get(name).is_some_and(|other| other.tag("id") == id);
+        let mut ended = self.troubles.read().unwrap_or_else(PoisonError::into_inner).members();
+        ended.retain(|name| *name == member.name || is_twin(name));
+        ended.iter().for_each(|name| self.troubles.write().unwrap_or_else(PoisonError::into_inner).end(name));
     }
 
     fn set_unproved(&self, findings: Vec<Finding>) {
@@ -257,7 +281,7 @@ pub async fn follow(
                 if change != MemberChange::Joined || !members.has(&member) {
                     names.log(change, &member, &datacenter);
                 }
-                members.troubles.write().unwrap_or_else(PoisonError::into_inner).end(&member.name);
+                members.end_troubles(&member);
                 let mut changes = vec![(change, member)];
                 proofs.iter_mut().for_each(|proofs| proofs.screen(&members, &mut changes));
                 apply(&members, changes, &news).await;
@@ -322,6 +346,23 @@ mod tests {
             let table = Members::default();
             members.into_iter().for_each(|member| table.change(MemberChange::Updated, member));
             table
+        }
+    }
+
+    #[test]
+    fn a_duplicate_id_is_no_problem_once_the_other_member_has_failed() {
+        let member = |name: &str, status| MemberInfo {
+            name: name.into(),
+            address: ([10, 0, 0, 1], 8301).into(),
+            tags: vec![("id".into(), "a".into())],
+            status,
+            vsn: [1, 5, 2, 2, 5, 4],
+        };
+        let members = Members::of(vec![member("new", MemberStatus::Alive)]);
+        members.troubles.write().unwrap().begin(Instant::now(), "new".into(), "has the ID of old".into(), "own");
+        for (status, findings) in [(MemberStatus::Alive, 1), (MemberStatus::Failed, 0)] {
+            members.end_troubles(&member("old", status));
+            assert_eq!(members.findings().len(), findings);
         }
     }
 

@@ -52,7 +52,7 @@ use super::{
     wan::Wan,
 };
 use crate::{
-    driver::{AgentKind, Handle},
+    driver::{AgentKind, Handle, Stopped},
     notify, provider_document,
 };
 
@@ -70,6 +70,9 @@ const LEAVE_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from
 /// interval between two checks.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 const TOKEN_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time between two checks whether a snapshot was restored.
+const RESTORE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A running server.
 pub struct Running {
@@ -253,6 +256,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));
+    tasks.spawn(announce_restores(config.node_name.clone(), handle.clone(), server.clone()));
     tasks.spawn(announce_leader(raft.clone(), handle, server.clone()));
     Ok(Running { server, raft, own_id: node_id.to_owned(), token, flaps, alerts, _tasks: tasks })
 }
@@ -487,15 +491,7 @@ async fn announce_leader(raft: Raft, handle: Handle<AgentKind>, server: Server) 
                 }
             };
             let _ = timeout(TOKEN_TIMEOUT, has_token).await;
-            let name = leader.name.clone();
-            let fired = handle
-                .with(move |agent, now| {
-                    let payload = name.as_bytes();
-                    let event = AgentCommand::UserEvent { name: "consul:new-leader", payload, coalesce: false };
-                    agent.command(now, event).map(|_| ())
-                })
-                .await;
-            if fired.is_err() {
+            if ask_for_sync(&handle, leader.name.clone()).await.is_err() {
                 return;
             }
         }
@@ -504,6 +500,28 @@ async fn announce_leader(raft: Raft, handle: Handle<AgentKind>, server: Server) 
             return;
         }
     }
+}
+
+/// Makes all agents sync after a restore. The snapshot may have their former addresses, which only they may correct.
+async fn announce_restores(name: String, handle: Handle<AgentKind>, server: Server) {
+    let mut seen = server.store().state().restored_index();
+    loop {
+        sleep(RESTORE_INTERVAL).await;
+        let index = server.store().state().restored_index();
+        let is_news = std::mem::replace(&mut seen, index) != index && server.consensus().view().is_leader;
+        if is_news && ask_for_sync(&handle, name.clone()).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Fires `consul:new-leader`, on which agents sync at once.
+async fn ask_for_sync(handle: &Handle<AgentKind>, leader: String) -> Result<(), Stopped> {
+    let fired = handle.with(move |agent, now| {
+        let event = AgentCommand::UserEvent { name: "consul:new-leader", payload: leader.as_bytes(), coalesce: false };
+        agent.command(now, event).map(drop)
+    });
+    fired.await.map(drop)
 }
 
 /// Passes the addresses at which servers have proved themselves to raft. If servers have restarted with new addresses, raft's

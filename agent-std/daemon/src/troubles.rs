@@ -33,6 +33,11 @@ impl Troubles {
         self.0.remove(member);
     }
 
+    /// Returns the members that have a problem.
+    pub fn members(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
     /// Returns the problem of the member, or an empty text if there is none.
     pub fn of(&self, now: Instant, member: &str) -> String {
         self.0.get(member).filter(|(until, _)| *until > now).map(|(_, text)| text.clone()).unwrap_or_default()

@@ -196,7 +196,9 @@ impl Proofs {
         let lasting = self.claims.values().filter(|(_, since)| since.elapsed() >= PROBLEM_AFTER);
         let finding = |((_, member), _): &(Change, Instant)| {
             let text = if known.iter().any(|server| server.name == member.name) {
-                "gossip contradicts this server, and is ignored. Check its gossip port and key".to_owned()
+                "gossip says that this server has failed, left or changed, but the server does not confirm it. Check its \
+                 gossip port and key, its RPC port and its certificate"
+                    .to_owned()
             } else {
                 format!(
                     "the gossip member at {} claims to be a server or has the name or ID of one, but has not proved it, \
@@ -205,7 +207,7 @@ impl Proofs {
                 )
             };
             log_seldom!(warn, "{}: {text}", member.name);
-            Finding::new(ProblemKind::Gossip, &member.name, text + ", or else rotate the gossip key")
+            Finding::new(ProblemKind::Gossip, &member.name, text)
         };
         lasting.take(MAX_PROBLEMS).map(finding).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use agent_base::model::GoTime;
+use agent_base::model::{GoTime, SERF_HEALTH};
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, Finding, ProblemKind, updates::WantedReleases};
@@ -37,8 +37,9 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         let state = store.state();
         if config.acl.enabled {
             let conflicts = members.conflicts(&state);
-            // What such a member announces is not about the node with its name.
-            let ignored: HashSet<&String> = conflicts.iter().map(|conflict| &conflict.node).collect();
+            // What such a member announces is not about a node that has no agent.
+            let has_no_agent = |name: &&String| state.node(name).is_some_and(|it| !it.checks.contains(SERF_HEALTH));
+            let ignored: HashSet<&String> = conflicts.iter().map(|it| &it.node).filter(has_no_agent).collect();
             found.retain(|finding| !ignored.contains(&finding.node));
             found.extend(conflicts);
         }
