@@ -1,6 +1,6 @@
 """Starts of an ESP32: its ROM, Espressif's boot loader and our firmware, executed in Unicorn.
 
-`tests/tests/esp32_boot.rs` prepares the files and runs this program.
+`tests/tests/boards/esp32_boot.rs` prepares the files and runs this program.
 """
 
 import argparse

@@ -25,8 +25,9 @@ use shell::Result;
 const USAGE: &str = "\
 Usage: cargo xtask <task>
 
-  test [AREA…] [--long]
+  test [AREA…] [MODULE…] [--long]
                    run everything that CI does, or only some areas: lints, core, servers, cli, boards, peers, simulations
+                   MODULE: only this file of tests/tests/AREA, such as qemu_join
                    --long: run every check at full length
   hardware-test --board NAME
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options

@@ -161,11 +161,8 @@ fn stack(board: &Board, elf: &Path) -> Result<u32> {
     let is_new = |path: &Path| fs::metadata(path).and_then(|meta| meta.modified()).ok();
     if is_new(&note).is_none_or(|measured| is_new(elf).is_some_and(|built| built > measured)) {
         packages::ensure(&QEMU)?;
-        let mut tests = cargo(&["test", "--package", "agent-tests"]);
-        step(
-            &format!("stack of {}", board.name),
-            tests.args(board.stack_tests.iter().flat_map(|test| ["--test", test])),
-        )?;
+        let mut tests = cargo(&["test", "--package", "agent-tests", "--test", "boards", "--"]);
+        step(&format!("stack of {}", board.name), tests.args(board.stack_tests))?;
     }
     let text = String::from_utf8(read(&note)?).unwrap_or_default();
     text.trim().parse().map_err(|_| format!("{} holds no number: {text:?}", note.display()).into())

@@ -38,125 +38,130 @@ pub const OTHER_CRATES: [&str; 8] = [
     "agent-std",
 ];
 
-/// A program of cross-crate tests, in `tests/tests`.
+/// A module of cross-crate tests, in `tests/tests/AREA`. An area is one program, but each module runs in its own process.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Program {
+pub struct Module {
     /// Its file, without `.rs`.
     pub name: &'static str,
     pub area: Area,
-    /// Seconds that it usually takes while others run. The longest programs start first.
+    /// Seconds that it usually takes while others run. The longest modules start first.
     pub seconds: u32,
     /// Whether it needs the processors for itself.
     pub alone: bool,
-    /// Whether only `--long` runs it.
+    /// Whether only `--long` compiles and runs it.
     pub long: bool,
 }
 
-const fn program(name: &'static str, area: Area, seconds: u32) -> Program {
-    Program { name, area, seconds, alone: false, long: false }
+const fn module(name: &'static str, area: Area, seconds: u32) -> Module {
+    Module { name, area, seconds, alone: false, long: false }
 }
 
-/// All programs of cross-crate tests.
-pub const PROGRAMS: &[Program] = &[
+/// All modules of cross-crate tests.
+pub const MODULES: &[Module] = &[
     // It measures how fast agents answer, and how much memory they use, while others send hostile messages.
-    Program { name: "hostile_load", area: Simulations, seconds: 40, alone: true, long: false },
-    program("sim_churn", Simulations, 100),
+    Module { name: "hostile_load", area: Simulations, seconds: 40, alone: true, long: false },
+    module("sim_churn", Simulations, 100),
     // Even its short form needs minutes of processor time.
-    Program { name: "sim_scenarios", area: Simulations, seconds: 200, alone: false, long: true },
-    program("acls", Servers, 20),
-    program("alerts", Servers, 40),
-    program("answers", Servers, 20),
+    Module { name: "sim_scenarios", area: Simulations, seconds: 200, alone: false, long: true },
+    module("acls", Servers, 20),
+    module("alerts", Servers, 40),
+    module("answers", Servers, 20),
     // Its emulator needs minutes of processor time.
-    Program { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
+    Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.
-    Program { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
+    Module { name: "board_updates", area: Boards, seconds: 1800, alone: false, long: true },
     // It builds eight libraries and six firmwares.
-    Program { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
-    program("c_library", Boards, 60),
-    program("clients", Cli, 90),
-    program("consul_command", Cli, 20),
-    program("current_client", Servers, 10),
-    program("current_consul", Servers, 30),
-    Program { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
-    program("fleet", Boards, 150),
+    Module { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
+    module("c_library", Boards, 60),
+    module("clients", Cli, 90),
+    module("consul_command", Cli, 20),
+    module("current_client", Servers, 10),
+    module("current_consul", Servers, 30),
+    Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
+    module("fleet", Boards, 150),
     // Its peer has 800 MB, and is only downloaded with `--long`.
-    Program { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
-    program("interop_join", Peers, 100),
-    program("interop_rpc", Peers, 100),
-    program("interop_snapshot", Peers, 60),
-    program("interop_wan", Peers, 100),
+    Module { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
+    module("interop_join", Peers, 100),
+    module("interop_rpc", Peers, 100),
+    module("interop_snapshot", Peers, 60),
+    module("interop_wan", Peers, 100),
     // It builds the program for a release.
-    Program { name: "package", area: Cli, seconds: 1200, alone: false, long: true },
+    Module { name: "package", area: Cli, seconds: 1200, alone: false, long: true },
     // It builds the program for two other processors.
-    Program { name: "processors", area: Cli, seconds: 1800, alone: false, long: true },
-    program("serve_stale", Servers, 60),
-    program("site", Boards, 150),
-    program("sleeping_devices", Peers, 150),
+    Module { name: "processors", area: Cli, seconds: 1800, alone: false, long: true },
+    module("serve_stale", Servers, 60),
+    module("site", Boards, 150),
+    module("sleeping_devices", Peers, 150),
     // It lets one thing after the other fail for ten minutes.
-    Program { name: "sleeping_faults", area: Peers, seconds: 700, alone: false, long: true },
-    program("sleeping_mqtt", Peers, 40),
+    Module { name: "sleeping_faults", area: Peers, seconds: 700, alone: false, long: true },
+    module("sleeping_mqtt", Peers, 40),
     // It runs a cluster for 30 minutes.
-    Program { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
-    program("status", Cli, 20),
-    program("stolen_board", Servers, 100),
-    program("subscribe", Servers, 20),
-    program("mdns", Peers, 20),
-    program("mesh_proxy", Peers, 20),
-    program("mixed_pools", Servers, 100),
+    Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
+    module("status", Cli, 20),
+    module("stolen_board", Servers, 100),
+    module("subscribe", Servers, 20),
+    module("mdns", Peers, 20),
+    module("mesh_proxy", Peers, 20),
+    module("mixed_pools", Servers, 100),
     // It is only downloaded with `--long`.
-    Program { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
+    Module { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
     // Its packages are only installed with `--long`.
-    Program { name: "patroni", area: Cli, seconds: 90, alone: false, long: true },
-    program("pages", Cli, 40),
-    program("peers", Peers, 10),
+    Module { name: "patroni", area: Cli, seconds: 90, alone: false, long: true },
+    module("pages", Cli, 40),
+    module("real_agents", Peers, 10),
     // Building its firmware takes longer than the test itself.
-    Program { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
-    Program { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
+    Module { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
+    Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
     // They build firmware, also that of an earlier release, and update it in the emulator.
-    Program { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
-    Program { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
-    Program { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
-    Program { name: "templates", area: Boards, seconds: 1200, alone: false, long: true },
-    program("rollouts", Boards, 50),
-    program("qemu_boot", Boards, 30),
-    program("qemu_cluster", Boards, 60),
-    program("qemu_crowd", Boards, 60),
-    program("qemu_device", Boards, 60),
-    program("qemu_dns", Boards, 60),
-    program("qemu_door", Boards, 30),
-    program("qemu_hostile", Boards, 60),
-    program("qemu_join", Boards, 90),
-    program("qemu_links", Boards, 120),
-    program("qemu_rpc", Boards, 90),
-    program("qemu_secure", Boards, 100),
-    program("qemu_sleeper", Boards, 30),
-    Program { name: "rabbitmq", area: Cli, seconds: 60, alone: false, long: true },
+    Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
+    Module { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
+    Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
+    Module { name: "templates", area: Boards, seconds: 1200, alone: false, long: true },
+    module("rollouts", Boards, 50),
+    module("qemu_boot", Boards, 30),
+    module("qemu_cluster", Boards, 60),
+    module("qemu_crowd", Boards, 60),
+    module("qemu_device", Boards, 60),
+    module("qemu_dns", Boards, 60),
+    module("qemu_door", Boards, 30),
+    module("qemu_hostile", Boards, 60),
+    module("qemu_join", Boards, 90),
+    module("qemu_links", Boards, 120),
+    module("qemu_rpc", Boards, 90),
+    module("qemu_secure", Boards, 100),
+    module("qemu_sleeper", Boards, 30),
+    Module { name: "rabbitmq", area: Cli, seconds: 60, alone: false, long: true },
     // Building its two firmwares takes longer than the test itself.
-    Program { name: "qemu_smallest", area: Boards, seconds: 90, alone: false, long: true },
-    program("qemu_tls", Boards, 60),
-    program("server_kill", Servers, 60),
-    program("server_linear", Servers, 100),
-    program("server_operations", Servers, 100),
-    program("server_recovery", Servers, 60),
-    program("systemd_unit", Cli, 20),
-    program("tls_peers", Peers, 60),
-    program("tutorial", Boards, 90),
-    program("ui_access", Cli, 30),
-    program("ui_acls", Cli, 30),
+    Module { name: "qemu_smallest", area: Boards, seconds: 90, alone: false, long: true },
+    module("qemu_tls", Boards, 60),
+    module("server_kill", Servers, 60),
+    module("server_linear", Servers, 100),
+    module("server_operations", Servers, 100),
+    module("server_recovery", Servers, 60),
+    module("systemd_unit", Cli, 20),
+    module("tls_peers", Peers, 60),
+    module("tutorial", Boards, 90),
+    module("ui_access", Cli, 30),
+    module("ui_acls", Cli, 30),
     // It measures times.
-    Program { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },
-    Program { name: "ui_keys", area: Cli, seconds: 20, alone: true, long: false },
-    program("ui_live", Cli, 30),
-    program("ui_overview", Cli, 40),
-    program("ui_pages", Cli, 40),
-    program("ui_problems", Cli, 40),
-    program("ui_states", Cli, 60),
-    program("walkthrough", Cli, 40),
+    Module { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },
+    Module { name: "ui_keys", area: Cli, seconds: 20, alone: true, long: false },
+    module("ui_live", Cli, 30),
+    module("ui_overview", Cli, 40),
+    module("ui_pages", Cli, 40),
+    module("ui_problems", Cli, 40),
+    module("ui_states", Cli, 60),
+    module("walkthrough", Cli, 40),
     // It builds the program for Windows.
-    Program { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
+    Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
 ];
 
-impl Program {
+impl Module {
+    /// The module of this name.
+    pub fn find(name: &str) -> Option<&'static Module> {
+        MODULES.iter().find(|module| module.name == name)
+    }
+
     /// Whether it never waits and has no time limits, so that it can use the processor time that others leave.
     pub fn is_patient(&self) -> bool {
         self.area == Simulations && !self.alone || self.name == "boot_loader"
@@ -187,29 +192,45 @@ impl Area {
     pub fn find(name: &str) -> Result<Area> {
         Area::ALL.into_iter().find(|area| area.name() == name).ok_or_else(|| {
             let names = Area::ALL.map(Area::name).join(", ");
-            format!("no area {name:?}; there are: {names}").into()
+            format!("{name:?} is neither an area nor a module in tests/tests/AREA; the areas are: {names}").into()
         })
     }
 
     /// Its cross-crate tests.
-    pub fn programs(self) -> Vec<&'static Program> {
-        PROGRAMS.iter().filter(|program| program.area == self).collect()
+    pub fn modules(self) -> impl Iterator<Item = &'static Module> {
+        MODULES.iter().filter(move |module| module.area == self)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::shell::root;
 
     #[test]
-    fn every_program_of_tests_is_listed_once() {
-        let folder = std::fs::read_dir(crate::shell::root().join("tests/tests")).unwrap();
-        let mut files: Vec<String> =
-            folder.map(|entry| entry.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned()).collect();
+    fn every_file_of_tests_is_listed_once() {
+        let entries = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let folder = root().join("tests/tests");
+        let files =
+            entries(folder.clone()).flat_map(|area| if area.is_dir() { entries(area).collect() } else { vec![area] });
+        let mut files: Vec<_> =
+            files.map(|file| file.with_extension("")).filter(|file| !file.ends_with("main")).collect();
         files.sort();
-        let mut listed: Vec<&str> = PROGRAMS.iter().map(|program| program.name).collect();
-        listed.sort_unstable();
+        let mut listed: Vec<_> =
+            MODULES.iter().map(|module| folder.join(module.area.name()).join(module.name)).collect();
+        listed.sort();
         assert_eq!(listed, files);
+    }
+
+    #[test]
+    fn only_long_modules_need_the_feature() {
+        for Module { name, area, long, .. } in MODULES {
+            let main = fs::read_to_string(root().join("tests/tests").join(area.name()).join("main.rs")).unwrap();
+            let (before, _) = main.split_once(&format!("\nmod {name};")).expect(name);
+            assert_eq!(before.ends_with(r#"#[cfg(feature = "long")]"#), *long, "{name}");
+        }
     }
 
     #[test]

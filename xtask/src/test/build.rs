@@ -3,12 +3,12 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Command, Stdio},
 };
 
 use serde_json::Value;
 
-use super::areas::{Area, OTHER_CRATES, PROGRAMS, SERVER_CRATES};
+use super::areas::{Area, Module, OTHER_CRATES, SERVER_CRATES};
 use crate::shell::{self, Result, cargo, step};
 
 /// All features of the boards' driver that work on a host. All steps use this one set, because any other set would
@@ -24,18 +24,24 @@ pub const FEATURES: [&str; 2] = [
 /// All crates except the reader of boards' logs, whose features would change the code under test.
 pub const WORKSPACE: [&str; 4] = ["--locked", "--workspace", "--exclude", "agent-log"];
 
+/// Adds the cross-crate tests that only `--long` runs.
+pub const LONG: [&str; 2] = ["--features", "agent-tests/long"];
+
 /// The tests with which cargo also builds the program `lictor`, because they start it.
 const COMMANDS: &str = "commands";
 
-/// A built program of tests.
-#[derive(Debug)]
+/// The crates of the test harness.
+const HARNESS: [&str; 2] = ["agent-testbed", "agent-tests"];
+
+/// A built program of tests, or one module of it.
+#[derive(Clone, Debug)]
 pub struct Built {
-    /// The name of its package, followed by the name of its target unless that is the library.
+    /// The name of its package, followed by that of its module, or of its target unless that is the library.
     pub title: String,
-    /// The name of its target.
-    pub target: String,
-    /// Whether it is a program of cross-crate tests, each of which has one file.
-    pub across: bool,
+    /// The area whose cross-crate tests it has.
+    area: Option<Area>,
+    /// The only module of it that runs.
+    pub module: Option<&'static Module>,
     /// The program.
     pub path: PathBuf,
     /// Its package's folder, where it runs.
@@ -45,21 +51,39 @@ pub struct Built {
 impl Built {
     /// Whether its tests start programs that [`build_started`] builds.
     pub fn starts_programs(&self) -> bool {
-        let is_simulation = PROGRAMS.iter().any(|program| program.name == self.target && program.is_patient());
-        self.title == "agent-tests" || self.across && !is_simulation
+        self.module.map_or(HARNESS.contains(&self.title.as_str()), |module| !module.is_patient())
+    }
+
+    /// The command that runs its tests.
+    ///
+    /// # Errors
+    /// When the program has no test of its module.
+    pub fn command(&self) -> Result<Command> {
+        let mut command = Command::new(&self.path);
+        command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
+        if let Some(module) = self.module {
+            // A filter would also match in the middle of other names.
+            let list = shell::output(Command::new(&self.path).arg("--list")).unwrap_or_default();
+            let names = tests_of(module.name, &list);
+            if names.is_empty() {
+                return Err(format!("{} lists no test of the module {}", self.path.display(), module.name).into());
+            }
+            command.arg("--exact").args(names);
+        }
+        Ok(command)
     }
 }
 
-/// Builds the test programs of `areas`, or all of them if `whole` is true.
+/// Builds the tests of the crates in `areas`, and the cross-crate tests `modules`.
 ///
 /// # Errors
 /// When something does not compile.
-pub fn build(areas: &[Area], whole: bool) -> Result<Vec<Built>> {
+pub fn build(areas: &[Area], modules: &[&'static Module]) -> Result<Vec<Built>> {
     let has = |area: Area| areas.contains(&area);
-    let across: Vec<&str> = areas.iter().flat_map(|area| area.programs()).map(|program| program.name).collect();
+    let long = modules.iter().any(|module| module.long);
     let mut built = Vec::new();
-    if whole {
-        built.extend(tests("tests are built", &[])?);
+    if areas == Area::ALL {
+        built.extend(tests(&[], long)?);
     } else {
         if has(Area::Core) {
             built.extend(run("tests of the core are built", &["test", "--locked", "--package", "agent-core"])?);
@@ -68,21 +92,28 @@ pub fn build(areas: &[Area], whole: bool) -> Result<Vec<Built>> {
         if has(Area::Servers) || has(Area::Cli) || has(Area::Boards) {
             targets.push("--lib");
         }
-        targets.extend(across.iter().flat_map(|name| ["--test", name]));
+        let programs: BTreeSet<&str> = modules.iter().map(|module| module.area.name()).collect();
+        targets.extend(programs.into_iter().flat_map(|name| ["--test", name]));
         if !targets.is_empty() {
             targets.extend(["--test", COMMANDS]);
-            built.extend(tests("tests are built", &targets)?);
+            built.extend(tests(&targets, long)?);
         }
         let wanted = |built: &Built| match built.title.as_str() {
             "agent-core" => has(Area::Core),
             "agent-embedded" => has(Area::Boards),
-            "agent-linear" | "agent-tests" => has(Area::Servers),
+            "agent-linear" => has(Area::Servers),
             "agent-std commands" => has(Area::Cli),
-            name if SERVER_CRATES.contains(&name) => has(Area::Servers),
+            name if SERVER_CRATES.contains(&name) || HARNESS.contains(&name) => has(Area::Servers),
             name if OTHER_CRATES.contains(&name) => has(Area::Cli),
-            _ => built.across || has(Area::Core),
+            _ => built.area.is_some() || has(Area::Core),
         };
         built.retain(wanted);
+    }
+    let (programs, mut built): (Vec<_>, Vec<_>) = built.into_iter().partition(|built| built.area.is_some());
+    for &module in modules {
+        let program = programs.iter().find(|program| program.area == Some(module.area));
+        let program = program.ok_or_else(|| format!("cargo has built no program for the module {}", module.name))?;
+        built.push(Built { title: format!("agent-tests {}", module.name), module: Some(module), ..program.clone() });
     }
     Ok(built)
 }
@@ -96,12 +127,21 @@ pub fn build_started() -> Result<()> {
     step("what tests start beside it", cargo(&["build", "--locked"]).args(helpers))
 }
 
-fn tests(title: &str, targets: &[&str]) -> Result<Vec<Built>> {
+/// The tests of `module` in what a test program prints with `--list`.
+fn tests_of<'a>(module: &str, list: &'a str) -> Vec<&'a str> {
+    let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
+    names.filter(|name| name.split("::").next() == Some(module)).collect()
+}
+
+fn tests(targets: &[&str], long: bool) -> Result<Vec<Built>> {
     let mut words = vec!["test"];
     words.extend(WORKSPACE);
     words.extend(FEATURES);
     words.extend(targets);
-    run(title, &words)
+    if long {
+        words.extend(LONG);
+    }
+    run("tests are built", &words)
 }
 
 /// Runs cargo without starting the tests, and reads what it has built.
@@ -121,7 +161,7 @@ fn read(message: &Value) -> Option<Built> {
     }
     let path = PathBuf::from(message["executable"].as_str()?);
     let folder = Path::new(message["manifest_path"].as_str()?).parent()?.to_path_buf();
-    let target = message["target"]["name"].as_str()?.to_owned();
+    let target = message["target"]["name"].as_str()?;
     let kind = message["target"]["kind"][0].as_str()?;
     // The id of a package ends with its name and version, or only with its version if its folder has the same name.
     let id = message["package_id"].as_str()?.rsplit(['/', '#']).find(|part| part.starts_with(char::is_alphabetic))?;
@@ -130,7 +170,8 @@ fn read(message: &Value) -> Option<Built> {
         "lib" => package.to_owned(),
         _ => format!("{package} {target}"),
     };
-    Some(Built { title, target, across: kind == "test" && package == "agent-tests", path, folder })
+    let area = Area::find(target).ok().filter(|_| package == "agent-tests");
+    Some(Built { title, area, module: None, path, folder })
 }
 
 #[cfg(test)]
@@ -140,14 +181,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_module_has_only_its_own_tests() {
+        let list = "acls::a: test\nacls::inner::b: test\nui_acls::c: test\nacls_2::d: test\n\n4 tests, 0 benchmarks";
+        assert_eq!(tests_of("acls", list), ["acls::a", "acls::inner::b"]);
+    }
+
+    #[test]
     fn programs_are_read_from_cargos_messages() {
         let mut message = json!({
-            "reason": "compiler-artifact", "profile": { "test": true }, "executable": "/t/deps/fleet-1",
-            "manifest_path": "/w/tests/Cargo.toml", "package_id": "path+file:///w/tests#agent-tests@0.1.0", "target": { "name": "fleet", "kind": ["test"] },
+            "reason": "compiler-artifact", "profile": { "test": true }, "executable": "/t/deps/boards-1",
+            "manifest_path": "/w/tests/Cargo.toml", "package_id": "path+file:///w/tests#agent-tests@0.1.0", "target": { "name": "boards", "kind": ["test"] },
         });
         let built = read(&message).unwrap();
-        assert_eq!((built.title.as_str(), built.across), ("agent-tests fleet", true));
-        assert_eq!((built.path, built.folder), ("/t/deps/fleet-1".into(), "/w/tests".into()));
+        assert_eq!((built.title.as_str(), built.area), ("agent-tests boards", Some(Area::Boards)));
+        assert_eq!((built.path, built.folder), ("/t/deps/boards-1".into(), "/w/tests".into()));
         message["package_id"] = "path+file:///w/agent-core#0.1.0".into();
         message["target"] = json!({ "name": "agent_core", "kind": ["lib"] });
         assert_eq!(read(&message).unwrap().title, "agent-core");

@@ -5,7 +5,7 @@ use std::{process::Command, thread};
 
 use super::{
     areas::Area,
-    build::{FEATURES, WORKSPACE},
+    build::{FEATURES, LONG, WORKSPACE},
     semver,
     skipped::{self, if_long},
     systems, workflows,
@@ -60,7 +60,8 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
             command.args(WORKSPACE).args(FEATURES);
             command
         };
-        ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(["--", "-D", "warnings"])));
+        // This also type-checks the long tests, which a quick run does not build.
+        ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
         // With the flags of the tests, no crate is compiled again.
         ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
         if if_long(long, "the docs of all crates, and the lints of the reader of boards' logs") {

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: everything that CI does, or one area of it.
+//! `cargo xtask test`: everything that CI does, or some areas or modules of it.
 //!
 //! ```text
 //! packages, real peers ─┐                         ┌─> tests of boards ──────┐
@@ -19,7 +19,7 @@ mod workflows;
 
 use std::{path::PathBuf, process::Command, sync::mpsc, thread};
 
-use areas::Area;
+use areas::{Area, Module};
 
 use crate::{
     firmware, packages, peers,
@@ -45,29 +45,43 @@ struct Setting {
 /// # Errors
 /// What failed. Everything else has been run all the same.
 pub fn run(args: &mut lexopt::Parser) -> Result<()> {
-    let (mut long, mut areas) = (false, Vec::new());
+    let mut long = false;
+    let mut areas = Vec::new();
+    let mut modules = Vec::new();
     while let Some(arg) = args.next()? {
         match arg {
             lexopt::Arg::Long("long") => long = true,
-            lexopt::Arg::Value(name) => areas.push(Area::find(&name.to_string_lossy())?),
+            lexopt::Arg::Value(name) => match Module::find(&name.to_string_lossy()) {
+                Some(module) => modules.push(module),
+                None => areas.push(Area::find(&name.to_string_lossy())?),
+            },
             other => return Err(other.unexpected().into()),
         }
     }
-    let whole = areas.is_empty();
-    let areas = if whole { Area::ALL.to_vec() } else { areas };
-    let ended = run_areas(&areas, whole, long);
+    if let Some(module) = modules.iter().find(|module| module.long && !long) {
+        return Err(format!("{} is a long test: add --long", module.name).into());
+    }
+    if areas.is_empty() && modules.is_empty() {
+        areas = Area::ALL.to_vec();
+    }
+    let is_included = |module: &&Module| !module.long || skipped::if_long(long, &format!("tests: {}", module.name));
+    modules.extend(areas.iter().flat_map(|area| area.modules()).filter(is_included));
+    modules.sort_by_key(|module| module.name);
+    modules.dedup();
+    let ended = run_areas(&areas, &modules, long);
     shell::print_times();
     skipped::print();
     programs::print_counts();
     ended
 }
 
-fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
+fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<()> {
     let has = |area: Area| areas.contains(&area);
     if has(Area::Lints) {
         lints::format()?;
     }
-    let across = areas.iter().any(|area| !area.programs().is_empty());
+    let across = !modules.is_empty();
+    let runs = |area: Area| modules.iter().any(|module| module.area == area);
     if across {
         let [browser, driver] = packages::CHROMIUM;
         packages::ensure(&[packages::DIG, packages::KDIG, packages::DNSMASQ, packages::UNBOUND, packages::IP])?;
@@ -76,28 +90,28 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
         packages::ensure(&packages::CHECKS)?;
         packages::ensure(&packages::APPRISE)?;
     }
-    if long && has(Area::Cli) {
+    if long && runs(Area::Cli) {
         packages::ensure(&packages::PATRONI)?;
         packages::ensure(&packages::PACKAGES)?;
     }
-    if long && (has(Area::Servers) || has(Area::Boards)) {
+    if long && (runs(Area::Servers) || runs(Area::Boards)) {
         packages::ensure(&[packages::ALERTMANAGER])?;
     }
-    if long && has(Area::Boards) {
+    if long && runs(Area::Boards) {
         packages::ensure(&packages::WINE)?;
         packages::ensure(&packages::C_FIRMWARE)?;
     }
-    if has(Area::Boards) {
+    if runs(Area::Boards) {
         packages::ensure(&packages::C_TESTS)?;
     }
-    if has(Area::Boards) || has(Area::Lints) {
+    if runs(Area::Boards) || has(Area::Lints) {
         firmware::install()?;
     }
     let peers = if across { peers::install()? } else { PathBuf::new() };
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let setting = Setting { peers, xtask, long };
 
-    let firmware = if has(Area::Boards) {
+    let firmware = if runs(Area::Boards) {
         // This can run beside the next build: it has target folders of its own, and mostly uses only one processor, for
         // the linker.
         let which = if long { "--all" } else { "--tested" };
@@ -105,7 +119,7 @@ fn run_areas(areas: &[Area], whole: bool, long: bool) -> Result<()> {
     } else {
         None
     };
-    let programs = match build::build(areas, whole) {
+    let programs = match build::build(areas, modules) {
         Ok(programs) => programs,
         // Wait for the firmware too, so that nothing goes on in the background.
         Err(error) => return firmware.map_or(Ok(()), Background::finish).and(Err(error)),

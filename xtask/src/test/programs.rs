@@ -11,12 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    Setting,
-    areas::{PROGRAMS, Program},
-    build::Built,
-    skipped,
-};
+use super::{Setting, areas::Module, build::Built, skipped};
 use crate::{
     firmware,
     shell::{self, Background, Result, lock},
@@ -31,7 +26,7 @@ const LONGEST: Duration = Duration::from_secs(10 * 60);
 /// The same at full length.
 const LONGEST_LONG: Duration = Duration::from_secs(2 * 60 * 60);
 /// The time limit is this many times as long for programs that only get the processor time that others leave
-/// ([`Program::is_patient`]). On a slow machine, that is little until the others have ended.
+/// ([`Module::is_patient`]). On a slow machine, that is little until the others have ended.
 const PATIENCE: u32 = 3;
 /// The exit code of Rust's test runner if a test has failed.
 const TESTS_FAILED: i32 = 101;
@@ -52,17 +47,8 @@ struct Queue<'a> {
 impl<'a> Queue<'a> {
     fn add(&mut self, programs: Vec<&'a Built>) {
         self.waiting.extend(programs);
-        self.waiting.sort_by_key(|built| known(built).map_or(UNIT_TESTS, |program| program.seconds));
+        self.waiting.sort_by_key(|built| built.module.map_or(UNIT_TESTS, |module| module.seconds));
     }
-}
-
-/// Whether this run includes a program. If not, it is listed as skipped.
-fn is_included(program: &Program, setting: &Setting) -> bool {
-    !program.long || skipped::if_long(setting.long, &format!("tests: {}", program.name))
-}
-
-fn known(built: &Built) -> Option<&'static Program> {
-    PROGRAMS.iter().find(|program| built.across && program.name == built.target)
 }
 
 /// Runs all programs that can share the processors, the longest first. Those that start other programs wait until
@@ -76,8 +62,8 @@ pub fn run_side_by_side<'programs>(
     build_agent: impl FnOnce() -> Result<()>,
     firmware: Option<Background>,
 ) -> Result<()> {
-    let wanted = |built: &&Built| known(built).is_none_or(|program| !program.alone && is_included(program, setting));
-    let of_boards = |built: &&Built| known(built).is_some_and(|program| program.area == super::Area::Boards);
+    let wanted = |built: &&Built| built.module.is_none_or(|module| !module.alone);
+    let of_boards = |built: &&Built| built.module.is_some_and(|module| module.area == super::Area::Boards);
     let (boards, others): (Vec<&Built>, Vec<&Built>) = programs.iter().filter(wanted).partition(of_boards);
     let (across, single): (Vec<&Built>, Vec<&Built>) = others.into_iter().partition(|built| built.starts_programs());
     let queue = Mutex::new(Queue { waiting: Vec::new(), open: true });
@@ -127,8 +113,7 @@ pub fn run_side_by_side<'programs>(
 /// # Errors
 /// As [`run_side_by_side`].
 pub fn run_alone(programs: &[Built], setting: &Setting) -> Result<()> {
-    let wanted = |program: &Program| program.alone && is_included(program, setting);
-    let alone = programs.iter().filter(|built| known(built).is_some_and(wanted));
+    let alone = programs.iter().filter(|built| built.module.is_some_and(|module| module.alone));
     ended(Mutex::new(alone.filter_map(|built| Some(run(built, setting).err()?.to_string())).collect()))
 }
 
@@ -144,15 +129,14 @@ fn run(built: &Built, setting: &Setting) -> Result<()> {
     let log =
         fs::create_dir_all(&folder).and_then(|()| File::create(&path)).and_then(|log| Ok((log.try_clone()?, log)));
     let (out, err) = log.map_err(|error| format!("{title}: cannot write {}: {error}", path.display()))?;
-    let mut command = Command::new(&built.path);
-    command.current_dir(&built.folder).env("CARGO_MANIFEST_DIR", &built.folder);
+    let mut command = built.command()?;
     command.env("LICTOR_PEERS", &setting.peers).env(firmware::BUILT, &setting.xtask);
     command.env("LICTOR_PROGRAMS", shell::root().join("target/debug"));
     let notes = path.with_extension("skipped");
     let _ = fs::remove_file(&notes);
     command.env("LICTOR_SKIPPED", &notes);
-    // The ignored tests of a long program are parts of its other tests. All others are long ones.
-    let has_parts = known(built).is_some_and(|program| program.long);
+    // The ignored tests of a long module are parts of its other tests. All others are long ones.
+    let has_parts = built.module.is_some_and(|module| module.long);
     if setting.long {
         command.env("LICTOR_LONG", "1").args((!has_parts).then_some("--include-ignored"));
     } else {
@@ -161,7 +145,7 @@ fn run(built: &Built, setting: &Setting) -> Result<()> {
         command.env("PROPTEST_RNG_SEED", "1");
     }
     let mut limit = if setting.long { LONGEST_LONG } else { LONGEST };
-    if known(built).is_some_and(Program::is_patient) {
+    if built.module.is_some_and(Module::is_patient) {
         command = shell::with_priority(19, &command);
         limit *= PATIENCE;
     }

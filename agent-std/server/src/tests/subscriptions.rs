@@ -1,4 +1,4 @@
-//! Tests of subscriptions over gRPC, with another implementation of HTTP/2's other side. `tests/tests/subscribe.rs` has
+//! Tests of subscriptions over gRPC, with another implementation of HTTP/2's other side. `tests/tests/servers/subscribe.rs` has
 //! those with a client of gRPC.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Tests that the table of rights has all endpoints. `tests/tests/acls.rs` tests that its lines are correct.
+//! Tests that the table of rights has all endpoints. `tests/tests/servers/acls.rs` tests that its lines are correct.
 
 use crate::http::router::{Route, TABLE, route};
 

@@ -1,7 +1,7 @@
 //! Replays messages that the real Home Assistant has received, and compares the nodes with what it has shown. The test
 //! `home_assistant` records them: see CONTRIBUTING.md.
 
-#[path = "../../../../../tests/tests/home_assistant/agreement.rs"]
+#[path = "../../../../../tests/tests/peers/home_assistant/agreement.rs"]
 mod agreement;
 
 use std::{

@@ -1,4 +1,4 @@
-//! Tests of `device provision` that need no cluster. `tests/tests/acls.rs` has those with one.
+//! Tests of `device provision` that need no cluster. `tests/tests/servers/acls.rs` has those with one.
 
 use agent_base::product::Product;
 

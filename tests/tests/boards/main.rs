@@ -1,0 +1,48 @@
+//! Tests of emulated boards and the library for C.
+//!
+//! `xtask/src/test/areas.rs` lists the modules too: `cargo xtask test` runs each in its own process.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+#[cfg(feature = "long")]
+mod board_updates;
+#[cfg(feature = "long")]
+mod boot_loader;
+#[cfg(feature = "long")]
+mod c_archive;
+mod c_library;
+#[cfg(feature = "long")]
+mod esp32_boot;
+mod fleet;
+#[cfg(feature = "long")]
+mod hardware;
+#[cfg(feature = "long")]
+mod pico;
+#[cfg(feature = "long")]
+mod pico_w;
+mod qemu_boot;
+mod qemu_cluster;
+mod qemu_crowd;
+mod qemu_device;
+mod qemu_dns;
+mod qemu_door;
+mod qemu_hostile;
+mod qemu_join;
+mod qemu_links;
+mod qemu_rpc;
+mod qemu_secure;
+mod qemu_sleeper;
+#[cfg(feature = "long")]
+mod qemu_smallest;
+mod qemu_tls;
+#[cfg(feature = "long")]
+mod released_firmware;
+mod rollouts;
+#[cfg(feature = "long")]
+mod secure_updates;
+mod site;
+#[cfg(feature = "long")]
+mod templates;
+mod tutorial;
+#[cfg(feature = "long")]
+mod windows;

@@ -1,0 +1,32 @@
+//! Tests of commands, HTTP clients, the web UI and packages.
+//!
+//! `xtask/src/test/areas.rs` lists the modules too: `cargo xtask test` runs each in its own process.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod clients;
+mod consul_command;
+#[cfg(feature = "long")]
+mod nomad;
+#[cfg(feature = "long")]
+mod package;
+mod pages;
+#[cfg(feature = "long")]
+mod patroni;
+#[cfg(feature = "long")]
+mod processors;
+#[cfg(feature = "long")]
+mod rabbitmq;
+mod status;
+mod systemd_unit;
+mod ui_access;
+mod ui_acls;
+mod ui_keys;
+#[cfg(feature = "long")]
+mod ui_large;
+mod ui_live;
+mod ui_overview;
+mod ui_pages;
+mod ui_problems;
+mod ui_states;
+mod walkthrough;

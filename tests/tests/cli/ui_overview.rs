@@ -1,0 +1,240 @@
+//! The overview of the web UI with a realistic cluster of 300 nodes, and with a site that has boards and devices: problems,
+//! the map of all nodes, rollouts and the search. This test also takes screenshots for `docs/ui.md`.
+
+use agent_tests::{
+    browser::{Browser, DOWN, ENTER, server},
+    clock::Clock,
+    cluster::{Agent, Own, Role},
+    ports::Network,
+    sample,
+    secure_cluster::SecureCluster,
+    subject::Program,
+};
+use serde_json::{Value, json};
+
+const NODES: usize = 300;
+/// Returns whether the page scrolls sideways.
+const IS_WIDE: &str = "return document.documentElement.scrollWidth > innerWidth";
+
+/// One server with the sample cluster of this size.
+fn cluster(nodes: usize) -> Agent {
+    let clock = Clock::new().unwrap();
+    clock.set(-31 * 3_600_000).unwrap();
+    let own = Own { clock: Some(clock), ..Own::default() };
+    let settings = json!({"ui": true, "node_name": "control-1", "node_meta": {"rack": "fra1"}});
+    let mut agent =
+        Agent::start_by(own, Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+    agent.ready().unwrap();
+    sample::fill(&agent, nodes).unwrap();
+    agent
+}
+
+#[test]
+fn three_hundred_nodes_are_seen_at_a_glance() {
+    let agent = cluster(NODES);
+    let http = &agent.http;
+    let browser = Browser::start().unwrap();
+    for (width, height) in [(390, 844), (1280, 800)] {
+        browser.resize(width, height).unwrap();
+        browser.open(http, "/ui/").unwrap();
+        browser
+            .sees(&["301 nodes", "Nodes by rack", "fra1 101 nodes", "fra3 100 nodes", "Problems in the last 24 hours"])
+            .unwrap();
+        // Equal outputs are one problem, also if they are those of different services.
+        browser.sees(&["9 nodes", "/ 91 % used", "no report yet", "since registration, 4 min"]).unwrap();
+        browser.sees(&["unstable: 16 changes in 5 min", "Peak at"]).unwrap();
+        assert_eq!(browser.run(IS_WIDE).unwrap(), json!(false), "{width}");
+        assert_eq!(browser.run("return document.querySelectorAll('.squares').length").unwrap(), json!(3));
+    }
+    assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+    browser.resize(1280, 800).unwrap();
+
+    // The incident 13 hours ago.
+    browser
+        .run(
+            "const time = document.querySelector('.day input');
+             time.value = 95 - Math.floor(780 / 15);
+             time.dispatchEvent(new Event('input', { bubbles: true }))",
+        )
+        .unwrap();
+    browser.sees(&["i/o timeout", "Close"]).unwrap();
+    browser.click("Close").unwrap();
+
+    // A square leads to its node, and the name of a rack to all of its nodes, the worst first.
+    browser
+        .run(
+            "const squares = document.querySelector('.squares');
+             const { left, top } = squares.getBoundingClientRect();
+             squares.dispatchEvent(new PointerEvent('click', { bubbles: true, clientX: left + 5, clientY: top + 5 }))",
+        )
+        .unwrap();
+    browser.wait("return document.querySelector('h1').textContent.endsWith('.fra1')").unwrap();
+    browser.click("Overview").unwrap();
+    browser.sees(&["Nodes by rack"]).unwrap();
+    browser.run("document.querySelectorAll('.group')[1].click()").unwrap();
+    browser.sees(&["100 of 301 nodes"]).unwrap();
+
+    // The nodes can be grouped by any metadata that divides them.
+    browser.click("Overview").unwrap();
+    browser.fill("main select", "os").unwrap();
+    browser.sees(&["Nodes by os", "debian-13"]).unwrap();
+    browser.ends_well(http, &[]).unwrap();
+}
+
+#[test]
+fn one_node_needs_no_map() {
+    let agent = server(&json!({})).unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(&agent.http, "/ui/").unwrap();
+    browser.sees(&["1 node", "All checks pass.", "No check has failed."]).unwrap();
+    assert_eq!(browser.run("return document.querySelectorAll('.tile').length").unwrap(), json!(1));
+    browser.ends_well(&agent.http, &[]).unwrap();
+}
+
+#[test]
+fn the_search_answers_while_one_types() {
+    let agent = server(&json!({})).unwrap();
+    let http = &agent.http;
+    for name in ["payment-api-1030", "pi-2", "nas"] {
+        let body = json!({"Node": name, "Address": "10.0.0.1", "Service": {"Service": format!("api-{name}")}});
+        http.put("/v1/catalog/register", &body.to_string()).unwrap();
+    }
+    http.put("/v1/kv/pi-settings/a", "1").unwrap();
+    let browser = Browser::start().unwrap();
+    browser.open(http, "/ui/dc1/nodes").unwrap();
+    browser.sees(&["4 nodes"]).unwrap();
+    browser.run("document.querySelector('header input').focus()").unwrap();
+    browser.press("pi-").unwrap();
+    browser.wait("return document.querySelectorAll('#results li').length === 6").unwrap();
+    let found =
+        browser.run("return [...document.querySelectorAll('#results li')].map((one) => one.textContent.trim())");
+    let found = found.unwrap().to_string();
+    assert!(found.contains("pi-2") && found.find("pi-2") < found.find("payment"), "{found}");
+    assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+    browser.press(&format!("{DOWN}{ENTER}")).unwrap();
+    browser.wait("return document.querySelector('h1').textContent === 'pi-2'").unwrap();
+    assert_eq!(browser.run("return document.querySelector('#results')").unwrap(), json!(null));
+    browser.ends_well(http, &[]).unwrap();
+}
+
+/// Text that would add an element if it were interpreted as markup.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+/// Registers a node with one check, as boards and gateways do.
+fn register(cluster: &SecureCluster, node: &str, meta: &Value, check: &str, status: &str, output: &str) {
+    let check = json!({"CheckID": check, "Name": check, "Status": status, "Output": output});
+    let body = json!({"Node": node, "Address": "10.0.2.7", "NodeMeta": meta, "Check": check});
+    cluster.request("PUT", "/v1/catalog/register", &body.to_string()).unwrap();
+}
+
+/// Registers a board that runs `release`.
+fn board(cluster: &SecureCluster, node: &str, release: &str, update: &str) {
+    let meta = json!({"board": "pico-w", "firmware": format!("1.{release}"), "release": release, "update": update});
+    register(cluster, node, &meta, "board", "passing", "reset=panic udp.rs:212 uptime=3h rssi=-83");
+}
+
+/// A secure cluster with a service, five boards in a rollout, devices of both kinds and an external node.
+fn site() -> SecureCluster {
+    let mut cluster = SecureCluster::create(1, &[], &json!({"ui": true})).unwrap();
+    cluster.enable_acls().unwrap();
+    for (node, release, update) in [
+        ("boiler", "17", ""),
+        ("garage", "17", ""),
+        ("pump", "17", "17 trial"),
+        ("workshop", "16", "17 loading"),
+        ("attic", "16", ""),
+    ] {
+        board(&cluster, node, release, update);
+    }
+    let lamp = json!({
+        "device": "mqtt", "broker": "mq:1883",
+        "display_name": "Desk Lamp", "manufacturer": "IKEA", "model": "TRADFRI E27", "area": MARKUP,
+    });
+    register(&cluster, "lamp", &lamp, "device", "passing", "online");
+    let sleeper = json!({"device": "udp", "gateway": "server-1", "within": "300"});
+    let late = "no report since 2026-12-22T02:35:12Z, promised within 300 s. Before: battery=7";
+    register(&cluster, "door", &sleeper, "device", "critical", late);
+    register(&cluster, "mailbox", &sleeper, "device", "passing", "battery=83");
+    register(&cluster, "printer", &json!({}), "ping", "passing", "");
+    let service = json!({"Name": "web", "Port": 80, "Check": {"Name": "HTTP /health", "TTL": "1h"}});
+    cluster.request("PUT", "/v1/agent/service/register", &service.to_string()).unwrap();
+    cluster
+}
+
+#[test]
+fn a_site_shows_its_boards_and_devices() {
+    const MENU: &str = "return document.querySelector('header nav').textContent.includes('BoardsDevices')";
+    let cluster = site();
+    let http = &cluster.servers[0].http;
+    let browser = Browser::start().unwrap();
+    let open = |path: &str| browser.open(http, &format!("/ui/dc1/{path}")).unwrap();
+    let texts = |selector: &str| {
+        let script =
+            format!("return [...document.querySelectorAll('{selector}')].map((one) => one.textContent.trim())");
+        browser.run(&script).unwrap()
+    };
+    let is_accessible = || assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
+
+    // The menu gets its entries with the login, also on a page that has no nodes.
+    open("kv");
+    browser.fill("main input[name=token]", &cluster.token).unwrap();
+    browser.click("Log in").unwrap();
+    browser.wait(MENU).unwrap();
+
+    // Problems come first, and each node counts once.
+    browser.resize(1280, 985).unwrap();
+    open("overview");
+    browser.sees(&["10 nodes", "HTTP /health", "battery=7", "Problems since", "Server quorum"]).unwrap();
+    assert_eq!(browser.run("return document.querySelector('main h2').id").unwrap(), json!("problems"));
+    let kinds = json!(["1 server", "5 boards", "2 sleeping devices", "1 MQTT device", "1 external node"]);
+    assert_eq!(texts(".group"), kinds);
+    let icons =
+        "return new Set([...document.querySelectorAll('.tile .icon path')].map((one) => one.getAttribute('d'))).size";
+    assert_eq!(browser.run(icons).unwrap(), json!(5));
+    browser
+        .sees(&["pico-w → release 17", "2 of 5 boards updated", "1 on trial", "1 downloading", "1 pending"])
+        .unwrap();
+    browser.keep_picture("overview").unwrap();
+    is_accessible();
+    board(&cluster, "pump", "16", "17 returned");
+    board(&cluster, "workshop", "17", "");
+    browser.sees(&["3 of 5 boards updated, none updating now", "1 failed"]).unwrap();
+    browser.click("2 sleeping devices").unwrap();
+    browser.sees(&["2 of 10 nodes", "mailbox"]).unwrap();
+
+    open("nodes/pump");
+    browser.sees(&["pump.node.consul", "▲ release 17 rolled back"]).unwrap();
+    let facts = texts(".profile dd");
+    let first = json!(["pico-w", "1.16release 16", "3 h", "▲ panic udp.rs:212", "▲ -83 dBm"]);
+    assert_eq!(facts.as_array().unwrap()[..5], first.as_array().unwrap()[..]);
+    browser.run("document.querySelector('.profile button').click()").unwrap();
+    assert_eq!(browser.run("return getSelection().toString()").unwrap(), json!("pump.node.consul"));
+    is_accessible();
+
+    open("nodes/lamp");
+    browser.sees(&["MQTT device", "Desk Lamp", "IKEA", "TRADFRI E27", MARKUP, "lamp.node.consul"]).unwrap();
+    assert_eq!(texts("main h2"), json!(["Checks 1", "Metadata", "Remove this device"]));
+    assert!(!browser.text().unwrap().contains("Deregister"));
+    open("nodes/door");
+    browser.sees(&["sleeping device", "▲ 7 %", "overdue", "last known"]).unwrap();
+
+    open("services/web");
+    browser.sees(&["0 of 1 healthy"]).unwrap();
+    assert_eq!(texts("main code")[0], "web.service.consul");
+
+    // A phone leaves out what is empty, and shows the reason.
+    browser.resize(390, 844).unwrap();
+    for (path, shown) in [
+        ("boards", &["3 of 5 boards updated", "up 3 h", "release 17 rolled back"][..]),
+        ("devices", &["missed its deadline", "battery 83 %", MARKUP]),
+        ("devices?filter=ikea", &["1 of 3 devices"]),
+    ] {
+        open(path);
+        browser.sees(shown).unwrap();
+        assert!(!browser.text().unwrap().contains('–'), "{path}");
+        assert_eq!(browser.run(IS_WIDE).unwrap(), json!(false), "{path}");
+        assert_eq!(browser.run("return document.images.length").unwrap(), json!(0), "{path}");
+    }
+    is_accessible();
+    browser.ends_well(http, &["Failed to load resource"]).unwrap();
+}

@@ -1,0 +1,21 @@
+//! Tests of clusters of servers.
+//!
+//! `xtask/src/test/areas.rs` lists the modules too: `cargo xtask test` runs each in its own process.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod acls;
+mod alerts;
+mod answers;
+mod current_client;
+mod current_consul;
+mod mixed_pools;
+mod serve_stale;
+mod server_kill;
+mod server_linear;
+mod server_operations;
+mod server_recovery;
+#[cfg(feature = "long")]
+mod soak;
+mod stolen_board;
+mod subscribe;
