@@ -34,6 +34,8 @@ Usage: cargo xtask <task>
   demo --ota       start a server and an emulated Pico, which keeps a good release and rolls back a bad one; needs Node.js
   demo [--once]    start three servers and an emulated board that joins them; runs until Ctrl-C, with --once only until
                    the board's service is found
+                   --program FILE: use this lictor, such as an installed one, instead of compiling it
+                   --firmware DIR: use the firmware of a release, or of `firmware build --all`, instead of compiling it
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
   package [--all]  build a Debian package, an archive and a container image for this machine's processor
                    --all: also for the others, and everything else of a release

@@ -281,7 +281,7 @@ fn the_readme_works_as_printed() {
 fn the_demo_prints_what_the_readme_shows() {
     let page = fs::read_to_string(root().join(README.page)).unwrap();
     let shown = blocks(&page).into_iter().find(|block| block.text.starts_with("==>")).unwrap().text;
-    let demo = Command::new(env!("CARGO_BIN_EXE_demo")).arg("--once").output().unwrap();
+    let demo = Command::new(env!("CARGO_BIN_EXE_tested-demo")).arg("--once").output().unwrap();
     let printed = String::from_utf8_lossy(&demo.stdout);
     assert!(demo.status.success(), "{printed}{}", String::from_utf8_lossy(&demo.stderr));
     // Each run has other addresses and ports.

@@ -204,7 +204,7 @@ struct Results {
 }
 
 impl Results {
-    /// `notes` are those of `tests/src/skip.rs`. The runner counts each test that has skipped itself as failed.
+    /// `notes` are those of `tests/testbed/src/skip.rs`. The runner counts each test that has skipped itself as failed.
     fn of(output: &str, notes: &str) -> Self {
         let (passed, failed) = count(output);
         let skipped = notes.lines().filter(|note| note.starts_with("test ")).count() as u64;

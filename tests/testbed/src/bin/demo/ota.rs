@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use agent_tests::{
+use agent_testbed::{
     Result,
     ether::Switch,
     gateway::Gateway,
@@ -17,7 +17,7 @@ use crate::{announce, say, show, stay};
 const BOARD: &str = "pico-1";
 
 pub fn run(once: bool) -> Result<()> {
-    agent_tests::npm::package("rp2040js")?.ok_or("the emulator of the Pico needs Node.js and npm: install them")?;
+    agent_testbed::npm::package("rp2040js")?.ok_or("the emulator of the Pico needs Node.js and npm: install them")?;
     say("a secure cluster of one server runs");
     // An emulated board may answer late if the machine is busy.
     let gossip = serde_json::json!({"gossip_lan": {"probe_interval": "5s", "probe_timeout": "4s"}});

@@ -28,7 +28,7 @@ pub fn program(name: &str) -> Result<PathBuf> {
 
 /// The workspace's root folder.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 fn install() -> Result<PathBuf> {

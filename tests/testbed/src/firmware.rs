@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path, process::Stdio, sync::Mutex};
 use crate::{peers, xtask};
 
 /// Returns the ELF file of `board`. It is built on the first call of a process. `arguments` are added to the command
-/// `cargo xtask firmware build`.
+/// `cargo xtask firmware build`. Without arguments, it is taken from the directory `LICTOR_FIRMWARE` if that is set.
 ///
 /// # Panics
 /// When it cannot be built; the reason is on standard error.
@@ -13,6 +13,9 @@ pub fn built(board: &'static str, arguments: &'static [&'static str]) -> &'stati
     static BUILT: Mutex<BTreeMap<(&str, &[&str]), &Path>> = Mutex::new(BTreeMap::new());
     let mut built = BUILT.lock().expect("a build that failed ends the program's other boards too");
     built.entry((board, arguments)).or_insert_with(|| {
+        if let Some(folder) = std::env::var_os("LICTOR_FIRMWARE").filter(|_| arguments.is_empty()) {
+            return Box::leak(Path::new(&folder).join(format!("{board}.elf")).into_boxed_path());
+        }
         let mut build = xtask::command();
         build.args(["firmware", "build", board]).args(arguments);
         let output = build.stderr(Stdio::inherit()).output().expect("cargo starts");

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_tests::{
+use agent_testbed::{
     Result,
     cluster::Status,
     qemu::{Board, Forward, LM3S6965EVB, Network},
@@ -30,8 +30,8 @@ const ROOM: i32 = 215;
 const OVEN: i32 = 999;
 
 fn main() -> ExitCode {
-    agent_tests::process::keep_quiet();
-    agent_tests::board_log::ignore();
+    agent_testbed::process::keep_quiet();
+    agent_testbed::board_log::ignore();
     let [once, is_ota] = ["--once", "--ota"].map(|flag| std::env::args().skip(1).any(|arg| arg == flag));
     match if is_ota { ota::run(once) } else { run(once) } {
         Ok(()) => ExitCode::SUCCESS,

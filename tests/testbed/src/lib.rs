@@ -1,0 +1,53 @@
+//! Starts agents and emulated boards, for the cross-crate tests and for the demo. Keep it small: the demo waits for it
+//! to compile.
+//!
+//! ```text
+//! board_log     the log of an emulated board, as text
+//! clock         sets the wall clock of a process
+//! cluster       clusters of real Consul agents and ours
+//! ether         an Ethernet switch for emulated boards, which can lose and delay frames
+//! firmware      builds the firmware of boards
+//! gateway       a router from that switch to the agents on loopback, with DHCP
+//! http          an agent's HTTP API as JSON
+//! names         sets the addresses of a host name for a process
+//! npm           packages from npm that only tests use
+//! peers         finds the programs of the real agents
+//! pico          the W5500-EVB-Pico, emulated by rp2040js
+//! ports         free loopback addresses and ports
+//! preload       a library that replaces functions of libc in a process
+//! process       a running program, with its log and signals
+//! qemu          the boards that QEMU emulates
+//! releases      the owner of a key for updates of boards
+//! secure_cluster  a cluster of `cluster create` and `acl enable`, and its boards
+//! skip          tests and steps that cannot run on this machine
+//! subject       finds our own program, and says which agent a scenario tests
+//! wait          waits for a condition, with a time limit
+//! xtask         runs tasks of `cargo xtask` that build something
+//! ```
+
+pub mod board_log;
+pub mod clock;
+pub mod cluster;
+pub mod ether;
+pub mod firmware;
+pub mod gateway;
+pub mod http;
+pub mod names;
+pub mod npm;
+pub mod peers;
+pub mod pico;
+pub mod ports;
+pub mod preload;
+pub mod process;
+pub mod qemu;
+pub mod releases;
+pub mod secure_cluster;
+pub mod skip;
+pub mod subject;
+pub mod wait;
+pub mod xtask;
+
+use std::error::Error;
+
+/// Errors of the harness end a test, so there is only one kind.
+pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
