@@ -68,7 +68,8 @@ fn output(command: &mut Command) -> Result<String> {
 fn pack(arguments: &[&str]) -> Result<PathBuf> {
     let folder = PathBuf::from(output(xtask::command().arg("package").args(arguments))?.trim());
     let mut files = fs::read_dir(&folder)?.filter_map(|entry| Some(entry.ok()?.path()));
-    let package = files.find(|path| path.extension().is_some_and(|kind| kind == "deb"));
+    let end = format!("_{}.deb", output(Command::new("dpkg").arg("--print-architecture"))?.trim());
+    let package = files.find(|path| path.to_string_lossy().ends_with(&end));
     package.ok_or_else(|| format!("no package in {}", folder.display()).into())
 }
 

@@ -10,8 +10,8 @@ use agent_tests::{Result, scenario::join, subject::Program, xtask};
 
 /// The archives in our packages, the program in each, and its emulator.
 const WHOLE: [(&str, &str, &str); 2] = [
-    ("lictor-*-linux-arm64.tar.gz", "lictor-*/bin/lictor", "qemu-aarch64-static"),
-    ("lictor-*-linux-armhf.tar.gz", "lictor-*/bin/lictor", "qemu-arm-static"),
+    ("lictor-[0-9]*-linux-arm64.tar.gz", "lictor-*/bin/lictor", "qemu-aarch64-static"),
+    ("lictor-[0-9]*-linux-armhf.tar.gz", "lictor-*/bin/lictor", "qemu-arm-static"),
 ];
 /// The same for the client for small machines. The emulators are those of the oldest processors that it runs on.
 const CLIENTS: [(&str, &str, &str); 4] = [

@@ -8,6 +8,7 @@ mod files;
 mod image;
 mod licences;
 mod musl;
+mod output;
 mod program;
 mod windows;
 
@@ -31,6 +32,7 @@ const USAGE: &str = "\
 Usage: cargo xtask package [options] [PROCESSOR…]
 
   Builds a Debian package, an archive and a container image for this machine's processor, and prints their folder.
+  Each file there replaces its other versions. Packages of other kinds stay.
 
   PROCESSOR         also for this one: amd64, arm64, armhf
   --all             everything of a release: all processors, a client for small machines, Windows, all firmware, the
@@ -45,6 +47,8 @@ Usage: cargo xtask package [options] [PROCESSOR…]
 
 /// The folder with everything that is built here.
 const FOLDER: &str = "target/package";
+/// The folder in which one run writes its files, before they move to [`FOLDER`].
+const STAGING: &str = "target/package-staging";
 
 /// A processor for which there are packages.
 #[derive(Clone, Copy, Debug)]
@@ -165,15 +169,15 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         return Err("--c builds only the library for C, and takes no other option than --version".into());
     }
     packages::ensure(&TOOLS)?;
-    let folder = root().join(FOLDER);
+    let folder = root().join(STAGING);
     new_folder(&folder)?;
     if c {
         c_library::pack(&version, &folder)?;
-        return finish(&folder);
+        return finish(&folder, &version);
     }
     if windows {
         windows::pack(&version, &folder)?;
-        return finish(&folder);
+        return finish(&folder, &version);
     }
     if client {
         if others.is_empty() {
@@ -182,7 +186,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         for processor in others {
             pack_client(processor, &version, &folder)?;
         }
-        return finish(&folder);
+        return finish(&folder, &version);
     }
     if let Some(small) = others.iter().find(|other| CLIENT_ONLY.iter().any(|small| small.debian == other.debian)) {
         return Err(format!("for {} there is only the client for small machines: add --client", small.debian).into());
@@ -212,7 +216,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         gzip(&archive)?;
     }
     common.remove()?;
-    finish(&folder)
+    finish(&folder, &version)
 }
 
 /// Builds the program that the packages for this machine's processor contain, and returns its path.
@@ -223,11 +227,10 @@ pub fn program() -> Result<PathBuf> {
     program::build(Program::Whole, own_processor()?)
 }
 
-/// Adds the checksums, and prints the folder.
-fn finish(folder: &Path) -> Result<()> {
-    let sums = shell::output(Command::new("sh").args(["-c", "sha256sum -- *"]).current_dir(folder));
-    let sums = sums.ok_or("sha256sum is needed for the checksums, and failed")?;
-    write(&folder.join("SHA256SUMS"), &(sums + "\n"))?;
+/// Moves the new files to the other packages, and prints their folder.
+fn finish(staging: &Path, version: &str) -> Result<()> {
+    let folder = root().join(FOLDER);
+    output::add(staging, &folder, version)?;
     println!("{}", folder.display());
     Ok(())
 }
