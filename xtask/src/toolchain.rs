@@ -1,5 +1,5 @@
-//! Finds a compiler for a board's target. It is rustup's with that target installed, or Debian's, which builds `core`
-//! from source.
+//! Finds a compiler for a board's target. It is rustup's with that target installed. Where the target cannot be
+//! installed, `core` is built from source: by rustup's compiler, or else by Debian's, which is much slower.
 //!
 //! Debian's compiler needs the settings `build-std` and a linker. They are passed as environment variables and not
 //! written to the boards' configuration, so that both compilers can use the same configuration.
@@ -13,6 +13,9 @@ use crate::{
 
 /// The packages for building with Debian's compiler.
 const DISTRIBUTION: [Package; 4] = [RUSTC, CARGO, RUST_SRC, LLD];
+
+/// The source of `core` in a toolchain of rustup.
+const SOURCE: &str = "src/rust/library/core";
 
 /// The target whose chips have the least flash.
 const SMALLEST: &str = "thumbv7m-none-eabi";
@@ -37,6 +40,8 @@ const SIZE_OPTIONS: [&str; 6] = [
 pub enum Toolchain {
     /// The toolchain that runs this task has the target's `core`.
     Installed,
+    /// The same toolchain, which builds `core` from its component `rust-src`.
+    FromSource,
     /// Debian's compiler, which builds `core` from its source package.
     Distribution,
 }
@@ -51,12 +56,13 @@ impl Toolchain {
         if has_target(target) {
             return Ok(Toolchain::Installed);
         }
-        if Path::new(RUST_SRC.provides).exists() {
-            packages::ensure(&DISTRIBUTION)?;
-            return Ok(Toolchain::Distribution);
-        }
-        if add_target(target).is_ok() {
+        // Debian's source was installed because rustup could not download, so do not wait for that again.
+        let may_download = !Path::new(RUST_SRC.provides).exists();
+        if may_download && add_target(target).is_ok() {
             return Ok(Toolchain::Installed);
+        }
+        if installed(SOURCE) || may_download && has_source() {
+            return Ok(Toolchain::FromSource);
         }
         packages::ensure(&DISTRIBUTION).map_err(|error| {
             format!("no compiler for {target}: `rustup target add {target}` did not work here, and of Debian's {error}")
@@ -77,6 +83,7 @@ impl Toolchain {
     /// cannot be written.
     pub fn cargo_for_size(self, target: &str, std: &str, args: &[&str]) -> Result<Command> {
         let rustc = match self {
+            Toolchain::FromSource => "rustc",
             Toolchain::Installed if has_source() => "rustc",
             Toolchain::Installed => {
                 packages::ensure(&DISTRIBUTION)?;
@@ -120,19 +127,22 @@ impl Toolchain {
     /// describes one. `std` lists the crates of the standard library that it needs, in case they are built from source.
     pub fn cargo(self, target: &str, std: &str, args: &[&str]) -> Command {
         let mut command = match self {
-            Toolchain::Installed => shell::cargo(args),
+            Toolchain::Installed | Toolchain::FromSource => shell::cargo(args),
             Toolchain::Distribution => {
                 let name = Path::new(target).file_stem().unwrap_or_default().to_string_lossy();
                 let linker = format!("CARGO_TARGET_{}_LINKER", name.to_uppercase().replace('-', "_"));
                 let mut command = Command::new(CARGO.provides);
                 command.args(args).current_dir(shell::root());
-                // `build-std` is unstable. Both cargo and rustc read the variable that allows it.
-                command.env("RUSTC", RUSTC.provides).env("RUSTC_BOOTSTRAP", "1").env("CARGO_UNSTABLE_BUILD_STD", std);
+                command.env("RUSTC", RUSTC.provides);
                 // The cargo that runs us has set these variables. They would make this one use rustup's compiler.
                 command.env_remove("RUSTUP_TOOLCHAIN").env_remove("CARGO").env(linker, LLD.provides);
                 command
             }
         };
+        if self != Toolchain::Installed {
+            // `build-std` is unstable. Both cargo and rustc read the variable that allows it.
+            command.env("RUSTC_BOOTSTRAP", "1").env("CARGO_UNSTABLE_BUILD_STD", std);
+        }
         command.args(["--target", target]);
         command
     }
@@ -156,7 +166,6 @@ fn has_target(target: &str) -> bool {
 
 /// Whether the toolchain that runs this task has the source of `core`. If it is missing, rustup is asked to install it.
 pub fn has_source() -> bool {
-    const SOURCE: &str = "src/rust/library/core";
     installed(SOURCE)
         || (shell::output(Command::new("rustup").args(["component", "add", "rust-src"])).is_some() && installed(SOURCE))
 }

@@ -1,7 +1,7 @@
 //! `cargo xtask firmware` and `cargo xtask size`: build the boards' firmware, run it under QEMU and measure its size.
 //!
 //! Every board is a package of its own below `boards/`. Building one needs a compiler with the board's target; see
-//! [`Toolchain`] for the two ways to get one. The table of sizes is in `agent-embedded/README.md`.
+//! [`Toolchain`] for the ways to get one. The table of sizes is in `agent-embedded/README.md`.
 
 mod boards;
 mod size;
@@ -78,9 +78,9 @@ const FOLDER: &str = "target/firmware";
 /// The folder in which cargo builds boards. They share it, so that procedural macros and build scripts are compiled
 /// once for all of them. Each board has another target, so nothing else is shared.
 const SHARED: &str = "target/firmware/cargo";
-/// The same for boards that do not set [`LOG_LEVEL`]. Whenever this variable changes, cargo compiles defmt's macros
+/// The same for builds that need no unstable features. Whenever `RUSTC_BOOTSTRAP` changes, cargo compiles all macros
 /// again, and everything that uses them.
-const SHARED_QUIET: &str = "target/firmware/cargo-quiet";
+const SHARED_STABLE: &str = "target/firmware/cargo-stable";
 /// The variable in a board's configuration that selects which lines its log has.
 const LOG_LEVEL: &str = "DEFMT_LOG";
 
@@ -330,9 +330,9 @@ fn build_boot_tests() -> Result<PathBuf> {
 /// Builds a part of `boards/boot`, and returns the ELF file `name`.
 fn build_boot(target: &str, args: &[&str], name: &str) -> Result<Vec<u8>> {
     let mut build = Toolchain::find(target)?.cargo(target, "core", &["build", "--release"]);
-    in_folder(build.args(args), &root().join(BOOT.0), &root().join(SHARED_QUIET));
+    in_folder(build.args(args), &root().join(BOOT.0), &root().join(SHARED_STABLE));
     shell::step_quietly("boot loader", &mut build)?;
-    read(&root().join(SHARED_QUIET).join(target).join("release").join(name))
+    read(&root().join(SHARED_STABLE).join(target).join("release").join(name))
 }
 
 /// Writes a file, but does not touch one that has this content already: it would then be newer than what was made from it.
@@ -360,14 +360,17 @@ fn radio() -> Result<Option<(PathBuf, PathBuf)>> {
 }
 
 fn cargo_folder(board: &Board) -> PathBuf {
-    let config = root().join("boards").join(board.name).join(".cargo/config.toml");
-    let has_level = fs::read_to_string(config).is_ok_and(|text| text.contains(LOG_LEVEL));
-    root().join(if has_level { SHARED } else { SHARED_QUIET })
+    root().join(if board.for_size { SHARED } else { SHARED_STABLE })
 }
 
 /// Makes cargo read the configuration in `folder`, and write to the folder `target`.
 fn in_folder(cargo: &mut Command, folder: &Path, target: &Path) {
     cargo.current_dir(folder);
+    if fs::read_to_string(folder.join(".cargo/config.toml")).is_ok_and(|text| text.contains(LOG_LEVEL)) {
+        // Whenever this variable changes, cargo compiles defmt's macros again, and everything that uses them. Any
+        // difference in their profile makes it keep both builds.
+        cargo.args(["--config", "profile.release.package.defmt-macros.codegen-units=2"]);
+    }
     // These flags would replace those with the linker script.
     cargo.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     cargo.env("CARGO_TARGET_DIR", target).env_remove("CARGO_BUILD_TARGET");
