@@ -192,18 +192,16 @@ const EXAMPLES: [(&str, &str, &str); 3] = [
     ("esp32", "riscv32imc-unknown-none-elf", "core,alloc"),
 ];
 
-/// Checks the firmware of the boards that a quick test run does not start, their boot loader, and the examples.
+/// Type-checks the firmware of the boards that a quick test run does not start, and their boot loader.
 ///
 /// # Errors
 /// When some does not compile.
-pub fn check_untested() -> Result<()> {
-    let boards = root().join("boards");
-    // A board without sources has those of another one.
-    let checked = BOARDS.iter().filter(|board| !board.runs() && boards.join(board.name).join("src").exists());
-    let boards = checked.map(|board| (boards.join(board.name), board.target, board.std));
-    let examples = root().join("agent-embedded/examples");
-    let others = EXAMPLES.map(|(name, target, std)| (examples.join(name), target, std));
-    for (folder, target, std) in boards.chain(others).chain([(root().join(BOOT.0), BOOT.1, "core")]) {
+pub fn check_untested(with_examples: bool) -> Result<()> {
+    let boards = BOARDS.iter().filter(|board| !board.runs());
+    let boards = boards.map(|board| (root().join("boards").join(board.name), board.target, board.std));
+    let examples = EXAMPLES.into_iter().filter(|_| with_examples);
+    let examples = examples.map(|(name, target, std)| (root().join("agent-embedded/examples").join(name), target, std));
+    for (folder, target, std) in boards.chain(examples).chain([(root().join(BOOT.0), BOOT.1, "core")]) {
         let mut check = Toolchain::find(target)?.cargo(target, std, &["check", "--release"]);
         in_folder(&mut check, &folder, &root().join(SHARED));
         // Boards that are built for size may use unstable features. If the others were built without this permission,

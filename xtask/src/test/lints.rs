@@ -39,9 +39,8 @@ pub fn run(areas: &[Area], long: bool, free: impl FnOnce()) -> Result<()> {
     let mut ends = Vec::new();
     thread::scope(|scope| {
         // Firmware is built in folders of its own, so this step only has to wait for other builds of firmware.
-        // Each family of chips has hundreds of crates of its own.
-        let boards = areas.contains(&Area::Lints) && if_long(long, "the check of the firmware that QEMU does not run");
-        let boards = boards.then(|| scope.spawn(firmware::check_untested));
+        let check = || firmware::check_untested(if_long(long, "the check of the firmware templates"));
+        let boards = areas.contains(&Area::Lints).then(|| scope.spawn(check));
         free();
         run_on_host(areas, long, &mut ends);
         let boards =
