@@ -40,6 +40,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     demo.current_dir(root()).env("LICTOR_PROGRAMS", &programs).env(firmware::BUILT, &xtask);
     demo.args(once.then_some("--once")).args(is_ota.then_some("--ota"));
 
+    shell::disable_incremental();
     let mut build = cargo(&["build", "--locked", "--package", "agent-testbed", "--bin", "demo"]);
     match &program {
         Some(program) => demo.env("LICTOR_BIN", existing_file(program)?),

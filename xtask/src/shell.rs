@@ -5,7 +5,10 @@ use std::{
     fs::File,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant, SystemTime},
 };
 
@@ -53,7 +56,29 @@ pub fn cargo(args: &[&str]) -> Command {
     without_own_variables(&mut command);
     // All tasks look for what was built in the usual folder.
     command.env_remove("CARGO_TARGET_DIR");
+    // The compiler spends much of its time in page faults, unless its allocator, jemalloc, uses huge pages.
+    let huge_pages = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
+    if huge_pages.contains("[madvise]") {
+        set_default(&mut command, "MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
+    if !INCREMENTAL.load(Ordering::Relaxed) {
+        set_default(&mut command, "CARGO_INCREMENTAL", "0");
+    }
     command
+}
+
+static INCREMENTAL: AtomicBool = AtomicBool::new(true);
+
+/// Turns incremental compilation off for this task, unless `CARGO_INCREMENTAL` is set. It slows a first build down.
+pub fn disable_incremental() {
+    INCREMENTAL.store(false, Ordering::Relaxed);
+}
+
+/// Sets an environment variable, unless the user has set it.
+fn set_default(command: &mut Command, name: &str, value: &str) {
+    if std::env::var_os(name).is_none() {
+        command.env(name, value);
+    }
 }
 
 /// Removes the variables that cargo has set for this program. The build script of `ring` reads the same ones, so cargo

@@ -63,6 +63,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     }
     if areas.is_empty() && modules.is_empty() {
         areas = Area::ALL.to_vec();
+        shell::disable_incremental();
     }
     let is_included = |module: &&Module| !module.long || skipped::if_long(long, &format!("tests: {}", module.name));
     modules.extend(areas.iter().flat_map(|area| area.modules()).filter(is_included));
