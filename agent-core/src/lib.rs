@@ -114,6 +114,9 @@ pub mod serf;
 pub mod time;
 pub mod wire;
 
+/// Lictor's version: three numbers with dots between them. Since 0.2.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 #[cfg(test)]
 mod layers;
 #[cfg(test)]

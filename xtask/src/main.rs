@@ -19,6 +19,7 @@ mod shell;
 mod sim;
 mod test;
 mod toolchain;
+mod version;
 
 use shell::Result;
 
@@ -55,6 +56,7 @@ Usage: cargo xtask <task>
                    measure the core alone, and the agent beside the real Consul in one run
   fuzz MINUTES     search for inputs that make agent-core fail; needs a nightly compiler and cargo-fuzz
   peers            install the real Consul and Serf agents that the tests use; prints their folder
+  version VERSION  set the version of all crates, firmware and the C header
 ";
 
 fn main() -> ExitCode {
@@ -90,6 +92,7 @@ fn run() -> Result<()> {
         "bench" => bench::run(&mut args),
         "package" => package::run(&mut args),
         "peers" => peers::run(&mut args),
+        "version" => version::run(&mut args),
         "help" => {
             print!("{USAGE}");
             Ok(())

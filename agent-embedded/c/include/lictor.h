@@ -14,6 +14,8 @@
 extern "C" {
 #endif
 
+#define LICTOR_VERSION "0.2.0" /* of this library; since 0.2 */
+
 enum { /* Results. The log has the reasons. */
     LICTOR_STALE = 1,    /* lictor_find: no server answers, so this is the last known instance, or our own */
     LICTOR_OK = 0,

@@ -89,7 +89,8 @@ fn is_given_settings(model: &'static Model) {
     let port = format!("-port={}", board.serial_path().display());
     let said = device(&["provision", &port, "-"], r#"{"name": "north"}"#).unwrap();
     assert!(
-        said.starts_with("Stored settings of ") && said.contains(&format!("on {} 0.1.0 020000000008", model.name)),
+        said.starts_with("Stored settings of ")
+            && said.contains(&format!("on {} {} 020000000008", model.name, env!("CARGO_PKG_VERSION"))),
         "{said}"
     );
     // In emulation, the board ends QEMU to restart.

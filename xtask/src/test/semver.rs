@@ -6,8 +6,8 @@ use super::{
 };
 use crate::shell::{Result, cargo};
 
-/// The commit of the last release.
-const RELEASE: &str = "4ab405d1";
+/// The tag or commit of the last release.
+const RELEASE: &str = "e5116f6a";
 
 /// Compares `agent-core` and `agent-embedded` with the last release. Anything may be added.
 ///
