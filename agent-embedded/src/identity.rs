@@ -230,15 +230,16 @@ impl<'a> Identity<'a> {
         self.servers.iter().map(String::as_str).chain(self.settings.seeds.iter().copied()).collect()
     }
 
-    /// The tags of a client of Consul 1.8.7.
+    /// The tags of a client of Consul 1.8.7, and Lictor's version. A missing `segment` means the default one. `build` has
+    /// no revision, because servers of Lictor 0.1.0 recognise a board by that.
     pub fn tags(&self) -> Tags<'_> {
         [
             ("acls", "0"),
             ("build", "1.8.7"),
             ("dc", self.settings.datacenter),
             ("id", &self.id),
+            (agent_core::wire::tags::BOARD_VERSION, agent_core::VERSION),
             ("role", "node"),
-            ("segment", ""),
             ("vsn", "2"),
             ("vsn_max", "3"),
             ("vsn_min", "2"),

@@ -8,6 +8,9 @@ const MAGIC: u8 = 0xff;
 /// Largest `Meta`, in bytes.
 pub const MAX_META: usize = 512;
 
+/// The tag that marks a board. Its value is the version of Lictor in its firmware. Since 0.2.
+pub const BOARD_VERSION: &str = "lictor";
+
 /// The tags in `meta`, in wire order. Stops at the first malformed byte.
 pub fn parse(meta: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     let (mut reader, mut left, mut role) = match meta.split_first() {

@@ -1,53 +1,84 @@
-//! Features of Consul after 1.8.7 that all servers must have before anybody uses them.
+//! The features that not every version has. [`Peer::supports`] says whether an agent has one.
 //!
-//! A server without such a feature ignores its fields. So a write would succeed without them, or the servers would store
+//! A server without a feature ignores its fields. So a write would succeed without them, or the servers would store
 //! different data. Agents and the leader refuse it instead, for example during a rolling upgrade.
 
-/// How the gossip tag `build` ends on Lictor's servers that have all of these features. Consul's tools show all tags, so
-/// a tag of its own would change their output.
-pub const BUILD_SUFFIX: &str = "+later";
+use crate::peer::{Peer, Version};
 
-/// Something that older servers would ignore.
+const V0_2: Version = Version(0, 2, 0);
+
+/// Something that older agents lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// What users have written, for error messages.
-    name: &'static str,
+    /// What users call it, for messages.
+    pub name: &'static str,
+    /// The first version of Lictor that always has it.
+    pub since: Version,
+    /// The setting that enables it. If there is one, only the marker counts.
+    pub setting: Option<&'static str>,
     /// The first version of Consul that has it.
-    since: (u32, u32),
+    pub(crate) since_consul: Option<Version>,
+    pub(crate) marker: Option<Marker>,
+}
+
+/// A sign of a feature where the version says too little: several releases are called 0.1.0, and settings differ. A new
+/// feature without a setting needs none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// The gossip tag `build` ends with `+later`.
+    NewerConsul,
+    /// The reply of `Internal.Listing` has a `Model`, or the overview has the field `Hidden`.
+    Findings,
+    /// The gossip tag `ft_mesh`.
+    Mesh,
+    /// The gossip tag `ft_board`.
+    BoardChannel,
 }
 
 impl Feature {
-    /// Binding rules that give a policy or a templated policy.
-    pub const BIND_TYPES: Self = Feature { name: "the BindType policy or templated-policy", since: (1, 18) };
-    /// A given secret for the first token.
-    pub const BOOTSTRAP_SECRET: Self = Feature { name: "BootstrapSecret", since: (1, 15) };
-    /// The newer fields in the definition of a check in the catalog.
-    pub const CHECK_DEFINITIONS: Self = Feature {
-        name: "TLSServerName, TCPUseTLS, UDP, H2PING, H2PingUseTLS, OSService or DisableRedirects in a Definition",
-        since: (1, 14),
-    };
-    /// The failover of a prepared query, as a list of targets.
-    pub const FAILOVER_TARGETS: Self = Feature { name: "Failover.Targets", since: (1, 14) };
-    /// The verb of transactions that reads a key which may not exist.
-    pub const GET_OR_EMPTY: Self = Feature { name: "get-or-empty", since: (1, 14) };
-    /// Intentions as configuration entries.
-    pub const INTENTION_ENTRIES: Self = Feature { name: "service-intentions", since: (1, 9) };
-    /// The rule `mesh` of policies. An older server lets `operator` decide, even if `mesh` denies.
-    pub const MESH_RULE: Self = Feature { name: "the rule mesh", since: (1, 10) };
-    /// The parameter `filter` of `/v1/catalog/services`.
-    pub const SERVICES_FILTER: Self = Feature { name: "a filter for the list of services", since: (1, 14) };
-    /// Templated policies of tokens and roles.
-    pub const TEMPLATED_POLICIES: Self = Feature { name: "TemplatedPolicies", since: (1, 17) };
+    /// Boards that do not gossip.
+    pub const REMOTE_BOARDS: Self = Feature::since("remote boards", V0_2);
+    /// The encrypted channel for boards.
+    pub const BOARD_CHANNEL: Self =
+        Feature::since("the encrypted channel", V0_2).marked(Marker::BoardChannel).enabled_by("lictor.board_channel");
+    /// The service mesh.
+    pub const MESH: Self = Feature::since("the service mesh", V0_2).marked(Marker::Mesh).enabled_by("connect.enabled");
+    /// Lists and the overview include the problems of members, and say whether ACLs hide something.
+    pub const FINDINGS: Self = Feature::since("findings", V0_2).marked(Marker::Findings);
+    /// A server reads `findings` and `observed` in a request for a list.
+    pub const FINDINGS_REQUESTS: Self = Feature::since("requests for findings", V0_2);
 
-    /// Checks that the server `name` has this feature. `build` is its gossip tag of that name.
+    /// All of the following together.
+    pub const NEWER_CONSUL: Self =
+        Feature::since("the features of Consul after 1.8.7", V0_2).marked(Marker::NewerConsul);
+    /// Binding rules that give a policy or a templated policy.
+    pub const BIND_TYPES: Self = Feature::of_consul("the BindType policy or templated-policy", Version(1, 18, 0));
+    /// A given secret for the first token.
+    pub const BOOTSTRAP_SECRET: Self = Feature::of_consul("BootstrapSecret", Version(1, 15, 0));
+    /// The newer fields in the definition of a check in the catalog.
+    pub const CHECK_DEFINITIONS: Self = Feature::of_consul(
+        "TLSServerName, TCPUseTLS, UDP, H2PING, H2PingUseTLS, OSService or DisableRedirects in a Definition",
+        Version(1, 14, 0),
+    );
+    /// The failover of a prepared query, as a list of targets.
+    pub const FAILOVER_TARGETS: Self = Feature::of_consul("Failover.Targets", Version(1, 14, 0));
+    /// The verb of transactions that reads a key which may not exist.
+    pub const GET_OR_EMPTY: Self = Feature::of_consul("get-or-empty", Version(1, 14, 0));
+    /// Intentions as configuration entries.
+    pub const INTENTION_ENTRIES: Self = Feature::of_consul("service-intentions", Version(1, 9, 0));
+    /// The rule `mesh` of policies. An older server lets `operator` decide, even if `mesh` denies.
+    pub const MESH_RULE: Self = Feature::of_consul("the rule mesh", Version(1, 10, 0));
+    /// The parameter `filter` of `/v1/catalog/services`.
+    pub const SERVICES_FILTER: Self = Feature::of_consul("a filter for the list of services", Version(1, 14, 0));
+    /// Templated policies of tokens and roles.
+    pub const TEMPLATED_POLICIES: Self = Feature::of_consul("TemplatedPolicies", Version(1, 17, 0));
+
+    /// Checks that the server `name` has this feature.
     ///
     /// # Errors
     /// It does not. The text says what to do.
-    pub fn require(self, name: &str, build: Option<&str>) -> Result<(), String> {
-        let build = build.unwrap_or_default();
-        let mut numbers = build.split('.').map(|number| number.parse().unwrap_or(0));
-        let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        if build.ends_with(BUILD_SUFFIX) || version >= self.since {
+    pub fn require(self, name: &str, server: Peer) -> Result<(), String> {
+        if server.supports(self) {
             return Ok(());
         }
         Err(format!(
@@ -55,23 +86,20 @@ impl Feature {
             self.name
         ))
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    const fn since(name: &'static str, since: Version) -> Self {
+        Feature { name, since, setting: None, since_consul: None, marker: None }
+    }
 
-    #[test]
-    fn a_server_has_a_feature_by_its_suffix_or_by_its_version_of_consul() {
-        for (build, is_supported) in [
-            ("1.8.7:lictor-0.1.0+later", true),
-            ("1.8.7:lictor-0.1.0", false),
-            ("1.9.17:abc", false),
-            ("1.17.0:abc", true),
-            ("2.0.1:abc", true),
-            ("", false),
-        ] {
-            assert_eq!(Feature::TEMPLATED_POLICIES.require("s", Some(build)).is_ok(), is_supported, "{build}");
-        }
+    const fn of_consul(name: &'static str, since: Version) -> Self {
+        Feature { name, since_consul: Some(since), ..Feature::NEWER_CONSUL }
+    }
+
+    const fn marked(self, marker: Marker) -> Self {
+        Feature { marker: Some(marker), ..self }
+    }
+
+    const fn enabled_by(self, setting: &'static str) -> Self {
+        Feature { setting: Some(setting), ..self }
     }
 }

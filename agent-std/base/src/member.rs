@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use agent_core::pool::{Member, MemberStatus};
 
+use crate::peer::Peer;
+
 /// A member. It has the fields of [`Member`], but owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
@@ -32,6 +34,11 @@ impl From<&Member<'_>> for MemberInfo {
 }
 
 impl MemberInfo {
+    /// Its program and version.
+    pub fn peer(&self) -> Peer {
+        Peer::from_tags(|name| self.tag(name))
+    }
+
     /// The value of one tag.
     pub fn tag(&self, key: &str) -> Option<&str> {
         self.tags.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())

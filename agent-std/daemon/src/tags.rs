@@ -1,5 +1,6 @@
 //! The tags that describe this agent in gossip (gossip.md §10.2).
 
+use agent_base::peer::{BUILD_SUFFIX, MESH_TAG};
 use agent_config::Settings;
 
 /// The value of our `build` tag: the version of Consul with which we are compatible, and our own version as its
@@ -17,7 +18,7 @@ pub fn lan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         tags.push((agent_core::wire::channel::SERVER_TAG, "1".to_owned()));
     }
     if config.mesh.enabled {
-        tags.push((agent_server::support::MESH_TAG, "1".to_owned()));
+        tags.push((MESH_TAG, "1".to_owned()));
     }
     tags
 }
@@ -32,7 +33,7 @@ pub fn wan(config: &Settings, node_id: &str) -> Vec<(&'static str, String)> {
         ("vsn", config.protocol.to_string()),
         ("vsn_min", "2".to_owned()),
         ("vsn_max", "3".to_owned()),
-        ("build", [BUILD, if config.server { agent_base::feature::BUILD_SUFFIX } else { "" }].concat()),
+        ("build", [BUILD, if config.server { BUILD_SUFFIX } else { "" }].concat()),
         // Consul's modes 0 (ACLs are disabled) and 1 (enabled). Mode 2 is for clusters with servers from before 1.4.
         ("acls", u8::from(config.acl.enabled).to_string()),
     ];

@@ -10,6 +10,7 @@ use std::{
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
     model::{GoTime, PASSING, is_zero},
+    peer::Peer,
 };
 use agent_config::DeviceGateway;
 use serde::{Deserialize, Serialize};
@@ -64,7 +65,7 @@ impl Finding {
         tags: impl Iterator<Item = (&'a str, &'a str)> + Clone,
         may_be_voter: bool,
     ) -> Vec<Finding> {
-        let is_board = || tags.clone().any(|(tag, value)| tag == "build" && registration::is_firmware(Some(value)));
+        let is_board = || Peer::from_tags(|name| Some(tags.clone().find(|tag| tag.0 == name)?.1)).is_board();
         let credible = Announced::parse(tags.clone()).filter(|one| may_be_voter || !one.is_of_server());
         credible.filter_map(|one| Some(Finding { is_board: is_board(), ..one.finding(node)? })).collect()
     }

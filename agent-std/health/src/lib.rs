@@ -33,7 +33,6 @@ mod symptoms;
 mod tests;
 pub mod updates;
 
-use agent_base::model::ListingRequest;
 pub use agent_base::{
     listed::{CheckView, NodeView},
     severity::Severity,
@@ -52,16 +51,6 @@ pub use problems::Problem;
 pub use rows::{Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
 pub use symptoms::{Absence, Symptom};
-
-/// The version of the model in a server's pages. It is 1 since they have findings, and 2 since servers read `findings` and
-/// `observed` in a request.
-pub const MODEL: u64 = 2;
-
-/// Whether a server with this version of the model has answered all of a request. If not, the agent creates the page
-/// itself, because the server's would hide problems.
-pub fn is_answered(request: &ListingRequest, model: u64) -> bool {
-    model >= if request.findings || !request.observed.is_empty() { 2 } else { 1 }
-}
 
 /// Maximum number of members of which an agent remembers what it has observed in gossip.
 pub const MAX_OBSERVED: usize = 64;

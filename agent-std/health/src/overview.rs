@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::HashSet};
 use agent_base::{
     listed::CheckView,
     model::{CheckTransition, ListingRequest},
+    product::VERSION,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ pub const CHANGES: u64 = 50;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Overview<'a> {
+    /// The version of Lictor that has created it. It is empty for 0.1.0.
+    #[serde(default)]
+    pub version: &'a str,
     /// Number of nodes by status.
     pub nodes: Counts,
     pub services: Counts,
@@ -78,6 +82,7 @@ impl<'a> Overview<'a> {
         let named: HashSet<&str> = problems.iter().filter_map(|problem| problem.nodes.first().copied()).collect();
         mapped.iter().filter(|node| all.len() <= TILES || named.contains(node.name)).for_each(|node| kinds.name(node));
         Overview {
+            version: VERSION,
             nodes: count(&all),
             services: count(&services),
             boards: count(&health.items(ListingKind::Boards)),

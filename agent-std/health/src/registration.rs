@@ -24,11 +24,6 @@ pub const UNKNOWN_PROBLEM: &str = "cannot register: the reason is unknown, becau
 /// Longest unknown value of [`TAG`] that is shown, in bytes. Known values have less than half of this.
 const MAX_VALUE: usize = 32;
 
-/// Whether a member with this tag `build` is a board. Agents of Consul and Lictor add their revision after a colon.
-pub fn is_firmware(build: Option<&str>) -> bool {
-    build == Some("1.8.7")
-}
-
 /// Whether a node with this metadata is a board. The agent of a machine may have the key [`BOARD`], too, but it always has
 /// `consul-network-segment`.
 pub fn is_board(meta: Option<&Map<String>>) -> bool {

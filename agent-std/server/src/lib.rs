@@ -14,7 +14,7 @@ pub mod session_expiry;
 mod signing;
 pub mod snapshot;
 mod subscribe;
-pub mod support;
+mod support;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

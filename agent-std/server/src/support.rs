@@ -8,9 +8,6 @@ use agent_store::raft;
 
 use crate::{leader::autopilot::member_of, server::ServerConfig};
 
-/// The tag of servers that have the mesh.
-pub const MESH_TAG: &str = "ft_mesh";
-
 /// What to assume of a server that gossip does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unknown {
@@ -35,7 +32,7 @@ pub(crate) fn mesh(config: &ServerConfig, unknown: Unknown) -> Result<(), String
 pub(crate) fn feature(config: &ServerConfig, feature: Feature) -> Result<(), String> {
     let (servers, members) = (others(config), (config.members)());
     let mut known = servers.iter().filter_map(|server| member_of(server, &members));
-    known.try_for_each(|member| feature.require(&member.name, member.tag("build")))
+    known.try_for_each(|member| feature.require(&member.name, member.peer()))
 }
 
 fn others(config: &ServerConfig) -> Vec<raft::Server> {
@@ -46,7 +43,7 @@ fn others(config: &ServerConfig) -> Vec<raft::Server> {
 
 fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> Result<(), String> {
     servers.iter().try_for_each(|server| match member_of(server, members) {
-        Some(member) if member.tag(MESH_TAG).is_none() => Err(format!(
+        Some(member) if !member.peer().supports(Feature::MESH) => Err(format!(
             "the server {:?} has no service mesh yet: upgrade it and set connect.enabled there, or remove it. \
              If it has both, `lictor status` names the setting that turns its mesh off",
             member.name
@@ -61,6 +58,7 @@ fn check(servers: &[raft::Server], members: &[MemberInfo], unknown: Unknown) -> 
 
 #[cfg(test)]
 mod tests {
+    use agent_base::peer::MESH_TAG;
     use agent_core::pool::MemberStatus;
 
     use super::*;

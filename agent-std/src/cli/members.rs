@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use agent_base::peer::Peer;
 use agent_health::registration;
 use anstyle::AnsiColor;
 use clap::ArgMatches;
@@ -146,7 +147,7 @@ fn add_registration_problems(members: &mut [Member], warnings: impl Fn() -> Vec<
     for member in members.iter_mut().filter(|member| member.status() == "alive" && member.trouble.is_empty()) {
         if let Some(problem) = registration::reported_problem(Some(member.tag(registration::TAG))) {
             member.trouble = problem;
-        } else if registration::is_firmware(Some(member.tag("build"))) {
+        } else if Peer::from_tags(|name| Some(member.tag(name))).is_board() {
             let problems = in_catalog.get_or_insert_with(|| {
                 let checks = warnings().into_iter();
                 let problems = checks.filter(|check| registration::is_problem(&check.id, &check.status));

@@ -5,6 +5,7 @@ mod text;
 
 use std::{path::Path, time::Duration};
 
+use agent_base::{feature::Feature, peer::Peer};
 use agent_health::{ExpectedServers, Leader, Overview};
 use clap::ArgMatches;
 use serde::Deserialize;
@@ -104,13 +105,14 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(Ok((servers, whole_overview))) => {
             (all["Servers"], all["Overview"]) = (servers.clone(), whole_overview.clone());
             let (servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);
+            let author = Peer::from_reply(overview.version, whole_overview.get("Hidden").is_some());
             let shown = text::Shown {
                 leader: &leader,
                 leader_address: &leader_address,
                 expected: expected.as_ref(),
                 members: &servers.rows,
                 overview: &overview,
-                is_current: whole_overview.get("Hidden").is_some(),
+                is_current: author.supports(Feature::FINDINGS),
             };
             (check::judge(&shown, missing.as_deref()), shown.text())
         }

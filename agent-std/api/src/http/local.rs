@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use agent_base::{
     BoxFuture,
     model::{ByteString, Coordinate, HealthCheck, KeyringRequest, KeyringResponse, Map, NodeService},
+    peer::Peer,
 };
 use agent_config::definition::{Check, Service};
 use agent_core::checks::Health;
@@ -49,6 +50,13 @@ pub struct Member {
     /// Whether this agent knows raft's voters, and the member is none of them.
     #[serde(skip)]
     pub has_no_vote: bool,
+}
+
+impl Member {
+    /// Its program and version.
+    pub fn peer(&self) -> Peer {
+        Peer::from_tags(|name| self.tags.get(name).map(String::as_str))
+    }
 }
 
 /// What the agent knows about itself.

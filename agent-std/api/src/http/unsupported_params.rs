@@ -15,10 +15,9 @@ impl Api {
     pub(super) async fn require_feature(&self, ask: &ApiRequest, feature: Feature) -> Result<(), HttpError> {
         let datacenter = self.datacenter(ask);
         for member in self.local.servers(datacenter != self.settings.datacenter).await {
-            let tag = |name: &str| member.tags.get(name).map(String::as_str);
-            if member.status == MemberStatus::Alive as u8 && tag("dc") == Some(&datacenter) {
+            if member.status == MemberStatus::Alive as u8 && member.tags.get("dc") == Some(&datacenter) {
                 feature
-                    .require(&member.name, tag("build"))
+                    .require(&member.name, member.peer())
                     .map_err(|why| HttpError::bad(format!("Bad request: {why}")))?;
             }
         }

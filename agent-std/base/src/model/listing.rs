@@ -52,7 +52,9 @@ pub struct ListingRequest {
 pub struct ListingReply {
     /// JSON for the web page.
     pub page: String,
-    /// The version of the health model that the page follows. Older servers send none.
+    /// The server's version of Lictor. Servers of 0.1.0 send none.
+    pub version: String,
+    /// 1 if the page has findings. Agents of 0.1.0 discard it otherwise.
     pub model: u64,
     /// Index and freshness.
     #[serde(flatten)]

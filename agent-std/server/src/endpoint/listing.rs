@@ -2,10 +2,12 @@
 
 use std::time::SystemTime;
 
-use agent_base::listed::{CheckView, NodeView};
+use agent_base::{
+    listed::{CheckView, NodeView},
+    product::VERSION,
+};
 use agent_health::{
-    CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, MODEL, OVERVIEW, Overview, Page, ProblemKind,
-    Since,
+    CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
 };
 
 use super::{transitions::newest, *};
@@ -41,7 +43,10 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
             serde_json::to_string(&page)
         };
         let page = page.map_err(|error| CallError::refused(error.to_string()))?;
-        Ok((context.state.catalog_index(), ListingReply { page, model: MODEL, ..<_>::default() }))
+        Ok((
+            context.state.catalog_index(),
+            ListingReply { page, version: VERSION.to_owned(), model: 1, ..<_>::default() },
+        ))
     })
     .await
 }

@@ -10,7 +10,7 @@ use agent_base::{
     member::MemberInfo,
     model::{Map, SERF_HEALTH},
 };
-use agent_health::registration::{UNREGISTERED, is_firmware};
+use agent_health::registration::UNREGISTERED;
 use agent_store::state::{HasId as _, NodeEntry};
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ impl Unregistered {
 
 /// Whether `member` is a board, and the catalog has only what a leader has written about it.
 pub(super) fn is_unregistered(member: &MemberInfo, known: Option<&NodeEntry>) -> bool {
-    is_firmware(member.tag("build"))
+    member.peer().is_board()
         && known.is_none_or(|entry| {
             // Boards always send metadata, even if it is empty.
             (entry.node.meta.is_none() || is_marked(entry))

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
+use agent_base::peer::Peer;
 use bytes::Bytes;
 use clap::ArgMatches;
 use hyper::Method;
@@ -52,7 +53,12 @@ impl Member {
     }
 
     pub fn is_board(&self) -> bool {
-        agent_health::registration::is_firmware(Some(self.tag("build")))
+        self.peer().is_board()
+    }
+
+    /// Its program and version.
+    pub fn peer(&self) -> Peer {
+        Peer::from_tags(|name| Some(self.tag(name)))
     }
 
     pub fn is_server(&self) -> bool {

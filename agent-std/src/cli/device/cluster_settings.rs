@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, path::Path};
 
-use agent_core::wire::channel::SERVER_TAG;
+use agent_base::feature::Feature;
 use serde::Deserialize;
 
 use super::admin::{Admin, Member};
@@ -76,7 +76,8 @@ impl Folder {
 /// None does, so a board that requires the channel could never register.
 pub fn check_channel(members: &[Member]) -> Result<Option<String>, String> {
     let servers = members.iter().filter(|member| member.is_server() && member.is_alive());
-    let (with, without): (Vec<&Member>, Vec<&Member>) = servers.partition(|server| server.tag(SERVER_TAG) == "1");
+    let (with, without): (Vec<&Member>, Vec<&Member>) =
+        servers.partition(|server| server.peer().supports(Feature::BOARD_CHANNEL));
     let names = without.iter().map(|server| server.name.as_str()).collect::<Vec<_>>().join(", ");
     let advice = format!(
         "Upgrade all servers, repeat `cluster create`, copy the {CHANNEL_FILE} of each server to its config directory, and \
@@ -116,6 +117,7 @@ fn ordered(keyring: Keyring) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use agent_core::wire::channel::SERVER_TAG;
     use serde_json::json;
 
     use super::*;

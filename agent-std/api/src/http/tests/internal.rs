@@ -355,16 +355,17 @@ async fn a_lost_leader_is_noticed() {
 async fn findings_come_from_the_server_unless_it_is_older() {
     let finding = |kind| json!({"Kind": kind, "Status": "warning", "Node": "n2", "Text": "why"});
     let all = json!({"Findings": [finding("update"), finding("registration")], "Hidden": true, "Complete": true});
-    let page = |model, page: &Value| Ok(json!({"Index": 1, "Model": model, "Page": page.to_string()}));
+    let page =
+        |version, page: &Value| Ok(json!({"Index": 1, "Version": version, "Model": 1, "Page": page.to_string()}));
     let own = json!({"Findings": [], "Hidden": false, "Complete": false});
     for (reply, query, expected) in [
-        (page(2, &all), "", all.clone()),
+        (page("0.2.0", &all), "", all.clone()),
         (
-            page(2, &all),
+            page("0.2.0", &all),
             "?registrations",
             json!({"Findings": [finding("registration")], "Hidden": true, "Complete": true}),
         ),
-        (page(1, &json!({"Rows": []})), "", own.clone()),
+        (page("", &json!({"Rows": []})), "", own.clone()),
         (unknown(), "", own),
     ] {
         let bench = Bench::start().await;

@@ -14,16 +14,17 @@ use std::collections::HashMap;
 
 use agent_base::{
     error_kind::ErrorKind,
+    feature::Feature,
     listed::CheckView,
     model::{
         CheckServiceNode, CheckServiceNodesReply, CheckTransition, DcRequest, ListingReply, ListingRequest,
         NodeDumpReply, NodeInfo, NodeRequest, QueryMeta, QueryOptions, ServiceDumpRequest, ServiceRequest,
         TransitionsReply, TransitionsRequest,
     },
+    peer::Peer,
 };
 use agent_health::{
-    CHANGES, Findings, Health, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS,
-    Since, is_answered,
+    CHANGES, Findings, Health, ListingKind, ListingQuery, MOST_ROWS, OVERVIEW, Overview, Page, ProblemKind, ROWS, Since,
 };
 use serde::{Deserialize, Serialize};
 
@@ -267,9 +268,14 @@ async fn made(
     if ask.params.has("filter") || ask.params.has("node-meta") {
         return Ok(None);
     }
+    // The page of a server without this feature would hide problems.
+    let needed =
+        if request.findings || !request.observed.is_empty() { Feature::FINDINGS_REQUESTS } else { Feature::FINDINGS };
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
-        reply => reply.map(|reply: ListingReply| (is_answered(request, reply.model)).then_some(reply)),
+        reply => reply.map(|reply: ListingReply| {
+            Peer::from_reply(&reply.version, reply.model > 0).supports(needed).then_some(reply)
+        }),
     }
 }
 

@@ -87,7 +87,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let node = ask.params.first("node");
     let mut servers = Servers { rows: Vec::new(), versions: BTreeMap::new() };
     for member in readable(api, ask, members(api, ask).await).await {
-        let version = version(&member);
+        let version = member.peer().to_string();
         if member.status == ALIVE {
             *servers.versions.entry(version.clone()).or_default() += 1;
         }
@@ -113,18 +113,6 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
 
 fn is_server(member: &Member) -> bool {
     member.tags.get("role").is_some_and(|role| role == "consul")
-}
-
-/// The program of a member and its version. The tag `build` of Lictor's agents has Consul's version and then their own;
-/// boards have only the former.
-fn version(member: &Member) -> String {
-    let build = member.tags.get("build").map_or("", |build| build.trim_end_matches(agent_base::feature::BUILD_SUFFIX));
-    match build.split_once(':') {
-        Some((_, own)) if own.starts_with("lictor-") => own.replacen('-', " ", 1),
-        Some((consul, _)) => format!("Consul {consul}"),
-        None if registration::is_firmware(Some(build)) => "board firmware".to_owned(),
-        None => build.to_owned(),
-    }
 }
 
 /// Returns all members, if the request is about the datacenter of this agent.
