@@ -5,7 +5,10 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use agent_base::model::{CertificateRequest, GoTime, SignedReply};
+use agent_base::{
+    backoff::Backoff,
+    model::{CertificateRequest, GoTime, SignedReply},
+};
 use agent_config::Settings;
 use agent_core::agent::Command;
 use agent_rpc::{Pool, RpcError, ServerInfo, acl::own_tokens::OwnTokens, tls::Security};
@@ -76,7 +79,7 @@ impl Certificate {
 
     /// Asks the servers until one has signed a certificate. Returns when it is valid.
     async fn get(&mut self, settings: &Settings) -> Range<GoTime> {
-        let mut pause = PAUSE.0;
+        let mut backoff = Backoff::new(PAUSE.0, PAUSE.1);
         loop {
             let mut servers = self.servers.borrow_and_update().clone();
             servers.shuffle(&mut rand::rng());
@@ -98,8 +101,7 @@ impl Certificate {
                 news.await;
             } else {
                 // The next round starts after the pause or when the servers change.
-                let _ = timeout(pause.mul_f64(rand::random_range(0.5..1.0)), news).await;
-                pause = (pause * 2).min(PAUSE.1);
+                let _ = timeout(backoff.next_delay().mul_f64(rand::random_range(0.5..1.0)), news).await;
             }
         }
     }

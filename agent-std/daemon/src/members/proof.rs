@@ -11,7 +11,9 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{error_kind::ErrorKind, log_seldom, member::MemberInfo, model::MemberReply, msgpack, name_case};
+use agent_base::{
+    backoff::Backoff, error_kind::ErrorKind, log_seldom, member::MemberInfo, model::MemberReply, msgpack, name_case,
+};
 use agent_core::pool::{MemberChange, MemberStatus};
 use agent_health::{Finding, ProblemKind};
 use agent_rpc::{Pool, RpcError};
@@ -46,7 +48,7 @@ pub struct Proofs {
     /// At most one round of questions. It returns its claims with the answers.
     round: JoinSet<(Vec<Change>, Answers)>,
     next_round: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// A server in raft's configuration, or a live one in the member table.
@@ -85,7 +87,8 @@ enum Verdict {
 impl Proofs {
     pub fn new(own_name: String, datacenter: String, raft: Raft, pool: Pool) -> Self {
         let (claims, round) = (BTreeMap::new(), JoinSet::new());
-        Proofs { own_name, datacenter, raft, pool, claims, round, next_round: Instant::now(), pause: BACKOFF.0 }
+        let backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+        Proofs { own_name, datacenter, raft, pool, claims, round, next_round: Instant::now(), backoff }
     }
 
     /// Returns the names about which there are claims.
@@ -104,7 +107,8 @@ impl Proofs {
             if is_claim {
                 let since = self.claims.get(&member.name).map_or(now, |(_, since)| *since);
                 self.claims.insert(member.name.clone(), (change.clone(), since));
-                (self.next_round, self.pause) = (self.next_round.min(now + BACKOFF.0), BACKOFF.0);
+                self.next_round = self.next_round.min(now + BACKOFF.0);
+                self.backoff.reset();
             }
             !is_claim
         });
@@ -121,7 +125,7 @@ impl Proofs {
             self.begin_round(members);
         }
         let (claims, answers) = self.round.join_next().await.and_then(Result::ok).unwrap_or_default();
-        (self.next_round, self.pause) = (Instant::now() + self.pause, (self.pause * 2).min(BACKOFF.1));
+        self.next_round = Instant::now() + self.backoff.next_delay();
         let (known, mut changes) = (self.known(members), Vec::new());
         for claim in claims {
             let (_, member) = &claim;

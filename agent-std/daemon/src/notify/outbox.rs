@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use agent_base::backoff::Backoff;
 use agent_config::AlertFormat;
 
 use super::{
@@ -21,7 +22,7 @@ use super::{
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The first and the longest time after which skipped alerts are offered again. The refusal may have been chance.
-const RETRY_REFUSED: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(3600));
+const RETRY_REFUSED: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// The result of a delivery. For a [`Topic::Reset`], Alertmanager returns the alerts that it has open.
 pub(super) type Delivered = Result<Vec<Alert>, Failure>;
@@ -33,8 +34,9 @@ pub(super) struct Outbox {
     /// The message that is under way.
     sending: Option<Message>,
     repeat_at: Duration,
-    /// When skipped alerts are offered again, and the pause before that.
-    retry: (Duration, Duration),
+    /// When skipped alerts are offered again.
+    retry_at: Duration,
+    backoff: Backoff,
     /// See [`Record::restored`].
     restored: Option<u64>,
 }
@@ -47,8 +49,16 @@ impl Outbox {
         backlog.load(record.queue);
         backlog.is_changed = false;
         let (tracker, sender) = (Tracker::new(record.open), Sender::default());
-        let (repeat_at, retry) = (Duration::ZERO, (Duration::ZERO, RETRY_REFUSED.0));
-        Outbox { tracker, sender, backlog, sending: None, repeat_at, retry, restored: record.restored }
+        Outbox {
+            tracker,
+            sender,
+            backlog,
+            sending: None,
+            repeat_at: Duration::ZERO,
+            retry_at: Duration::ZERO,
+            backoff: RETRY_REFUSED,
+            restored: record.restored,
+        }
     }
 
     /// Takes the store's index of its last restore. After a restore, the receiver may know of alerts that no server does,
@@ -96,7 +106,7 @@ impl Outbox {
     /// Ends all waits, because the receiver may be another one now.
     pub fn restart(&mut self) {
         self.sender.restart();
-        (self.repeat_at, self.retry.0) = (Duration::ZERO, Duration::ZERO);
+        (self.repeat_at, self.retry_at) = (Duration::ZERO, Duration::ZERO);
     }
 
     /// Sends a reset, because the receiver may have other open alerts than this outbox.
@@ -115,10 +125,9 @@ impl Outbox {
         {
             self.repeat_at = now.elapsed + REPEAT_INTERVAL;
         }
-        if now.elapsed >= self.retry.0 {
+        if now.elapsed >= self.retry_at {
             self.backlog.retry_refused();
-            let pause = (self.retry.1 * 2).min(RETRY_REFUSED.1);
-            self.retry = (now.elapsed + pause, pause);
+            self.retry_at = now.elapsed + self.backoff.next_delay();
         }
         self.sending = self.sender.next(&self.backlog, style, now);
         self.sending.clone()
@@ -131,7 +140,8 @@ impl Outbox {
             (None, Err(failure)) => self.sender.respect(failure, now),
             (Some(message), Err(failure)) => {
                 if self.sender.fail(&message, failure, &mut self.backlog, style, now) {
-                    self.retry = (now.elapsed + RETRY_REFUSED.0, RETRY_REFUSED.0);
+                    self.backoff.reset();
+                    self.retry_at = now.elapsed + self.backoff.next_delay();
                     for Alert { node, name, .. } in &message.alerts {
                         let why = &failure.text;
                         log::error!(target: LOG, "an alert is skipped, and retried later: {name:?} on {node:?}: {why}");

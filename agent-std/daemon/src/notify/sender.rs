@@ -13,6 +13,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use agent_base::backoff::Backoff;
 use agent_health::DeliveryError;
 
 use super::{
@@ -73,13 +74,11 @@ enum Step {
     LastTry { id: Id, is_counted: bool },
 }
 
-#[derive(Default)]
 pub(super) struct Sender {
     step: Step,
     /// The size that messages may have after a refusal, in bytes. `None`: [`MAX_BODY`].
     limit: Option<usize>,
-    /// Number of backoffs since the last success.
-    backoffs: u32,
+    backoff: Backoff,
     /// Whether the last attempt has failed.
     has_failed: bool,
     retry_at: Duration,
@@ -87,6 +86,21 @@ pub(super) struct Sender {
     notice_at: Duration,
     probe_notice_at: Duration,
     failing: Option<DeliveryError>,
+}
+
+impl Default for Sender {
+    fn default() -> Self {
+        Sender {
+            step: Step::default(),
+            limit: None,
+            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
+            has_failed: false,
+            retry_at: Duration::ZERO,
+            notice_at: Duration::ZERO,
+            probe_notice_at: Duration::ZERO,
+            failing: None,
+        }
+    }
 }
 
 impl Sender {
@@ -97,7 +111,7 @@ impl Sender {
 
     /// Ends all waits, because the receiver may be another one now.
     pub fn restart(&mut self) {
-        *self = Sender { failing: self.failing, backoffs: self.backoffs, ..Sender::default() };
+        *self = Sender { failing: self.failing, backoff: self.backoff.clone(), ..Sender::default() };
     }
 
     /// Sends nothing before the `Retry-After` of this failure has passed.
@@ -177,7 +191,8 @@ impl Sender {
         backlog.confirm(message.topic.status(), &message.alerts);
         backlog.is_changed |= backlog.skipped > 0;
         backlog.skipped = backlog.skipped.saturating_sub(message.dropped);
-        (self.backoffs, self.has_failed, self.failing) = (0, false, None);
+        self.backoff.reset();
+        (self.has_failed, self.failing) = (false, None);
         match std::mem::take(&mut self.step) {
             Step::Full => self.limit = self.limit.map(|limit| (limit + limit / 4).min(MAX_BODY)),
             Step::Short(id) | Step::LastTry { id, .. } => {
@@ -222,7 +237,7 @@ impl Sender {
                 self.start_over();
             }
             (Step::Short(id), _) => {
-                self.failing = (self.backoffs > 1).then_some(failure.cause).or(self.failing);
+                self.failing = (self.backoff.failures() > 1).then_some(failure.cause).or(self.failing);
                 self.step = Step::Probe(id);
             }
             (Step::Probe(suspect), Some(id)) => {
@@ -248,10 +263,10 @@ impl Sender {
     }
 
     fn back_off(&mut self, failure: Option<&Failure>, now: Now) {
-        let backoff = BACKOFF.0.saturating_mul(1 << self.backoffs.min(8)).min(BACKOFF.1);
-        self.retry_at = self.retry_at.max(now.elapsed + backoff);
-        self.backoffs = self.backoffs.saturating_add(1);
-        if let Some(failure) = failure.filter(|_| self.backoffs > 1 || self.retry_at > now.elapsed + BACKOFF.1) {
+        self.retry_at = self.retry_at.max(now.elapsed + self.backoff.next_delay());
+        if let Some(failure) =
+            failure.filter(|_| self.backoff.failures() > 1 || self.retry_at > now.elapsed + BACKOFF.1)
+        {
             self.failing = Some(failure.cause);
         }
     }

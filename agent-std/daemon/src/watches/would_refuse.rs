@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use agent_api::http::{Api, local::REMOTE_EXEC_EVENT};
+use agent_base::backoff::Backoff;
 use agent_config::Settings;
 use agent_rpc::{
     acl::Question,
@@ -17,28 +18,24 @@ use super::{Watch, plan::View, settings::State};
 
 /// Backoff after an attempt that has failed, for example without a leader. An agent whose token may not store the list
 /// stays at the maximum.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
 
 /// Keeps the list up to date until the agent stops. `api` must enforce ACLs.
 pub async fn run(mut settings: watch::Receiver<Arc<Settings>>, api: Api) {
     let Some(mut tokens) = api.local.tokens().map(|own| own.subscribe()) else { return };
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         let current = settings.borrow_and_update().clone();
         let is_listed = list(&current, &api).await;
         let changed = tokio::select! {
             changed = settings.changed() => changed,
             changed = tokens.changed() => changed,
-            () = tokio::time::sleep(backoff), if !is_listed => {
-                backoff = (backoff * 2).min(MAX_BACKOFF);
-                continue;
-            }
+            () = tokio::time::sleep(backoff.next_delay()), if !is_listed => continue,
         };
         if changed.is_err() {
             return;
         }
-        backoff = MIN_BACKOFF;
+        backoff.reset();
     }
 }
 

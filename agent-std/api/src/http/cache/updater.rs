@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{error_kind::ErrorKind, log_seldom, model::QueryMeta, msgpack};
+use agent_base::{backoff::Backoff, error_kind::ErrorKind, log_seldom, model::QueryMeta, msgpack};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::watch,
@@ -41,7 +41,8 @@ pub(super) struct Updater {
 impl Updater {
     /// Reads the entry again and again, until it is removed and no request waits for it.
     pub async fn follow(self, call: Call) {
-        let (mut index, mut failures) = (0, 0);
+        let mut index = 0;
+        let mut backoff = Backoff::new(Duration::from_secs(2), MAX_RETRY_PAUSE);
         while !matches!(self.latest.borrow().reply, Some(Err(_))) {
             let (asked, known) = (Instant::now(), self.latest.borrow().index);
             let read = async {
@@ -65,7 +66,8 @@ impl Updater {
                     // If the index is lower than before, it comes from other servers. Start again without an index.
                     let new_index = self.store(reply, asked);
                     let still = new_index == 0 || new_index == index;
-                    (index, failures) = (if new_index < index { 0 } else { new_index }, 0);
+                    index = if new_index < index { 0 } else { new_index };
+                    backoff.reset();
                     self.with_table(|table| {
                         if table.entries.get(&self.key).is_some_and(|entry| entry.used.elapsed() > ENTRY_TTL) {
                             table.remove(&self.key);
@@ -76,13 +78,13 @@ impl Updater {
                 Err(error) => {
                     self.fail(error);
                     // The servers may come back with a lower index, for which a blocking read would not return.
-                    (index, failures) = (0, failures + 1);
-                    Duration::from_secs(1 << failures.min(6)).min(MAX_RETRY_PAUSE)
+                    index = 0;
+                    backoff.next_delay()
                 }
             };
             tokio::select! {
                 () = sleep(pause) => {}
-                () = self.until(|latest| latest.lost.is_none()), if failures > 0 => {}
+                () = self.until(|latest| latest.lost.is_none()), if backoff.failures() > 0 => {}
                 () = self.latest.closed() => return,
             }
         }
