@@ -26,6 +26,11 @@ pub fn one_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
+/// Writes two lowercase hexadecimal digits for each byte.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Whether `id` is a UUID.
 pub fn is_uuid(id: &str) -> bool {
     let is_dash = |at: usize| matches!(at, 8 | 13 | 18 | 23);
@@ -38,7 +43,12 @@ pub fn uuid() -> String {
     let mut bytes: [u8; 16] = rand::random();
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    format_uuid(bytes)
+}
+
+/// Writes bytes in the form of a UUID.
+pub fn format_uuid(bytes: [u8; 16]) -> String {
+    let hex = hex(&bytes);
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }
 

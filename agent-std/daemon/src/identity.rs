@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use agent_base::whole_file;
+use agent_base::{text::format_uuid, whole_file};
 
 /// File in the data directory. Consul uses the same name.
 const FILE: &str = "node-id";
@@ -75,14 +75,7 @@ fn fresh() -> Result<String, getrandom::Error> {
     getrandom::fill(&mut bytes)?;
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    let mut text = String::with_capacity(36);
-    for (at, byte) in bytes.iter().enumerate() {
-        if matches!(at, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        text.push_str(&format!("{byte:02x}"));
-    }
-    Ok(text)
+    Ok(format_uuid(bytes))
 }
 
 fn check(id: &str) -> Result<(), &'static str> {

@@ -25,17 +25,13 @@ mod sender;
 mod simulation;
 mod tracker;
 
-use std::{
-    collections::HashSet,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use agent_base::{
     listed::NodeView,
     log_seldom,
     model::{ByteString, DirEntry, KvsRequest},
+    time::unix_millis,
     whole_file,
 };
 use agent_config::{AlertFormat, Notify, Receiver, Settings};
@@ -349,9 +345,4 @@ fn read(stored: Option<&[u8]>, place: &str) -> Record {
         log::error!(target: LOG, "{place} is replaced, and open alerts are sent again: {why}");
         Record::default()
     })
-}
-
-fn unix_millis() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or_default()
 }

@@ -7,10 +7,10 @@ use std::{
     fs, io,
     net::SocketAddr,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
-use agent_base::whole_file;
+use agent_base::{time::unix_now, whole_file};
 use agent_config::Settings;
 use agent_core::{
     agent::{Command, Outcome},
@@ -205,7 +205,7 @@ impl<D: Fn(SocketAddr) -> F, F: Future<Output = bool> + Send + 'static> Reached<
 /// push/pull.
 pub fn incarnation() -> u32 {
     const YEAR_2020: u64 = 1_577_836_800;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = unix_now();
     u32::try_from(now.as_secs().saturating_sub(YEAR_2020)).unwrap_or(0)
 }
 

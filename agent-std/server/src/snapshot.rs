@@ -6,7 +6,7 @@
 
 use std::{
     io::{BufWriter, IntoInnerError, Write},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use agent_base::{
@@ -16,6 +16,7 @@ use agent_base::{
     msgpack,
     spool::Spool,
     text::uuid,
+    time::{unix_millis, unix_now},
 };
 use agent_rpc::{
     RpcError,
@@ -139,7 +140,7 @@ impl Server {
         self.shared.may_read(if stale { Freshness::Stale } else { Freshness::Consistent }).await?;
         let (state, view) = (self.store().state(), self.consensus().view());
         let (servers, configuration_index) = self.consensus().configuration();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = unix_now();
         let index = state.archive_index(view.last_index);
         let server = |server: &agent_store::raft::Server| archive::Server {
             suffrage: match server.suffrage {
@@ -282,8 +283,7 @@ struct Packed {
 }
 
 fn packed(archive: &[u8]) -> Result<Packed, String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    let now = unix_millis();
     let (meta, (state, idle)) =
         archive::read(archive, |from| State::read_consul(from, now).map_err(|error| error.to_string()))
             .map_err(|error| error.to_string())?;

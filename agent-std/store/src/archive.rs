@@ -11,7 +11,7 @@
 
 use std::io::{self, Read, Write};
 
-use agent_base::{archive_limits::MAX_STATE, spool::Spool};
+use agent_base::{archive_limits::MAX_STATE, spool::Spool, text::hex};
 use bytes::Bytes;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 // Without a processor's instructions for SHA-256, ring takes half the time of sha2.
@@ -238,10 +238,6 @@ fn header(name: &str, bytes: u64, unix_seconds: u64) -> io::Result<tar::Header> 
     header.set_mtime(unix_seconds);
     header.set_cksum();
     Ok(header)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Computes the checksum of everything that is written to the file.

@@ -1,12 +1,8 @@
 //! Results of look-ups, stored while one query is answered.
 
-use std::{
-    net::IpAddr,
-    ops::ControlFlow,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{net::IpAddr, ops::ControlFlow, sync::Arc};
 
+use agent_base::time::unix_now;
 use agent_core::{
     checks::Health,
     dns::{Address, Directory, Found, Instance, Kind, Lookup, Pairs},
@@ -158,6 +154,6 @@ impl Directory for Known {
 
     fn serial(&self) -> u32 {
         // These are the seconds since 1970. They wrap around in 2106, which serial numbers may do (RFC 1982).
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |time| time.as_secs() as u32)
+        unix_now().as_secs() as u32
     }
 }

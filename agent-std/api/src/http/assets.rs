@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, sync::LazyLock};
 
-use agent_base::product;
+use agent_base::{product, text::hex};
 use agent_config::Settings;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -78,10 +78,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
         hash.update([0]);
         hash.update(file);
     }
-    hash.finalize().iter().take(DIGITS / 2).fold(String::new(), |mut digits, byte| {
-        let _ = write!(digits, "{byte:02x}");
-        digits
-    })
+    hex(&hash.finalize()[..DIGITS / 2])
 });
 
 /// Returns the file at `rest` below `path`, which begins and ends with a slash. All other addresses return the page,

@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Nanos, is_zero};
-use crate::text::is_uuid;
+use crate::{text::is_uuid, time::unix_now};
 
 /// Go's `[]byte`: raw on the RPC port, base64 in JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -89,7 +89,7 @@ impl GoTime {
 
     /// The current time by the system's clock.
     pub fn now() -> Self {
-        GoTime::from_unix(std::time::UNIX_EPOCH.elapsed().unwrap_or_default())
+        GoTime::from_unix(unix_now())
     }
 
     /// Returns the time that is later by `span`, or earlier if `span` is negative.

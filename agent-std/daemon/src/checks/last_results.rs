@@ -10,10 +10,10 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
-use agent_base::whole_file;
+use agent_base::{text::hex, time::unix_millis, whole_file};
 use agent_config::{
     Settings,
     definition::{Check, CheckKind},
@@ -125,7 +125,7 @@ impl LastResults {
             checks.map(|check| (check.id().to_owned(), check.health(), check.output().to_owned())).collect::<Vec<_>>()
         });
         let Ok(all) = all.await else { return };
-        let results = self.at(since_1970(), all);
+        let results = self.at(unix_millis(), all);
         if results.is_empty() {
             return;
         }
@@ -169,17 +169,12 @@ fn interval(check: &Check) -> Option<Duration> {
 fn fingerprint(check: &Check) -> String {
     let public = Check { token: <_>::default(), ..check.clone() };
     let hash = Sha256::digest(serde_json::to_vec(&public).unwrap_or_default());
-    hash[..16].iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn since_1970() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    hex(&hash[..16])
 }
 
 /// The time since `at`. `None` if that is in the future, because the clock was changed.
 fn age(at: u64) -> Option<Duration> {
-    since_1970().checked_sub(at).map(Duration::from_millis)
+    unix_millis().checked_sub(at).map(Duration::from_millis)
 }
 
 /// Changes whenever the machine starts. Empty on systems that do not have it.
@@ -203,7 +198,7 @@ mod tests {
         let all = || vec![("page".to_owned(), Health::Passing, "fine".to_owned())];
         let first = LastResults::default();
         assert_eq!(first.begin(&http), None);
-        let (now, minute) = (since_1970(), 60_000);
+        let (now, minute) = (unix_millis(), 60_000);
         let saved = first.at(now - minute / 2, all());
         assert!(!format!("{saved:?}").contains("s3cr3t"));
         let second =

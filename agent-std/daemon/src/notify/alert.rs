@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent_base::model::is_zero;
+use agent_base::{model::is_zero, text::hex};
 use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -210,7 +210,7 @@ impl Message {
                 hash.update(serde_json::to_vec(&(status, self.time, changes)).unwrap_or_default());
             }
         }
-        let hex: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex(&hash.finalize());
         [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
     }
 }

@@ -4,12 +4,9 @@
 //! the data directory. At the first start there, they become [our own files](super::persisted). Consul's
 //! files are left as they are, and never read again.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fs, path::Path, time::Duration};
 
+use agent_base::time::unix_now;
 use agent_config::{
     Settings,
     definition::{Check, CheckKind, RawCheck, RawService, Service},
@@ -99,7 +96,7 @@ fn read(data_dir: &Path) -> Vec<Entry> {
         entries.push(Entry::Check(check(file)?));
         Ok(())
     });
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = unix_now();
     each(&data_dir.join("checks/state"), |StateFile { check_id, output, status, expires }| {
         let ttl = Duration::from_secs(expires).saturating_sub(now);
         entries.push(Entry::Ttl(Report::new(check_id, Health::from_catalog(&status), output, ttl)));

@@ -9,11 +9,11 @@ use std::{
     fs::{self, DirBuilder},
     io,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use agent_api::http::local::LocalError;
-use agent_base::{os::DirBuilderExt as _, whole_file};
+use agent_base::{os::DirBuilderExt as _, text::hex, time::unix_now, whole_file};
 use agent_config::{
     Settings,
     definition::{Check, CheckKind, Protocol, Service, UnsupportedKind},
@@ -76,13 +76,13 @@ impl Entry {
 
 impl Report {
     pub fn new(id: String, health: Health, output: String, ttl: Duration) -> Self {
-        let until = (since_1970() + ttl).as_secs();
+        let until = (unix_now() + ttl).as_secs();
         Report { id, output, status: health.as_str().to_owned(), until }
     }
 
     /// Returns the reported state, unless the TTL has expired.
     pub fn health(&self) -> Option<Health> {
-        (since_1970().as_secs() < self.until).then(|| Health::from_catalog(&self.status))
+        (unix_now().as_secs() < self.until).then(|| Health::from_catalog(&self.status))
     }
 }
 
@@ -102,10 +102,6 @@ pub(crate) fn begin_with(data_dir: &Path, entries: &[Entry]) -> io::Result<()> {
     }
     fs::rename(&draft, data_dir.join(FOLDER))?;
     whole_file::sync_directory(data_dir)
-}
-
-fn since_1970() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The persisted registrations.
@@ -278,7 +274,7 @@ fn path(folder: &Path, (kind, id): &Key) -> PathBuf {
         EntryKind::Check => "check",
         EntryKind::Ttl => "ttl",
     };
-    let hash: String = Sha256::digest(id.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex(&Sha256::digest(id.as_bytes()));
     folder.join(format!("{kind}-{hash}.json"))
 }
 

@@ -3,6 +3,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use agent_base::time::unix;
+
 /// Where mosquitto retains its uptime. Other brokers, and users without this permission, have no such message.
 pub(super) const TOPIC: &str = "$SYS/broker/uptime";
 /// That message is up to 10 seconds old, and the clocks of gateways differ a little.
@@ -21,7 +23,7 @@ impl Starts {
     /// Takes a message on [`TOPIC`] that has arrived at `date`.
     pub fn take(&mut self, payload: &[u8], date: SystemTime) {
         let uptime = str::from_utf8(payload).ok().and_then(|text| text.strip_suffix(" seconds")?.parse::<u64>().ok());
-        let now = date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now = unix(date).as_secs();
         self.current = self.current.or(uptime.and_then(|uptime| now.checked_sub(uptime)));
     }
 

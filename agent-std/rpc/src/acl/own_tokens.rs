@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use agent_base::whole_file;
+use agent_base::{text::hex, whole_file};
 use agent_config::{
     AclTokens, Settings,
     secret::{self, Secret},
@@ -192,7 +192,7 @@ impl OwnTokens {
 /// Returns a SHA-256 digest in hex. With it, a command finds out whether an agent has a token without sending the secret.
 pub fn digest(secret: &str) -> String {
     use sha2::{Digest as _, Sha256};
-    Sha256::digest(format!("lictor agent token {secret}")).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(format!("lictor agent token {secret}")))
 }
 
 fn first<'a>(own: &'a Secret, other: &'a Secret) -> &'a Secret {

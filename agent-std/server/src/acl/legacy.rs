@@ -1,6 +1,7 @@
 //! Converts rules to the format for agents from before Consul 1.4. It has one list for each kind of rule, and every
 //! name in it is a prefix.
 
+use agent_base::text::hex;
 use agent_rpc::{
     acl::{RuleAuthorizer, Rules, Verdict, rules::Rule},
     authorizer::Authorizer as _,
@@ -60,11 +61,7 @@ pub fn policy(judge: &RuleAuthorizer) -> (String, &'static str, Value) {
         let rules: Vec<Value> = rules.into_iter().map(item).collect();
         policy.insert(list.into(), if rules.is_empty() { Value::Null } else { rules.into() });
     }
-    let id: String = acl_hash::of([json!(policy).to_string().as_str()].into_iter())
-        .0
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let id = hex(&acl_hash::of([json!(policy).to_string().as_str()].into_iter()).0);
     policy.insert("ID".into(), id.as_str().into());
     let parent = if judge.allows_all() { "manage" } else { judge.default_word() };
     (format!("{parent}:{id}"), parent, policy.into())

@@ -1,10 +1,9 @@
 //! `Internal.Listing`: returns the part of the catalog that a page of the web UI shows, and copies nothing else.
 
-use std::time::SystemTime;
-
 use agent_base::{
     listed::{CheckView, NodeView},
     product::VERSION,
+    time::unix_millis,
 };
 use agent_health::{
     CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
@@ -64,8 +63,7 @@ pub fn since(state: &State, check: CheckView<'_>) -> Since {
 
 /// Counts the nodes with problems in the last 24 hours.
 fn day(state: &State, nodes: &[NodeView<'_>]) -> Day {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let mut day = Day::ending(u64::try_from(now.as_millis()).unwrap_or_default());
+    let mut day = Day::ending(unix_millis());
     for node in nodes {
         let Some(entry) = state.node(node.name) else { continue };
         // Most nodes have never had a problem.

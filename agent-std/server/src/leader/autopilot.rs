@@ -1,9 +1,6 @@
 //! The health of the servers, as the leader sees it, and the removal of dead servers. Consul calls this autopilot.
 
-use std::{
-    collections::HashMap,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::HashMap, time::Duration};
 
 use agent_base::{
     go_duration,
@@ -58,7 +55,7 @@ pub(super) async fn look(server: &Server, members: &[MemberInfo], settled: bool)
             row.serf_status = FAILED;
         }
         let known = before.servers.iter().flatten().find(|known| known.id == row.id && known.healthy == row.healthy);
-        row.stable_since = known.map_or_else(now, |known| known.stable_since);
+        row.stable_since = known.map_or_else(GoTime::now, |known| known.stable_since);
         rows.push(row);
     }
     rows.sort_by(|a, b| a.id.cmp(&b.id));
@@ -73,10 +70,6 @@ pub(crate) fn member_of<'m>(server: &raft::Server, members: &'m [MemberInfo]) ->
         MemberStatus::Leaving | MemberStatus::Failed => 1,
         MemberStatus::Left => 2,
     })
-}
-
-fn now() -> GoTime {
-    GoTime::from_unix(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 async fn stats(pool: &agent_rpc::Pool, server: &raft::Server) -> Option<RaftStats> {

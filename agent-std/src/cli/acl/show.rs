@@ -2,6 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
+use agent_base::text::hex;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 
@@ -55,7 +56,7 @@ impl Sheet {
         }
         if let Some(hash) = of["Hash"].as_str() {
             let hash = STANDARD.decode(hash).unwrap_or_default();
-            self.line("Hash", hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+            self.line("Hash", hex(&hash));
         }
         self.line("Create Index", &of["CreateIndex"]);
         self.line("Modify Index", &of["ModifyIndex"]);

@@ -204,7 +204,7 @@ pub(super) mod tests {
             (C6, c6, "5e71a7ee988cd0f825492cf2c7f4c38b60febf6967ca7d702c91cff05d8d5ca8"),
         ] {
             let sum = Sha256::digest(image(&elf(&sections), chip).unwrap());
-            assert_eq!(sum.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), hash);
+            assert_eq!(agent_base::text::hex(&sum), hash);
         }
     }
 

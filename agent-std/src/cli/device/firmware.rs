@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use agent_base::text::hex;
 use agent_embedded::update::Product;
 use sha2::{Digest, Sha256};
 
@@ -119,7 +120,7 @@ pub fn write_partitions(firmware: &Path) -> Result<PathBuf, String> {
 pub fn read(path: &Path) -> Result<Vec<u8>, String> {
     let bytes = whole(path, MOST)?;
     let Some(wanted) = checksum(path)? else { return Ok(bytes) };
-    let sum: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+    let sum = hex(&Sha256::digest(&bytes));
     if wanted.eq_ignore_ascii_case(&sum) {
         Ok(bytes)
     } else {

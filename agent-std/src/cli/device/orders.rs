@@ -5,10 +5,10 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use agent_base::{os::command_signals::Signals, url::escape_path};
+use agent_base::{os::command_signals::Signals, time::unix_now, url::escape_path};
 use agent_embedded::update::StoreKey;
 use agent_rollout::{Action, Baseline, Boards, Rollout, Summary};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -291,7 +291,7 @@ impl Cluster {
         let baselines: BTreeMap<String, Baseline> = self.tree(&prefix).await?.iter().filter_map(read).collect();
         job.resume(&snapshot, &baselines);
         let boards = job.boards(&snapshot);
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let clock = unix_now().as_secs();
         rollout.begin(clock as u32, baselines, &boards);
         Ok(boards)
     }

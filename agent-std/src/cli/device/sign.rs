@@ -277,7 +277,7 @@ mod tests {
                                  6f199ae49260f20db73ac8468ca6ccb94088d5edd7c701dda30826bed90b3203";
         let key = Ed25519KeyPair::from_seed_unchecked(&core::array::from_fn::<u8, 32, _>(|i| i as u8)).unwrap();
         let file = file(&key, "pico-w", 17, &[0; 32], &[b"first".to_vec(), b"second".to_vec()]);
-        let signature: String = file[Ticket::SIGNED..Ticket::LEN].iter().map(|byte| format!("{byte:02x}")).collect();
+        let signature = agent_base::text::hex(&file[Ticket::SIGNED..Ticket::LEN]);
         assert_eq!(signature, SIGNATURE);
         assert_eq!(file[Ticket::LEN..], b"firstsecond"[..]);
         let ticket = Ticket::read(&file).unwrap();

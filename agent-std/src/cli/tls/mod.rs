@@ -6,8 +6,9 @@ pub(super) mod cert;
 
 mod files;
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use agent_base::time::unix_now;
 use agent_store::authority::key;
 use clap::ArgMatches;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
@@ -39,7 +40,7 @@ fn days(matches: &ArgMatches, default: u64) -> Result<u64, String> {
 /// Returns the fields that all certificates have: a random serial number, the period of validity from now on, and the
 /// identifier of the key.
 fn parameters(key: &KeyPair, days: u64) -> Result<CertificateParams, String> {
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let since_1970 = unix_now();
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(since_1970.as_secs());
     let mut serial = [0; 16];
     getrandom::fill(&mut serial).map_err(|error| format!("Error reading random data: {error}"))?;

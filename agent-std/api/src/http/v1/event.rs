@@ -1,6 +1,9 @@
 //! `/v1/event`: user events (http.md §8).
 
-use agent_base::model::{ByteString, QueryMeta};
+use agent_base::{
+    model::{ByteString, QueryMeta},
+    text::format_uuid,
+};
 use regex::Regex;
 
 use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, named};
@@ -85,8 +88,7 @@ fn index_of(id: &str) -> u64 {
 fn uuid() -> std::result::Result<String, HttpError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| HttpError::new(500, format!("no random numbers: {error}")))?;
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]))
+    Ok(format_uuid(bytes))
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Describes this machine, from the files of Linux.
 
-use std::{collections::HashMap, fs, time::SystemTime};
+use std::{collections::HashMap, fs};
 
 use rustix::{fs::statvfs, system::uname};
 use serde_json::{Value, json};
+
+use crate::time::unix_now;
 
 /// Values of `/proc/meminfo` that are returned as they are, apart from the unit: gopsutil's name, and then the
 /// kernel's.
@@ -57,13 +59,9 @@ pub fn describe_machine() -> Value {
     });
     json!({
         "Memory": memory(&meminfo), "CPU": processors(&cpuinfo), "Host": system, "Disk": disk,
-        "CollectionTime": now().as_nanos() as u64,
+        "CollectionTime": unix_now().as_nanos() as u64,
         "Errors": if errors.is_empty() { Value::Null } else { errors.into() },
     })
-}
-
-fn now() -> std::time::Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Parses lines of the form `name: value`, as the kernel writes them.
@@ -127,7 +125,7 @@ fn system(uptime: &str, cpuinfo: &str) -> Value {
     let family = about("ID_LIKE").split(' ').next().filter(|family| !family.is_empty()).map(str::to_owned);
     let id = IDS.iter().find_map(|path| fs::read_to_string(path).ok()).unwrap_or_default();
     json!({
-        "hostname": kernel.nodename().to_string_lossy(), "uptime": uptime, "bootTime": now().as_secs().saturating_sub(uptime),
+        "hostname": kernel.nodename().to_string_lossy(), "uptime": uptime, "bootTime": unix_now().as_secs().saturating_sub(uptime),
         "procs": processes, "os": std::env::consts::OS, "platform": about("ID"),
         "platformFamily": family.unwrap_or_else(|| about("ID")), "platformVersion": about("VERSION_ID"),
         "kernelVersion": kernel.release().to_string_lossy(), "kernelArch": kernel.machine().to_string_lossy(),

@@ -1,11 +1,14 @@
 //! Describes this machine and this process. What these systems do not have is left out.
 
-use std::{env::consts::OS, path::Path, process, time::SystemTime};
+use std::{env::consts::OS, path::Path, process};
 
 use serde_json::{Value, json};
 use sysinfo::{CpuRefreshKind, Pid, Process, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use crate::os::{DiskSpace, MemoryUse, ProcessUse, host_name};
+use crate::{
+    os::{DiskSpace, MemoryUse, ProcessUse, host_name},
+    time::unix_now,
+};
 
 /// The disk with the system.
 const DISK: &str = if cfg!(windows) { r"C:\" } else { "/" };
@@ -43,7 +46,7 @@ pub fn describe_machine() -> Value {
             "kernelVersion": System::kernel_version(), "kernelArch": System::cpu_arch(),
         },
         "Disk": disk,
-        "CollectionTime": SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64,
+        "CollectionTime": unix_now().as_nanos() as u64,
         "Errors": errors,
     })
 }

@@ -5,10 +5,12 @@ use std::{
     mem::MaybeUninit,
     os::unix::net::{UnixDatagram, UnixStream},
     path::Path,
-    time::{SystemTime, UNIX_EPOCH},
+    time::SystemTime,
 };
 
 use rustix::io::Errno;
+
+use crate::time::unix;
 
 /// Whether this system has syslog.
 ///
@@ -69,7 +71,7 @@ pub fn is_too_long(error: &io::Error) -> bool {
 /// `Nov 22 09:19:06`, in the machine's time zone as syslog expects it.
 pub fn local_time(time: SystemTime) -> String {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let seconds = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as _);
+    let seconds = unix(time).as_secs() as _;
     let mut fields = MaybeUninit::<libc::tm>::zeroed();
     // SAFETY: zeroes are a valid `tm`, which has numbers and a pointer that is not followed. Both pointers live until
     // the call returns. The call reads the environment, which this program never changes.

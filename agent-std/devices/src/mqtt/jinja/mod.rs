@@ -5,12 +5,9 @@ mod operators;
 mod strings;
 mod time;
 
-use std::{
-    collections::BTreeMap,
-    sync::LazyLock,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, sync::LazyLock, time::SystemTime};
 
+use agent_base::time::unix;
 use minijinja::{
     AutoEscape, Environment, Error, ErrorKind, State, Value, context,
     machinery::{self, CodeGenerator, Instruction, Instructions},
@@ -74,7 +71,7 @@ pub(super) fn evaluate(
     json: Option<&serde_json::Value>,
     date: SystemTime,
 ) -> Result<String, Failure> {
-    let now = date.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    let now = unix(date).as_secs_f64();
     let value_json = json.map_or(Value::UNDEFINED, |json| Serde(json).into());
     let variables = context! { value, value_json, ..Value::from_pairs([(NOW, now)]) };
     let mut text = String::new();

@@ -10,10 +10,10 @@ use std::{
         mpsc::{self, RecvTimeoutError},
     },
     thread::JoinHandle,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use agent_base::metrics::Count;
+use agent_base::{metrics::Count, time::unix_millis};
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
@@ -253,10 +253,6 @@ fn answer(answers: &mut Vec<Done>) {
         }
         _ => answers.drain(..).for_each(Done::send),
     }
-}
-
-pub(super) fn unix_millis() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! `/v1/internal/ui/list/leader` and `…/servers`: what this agent knows about the servers, even if none of them
 //! answers. Each page of the web UI asks for the leader every two seconds.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::model::{HealthChecksReply, NodeRequest, QueryOptions};
+use agent_base::{
+    model::{HealthChecksReply, NodeRequest, QueryOptions},
+    time::unix_now,
+};
 use agent_health::{Leader, registration};
 use agent_rpc::authorizer::Resource;
 use serde::Serialize;
@@ -49,7 +49,7 @@ async fn lost_since(api: &Api, ask: &ApiRequest) -> Option<u64> {
     {
         return None;
     }
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = unix_now();
     let silent = match known.map(|meta| meta.last_contact.duration()) {
         // This server has not noticed yet that the others do not follow it any more.
         Some(Duration::ZERO) => PATIENCE,

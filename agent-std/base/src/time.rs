@@ -1,0 +1,18 @@
+//! Unix time. A clock that is set before 1970 counts as 1970.
+
+use std::time::{Duration, SystemTime};
+
+/// The time from 1970 until `time`.
+pub fn unix(time: SystemTime) -> Duration {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The time since 1970.
+pub fn unix_now() -> Duration {
+    unix(SystemTime::now())
+}
+
+/// The same in milliseconds, the unit of stored times.
+pub fn unix_millis() -> u64 {
+    u64::try_from(unix_now().as_millis()).unwrap_or(u64::MAX)
+}
