@@ -126,6 +126,8 @@ fn the_version_is_asked_for_before_a_command() {
     assert!(run_with(Product::Lictor, &["-v"], &[], "").out.starts_with(concat!(
         "Lictor v",
         env!("CARGO_PKG_VERSION"),
+        "\nRevision ",
+        env!("LICTOR_REVISION"),
         "\n"
     )));
 }

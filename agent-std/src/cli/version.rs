@@ -1,5 +1,6 @@
 //! `version`, `-v`, `--version`.
 
+use agent_base::product::Product;
 use clap::ArgMatches;
 
 use super::{
@@ -30,9 +31,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         None | Some("pretty") => print(context),
         Some("json") => {
             let version = context.product.version();
+            let revision = revision(context.product).unwrap_or_default();
             // Consul prints the fields in this order, and indents them by three spaces.
             context.say(&format!(
-                "{{\n   \"Version\": \"{version}\",\n   \"Revision\": \"\",\n   \"Prerelease\": \"\",\n   \"RPC\": {{\n      \
+                "{{\n   \"Version\": \"{version}\",\n   \"Revision\": \"{revision}\",\n   \"Prerelease\": \"\",\n   \"RPC\": {{\n      \
                  \"Default\": {default},\n      \"Min\": {min},\n      \"Max\": {max}\n   }}\n}}"
             ));
             Ok(())
@@ -46,11 +48,19 @@ pub(super) fn print(context: &mut Context<'_>) -> Outcome {
     let (default, min, max) = PROTOCOL;
     let product = context.product;
     context.say(&format!("{} v{}", product.name(), product.version()));
+    if let Some(revision) = revision(product) {
+        context.say(&format!("Revision {revision}"));
+    }
     context.say(&format!(
         "Protocol {default} spoken by default, understands {min} to {max} \
          (agent will automatically use protocol >{default} when speaking to compatible agents)\n"
     ));
     Ok(())
+}
+
+/// The commit that the program was built from, or `unknown`. Under Consul's name, it would be taken for one of Consul.
+fn revision(product: Product) -> Option<&'static str> {
+    (product == Product::Lictor).then_some(env!("LICTOR_REVISION"))
 }
 
 #[cfg(test)]
