@@ -174,6 +174,7 @@ export const say = {
   deadNode: 'This node is not responding. Its other checks show their last known status.',
   onNodes: (/** @type {number} */ nodes) => `on ${counted(nodes, 'node')}`,
   versions: 'Agent versions:',
+  heldBack: (/** @type {string} */ feature, /** @type {string} */ needs) => `To use ${feature}, these servers need ${needs}:`,
   behind: (/** @type {number} */ entries) => (entries > 0 ? `${number(entries)} ${entries === 1 ? 'entry' : 'entries'} behind` : 'up to date'),
   noQueries: 'There are no prepared queries that your token can read. A query finds the nearest healthy instances of a service, also in other datacenters.',
   nearest: (/** @type {number} */ count) => `the ${number(count)} nearest datacenters`,

@@ -32,6 +32,7 @@ mod symptoms;
 #[cfg(test)]
 mod tests;
 pub mod updates;
+pub mod versions;
 
 pub use agent_base::{
     listed::{CheckView, NodeView},

@@ -16,6 +16,7 @@ use super::{
     problems::{Problem, problems},
     progress::{Progress, rollouts},
     rows::{ListingKind, Since, count},
+    versions::NodesByVersion,
 };
 
 /// Number of problems in the overview, unless the request asks for more.
@@ -42,6 +43,8 @@ pub struct Overview<'a> {
     pub devices: Counts,
     #[serde(default)]
     checks: Counts,
+    #[serde(default, skip_serializing_if = "NodesByVersion::is_empty")]
+    pub remote_boards_by_version: NodesByVersion,
     /// The most severe problems come first, and among equal ones those that take a service down, and the latest.
     #[serde(borrow)]
     pub problems: Vec<Problem<'a>>,
@@ -88,6 +91,7 @@ impl<'a> Overview<'a> {
             boards: count(&health.items(ListingKind::Boards)),
             devices: count(&health.items(ListingKind::Devices)),
             checks,
+            remote_boards_by_version: NodesByVersion::of_remote_boards(&all),
             problems,
             problem_count,
             hidden: health.is_partial,

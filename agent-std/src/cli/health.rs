@@ -1,8 +1,14 @@
 //! Reads what the model of [`agent_health`] needs, for commands that list statuses. The findings come from the
 //! agent. Only Consul's agents and older ones of Lictor have none, so the commands read the members' tags there.
 
-use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
-use agent_health::{Finding, Findings, Health};
+use agent_base::{
+    model::{HealthCheck, Map, NodeInfo, NodeService},
+    peer::Peer,
+};
+use agent_health::{
+    Finding, Findings, Health,
+    versions::{self, Versions},
+};
 use serde::Deserialize;
 
 use super::{
@@ -15,8 +21,9 @@ pub(super) const HIDDEN: &str = "ACLs hide nodes or services from this token, an
                                  token with node:read and service:read for all names: see -token and -token-file.";
 /// The endpoint that returns [`Findings`].
 pub(super) const FINDINGS: &str = "/v1/internal/ui/list/findings";
-/// [`Member::status`] of a member that is alive.
+/// [`Member::status`] of a member that is alive, and of one that does not answer.
 const ALIVE: u8 = 1;
+const FAILED: u8 = 4;
 
 /// The nodes and findings that the token may see.
 pub(super) struct Snapshot {
@@ -64,7 +71,7 @@ struct Check {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Member {
-    name: String,
+    pub name: String,
     status: u8,
     tags: Option<Map<String>>,
 }
@@ -89,12 +96,42 @@ impl From<Node> for NodeInfo {
     }
 }
 
+impl Member {
+    /// Its program and version.
+    pub fn peer(&self) -> Peer {
+        Peer::from_tags(|name| self.tag(name))
+    }
+
+    /// Whether it belongs to `datacenter`, which is the value of the flag.
+    pub fn is_in(&self, datacenter: Option<&str>) -> bool {
+        self.tag("dc")
+            .is_some_and(|own| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own)))
+    }
+
+    fn tag(&self, name: &str) -> Option<&str> {
+        self.tags.as_ref()?.get(name).map(String::as_str)
+    }
+}
+
+/// Returns the versions of members, for an agent of 0.1.0, which only counts them.
+pub(super) fn versions_of(members: &[Member]) -> Versions {
+    let present = members.iter().filter(|member| [ALIVE, FAILED].contains(&member.status));
+    let present = present.map(|member| versions::Member {
+        name: &member.name,
+        peer: member.peer(),
+        is_server: member.tag("role") == Some("consul"),
+        is_alive: member.status == ALIVE,
+    });
+    Versions::new(present.collect())
+}
+
 /// Returns what the live members of `datacenter` announce. That is the value of the flag.
 pub(super) fn announced(members: Vec<Member>, datacenter: Option<&str>) -> Findings {
-    let is_asked = |own: &String| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own));
     let mut findings = Vec::new();
-    for Member { name, tags, .. } in members.into_iter().filter(|member| member.status == ALIVE) {
-        let Some(tags) = tags.filter(|tags| tags.get("dc").is_some_and(is_asked)) else { continue };
+    for Member { name, tags, .. } in
+        members.into_iter().filter(|member| member.status == ALIVE && member.is_in(datacenter))
+    {
+        let tags = tags.unwrap_or_default();
         findings.extend(Finding::announced(&name, tags.iter().map(|(tag, value)| (&**tag, &**value)), true));
     }
     Findings { findings, ..Findings::default() }

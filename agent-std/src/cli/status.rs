@@ -6,7 +6,7 @@ mod text;
 use std::{path::Path, time::Duration};
 
 use agent_base::{feature::Feature, peer::Peer};
-use agent_health::{ExpectedServers, Leader, Overview};
+use agent_health::{ExpectedServers, Leader, Overview, versions::Versions};
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,14 +18,17 @@ use super::{
     cluster::folder,
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome, none},
-    flags, missing_servers,
+    flags,
+    health::versions_of,
+    missing_servers,
 };
 
 pub(super) const SPEC: Spec = Spec {
     path: "status",
     synopsis: "Shows the health of the cluster, and the causes of problems",
     usage: "[options]",
-    about: "Shows the servers, how many nodes, services, boards and devices are healthy, and the current problems. \
+    about: "Shows the servers, how many nodes, services, boards and devices are healthy, which version runs where, \
+            the features that wait for the upgrade of a server, and the current problems. \
             Checks that fail with the same output are one problem. The exit code is 1 if the cluster has no \
             leader.\n\n\
             $ {cmd} status\n\n\
@@ -54,6 +57,8 @@ const NOT_BEGUN: &str = "There is no leader: the cluster has not bootstrapped, o
 #[serde(rename_all = "PascalCase")]
 struct Servers {
     rows: Vec<Member>,
+    #[serde(flatten)]
+    versions: Versions,
 }
 
 #[derive(Deserialize)]
@@ -104,7 +109,16 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(Err(why)) => (check::unknown(NO_ANSWER), why.clone()),
         Some(Ok((servers, whole_overview))) => {
             (all["Servers"], all["Overview"]) = (servers.clone(), whole_overview.clone());
-            let (servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);
+            let (mut servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);
+            // An agent of 0.1.0 does not say where each version runs.
+            if servers.versions.nodes_by_version.is_empty() && !servers.rows.is_empty() {
+                match client.get::<Vec<_>>("/v1/agent/members", &[]) {
+                    Ok(members) => servers.versions = versions_of(&members),
+                    Err(error) => context.complain(&format!("Warning: the versions of members are unknown: {error}")),
+                }
+            }
+            servers.versions.nodes_by_version.merge(&overview.remote_boards_by_version);
+            all["Versions"] = json!(servers.versions);
             let author = Peer::from_reply(overview.version, whole_overview.get("Hidden").is_some());
             let shown = text::Shown {
                 leader: &leader,
@@ -112,6 +126,7 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                 expected: expected.as_ref(),
                 members: &servers.rows,
                 overview: &overview,
+                versions: &servers.versions,
                 is_current: author.supports(Feature::FINDINGS),
             };
             (check::judge(&shown, missing.as_deref()), shown.text())

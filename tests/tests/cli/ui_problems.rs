@@ -118,7 +118,13 @@ fn cannot_register(server: Program, browser: &Browser) -> Result<()> {
     board.call(&["tags", "-delete=sync"])?;
     prints(&client, &["status"], &["3 passing", "No check fails"])?;
     browser.open(&client.http, "/ui/")?;
-    browser.sees(&["All checks pass."])?;
+    browser.sees(&["All checks pass.", "unknown (board firmware) on serf-3"])?;
+
+    board.call(&["tags", "-set=lictor=9.8.7"])?;
+    prints(&client, &["status"], &["lictor 9.8.7 on serf-3"])?;
+    prints(&client, &["device", "list"], &["9.8.7"])?;
+    browser.open(&client.http, "/ui/dc1/nodes/serf-3")?;
+    browser.sees(&["lictor 9.8.7"])?;
     browser.ends_well(&client.http, &["Failed to load resource"])
 }
 

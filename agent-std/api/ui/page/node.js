@@ -94,12 +94,13 @@ export default function node(view, name, tab) {
       const begin = beginning(history ?? [], view.now());
       const dns = dnsName(view, 'node', data.Node);
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: h('code', null, short(data.Address)) };
+      const remoteVersion = data.Meta?.['lictor-version'];
       const isOld = isDead || problem || device?.Last;
       return [
         h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && buttons(data, members, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Version: kind !== 'board' && member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
+        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Version: remoteVersion ? short(`lictor ${remoteVersion}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),

@@ -73,7 +73,7 @@ export default function overview(view) {
         h('ul', { class: 'numbers', key: 'numbers' }, numbers('services', data, WORDS), numbers('nodes', data)),
         data.Map && map(data, view),
         past,
-        more && servers(more, view),
+        more && servers(more, data.RemoteBoardsByVersion, view),
         data.Changes && h(
           'section',
           { 'aria-labelledby': 'changes', key: 'changes' },
@@ -125,13 +125,12 @@ function problem(one, data, view) {
   ];
 }
 
-/** The servers as their leader knows them or, without a leader, as gossip does. @param {any} more @param {View} view */
-function servers({ health: known, members }, view) {
+/** The servers as their leader knows them or, without a leader, as gossip does. @param {any} more @param {any} remoteBoards by version @param {View} view */
+function servers({ health: known, members }, remoteBoards, view) {
   const rows = (!view.frozen && known?.Servers) || members?.Rows.filter((/** @type {any} */ one) => one.Server).map((/** @type {any} */ one) => ({ ...one, Healthy: one.Alive })) || [];
   if (!rows.length) return null;
   const last = Math.max(...rows.map((/** @type {any} */ one) => one.LastIndex ?? 0));
   const version = (/** @type {any} */ one) => members?.Rows.find((/** @type {any} */ member) => member.Name === one.Name)?.Version || one.Version;
-  const versions = Object.entries(members?.Versions ?? {});
   return h(
     'section',
     { 'aria-labelledby': 'servers', key: 'servers' },
@@ -144,8 +143,23 @@ function servers({ health: known, members }, view) {
       one.Leader || !one.LastContact || one.LastContact.startsWith('-') ? none() : LATE.test(one.LastContact) ? status('warning', one.LastContact.replace(/(\.\d)\d+/, '$1')) : h('span', { class: 'fixed' }, one.LastContact.replace(/\.\d+/, '')),
       one.LastIndex ? say.behind(last - one.LastIndex) : none(),
     ], { class: 'rows servers' }),
-    versions.length > 0 && h('p', { class: 'dim' }, say.versions, ' ', versions.map(([name, count]) => `${name} ${say.onNodes(count)}`).join(', ')),
+    (members?.HeldBack ?? []).map((/** @type {any} */ one) => h('p', { key: one.Feature }, say.heldBack(one.Feature, one.Needs), ' ', nodeLinks(one.Servers, view))),
+    versions([members?.NodesByVersion ?? {}, remoteBoards ?? {}], view),
   );
+}
+
+/** @param {string[]} names @param {View} view */
+const nodeLinks = (names, view) => names.map((name, at) => [at > 0 && ', ', h('a', { href: view.link([view.dc, 'nodes', name]) }, short(name))]);
+
+/** Which version runs where. Nodes are named only if versions differ. @param {Record<string, {Count: number, Names: string[]}>[]} sources @param {View} view */
+function versions(sources, view) {
+  const all = [...new Set(sources.flatMap((source) => Object.keys(source)))].sort();
+  return all.length > 0 && h('p', { class: 'dim', key: 'versions' }, say.versions, ' ', all.map((version, at) => {
+    const groups = sources.flatMap((source) => source[version] ?? []);
+    const names = groups.flatMap((group) => group.Names);
+    const count = groups.reduce((sum, group) => sum + group.Count, 0);
+    return [at > 0 && '; ', version, ' ', all.length > 1 ? ['on ', nodeLinks(names, view), count > names.length && say.others(count - names.length)] : say.onNodes(count)];
+  }));
 }
 
 /** Changes of all checks. @param {import('../parts.js').Change[]} all @param {View} view */

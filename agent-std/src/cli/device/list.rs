@@ -6,6 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use agent_base::peer::{VERSION_META, Version};
 use agent_devices as sleeping;
 use agent_health::{
     Findings, Health, Item, ListingKind, ProblemKind, reported,
@@ -25,7 +26,7 @@ use crate::cli::{
     client::Client,
     context::{Context, Outcome, none},
     flags,
-    health::Snapshot,
+    health::{Member, Snapshot},
     members::trouble_lines,
     table::{columns, row},
 };
@@ -75,6 +76,9 @@ struct Device {
     address: String,
     board: String,
     firmware: String,
+    /// The version of Lictor in its firmware, if it reports one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lictor_version: Option<String>,
     /// The status of the node, or `missing` for a board that is critical because it does not answer.
     status: String,
     /// Why it is not passing.
@@ -119,6 +123,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         snapshot = Snapshot::new(nodes, Findings { findings, hidden, complete: false });
     }
     let mut devices = snapshot.with(devices);
+    if devices.iter().any(|device| device.gateway.is_none() && device.lictor_version.is_none()) {
+        // Without an answer, the versions are shown as unknown.
+        let mut members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_default();
+        members.retain(|member| member.is_in(flags::value(matches, "datacenter")));
+        add_versions(&mut devices, &members);
+    }
     if devices.iter().any(|device| device.status == MISSING) {
         // Consul's servers have no such list.
         let changes: Vec<Transition> =
@@ -144,6 +154,15 @@ fn wanted(client: &Client) -> WantedReleases {
         client.find::<Vec<Pair>>(&format!("/v1/kv/{}", WantedReleases::prefix()), &[("recurse", ""), ("stale", "")]);
     let pairs: Vec<_> = pairs.ok().flatten().into_iter().flatten().map(|pair| (pair.bytes(), pair.key)).collect();
     WantedReleases::read(pairs.iter().map(|(value, key)| (key.as_str(), value.as_slice())))
+}
+
+/// Adds the versions of the boards that gossip.
+fn add_versions(devices: &mut [Device], members: &[Member]) {
+    let versions: BTreeMap<&str, Version> =
+        members.iter().filter_map(|member| Some((member.name.as_str(), member.peer().version()?))).collect();
+    for device in devices.iter_mut().filter(|device| device.lictor_version.is_none()) {
+        device.lictor_version = versions.get(device.node.as_str()).map(Version::to_string);
+    }
 }
 
 /// Adds since when boards are missing. The newest change of a node comes first.
@@ -181,6 +200,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         address: node.address.to_owned(),
         board: meta(BOARD).unwrap_or_default(),
         firmware: meta(FIRMWARE).unwrap_or_default(),
+        lictor_version: item.meta(VERSION_META).and_then(Version::parse).map(|version| version.to_string()),
         status: if item.failed { MISSING } else { item.status().as_str() }.to_owned(),
         causes,
         missing_since: None,
@@ -229,6 +249,7 @@ fn table(devices: &[&Device]) -> String {
         "RSSI",
         "Sent/h",
         "Received/h",
+        "Lictor",
         "Missing since",
     ])];
     let has_releases = devices.iter().any(|device| device.release.is_some());
@@ -242,6 +263,7 @@ fn table(devices: &[&Device]) -> String {
         let Device { node, address, board, firmware, status, .. } = *device;
         let mut cells = row([node, address, board, firmware, status]);
         cells.extend(["uptime", "reset", "rssi", "sent", "received"].map(|name| told(name).to_owned()));
+        cells.push(device.lictor_version.clone().unwrap_or("unknown".to_owned()));
         cells.push(device.missing_since.clone().unwrap_or("-".to_owned()));
         if has_releases {
             cells.extend([&device.release, &device.update].map(|text| text.clone().unwrap_or("-".to_owned())));
@@ -274,7 +296,7 @@ mod tests {
     fn boards_and_what_they_report() {
         let nodes = json!([
             {"Node": "a", "Address": "10.0.0.1", "Meta": {"board": "lm3s6965evb", "firmware": "0.1.0"}},
-            {"Node": "b", "Address": "10.0.0.2", "Meta": {"board": "esp32-c3"}},
+            {"Node": "b", "Address": "10.0.0.2", "Meta": {"board": "esp32-c3", "lictor-version": "0.3.0"}},
             {"Node": "c", "Address": "10.0.0.6", "Meta": {"board": "pico-w", "firmware": "0.1.0"}},
             {"Node": "server", "Address": "10.0.0.3", "Meta": null},
             {"Node": "kitchen", "Address": "10.0.0.4", "Meta": {"device": "udp", "gateway": "server", "within": "300"}},
@@ -290,14 +312,19 @@ mod tests {
             {"Node": "lamp", "CheckID": "device", "Status": "critical", "Output": "lamp/status: offline"},
         ]);
         let mut devices = listed(nodes, checks, Vec::new());
+        let members = json!([
+            {"Name": "a", "Status": 1, "Tags": {"build": "1.8.7", "lictor": "0.2.0"}},
+            {"Name": "c", "Status": 4, "Tags": {"build": "1.8.7"}},
+        ]);
+        add_versions(&mut devices, &serde_json::from_value::<Vec<_>>(members).unwrap());
         let changes = json!([{"Node": "c", "UnixMillis": 1_798_000_000_000u64}, {"Node": "c", "UnixMillis": 5}]);
         date(&mut devices, &serde_json::from_value::<Vec<_>>(changes).unwrap());
         assert_eq!(
             tables(&devices),
-            "Node  Address   Board        Firmware  Status    Uptime  Reset     RSSI  Sent/h  Received/h  Missing since\n\
-             a     10.0.0.1  lm3s6965evb  0.1.0     critical  3d      watchdog  -     500k    700k        -\n\
-             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           -\n\
-             c     10.0.0.6  pico-w       0.1.0     missing   9d      power-on  -     -       -           2026-12-23T04:26:40Z\n\n\
+            "Node  Address   Board        Firmware  Status    Uptime  Reset     RSSI  Sent/h  Received/h  Lictor   Missing since\n\
+             a     10.0.0.1  lm3s6965evb  0.1.0     critical  3d      watchdog  -     500k    700k        0.2.0    -\n\
+             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           0.3.0    -\n\
+             c     10.0.0.6  pico-w       0.1.0     missing   9d      power-on  -     -       -           unknown  2026-12-23T04:26:40Z\n\n\
              a: other: uptime=9d\n\n\
              Node     Address   Gateway  Status    Within  Battery\n\
              kitchen  10.0.0.4  server   passing   300s    83\n\

@@ -17,6 +17,7 @@ fn shown(has_leader: bool, problems: Value, hidden: Option<bool>, trouble: &str)
         expected: Some(&read(&json!({ "Expected": if has_leader { 2 } else { 3 }, "Found": found })).unwrap()),
         members: &[member("s1", true, ""), member("s2", true, ""), member("web", false, trouble)],
         overview: &read(&overview).unwrap(),
+        versions: &Versions::default(),
         is_current: hidden.is_some(),
     };
     let (code, line) = check::judge(&shown, None);
@@ -36,6 +37,42 @@ fn a_healthy_cluster_takes_a_few_lines() {
         "Servers   2  s1, s2 (leader)\nNodes     3  2 passing, 1 critical\nServices  4  4 passing\nDevices   1  1 passing\n\n\
          No check fails."
     );
+}
+
+#[test]
+fn mixed_versions_are_named_and_are_no_problem() {
+    let member = |name: &str, role: &str, build: &str| json!({ "Name": name, "Status": 1, "Tags": { "role": role, "build": build } });
+    let members = json!([
+        member("s1", "consul", "1.8.7:lictor-0.2.0+later"),
+        member("s2", "consul", "1.8.7:lictor-0.1.0+later"),
+        member("oven", "node", "1.8.7"),
+    ]);
+    let overview = json!({
+        "Nodes": { "passing": 9 }, "Services": {}, "Boards": {}, "ProblemCount": 0, "Problems": [],
+        "RemoteBoardsByVersion": { "lictor 0.2.0": { "Count": 6, "Names": ["a", "b", "c", "d", "e"] } },
+    });
+    let overview: Overview<'_> = read(&overview).unwrap();
+    let mut versions = versions_of(&read::<Vec<_>>(&members).unwrap());
+    versions.nodes_by_version.merge(&overview.remote_boards_by_version);
+    let shown = Shown {
+        leader: &Leader { leader: true, ..Leader::default() },
+        leader_address: "",
+        expected: None,
+        members: &[],
+        overview: &overview,
+        versions: &versions,
+        is_current: true,
+    };
+    let expected = "
+Versions  3  lictor 0.1.0 on s2
+             lictor 0.2.0 on s1, a, b, c, d and 2 more
+             unknown (board firmware) on oven
+
+To use remote boards, these servers need Lictor 0.2.0: s2
+
+No check fails.";
+    assert!(shown.text().ends_with(expected), "{}", shown.text());
+    assert_eq!(check::judge(&shown, None).0, 0);
 }
 
 #[test]

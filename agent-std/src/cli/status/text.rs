@@ -1,9 +1,15 @@
 //! The status as text.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    borrow::Borrow,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use agent_base::text::one_line;
-use agent_health::{Counts, ExpectedServers, Leader, Overview, Problem, ProblemKind};
+use agent_health::{
+    Counts, ExpectedServers, Leader, Overview, Problem, ProblemKind,
+    versions::{HeldBack, NodesByVersion, Versions},
+};
 
 use super::Member;
 use crate::cli::{
@@ -14,6 +20,8 @@ use crate::cli::{
 
 /// Maximum number of problems in the table.
 const ROWS: usize = 30;
+/// Maximum number of versions that are listed.
+const VERSIONS: usize = 10;
 /// A longer cause loses its middle, because errors often end with what matters. `-format=json` has more.
 const CAUSE: usize = 160;
 
@@ -24,6 +32,7 @@ pub(super) struct Shown<'a> {
     pub expected: Option<&'a ExpectedServers>,
     pub members: &'a [Member],
     pub overview: &'a Overview<'a>,
+    pub versions: &'a Versions,
     /// Whether the overview has the problems of members and says if something is hidden. That of an older agent does not.
     pub is_current: bool,
 }
@@ -40,6 +49,9 @@ impl Shown<'_> {
             parts.push(format!("The cluster has no leader{since}, so nothing can be written.{failed}"));
         }
         parts.push(self.numbers());
+        parts.extend(self.versions.held_back.iter().map(|HeldBack { feature, needs, servers }| {
+            one_line(&format!("To use {feature}, these servers need {needs}: {}", servers.join(", ")))
+        }));
         // The table has no room for what to do about these problems.
         let advised = overview.problems.iter().take(ROWS).filter(|problem| advice_follows(problem));
         parts.extend(advised.map(|problem| match places(problem) {
@@ -98,8 +110,23 @@ impl Shown<'_> {
             let parts: Vec<String> = parts.map(|(status, count)| format!("{count} {}", status.as_str())).collect();
             rows.push(row([name, &total(counts).to_string(), &parts.join(", ")]));
         }
+        rows.extend(version_rows(&self.versions.nodes_by_version));
         columns(&rows)
     }
+}
+
+/// One row for each version. Nodes are named only if versions differ.
+fn version_rows(NodesByVersion(all): &NodesByVersion) -> Vec<Vec<String>> {
+    let lines = all.iter().take(VERSIONS).map(|(version, nodes)| match all.len() {
+        1 => format!("{version} on {} {}", nodes.count, if nodes.count == 1 { "node" } else { "nodes" }),
+        _ => format!("{version} on {}", some_of(&nodes.names, nodes.count)),
+    });
+    let more = (all.len() > VERSIONS).then(|| format!("and {} more", all.len() - VERSIONS));
+    let rows = lines.chain(more).enumerate().map(|(index, line)| match index {
+        0 => row(["Versions", &all.len().to_string(), &line]),
+        _ => row(["", "", &line]),
+    });
+    rows.collect()
 }
 
 fn total(counts: &Counts) -> usize {
@@ -135,9 +162,13 @@ pub(super) fn subject(problem: &Problem<'_>) -> String {
 }
 
 pub(super) fn places(problem: &Problem<'_>) -> String {
-    let hidden = problem.node_count.saturating_sub(problem.nodes.len());
+    some_of(&problem.nodes, problem.node_count)
+}
+
+fn some_of(names: &[impl Borrow<str>], count: usize) -> String {
+    let hidden = count.saturating_sub(names.len());
     let more = if hidden > 0 { format!(" and {hidden} more") } else { String::new() };
-    problem.nodes.join(", ") + &more
+    names.join(", ") + &more
 }
 
 /// The output on one line.

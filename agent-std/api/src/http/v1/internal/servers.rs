@@ -7,7 +7,10 @@ use agent_base::{
     model::{HealthChecksReply, NodeRequest, QueryOptions},
     time::unix_now,
 };
-use agent_health::{Leader, registration};
+use agent_health::{
+    Leader, registration,
+    versions::{self, Versions},
+};
 use agent_rpc::authorizer::Resource;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -65,6 +68,8 @@ struct Servers {
     rows: Vec<Row>,
     /// Number of members by version.
     versions: BTreeMap<String, usize>,
+    #[serde(flatten)]
+    details: Versions,
 }
 
 #[derive(Serialize)]
@@ -85,12 +90,18 @@ struct Row {
 /// instead.
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let node = ask.params.first("node");
-    let mut servers = Servers { rows: Vec::new(), versions: BTreeMap::new() };
-    for member in readable(api, ask, members(api, ask).await).await {
-        let version = member.peer().to_string();
-        if member.status == ALIVE {
-            *servers.versions.entry(version.clone()).or_default() += 1;
-        }
+    let members = readable(api, ask, members(api, ask).await).await;
+    let present = members.iter().filter(|member| [ALIVE, FAILED].contains(&member.status));
+    let present = present.map(|member| versions::Member {
+        name: &member.name,
+        peer: member.peer(),
+        is_server: is_server(member) && !member.has_no_vote,
+        is_alive: member.status == ALIVE,
+    });
+    let details = Versions::new(present.collect());
+    let versions = details.nodes_by_version.0.iter().map(|(version, nodes)| (version.clone(), nodes.count)).collect();
+    let mut servers = Servers { rows: Vec::new(), versions, details };
+    for member in members {
         let is_wanted = match node {
             "" => is_server(&member) || !member.trouble.is_empty(),
             node => member.name == node,
@@ -101,8 +112,8 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
                 server: is_server(&member),
                 problem: registration::reported_problem(member.tags.get(registration::TAG).map(String::as_str))
                     .filter(|_| member.status == ALIVE),
+                version: member.peer().to_string(),
                 name: member.name,
-                version,
                 trouble: member.trouble,
             });
         }
