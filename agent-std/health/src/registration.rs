@@ -19,7 +19,7 @@ pub const UNREGISTERED: &str = "lictor-unregistered";
 
 /// The problem of a board that has never registered anything, and has no [`TAG`].
 pub const UNKNOWN_PROBLEM: &str = "cannot register: the reason is unknown, because its firmware reports none. Check that \
-    it has an ACL token, that it reaches the servers' RPC port, and that they do not require TLS, or install current firmware";
+    it has an ACL token, that it reaches the servers' RPC port, and that they do not require TLS, or install firmware with Lictor 0.2 or later";
 
 /// Longest unknown value of [`TAG`] that is shown, in bytes. Known values have less than half of this.
 const MAX_VALUE: usize = 32;

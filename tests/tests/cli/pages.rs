@@ -430,8 +430,8 @@ const PARTS: &[Part] = &[
             ("apt install", Skips(PACKAGE)),
             ("", Stops("setpriv")),
             ("", StartsInstead(ONE, UNIT)),
-            ("curl", Shows("server-1", "\"Healthy\": true")),
-            ("lictor members -detailed", Shows("server-1", "lictor-")),
+            ("sed", Shows("server-1", "\"Healthy\": true")),
+            ("lictor status", Shows("server-1", concat!("lictor ", env!("CARGO_PKG_VERSION")))),
             // The restart has also applied `dns.hcl`.
             ("", ShowsInstead("server-1", "dig +short @10.0.0.1 -p 8600 consul.service.consul", "127.0.0.1")),
             ("tar", Skips(PACKAGE)),

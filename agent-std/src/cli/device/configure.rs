@@ -283,12 +283,10 @@ impl Configure {
 fn check_format(metadata: &Metadata, image: &[u8]) -> Result<(), &'static str> {
     match metadata.settings_format {
         accepted if format_of(image) <= Some(accepted.unwrap_or(BASE_FORMAT)) => Ok(()),
-        Some(_) => {
-            Err("the firmware in one of its slots cannot read these settings. Sign the current firmware with a new \
-                        number, and run `device update` once more")
-        }
-        None => Err("its firmware cannot read these settings. Run `device update` with two releases of the current \
-                     firmware, so that both of its slots have it"),
+        Some(_) => Err("the firmware in one of its slots cannot read these settings. Sign firmware of Lictor 0.2 or \
+                 later with a new number, and run `device update` once more"),
+        None => Err("its firmware cannot read these settings. Run `device update` with two releases of firmware \
+                     with Lictor 0.2 or later, so that both of its slots have it"),
     }
 }
 
