@@ -16,6 +16,7 @@
 //! pages         runs the commands of the documentation
 //! proxy         a network between servers that can be cut, without privileges
 //! receiver      an HTTP server that takes alerts
+//! released      builds earlier releases from git
 //! scenario      what an agent must do among real ones, whichever program it is
 //! serf          real Serf agents
 //! sim           clusters of the core in virtual time
@@ -45,6 +46,7 @@ pub mod pages;
 pub mod proxy;
 pub mod real_receivers;
 pub mod receiver;
+pub mod released;
 pub mod sample;
 pub mod scenario;
 pub mod serf;

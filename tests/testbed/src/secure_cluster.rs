@@ -38,6 +38,7 @@ pub struct SecureCluster {
     /// The secret of the management token. It is empty before [`SecureCluster::enable_acls`].
     pub token: String,
     folder: TempDir,
+    program: PathBuf,
 }
 
 /// A server or client that runs in its folder of `cluster create`.
@@ -51,6 +52,8 @@ pub struct Server {
     pub dns: SocketAddr,
     /// Its process.
     pub process: Process,
+    /// The absolute path of the program that [`Server::start`] runs.
+    pub program: PathBuf,
     folder: PathBuf,
 }
 
@@ -60,7 +63,15 @@ impl SecureCluster {
     /// # Errors
     /// A command fails, or the servers elect no leader within [`START_TIMEOUT`].
     pub fn start(servers: u8) -> Result<Self> {
-        let mut cluster = SecureCluster::create(servers, &[], &json!({}))?;
+        SecureCluster::start_program(&Program::Lictor.program()?, servers)
+    }
+
+    /// Like [`SecureCluster::start`], with another `lictor` for servers and commands, such as an earlier release.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn start_program(program: &Path, servers: u8) -> Result<Self> {
+        let mut cluster = SecureCluster::create_at(program, None, servers, &[], &json!({}))?;
         cluster.enable_acls()?;
         Ok(cluster)
     }
@@ -70,7 +81,7 @@ impl SecureCluster {
     /// # Errors
     /// The same.
     pub fn start_at(address: Ipv4Addr) -> Result<Self> {
-        let mut cluster = SecureCluster::create_at(Some(address), 1, &[], &json!({}))?;
+        let mut cluster = SecureCluster::create_at(&Program::Lictor.program()?, Some(address), 1, &[], &json!({}))?;
         cluster.enable_acls()?;
         Ok(cluster)
     }
@@ -80,13 +91,25 @@ impl SecureCluster {
     /// # Errors
     /// The command fails, or a server cannot be started.
     pub fn create(servers: u8, flags: &[&str], settings: &Value) -> Result<Self> {
-        SecureCluster::create_at(None, servers, flags, settings)
+        SecureCluster::create_at(&Program::Lictor.program()?, None, servers, flags, settings)
     }
 
-    fn create_at(address: Option<Ipv4Addr>, servers: u8, flags: &[&str], settings: &Value) -> Result<Self> {
+    fn create_at(
+        program: &Path,
+        address: Option<Ipv4Addr>,
+        servers: u8,
+        flags: &[&str],
+        settings: &Value,
+    ) -> Result<Self> {
         let (network, folder) = (Network::free(servers)?, tempfile::Builder::new().prefix("lictor-test-").tempdir()?);
-        let mut cluster =
-            SecureCluster { network, servers: Vec::new(), clients: Vec::new(), token: String::new(), folder };
+        let mut cluster = SecureCluster {
+            network,
+            servers: Vec::new(),
+            clients: Vec::new(),
+            token: String::new(),
+            folder,
+            program: std::path::absolute(program)?,
+        };
         let addresses: Vec<String> = (1..=servers)
             .map(|host| format!("-server={}", address.map_or(network.address(host), Into::into)))
             .collect();
@@ -137,7 +160,14 @@ impl SecureCluster {
         fs::write(folder.join(TEST_CONFIG), own.to_string())?;
         set(&folder, settings)?;
         let (http, dns) = (Client::new((address, ports.http).into()), (address, ports.dns).into());
-        Ok(Server { process: spawn(&name, &folder)?, name, http, dns, folder })
+        Ok(Server {
+            process: spawn(&self.program, &name, &folder)?,
+            program: self.program.clone(),
+            name,
+            http,
+            dns,
+            folder,
+        })
     }
 
     /// Waits for a leader, and runs `acl enable`. Returns its output.
@@ -183,9 +213,10 @@ impl SecureCluster {
     /// A command of our program that runs beside the folder `cluster`, and talks to the first server without a token.
     ///
     /// # Errors
-    /// The program cannot be built.
+    /// The program does not exist.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = program(self.folder.path())?;
+        wait::check(self.program.exists(), || format!("{} does not exist", self.program.display()))?;
+        let mut command = command_in(self.folder.path(), &self.program);
         command.args(args).env("CONSUL_HTTP_ADDR", format!("{}:{}", self.network.address(1), self.network.ports.http));
         Ok(command)
     }
@@ -308,7 +339,7 @@ impl Server {
     /// # Errors
     /// The program cannot be started.
     pub fn start(&mut self) -> Result<()> {
-        self.process = spawn(&self.name, &self.folder)?;
+        self.process = spawn(&self.program, &self.name, &self.folder)?;
         Ok(())
     }
 
@@ -330,20 +361,20 @@ fn set(folder: &Path, settings: &Value) -> Result<()> {
     Ok(fs::write(path, config.to_string())?)
 }
 
-fn spawn(name: &str, folder: &Path) -> Result<Process> {
-    let mut command = program(folder)?;
+fn spawn(program: &Path, name: &str, folder: &Path) -> Result<Process> {
+    let mut command = command_in(folder, program);
     command.args(["agent", "-config-dir=."]);
     Process::start(name, command, &folder.join("log"))
 }
 
 /// Our program in `folder`. Settings in the user's environment must not change a test.
-fn program(folder: &Path) -> Result<Command> {
-    let mut command = Command::new(std::path::absolute(Program::Lictor.program()?)?);
+fn command_in(folder: &Path, program: &Path) -> Command {
+    let mut command = Command::new(program);
     for (key, _) in std::env::vars_os().filter(|(key, _)| key.to_string_lossy().starts_with("CONSUL_")) {
         command.env_remove(key);
     }
     command.current_dir(folder);
-    Ok(command)
+    command
 }
 
 fn output(command: &mut Command) -> Result<String> {

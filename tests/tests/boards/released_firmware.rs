@@ -18,10 +18,9 @@ use agent_tests::{
     http::text,
     peers::root,
     pico::{self, Pico},
-    ports,
+    ports, released,
     releases::{Fault, Owner},
     scenario::{KEY, KEY_BYTES},
-    skip,
     subject::Program,
     wait,
 };
@@ -29,41 +28,14 @@ use serde_json::json;
 
 const RELEASE: &str = "d5220004";
 
-/// Returns the folder `name` with the sources of the release.
-fn sources(name: &str) -> Result<PathBuf> {
-    let folder = root().join("target/released").join(name);
-    if !folder.join("Cargo.toml").exists() {
-        let archive = tempfile::NamedTempFile::new()?;
-        if !Command::new("git")
-            .current_dir(root())
-            .args(["archive", RELEASE, "-o"])
-            .arg(archive.path())
-            .status()?
-            .success()
-        {
-            skip::test("this checkout lacks the history of git");
-        }
-        fs::create_dir_all(&folder)?;
-        run(Command::new("tar").current_dir(&folder).arg("xf").arg(archive.path()))?;
-    }
-    Ok(folder)
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let status = command.status()?;
-    wait::check(status.success(), || format!("{command:?}: {status}"))
-}
-
 /// Runs the release's own `cargo xtask firmware build`.
 fn build(sources: &Path, board: &str) -> Result<()> {
-    let mut cargo = Command::new("cargo");
-    cargo.current_dir(sources).env_remove("LICTOR_XTASK").env_remove("CARGO_TARGET_DIR");
-    run(cargo.args(["xtask", "firmware", "build", board]))
+    released::cargo(sources, &["xtask", "firmware", "build", board])
 }
 
 fn update_old_board() -> Result<()> {
     pico::install()?;
-    let old = sources(RELEASE)?;
+    let old = released::sources(RELEASE, RELEASE)?;
     build(&old, pico::NAME)?;
     let old = old.join("target/firmware").join(pico::NAME);
     let network = ports::Network::free(2)?;
@@ -107,7 +79,7 @@ fn its_boards_take_releases_of_today_and_go_back() {
 }
 
 fn compile_old_firmware() -> Result<()> {
-    let old = sources("with-new-libraries")?;
+    let old = released::sources(RELEASE, "with-new-libraries")?;
     for library in ["agent-core", "agent-embedded"] {
         if !old.join(library).is_symlink() {
             fs::remove_dir_all(old.join(library))?;

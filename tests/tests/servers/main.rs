@@ -19,3 +19,5 @@ mod server_recovery;
 mod soak;
 mod stolen_board;
 mod subscribe;
+#[cfg(feature = "long")]
+mod upgrade;

@@ -100,6 +100,8 @@ pub const MODULES: &[Module] = &[
     module("status", Cli, 20),
     module("stolen_board", Servers, 100),
     module("subscribe", Servers, 20),
+    // It builds an earlier release.
+    Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
     module("mdns", Peers, 20),
     module("mesh_proxy", Peers, 20),
     module("mixed_pools", Servers, 100),
