@@ -27,6 +27,9 @@ use crate::{
 
 /// Wait after a failure: 15 s, plus a random time of up to 15 s times [`scale`].
 const RETRY: Duration = Duration::from_secs(15);
+/// The same for the first call without an answer since a sync has succeeded: usually a packet was lost, or one server is
+/// down. If all servers are down or overloaded, this adds only one call per agent.
+const FIRST_RETRY: Duration = Duration::from_millis(1500);
 /// Longest wait for a full sync after a server joined: 3 s times [`scale`].
 const SERVER_JOINED: Duration = Duration::from_secs(3);
 
@@ -94,6 +97,8 @@ pub(crate) struct Sync {
     full_due: Instant,
     /// After a failure, no call is made before this time.
     not_before: Instant,
+    /// [`FIRST_RETRY`] is used up.
+    has_retried: bool,
     /// The catalog has the current fields of our node.
     node_in_sync: bool,
     /// The catalog has an old address or old metadata of our node. A read cannot tell, because addresses are not
@@ -150,6 +155,7 @@ impl Sync {
             step: Step::Rest,
             full_due: now,
             not_before: now,
+            has_retried: false,
             node_in_sync: false,
             moved: false,
             moved_since: false,
@@ -258,6 +264,7 @@ impl Sync {
 
     fn finish(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         self.step = Step::Rest;
+        self.has_retried = false;
         self.problem = match self.node_denied || local.has_denied() {
             true => Some(self.denial),
             false => local.has_marked(flag::HELD).then_some(SyncProblem::Rejected),
@@ -410,6 +417,9 @@ impl Sync {
     /// The call could not be made, or was not answered.
     pub(crate) fn on_failure(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         self.retry_later(now, rng, members, local);
+        if !core::mem::replace(&mut self.has_retried, true) {
+            self.not_before = now + FIRST_RETRY + some_of(FIRST_RETRY, rng, members);
+        }
     }
 }
 

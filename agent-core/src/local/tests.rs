@@ -431,6 +431,31 @@ fn tags_that_others_chose_stay_whatever_else_they_wrote() {
 }
 
 #[test]
+fn only_the_first_retry_is_quick_and_large_clusters_spread_it() {
+    let mut memory = Memory::new(8, 8, 8192);
+    let mut local = memory.local();
+    let (mut rng, mut server, mut sync) = (Rng::from_seed(&[1; 32]), Server::default(), Sync::new(at(0), FULL));
+    let mut now = at(0);
+    for _ in 0..2 {
+        for millis in [1_500..=3_000, 15_000..=30_000, 15_000..=30_000] {
+            sync.on_failure(now, &mut rng, 3, &mut local);
+            let wait = sync.due(&local, now).saturating_since(now);
+            assert!(millis.contains(&wait.as_millis()), "{wait:?}");
+            now += wait;
+        }
+        run(now, &mut sync, &mut local, &mut rng, &mut server);
+    }
+
+    let mut per_second = [0; 14];
+    for _ in 0..10_000 {
+        let mut sync = Sync::new(now, FULL);
+        sync.on_failure(now, &mut rng, 10_000, &mut local);
+        per_second[sync.due(&local, now).saturating_since(now).as_millis() as usize / 1000] += 1;
+    }
+    assert!(per_second.iter().all(|&calls| calls < 1000), "{per_second:?}");
+}
+
+#[test]
 fn errors_are_obeyed() {
     let mut memory = Memory::new(8, 8, 8192);
     let mut local = memory.local();
