@@ -73,6 +73,22 @@ impl Suspicion {
         end - step.saturating_mul(LAST_PINGS.saturating_sub(self.last_pings).into())
     }
 
+    /// Time between two of the last pings.
+    pub(crate) fn ping_interval(timing: &Timing) -> Duration {
+        timing.probe_timeout / 2
+    }
+
+    /// Time from the first of the last pings to the end of the suspicion.
+    pub(crate) fn last_pings_time(timing: &Timing) -> Duration {
+        Suspicion::ping_interval(timing).saturating_mul(LAST_PINGS.into())
+    }
+
+    /// Lets the suspicion run out `timeout` after its start, whoever confirms it.
+    pub(crate) fn set_timeout(&mut self, timing: &Timing, timeout: Duration) {
+        let thousandths = timeout.as_micros().saturating_mul(1000).div_ceil(timing.probe_interval.as_micros().max(1));
+        (self.min, self.wanted) = (u32::try_from(thousandths).unwrap_or(u32::MAX), 0);
+    }
+
     /// Counts one of the last pings.
     pub fn count_last_ping(&mut self) {
         self.last_pings = self.last_pings.saturating_add(1);

@@ -7,6 +7,8 @@
 //! | suspect | becomes alive, timer stops | confirms the suspicion | becomes dead or left |
 //! | dead or left | becomes alive | – | – |
 //! | this agent | refute, unless it is our own record | refute | refute, unless we are leaving |
+//!
+//! A server first checks a dead message: see [`super::verdicts`].
 
 use super::{
     Event, MemberChange, MemberStatus, Pool, leave::Leave, probe::copy_name, push_pull_merge::Source, stats::count,
@@ -165,12 +167,8 @@ impl Pool<'_> {
         }
         let from = self.members.hash(claim.from);
         if self.members.get(id).state == State::Alive {
-            let suspicion = Suspicion::new(&self.config.timing, self.size(), from);
-            self.members.set_state(id, State::Suspect, now);
-            let slot = self.members.get_mut(id);
-            slot.incarnation = claim.incarnation;
-            slot.suspicion = suspicion;
-        } else if !self.members.get_mut(id).suspicion.confirm(from) {
+            self.begin_suspicion(now, id, claim.incarnation, from);
+        } else if !self.confirm(now, id, from) {
             return;
         }
         // The timer computes when it has to run next.
@@ -178,8 +176,17 @@ impl Pool<'_> {
         self.broadcast(Queue::Member, id, &|w| claim.emit(w, SUSPECT));
     }
 
+    /// Makes a live member a suspect. `from` is the hash of the accuser's name.
+    pub(super) fn begin_suspicion(&mut self, now: Instant, id: MemberId, incarnation: u32, from: u32) {
+        let suspicion = Suspicion::new(&self.config.timing, self.size(), from);
+        self.members.set_state(id, State::Suspect, now);
+        let slot = self.members.get_mut(id);
+        slot.incarnation = incarnation;
+        slot.suspicion = suspicion;
+    }
+
     /// The member that a claim is about. `None`: the claim is outdated, or the member is unknown or gone already.
-    fn accused(&mut self, claim: &Claim<'_>) -> Option<MemberId> {
+    pub(super) fn accused(&mut self, claim: &Claim<'_>) -> Option<MemberId> {
         let id = self.members.find(claim.node)?;
         let slot = self.members.get(id);
         let is_gone = slot.state.is_gone();
@@ -218,8 +225,10 @@ impl Pool<'_> {
             return;
         }
         self.periodic.suspicion = Instant::END;
-        let step = self.config.timing.probe_timeout / 2;
+        let (step, checks) = (Suspicion::ping_interval(&self.config.timing), self.checks_verdicts());
         for id in (1..self.members.high()).map(MemberId) {
+            // If many pings are due, the others follow after the next poll instead of being dropped.
+            let must_wait = checks && self.queues.packets.len() >= self.queues.packets.capacity() / 2;
             let slot = self.members.get_mut(id);
             if slot.state != State::Suspect {
                 continue;
@@ -239,13 +248,13 @@ impl Pool<'_> {
                 continue;
             }
             let mut next = slot.suspicion.next(end, step);
-            if next <= now {
+            if next <= now && !must_wait {
                 slot.suspicion.count_last_ping();
-                next = slot.suspicion.next(end, step).max(now);
-                let seq = self.next_seq();
+                next = slot.suspicion.next(end, step);
+                let seq = if checks { self.last_ping_seq(id) } else { self.next_seq() };
                 self.send(Packet::Ping { member: id, seq });
             }
-            self.periodic.suspicion = self.periodic.suspicion.min(next);
+            self.periodic.suspicion = self.periodic.suspicion.min(next.max(now));
         }
     }
 

@@ -5,7 +5,7 @@
 //! all work comes out of [`Pool::poll_output`]. There is one file per topic:
 //!
 //! ```text
-//! handle_datagram ─► receive ─► alive_suspect_dead, admission ─► membership::*
+//! handle_datagram ─► receive ─► alive_suspect_dead, admission, verdicts ─► membership::*
 //!                            └► serf (intents, events, queries, keys) ─► serf::*
 //! handle_stream ──► stream ──► stream_messages (ping, ack, error)
 //!                          └─► push_pull_receive ─► push_pull_merge, push_pull_send
@@ -49,6 +49,7 @@ mod stream_slot;
 mod tests;
 mod transmit;
 mod user_events;
+mod verdicts;
 
 use crate::{
     api::{self, CommandError, Next, Output, Port, Ticket},

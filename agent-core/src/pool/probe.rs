@@ -181,7 +181,10 @@ impl Pool<'_> {
         let (target, by_tcp) = (slot.address(), slot.vsn[1] >= 3);
         let (source, source_node) = self.return_address();
         let helps = |id: MemberId, slot: &MemberSlot| id != member && slot.state == State::Alive;
-        for helper in self.choose(self.config.timing.indirect_checks, Vec::new(), &helps) {
+        // One helper is a server: on a guest Wi-Fi or in a VLAN, we may reach nobody else.
+        let helpers = self.config.timing.indirect_checks;
+        let server = self.choose(helpers.min(1), Vec::new(), &|id, slot| slot.is_server() && helps(id, slot));
+        for helper in self.choose(helpers, server, &helps) {
             let slot = self.members.get(helper);
             let (to, nack) = (slot.address(), slot.vsn[1] >= 4);
             if let Some(round) = &mut self.probe.round {

@@ -55,6 +55,7 @@ impl Pool<'_> {
             // Ignore alive messages if the sender's address is not allowed for members.
             Ok(Message::Alive(_)) if !self.is_within(from.ip()) => count(&mut self.stats.not_admitted),
             Ok(Message::Alive(alive)) => self.on_alive(now, alive),
+            Ok(Message::Dead(claim)) if self.checks_verdicts() => self.on_verdict(now, claim),
             Ok(Message::Dead(claim)) => self.on_dead(now, claim),
             Ok(Message::User(inner)) => return self.on_serf_message(now, inner),
             Err(error) => return Err(*error),
@@ -111,6 +112,9 @@ impl Pool<'_> {
             let packet = Packet::Ack { to: slot.to, seq: slot.theirs, direct: false, known: slot.known };
             self.send(packet);
             return;
+        }
+        if self.checks_verdicts() {
+            self.on_last_ping_ack(now, ack.seq);
         }
         self.on_probe_ack(now, from, ack);
     }

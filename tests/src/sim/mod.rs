@@ -13,6 +13,7 @@
 //! scenarios   one scenario for each kind of fault
 //! device      scenarios with a device on expensive links, and on links that fail
 //! rejoin      a server that restarts among devices
+//! verdicts    isolated members, and how soon servers find dead ones
 //! scale       scenarios with thousands of members
 //! ```
 //!
@@ -33,3 +34,4 @@ pub mod scenarios;
 pub mod tcp;
 #[cfg(test)]
 mod tests;
+pub mod verdicts;

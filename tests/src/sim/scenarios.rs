@@ -11,7 +11,7 @@ use super::{
     device,
     net::{Bursts, Conditions},
     pool::{Event, Member, SERVERS, Setup, Size},
-    rejoin, scale,
+    rejoin, scale, verdicts,
 };
 
 /// The result of a run.
@@ -45,6 +45,9 @@ pub const ALL: &[(&str, &str, Scenario)] = &[
         bursts,
     ),
     ("one-way", "a link works in one direction only: no running member is declared failed", one_way),
+    ("isolated", "30 members reach only the servers: nobody is suspected", verdicts::isolated),
+    ("accusers", "such members declare each other dead: no server believes it", verdicts::accusers),
+    ("outages", "up to half of 60 members are killed: servers know it at most 2 s after clients", verdicts::outages),
     ("translated", "a member behind address translation whose outside address changes: stays alive", translated),
     ("mtu", "datagrams above 1,000 bytes are lost: all members see each other, and none is declared failed", mtu),
     ("pauses", "processes pause: after a pause, a member declares no other member failed", pauses),
@@ -70,10 +73,15 @@ pub const ALL: &[(&str, &str, Scenario)] = &[
 ];
 
 /// A full member of these small clusters.
-const FULL: Setup = Setup::new(Size::Full(64));
+pub(super) const FULL: Setup = Setup::new(Size::Full(64));
 
 /// A cluster of `nodes` that all know each other, in `conditions`.
-fn grown<'m>(bump: &'m Bump, nodes: usize, conditions: Conditions, seed: u64) -> Result<Cluster<'m>, String> {
+pub(super) fn grown<'m>(
+    bump: &'m Bump,
+    nodes: usize,
+    conditions: Conditions,
+    seed: u64,
+) -> Result<Cluster<'m>, String> {
     let mut cluster = Cluster::new(bump, nodes, conditions, seed);
     cluster.grow(0..nodes, &FULL, Duration::from_secs(5));
     grow_together(&mut cluster)?;
@@ -81,7 +89,7 @@ fn grown<'m>(bump: &'m Bump, nodes: usize, conditions: Conditions, seed: u64) ->
 }
 
 /// Waits until all members see each other. A member that is still alone joins again.
-fn grow_together(cluster: &mut Cluster<'_>) -> Result<(), String> {
+pub(super) fn grow_together(cluster: &mut Cluster<'_>) -> Result<(), String> {
     for _ in 0..20 {
         if cluster.until(SECOND, Duration::from_secs(30), |cluster| cluster.agree(cluster.running())).is_some() {
             return Ok(());
@@ -97,7 +105,7 @@ fn grow_together(cluster: &mut Cluster<'_>) -> Result<(), String> {
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Checks that no running member was declared failed.
-fn no_false_failures(cluster: &Cluster<'_>) -> Result<(), String> {
+pub(super) fn no_false_failures(cluster: &Cluster<'_>) -> Result<(), String> {
     match cluster.false_failures.first() {
         None => Ok(()),
         Some(first) => Err(format!(
@@ -111,7 +119,7 @@ fn no_false_failures(cluster: &Cluster<'_>) -> Result<(), String> {
 }
 
 /// The sum of a counter over all members.
-fn sum(cluster: &Cluster<'_>, of: impl Fn(&agent_core::pool::PoolStats) -> u32) -> f64 {
+pub(super) fn sum(cluster: &Cluster<'_>, of: impl Fn(&agent_core::pool::PoolStats) -> u32) -> f64 {
     cluster
         .running()
         .filter_map(|node| cluster.world.machine(node))

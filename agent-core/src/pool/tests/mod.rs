@@ -10,6 +10,8 @@ mod probing;
 mod queries;
 mod reap_and_reconnect;
 mod reminders;
+#[cfg(feature = "server")]
+mod verdicts;
 mod world;
 
 use world::*;

@@ -48,14 +48,14 @@ fn made_up_members_with_other_versions_block_no_join() {
 fn new_members_are_accepted_at_a_limited_rate_with_a_reserve_for_servers() {
     let mut world = World::new(1, |_, _| {});
     let mut number = 0;
-    // Each member is declared dead at once, so that the table has room for the next one.
+    // Each member leaves at once, so that the table has room for the next one.
     let mut crowd = |world: &mut World, count: u32| {
         let before = world.pools[0].stats().newcomers_refused;
         for _ in 0..count {
             number += 1;
             let name = format!("ghost-{number}");
             ghost(world, &name, false);
-            give(world, 0, &|w| Claim { node: &name, incarnation: 1, from: "node-9" }.emit(w, gossip::DEAD));
+            give(world, 0, &|w| Claim { node: &name, incarnation: 1, from: &name }.emit(w, gossip::DEAD));
         }
         count - (world.pools[0].stats().newcomers_refused - before)
     };
