@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::OnceLock};
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{PASSING, SERF_HEALTH, is_maintenance},
+    model::{PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
 };
 
 use crate::{Finding, Health, ProblemKind, Severity};
@@ -114,7 +114,9 @@ impl Health<'_> {
 
 fn of_check<'a>(kind: ProblemKind, node: &NodeView<'a>, check: CheckView<'a>) -> Symptom<'a> {
     let (status, name, output) = match kind {
-        ProblemKind::Failed => (Severity::Critical, kind.title(), ""),
+        // That output only repeats the title.
+        ProblemKind::Failed if check.output() == UNREACHABLE => (Severity::Critical, kind.title(), ""),
+        ProblemKind::Failed => (Severity::Critical, kind.title(), check.output()),
         ProblemKind::Maintenance => (Severity::Maintenance, kind.title(), check.notes()),
         _ => {
             let status = Severity::parse(check.status());

@@ -88,6 +88,14 @@ fn a_maintenance_covers_the_sidecar_and_a_reboot() {
     assert_eq!([absence("c", "disk"), absence("", "")], [Absence::Recovered; 2]);
 }
 
+#[test]
+fn a_failed_node_shows_its_cause_if_the_leader_knows_one() {
+    for (output, cause) in [("Agent not live or unreachable", ""), ("Agent is flapping", "Agent is flapping")] {
+        let nodes = [node("a", json!({}), &[], &[("serfHealth", "", "critical", output)])];
+        assert_eq!(overview(&nodes)["Problems"][0]["Output"], cause);
+    }
+}
+
 /// Returns the overview as the web UI requests it.
 fn overview(nodes: &[NodeInfo]) -> Value {
     let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();

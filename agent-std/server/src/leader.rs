@@ -32,7 +32,7 @@ use agent_base::{
     metrics::{Level, Time},
     model::{
         AutopilotRequest, CRITICAL, ConfigEntryChange, DeregisterRequest, HealthCheck, MAX_COMMAND, Map, NodeService,
-        PASSING, RegisterRequest, SERF_HEALTH, WARNING, Weights,
+        PASSING, RegisterRequest, SERF_HEALTH, UNREACHABLE, WARNING, Weights,
     },
     name_case,
 };
@@ -69,8 +69,6 @@ const COORDINATES_PER_COMMAND: usize = 128;
 const COMMANDS_PER_BATCH: usize = 5;
 /// The output of the check of a member that is alive.
 const ALIVE: &str = "Agent alive and reachable";
-/// The output of the check of a member that has failed.
-const UNREACHABLE: &str = "Agent not live or unreachable";
 /// ID and name of the service that every server has.
 const CONSUL: &str = "consul";
 
@@ -380,7 +378,7 @@ impl Leader {
             };
             self.server.propose(Command::Deregister(request)).await?;
         }
-        let held = self.flaps().held(&member.name, Instant::now());
+        let held = self.flaps().held(member, Instant::now());
         let denied = Denied::of(member).map(|denied| format!("{ALIVE}, but {}", denied.text()));
         let health = known.and_then(|entry| entry.checks.get(SERF_HEALTH));
         let is_unregistered = unregistered::is_unregistered(member, known);
@@ -448,21 +446,23 @@ impl Leader {
         }
         if entry.checks.get(SERF_HEALTH).is_none_or(|check| check.status() != CRITICAL) {
             log::info!(target: LOG, "member failed, marking health critical: member={}", member.name);
-            self.mark_critical(entry, member).await?;
         }
+        self.mark_critical(entry, member).await?;
         self.register_refused_member(member).await
     }
 
     /// Marks a node as critical, because its member is not alive.
     async fn mark_critical(&self, entry: &NodeEntry, member: &MemberInfo) -> Result<(), RpcError> {
-        if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL) {
+        let cause = self.flaps().cause(member, Instant::now());
+        let output = cause.as_deref().unwrap_or(UNREACHABLE);
+        if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL && check.output() == output) {
             return Ok(());
         }
         self.register(RegisterRequest {
             id: entry.node.id.clone(),
             node: member.name.clone(),
             address: member.address.ip().to_string(),
-            check: Some(serf_health(&member.name, CRITICAL, UNREACHABLE)),
+            check: Some(serf_health(&member.name, CRITICAL, output)),
             skip_node_update: true,
             ..RegisterRequest::default()
         })

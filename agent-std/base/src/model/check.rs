@@ -6,6 +6,8 @@ use super::{Map, Nanos, is_zero};
 
 /// Id of the check with which the leader shows whether gossip considers a node alive.
 pub const SERF_HEALTH: &str = "serfHealth";
+/// Output of that check for a node that has failed without a known cause, as in Consul.
+pub const UNREACHABLE: &str = "Agent not live or unreachable";
 /// Id of the check that a node has during its maintenance.
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// Begin of the id of the check that an instance of a service has during its maintenance. The instance's id follows.

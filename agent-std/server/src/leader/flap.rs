@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use agent_base::member::MemberInfo;
+use agent_health::registration::is_firmware;
 use tokio::time::Instant;
 
 /// Time for which a failure counts.
@@ -20,6 +22,9 @@ const LIMIT: usize = 5;
 /// A member is released when its last failure was this long ago. This is about twice the longest time for which a pool
 /// of 1,000 members suspects a member before it declares the failure.
 const RELEASE_AFTER: Duration = Duration::from_secs(150);
+/// The cause and the advice for a board that fails repeatedly.
+const UNPROBED: &str = "The board joins, but then cannot be probed on its gossip port. If it is behind NAT or a firewall, \
+    provision it with `lictor device provision -cluster=DIR -remote`. Otherwise check its power and its link";
 
 /// The times at which members have failed.
 #[derive(Debug, Default)]
@@ -40,7 +45,7 @@ impl Flaps {
             times.pop_front();
         }
         times.push_back(now);
-        let held = self.held(node, now).is_some();
+        let held = self.release(node, now).is_some();
         if held {
             log::warn!(
                 "{node} fails and returns again and again: it stays critical until it is calm for {RELEASE_AFTER:?}"
@@ -49,15 +54,24 @@ impl Flaps {
         held
     }
 
-    /// Returns why a live member is held critical, or `None` if it is not.
-    pub fn held(&self, node: &str, now: Instant) -> Option<String> {
-        self.release(node, now)?;
-        Some(format!(
-            "Agent alive, but it failed {LIMIT} times or more within {} minutes: held critical until it has not failed for \
-             {} s",
+    /// Returns why a member is held critical, or `None` if it is not.
+    pub fn held(&self, member: &MemberInfo, now: Instant) -> Option<String> {
+        self.release(&member.name, now)?;
+        let held = format!(
+            "Agent is flapping: it failed {LIMIT} times or more within {} minutes, and is held critical until it has not \
+             failed for {} s",
             FAILURE_WINDOW.as_secs() / 60,
             RELEASE_AFTER.as_secs()
-        ))
+        );
+        Some(if is_gossiping_board(member) { format!("{held}. {UNPROBED}") } else { held })
+    }
+
+    /// Returns what earlier failures say about a member that has failed. While it is held, that is the same text as when
+    /// it is alive, so that its changes cause no writes.
+    pub fn cause(&self, member: &MemberInfo, now: Instant) -> Option<String> {
+        // A first failure looks like a power cut. A board that has returned reaches the cluster.
+        let has_returned = is_gossiping_board(member) && self.recent(&member.name, now) > 1;
+        self.held(member, now).or_else(|| has_returned.then(|| UNPROBED.to_owned()))
     }
 
     /// Returns when the next member is released.
@@ -66,16 +80,37 @@ impl Flaps {
     }
 
     fn release(&self, node: &str, now: Instant) -> Option<Instant> {
-        let times = self.failures.get(node)?;
-        let recent = times.iter().filter(|&&at| now.duration_since(at) < FAILURE_WINDOW).count();
-        let release = *times.back()? + RELEASE_AFTER;
-        (recent >= LIMIT && now < release).then_some(release)
+        let release = *self.failures.get(node)?.back()? + RELEASE_AFTER;
+        (self.recent(node, now) >= LIMIT && now < release).then_some(release)
     }
+
+    fn recent(&self, node: &str, now: Instant) -> usize {
+        self.failures.get(node).into_iter().flatten().filter(|&&at| now.duration_since(at) < FAILURE_WINDOW).count()
+    }
+}
+
+fn is_gossiping_board(member: &MemberInfo) -> bool {
+    is_firmware(member.tag("build"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use agent_core::pool::MemberStatus::Alive;
+
+    use super::{super::tests::member, *};
+
+    #[test]
+    fn only_a_board_that_fails_repeatedly_gets_the_advice_about_nat() {
+        let (mut flaps, now, machine) = (Flaps::default(), Instant::now(), member("a", "node", Alive));
+        let board = MemberInfo { tags: vec![("build".into(), "1.8.7".into())], ..machine.clone() };
+        for failures in 1..=LIMIT {
+            flaps.failed("a", now);
+            let advises = |member| flaps.cause(member, now).is_some_and(|cause| cause.contains("-remote"));
+            assert_eq!([&board, &machine].map(advises), [failures > 1, false]);
+        }
+        assert_eq!(flaps.cause(&board, now), flaps.held(&board, now));
+        assert_eq!(flaps.cause(&board, now + FAILURE_WINDOW), None);
+    }
 
     #[test]
     fn a_member_is_held_after_too_many_failures_and_released_later() {
@@ -84,15 +119,15 @@ mod tests {
         let mut flaps = Flaps::default();
         for n in 0..4 {
             flaps.failed("a", at(n * 60));
-            assert_eq!(flaps.held("a", at(n * 60 + 30)), None);
+            assert_eq!(flaps.held(&member("a", "node", Alive), at(n * 60 + 30)), None);
         }
         flaps.failed("a", at(240));
-        assert!(flaps.held("a", at(270)).unwrap().contains("within 10 minutes"));
-        assert_eq!(flaps.held("b", at(270)), None);
+        assert!(flaps.held(&member("a", "node", Alive), at(270)).unwrap().contains("within 10 minutes"));
+        assert_eq!(flaps.held(&member("b", "node", Alive), at(270)), None);
         assert_eq!(flaps.next(at(270)), Some(at(390)));
-        assert_eq!((flaps.held("a", at(390)), flaps.next(at(390))), (None, None));
+        assert_eq!((flaps.held(&member("a", "node", Alive), at(390)), flaps.next(at(390))), (None, None));
         // Old failures do not count any more.
         flaps.failed("a", at(1_000));
-        assert_eq!(flaps.held("a", at(1_010)), None);
+        assert_eq!(flaps.held(&member("a", "node", Alive), at(1_010)), None);
     }
 }

@@ -15,7 +15,7 @@ use agent_rpc::{Rpc, authorizer::AllowAll};
 use super::*;
 use crate::{fake_consensus, server::ServerConfig, session_expiry::SESSIONS_PER_BATCH};
 
-fn member(name: &str, role: &str, status: MemberStatus) -> MemberInfo {
+pub(super) fn member(name: &str, role: &str, status: MemberStatus) -> MemberInfo {
     let tags = [("role", role), ("dc", "dc1"), ("id", ""), ("port", "8300"), ("build", "1.8.7:x"), ("raft_vsn", "3")];
     MemberInfo {
         name: name.into(),
@@ -287,6 +287,13 @@ async fn a_flapping_member_is_held_critical_until_it_is_stable() {
     assert!((100..=150).contains(&held.elapsed().as_secs()), "{:?}", held.elapsed());
     assert_eq!(health().unwrap().output, "Agent alive and reachable");
     assert_eq!(consensus.index.load(Ordering::Relaxed), writes + 1, "one write, at the end of it");
+
+    // A member that stays dead no longer counts as flapping.
+    list.lock().unwrap()[1].status = MemberStatus::Failed;
+    tell.send(MemberNews::Changed(member("n1", "node", MemberStatus::Failed))).await.unwrap();
+    until(|| health().is_some_and(|check| check.output.contains("held critical"))).await;
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    until(|| health().is_some_and(|check| check.output == UNREACHABLE)).await;
     task.abort();
 }
 

@@ -177,9 +177,10 @@ fn date(devices: &mut [Device], changes: &[Transition]) {
 /// Returns the boards and devices, sorted by name.
 fn devices(health: &Health<'_>) -> Vec<Device> {
     let mut causes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    // The status `missing` needs no cause, and what one agent observes in gossip changes no status.
-    for symptom in health.symptoms().iter().filter(|it| !matches!(it.kind, ProblemKind::Failed | ProblemKind::Gossip)) {
-        let is_named = symptom.check.is_some_and(|check| check.id() != sleeping::CHECK);
+    // What one agent observes in gossip changes no status.
+    for symptom in health.symptoms().iter().filter(|it| it.kind != ProblemKind::Gossip) {
+        let is_named =
+            symptom.kind != ProblemKind::Failed && symptom.check.is_some_and(|check| check.id() != sleeping::CHECK);
         let parts = [symptom.service, if is_named { symptom.name } else { "" }, symptom.output.trim()];
         let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         causes.entry(symptom.node).or_default().extend((!parts.is_empty()).then(|| parts.join(": ")));

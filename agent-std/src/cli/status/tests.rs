@@ -98,6 +98,15 @@ fn advice_stands_once_above_the_table() {
 }
 
 #[test]
+fn failed_nodes_share_their_advice() {
+    let mut problems = [(); 2].map(|()| problem("failed", "critical", "It cannot be probed. Use -remote"));
+    problems[1]["Nodes"] = json!(["pump"]);
+    let (_, _, text) = shown(true, json!(problems), Some(false), "");
+    assert!(text.contains("\nweb, pump: It cannot be probed. Use -remote\n"), "{text}");
+    assert_eq!(["-remote", "cannot be probed"].map(|part| text.matches(part).count()), [1, 3], "{text}");
+}
+
+#[test]
 fn a_cause_keeps_its_end_and_cannot_control_a_terminal() {
     let mut hostile = problem("check", "warning", &format!("\n\u{1b}[2J{}\nconnection refused", "x".repeat(500)));
     hostile["Name"] = "a|b\u{9b}".into();

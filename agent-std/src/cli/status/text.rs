@@ -54,7 +54,10 @@ impl Shown<'_> {
         }));
         // The table has no room for what to do about these problems.
         let advised = overview.problems.iter().take(ROWS).filter(|problem| advice_follows(problem));
-        parts.extend(advised.map(|problem| match places(problem) {
+        // Each failed node is a problem of its own, but many may need the same advice.
+        let (failed, advised): (Vec<_>, Vec<_>) = advised.partition(|problem| problem.kind == ProblemKind::Failed);
+        parts.extend(trouble_lines(failed.iter().filter_map(|it| Some((*it.nodes.first()?, it.output)))));
+        parts.extend(advised.into_iter().map(|problem| match places(problem) {
             places if places.is_empty() => one_line(problem.output),
             places => one_line(&format!("{places}: {}", problem.output)),
         }));
