@@ -102,6 +102,7 @@ export const say = {
   noPath: (/** @type {string} */ dc) => `The datacenter ${dc} cannot be reached from here.`,
   forbidden: 'Permission denied: your token may not read this.',
   lacks: (/** @type {string} */ right) => `This needs a token with the permission ${right}.`,
+  remoteFrom: (/** @type {string} */ source) => `remote from ${source}`,
   remember: 'Remember on this computer',
   notLoggedIn: 'You are not logged in, so you only see what the anonymous token may read.',
   unseen: 'Your token cannot read anything in this datacenter. Log in with another one.',

@@ -13,8 +13,14 @@ settings! {
         announce: bool;
         /// File for the [audit log](security.md#who-did-what), rotated like `log_file`.
         audit_log: String;
+        /// Up to four `HOST:PORT` at which [remote boards](reference/servers.md#the-board-port) reach the servers, for
+        /// `device provision -remote`. Since 0.2.
+        board_addresses: Vec<String>;
         /// Makes a server accept [encrypted connections from boards](security.md#boards). Requires ACLs.
         board_channel: bool;
+        /// TCP port [only for remote boards](reference/servers.md#the-board-port), which may face the internet.
+        /// Requires `board_channel`. Since 0.2.
+        board_port: Option<NonZeroU32> => range(1, u16::MAX as i64, "Must be between 1 and 65535, or left out");
         /// Makes the agent a gateway for [sleeping devices](sleeping-devices.md), even if empty.
         devices: Option<Devices>;
         /// Additional [host names for the web UI](ui.md#who-may-do-what), such as a reverse proxy's.

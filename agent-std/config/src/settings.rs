@@ -128,6 +128,8 @@ pub struct Settings {
     pub mesh: Mesh,
     /// Whether this server accepts the encrypted channel of boards: `lictor.board_channel`, if that can work.
     pub board_channel: bool,
+    /// The port for remote boards: `lictor.board_port`, if this server accepts the channel.
+    pub board_port: Option<u16>,
     /// Where this agent hears devices that sleep, if it is a gateway for them (`lictor.devices`).
     pub devices: Option<DeviceGateway>,
     /// The MQTT broker whose devices this agent adds to the catalog (`lictor.devices.mqtt`).
@@ -207,6 +209,7 @@ impl Settings {
         let is_primary = primary_datacenter.eq_ignore_ascii_case(&keys.datacenter);
         let mesh = connect::resolve(&keys, (dev, server), is_primary, &mut warnings);
         let board_channel = validate::board_channel(&keys, server, &acl, is_primary, &mut warnings);
+        let board_port = validate::board_port(&keys.lictor, board_channel, &mut warnings)?;
         if keys.lictor.keep_dead_boards && !server {
             warnings.push("lictor.keep_dead_boards has no effect: only servers keep the catalog".to_owned());
         }
@@ -277,6 +280,7 @@ impl Settings {
             tls,
             mesh,
             board_channel,
+            board_port,
             devices,
             mqtt,
             notify,

@@ -123,7 +123,7 @@ pub enum ServerError {
 /// # Errors
 /// See [`ServerError`].
 pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListener) -> Result<Running, ServerError> {
-    let ServerParts { config, handle, members, servers: servers_out, wan, router, pool, security } = parts;
+    let ServerParts { config, handle, members, servers: servers_out, wan, router, pool, security, board_port } = parts;
     let port = tcp.local_addr().map(|address| address.port()).unwrap_or_default();
     let own = raft::Server {
         id: node_id.to_owned(),
@@ -245,6 +245,11 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         tasks.spawn(leader::authority::run(server.clone()));
     }
     tasks.spawn(agent_server::listener::serve(tcp, server.clone(), config.rpc_limits, security));
+    if let Some(port) = board_port {
+        tasks.spawn(agent_server::board_port::serve(port, server.clone(), agent_base::os::descriptor_limit()));
+    }
+    // Also without the channel: the catalog may have remote boards from other servers, or from a snapshot.
+    tasks.spawn(agent_server::remote::run(server.clone()));
     let flaps = Arc::<AtomicU32>::default();
     tasks.spawn(leader::run(server.clone(), config.node_name.clone(), all, news, flaps.clone()));
     tasks.spawn(super::missing_leader::log(config.clone(), raft.clone(), members.clone()));

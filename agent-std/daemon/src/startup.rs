@@ -47,6 +47,8 @@ pub(super) struct Startup {
 
 /// The components that a server works with.
 pub struct ServerParts {
+    /// The port for remote boards, already open.
+    pub board_port: Option<TcpListener>,
     /// The agent's configuration.
     pub config: Arc<Settings>,
     /// The core.
@@ -154,6 +156,7 @@ impl Startup {
         gossip: &Gossip,
         servers: watch::Sender<Vec<ServerInfo>>,
         listener: Option<TcpListener>,
+        board_port: Option<TcpListener>,
         tasks: &mut JoinSet<()>,
     ) -> Result<Calls, StartError> {
         let Startup { config, node_id, security, seed, .. } = self;
@@ -168,6 +171,7 @@ impl Startup {
         };
         let raft_seed = u64::from_le_bytes(std::array::from_fn(|i| seed[i] ^ seed[i + 8]));
         let parts = ServerParts {
+            board_port,
             config: config.clone(),
             handle: gossip.lan.clone(),
             members: gossip.members.clone(),

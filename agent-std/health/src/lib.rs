@@ -26,6 +26,7 @@ mod problem_kinds;
 mod problems;
 mod progress;
 pub mod registration;
+pub mod remote;
 mod rows;
 mod search;
 mod symptoms;

@@ -42,6 +42,8 @@ pub enum ProblemKind {
     Broker,
     /// No gateway tracks the deadline of a device.
     Unheard,
+    /// The heartbeat of a remote board is overdue, but its deadline has not passed yet.
+    Late,
     /// A board crashes again and again, or has rolled back because of that.
     CrashLoop,
     /// A board lags behind the wanted release, or cannot get one.
@@ -78,6 +80,7 @@ impl ProblemKind {
             ProblemKind::Gossip => "gossip",
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
+            ProblemKind::Late => "late heartbeat",
             ProblemKind::CrashLoop => "crash loop",
             ProblemKind::Update => "OTA update",
             ProblemKind::Alerts => "alerts",

@@ -20,6 +20,7 @@ use super::{
     kinds::{Kinds, NodeKind},
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
+    remote::Remote,
     search::{Field, Search, Searched},
 };
 use crate::reported;
@@ -272,7 +273,10 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
             ListingKind::Boards => {
                 let is_marked = has(node, UNREGISTERED);
                 let is_refused = |it: &Finding| it.kind == ProblemKind::Registration && (is_marked || it.is_board);
-                has(node, BOARD) || (is_marked && node.has_failed) || health.of(node.name).iter().any(is_refused)
+                has(node, BOARD)
+                    || (!is_marked && Remote::of_node(node).is_some())
+                    || (is_marked && node.has_failed)
+                    || health.of(node.name).iter().any(is_refused)
             }
             ListingKind::Devices => has(node, device::DEVICE),
             ListingKind::Nodes | ListingKind::Services => true,
@@ -378,6 +382,8 @@ enum More<'a> {
         #[serde(skip_serializing_if = "str::is_empty")]
         update: &'a str,
         report: BTreeMap<&'a str, &'a str>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        remote: Option<Remote>,
     },
     Device(device::Row<'a>),
     #[serde(rename_all = "PascalCase")]
@@ -494,6 +500,7 @@ impl<'a> Item<'a> {
                     release: meta(RELEASE),
                     update: meta(UPDATE),
                     report,
+                    remote: Remote::of_node(node),
                 }
             }
             Some(node) if kind == ListingKind::Devices => More::Device(device::Row::new(node)),

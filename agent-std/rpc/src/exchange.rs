@@ -91,6 +91,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
         Exchange { share: Some(share), ..Exchange::new(stream) }
     }
 
+    /// The stream itself.
+    pub fn stream(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     /// Stops counting the last request. Call this after the request was answered and its memory freed.
     pub fn answered(&mut self) -> io::Result<()> {
         match &mut self.share {
@@ -123,7 +128,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
         loop {
             let found =
                 boundary.find(&self.buffer).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            if let Some(len) = found {
+            if let Some(len) = found.filter(|len| *len <= limit) {
                 let rest = self.buffer.split_off(len);
                 return Ok(Some(std::mem::replace(&mut self.buffer, rest)));
             }

@@ -1,23 +1,27 @@
 //! The server's side of the encrypted channel of boards: it admits a connection, as a client certificate does, and
 //! grants no permissions (channel.md §4).
 
+mod calls;
+mod heartbeat;
 mod keys;
+pub mod port;
 mod records;
+mod slots;
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use agent_base::log_seldom;
-use agent_core::wire::channel::{self, ACCEPTED, HELLO, Keys, Refusal, VERSION};
+use agent_core::wire::channel::{self, ACCEPTED, FIRST_BYTE, HELLO, Keys, Opener, Refusal, Sealer, VERSION};
 use agent_rpc::{connections::CountedConnection, tls};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, DuplexStream},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::{sleep, timeout},
 };
 
-pub(crate) use self::keys::BoardKeys;
-use self::records::Records;
-use crate::{acl::tokens::ServerTokens, server::Server};
+pub(crate) use self::keys::{BoardKeys, is_key};
+use self::{calls::Connection, records::Records};
+use crate::{listener::RemoteCaller, server::Server};
 
 /// Consul's name for this component in the log.
 const LOG: &str = "agent.server.rpc";
@@ -37,7 +41,7 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// The limits of one connection.
+/// The limits of one connection to the RPC port.
 pub(crate) struct Limits {
     /// Its place among the connections of its address. A board gives it back, because boards behind NAT share an address.
     pub counted: CountedConnection,
@@ -47,61 +51,77 @@ pub(crate) struct Limits {
     pub handshake: Duration,
 }
 
-/// Serves a connection that begins with [`channel::FIRST_BYTE`], until it ends or its token is no longer a key. `calls`
-/// serves the plaintext, and gets the secret of that token.
-pub(crate) async fn serve<F: Future<Output = io::Result<()>>>(
+/// A peer that has proved to have a token.
+struct Admitted<'s> {
+    keys: &'s BoardKeys,
+    secret: String,
+    records: Box<Records>,
+}
+
+/// Serves a connection to the RPC port that begins with [`FIRST_BYTE`].
+pub(crate) async fn serve(
     server: &Server,
-    mut stream: TcpStream,
+    stream: TcpStream,
     peer: SocketAddr,
     limits: Limits,
-    calls: impl FnOnce(DuplexStream, String) -> F,
+    caller: &RemoteCaller,
 ) -> io::Result<()> {
-    let (tokens, secret, records) = match handshake(server, &mut stream, limits.handshake).await {
-        Ok(admitted) => admitted,
-        Err(failed) => {
-            turn_away(stream, peer, failed).await;
-            sleep(PENALTY).await;
-            return Ok(());
-        }
+    let Some(admitted) = Box::pin(admit(server, stream, peer, limits.handshake)).await else {
+        sleep(PENALTY).await;
+        return Ok(());
     };
-    let Some(_counted) = tokens.board_keys.admit(&secret, peer.ip(), limits.connections) else {
+    let Some(_counted) = admitted.keys.admit(&admitted.secret, peer.ip(), limits.connections) else {
         log_seldom!(warn, "board channel closed: too many connections with one token: conn=from={peer}");
         return Ok(());
     };
     drop(limits.counted);
-    tokio::select! {
-        ended = records.relay(stream, |plaintext| calls(plaintext, secret.clone())) => ended,
-        () = keys::revoked(server.store(), &secret) => {
-            log::info!(target: LOG, "board channel closed: its token is no longer valid for it: conn=from={peer}");
-            Ok(())
-        }
-    }
+    Connection::new(server, admitted, peer, Some(caller)).serve().await
 }
 
-/// Answers the hello and reads the first record. Returns the secret of the token that the peer has proved to have.
-async fn handshake<'s>(
+/// Answers the hello and verifies the first record, each within `limit`. `None`: the peer was turned away.
+async fn admit(server: &Server, mut stream: TcpStream, peer: SocketAddr, limit: Duration) -> Option<Admitted<'_>> {
+    let (stream, failed) = match answer_hello(server, &mut stream, limit).await {
+        Ok((keys, secret, sealer, opener)) => {
+            let mut records = Box::new(Records::new(stream, sealer, opener));
+            match timeout(limit, records.verify_first()).await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(()) => return Some(Admitted { keys, secret, records }),
+                Err(error) => (records.socket, error.into()),
+            }
+        }
+        Err(failed) => (stream, failed),
+    };
+    Box::pin(turn_away(stream, peer, failed)).await;
+    None
+}
+
+async fn answer_hello<'s>(
     server: &'s Server,
     stream: &mut TcpStream,
     limit: Duration,
-) -> Result<(&'s ServerTokens, String, Records), Failed> {
+) -> Result<(&'s BoardKeys, String, Sealer, Opener), Failed> {
     let hello = timeout(limit, read_hello(stream)).await.map_err(io::Error::from)??;
     let tokens = server.acls().filter(|tokens| tokens.has_channel).ok_or(Failed::Refused(Refusal::NotEnabled))?;
-    let secret = keys::find(server, tokens, Keys::id_in(&hello)).await.map_err(Failed::Refused)?;
-    let (answer, sealer, opener) = channel::respond(&Keys::of(&secret), server.datacenter(), &hello, rand::random())
-        .ok_or(Failed::Refused(Refusal::UnknownToken))?;
-    let mut records = Records::new(sealer, opener);
-    let proof = async {
-        stream.write_all(&[&[ACCEPTED], &answer[..]].concat()).await?;
-        records.read_first(stream).await
+    let keys = &tokens.board_keys;
+    let secret = keys.find(server, Keys::id_in(&hello)).await.map_err(Failed::Refused)?;
+    let response = {
+        let _turn = keys.curve.lock().await;
+        tokio::task::yield_now().await;
+        channel::respond(&Keys::of(&secret), server.datacenter(), &hello, rand::random())
     };
-    timeout(limit, proof).await.map_err(io::Error::from)??;
-    Ok((tokens, secret, records))
+    let (answer, sealer, opener) = response.ok_or(Failed::Refused(Refusal::UnknownToken))?;
+    // These few bytes always fit into the socket.
+    stream.write_all(&[&[ACCEPTED], &answer[..]].concat()).await?;
+    Ok((keys, secret, sealer, opener))
 }
 
 async fn read_hello(stream: &mut TcpStream) -> Result<[u8; HELLO], Failed> {
     let mut hello = [0; HELLO];
+    hello[0] = stream.read_u8().await?;
+    if hello[0] != FIRST_BYTE {
+        return Err(io::Error::other("the peer is not a board").into());
+    }
     // Another version may have a hello of another length.
-    stream.read_exact(&mut hello[..2]).await?;
+    hello[1] = stream.read_u8().await?;
     if hello[1] != VERSION {
         return Err(Failed::Refused(Refusal::UnknownVersion));
     }

@@ -4,6 +4,7 @@
 
 use std::{
     collections::HashMap,
+    hash::Hash,
     net::IpAddr,
     num::NonZeroU32,
     sync::{Arc, Mutex, PoisonError},
@@ -19,21 +20,21 @@ const BURST: Duration = Duration::from_secs(1);
 /// they came.
 type Due = Arc<tokio::sync::Mutex<Instant>>;
 
-/// A rate limiter for each address.
+/// A rate limiter for each address, or for each token.
 #[derive(Debug)]
-pub(super) struct PerClientLimiter {
+pub(super) struct PerClientLimiter<K = IpAddr> {
     between: Duration,
-    due: Mutex<HashMap<IpAddr, Due>>,
+    due: Mutex<HashMap<K, Due>>,
 }
 
-impl PerClientLimiter {
+impl<K: Eq + Hash> PerClientLimiter<K> {
     /// Accepts `per_second` calls per second from each address.
     pub fn new(per_second: NonZeroU32) -> Self {
         PerClientLimiter { between: Duration::from_secs(1) / per_second.get(), due: Mutex::default() }
     }
 
     /// Waits until `address` may make another call. A cancelled wait does not count as a call.
-    pub async fn next(&self, address: IpAddr) {
+    pub async fn next(&self, address: K) {
         let due = self.due_of(address);
         let mut due = due.lock().await;
         if let Some(wait_until) = due.checked_sub(BURST) {
@@ -42,7 +43,7 @@ impl PerClientLimiter {
         *due = (*due).max(Instant::now()) + self.between;
     }
 
-    fn due_of(&self, address: IpAddr) -> Due {
+    fn due_of(&self, address: K) -> Due {
         let now = Instant::now();
         let mut all = self.due.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() && !all.contains_key(&address) {

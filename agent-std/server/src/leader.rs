@@ -52,10 +52,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::{server::Server, session_expiry};
+use crate::{remote, server::Server, session_expiry};
 
 /// Name of the logger that Consul's servers use.
-const LOG: &str = "agent.server";
+pub(crate) const LOG: &str = "agent.server";
 /// Time between full reconciliations, as in Consul.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time until a failed action is tried again.
@@ -357,7 +357,10 @@ impl Leader {
 
     async fn alive(&self, member: &MemberInfo) -> Result<(), RpcError> {
         let conflict = self.conflict(member);
-        if matches!(conflict, Some(Conflict::Name | Conflict::Id)) || self.has_name_conflict(member) {
+        if matches!(conflict, Some(Conflict::Name | Conflict::Id | Conflict::Remote))
+            || self.is_still_remote(member)
+            || self.has_name_conflict(member)
+        {
             self.unregistered().remove(&member.name);
             return Ok(());
         }
@@ -393,6 +396,7 @@ impl Leader {
         };
         let in_step = known.is_some_and(|entry| {
             is_where_it_was(entry, member)
+                && remote::record(entry).is_none()
                 && health.is_some_and(|check| check.status() == status && check.output() == output)
                 && service.as_ref().is_none_or(|service| has_service(entry, service))
         });
@@ -484,7 +488,7 @@ impl Leader {
     /// many nodes.
     async fn forget(&self, node: &str, reason: &str) -> Result<(), RpcError> {
         let is_back = |member: &MemberInfo| name_case::same(&member.name, node) && member.status != MemberStatus::Left;
-        if (self.members)().iter().any(is_back) {
+        if (self.members)().iter().any(is_back) || remote::is_remote(&self.server.store().state(), node) {
             return Ok(());
         }
         // The message has the words of old and of new Consul versions, because scripts may wait for either.
@@ -560,11 +564,12 @@ fn is_cut_off(servers: &[raft::Server], members: &[MemberInfo]) -> bool {
 }
 
 /// Returns the nodes that gossip has forgotten while no leader was watching. Nodes without serfHealth have never been
-/// in gossip.
+/// in gossip, and remote boards need not be.
 fn forgotten(state: &State, members: &[MemberInfo]) -> Vec<String> {
     // There may be thousands of both, so do not compare each node with each member.
     let known: HashSet<String> = members.iter().map(|member| member.name.to_ascii_lowercase()).collect();
-    let nodes = state.nodes().filter(|entry| entry.checks.contains(SERF_HEALTH)).map(|entry| &entry.node.node);
+    let gossips = |entry: &&NodeEntry| entry.checks.contains(SERF_HEALTH) && remote::record(entry).is_none();
+    let nodes = state.nodes().filter(gossips).map(|entry| &entry.node.node);
     nodes.filter(|name| !known.contains(&name.to_ascii_lowercase())).cloned().collect()
 }
 
@@ -598,7 +603,7 @@ fn is_where_it_was(entry: &NodeEntry, member: &MemberInfo) -> bool {
         && entry.node.node == member.name
 }
 
-fn serf_health(node: &str, status: &str, output: &str) -> HealthCheck {
+pub(crate) fn serf_health(node: &str, status: &str, output: &str) -> HealthCheck {
     HealthCheck {
         node: node.into(),
         check_id: SERF_HEALTH.into(),

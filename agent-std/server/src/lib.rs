@@ -9,6 +9,7 @@ pub mod fake_consensus;
 pub mod leader;
 pub mod listener;
 pub mod primary_tokens;
+pub mod remote;
 pub mod server;
 pub mod session_expiry;
 mod signing;
@@ -20,4 +21,5 @@ mod tests;
 #[cfg(test)]
 mod tls_tests;
 
+pub use channel::port as board_port;
 pub use endpoint::check_since;

@@ -48,7 +48,7 @@ const PLAIN: u8 = 0;
 const RAFT: u8 = 1;
 /// How long a call may continue after the caller has closed its side of the connection, because the caller may still
 /// read the reply. A blocking query that takes longer is cancelled.
-const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum duration of a connection without a certificate, which can only request one.
 const CERTIFICATE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -121,8 +121,7 @@ async fn connection(
     let [first] = first;
     if first == BOARD {
         let limits = channel::Limits { counted, connections, handshake };
-        let calls = |plaintext, secret| calls(&server, &caller, plaintext, Methods::OfBoard(secret));
-        return Box::pin(channel::serve(&server, stream, peer, limits, calls)).await;
+        return Box::pin(channel::serve(&server, stream, peer, limits, &caller)).await;
     }
     if first == TLS || first == TLS_WITHOUT_CERTIFICATE || first == CLIENT_HELLO && security.accepts() {
         // The future is on the heap because most connections do not need it.
@@ -213,8 +212,6 @@ where
 enum Methods {
     All,
     WithoutCertificate,
-    /// The connection is the channel of the board with this token.
-    OfBoard(String),
 }
 
 /// Serves the calls of one connection or stream, strictly one after the other.
@@ -244,7 +241,6 @@ async fn calls<S: AsyncRead + AsyncWrite + Unpin>(
                 let reply = match &methods {
                     Methods::All => server.dispatch(method, args),
                     Methods::WithoutCertificate => server.dispatch_without_certificate(method, args),
-                    Methods::OfBoard(secret) => server.dispatch_for_board(secret, method, args),
                 };
                 reply.await.map(Reply::into_bytes)
             };

@@ -41,7 +41,7 @@ use tokio::sync::Semaphore;
 pub(crate) use self::outcome::{CallError, Freshness, Lock, Unanswered, outcome};
 use super::{endpoint, snapshot};
 use crate::{
-    acl::tokens::ServerTokens, leader::Members, session_expiry::SessionExpiry, signing::Signing,
+    acl::tokens::ServerTokens, leader::Members, remote::RemoteBoards, session_expiry::SessionExpiry, signing::Signing,
     subscribe::view::FollowedServices,
 };
 
@@ -115,6 +115,8 @@ pub(super) struct Shared {
     pub coordinates: Mutex<HashMap<(String, String), CoordinateRequest>>,
     /// When sessions with a TTL expire. Used on the leader only.
     pub sessions: SessionExpiry,
+    /// The heartbeats and deadlines of remote boards.
+    pub remote: RemoteBoards,
     /// Health of the servers. Used on the leader only.
     pub health: Mutex<ServerHealthReply>,
     /// Names of members that differ only in upper and lower case from the name of another member, which owns the node.
@@ -140,6 +142,7 @@ impl Server {
                 config,
                 coordinates: Mutex::default(),
                 sessions: SessionExpiry::default(),
+                remote: RemoteBoards::default(),
                 health: Mutex::default(),
                 name_conflicts: Mutex::default(),
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
@@ -265,14 +268,12 @@ impl Server {
         endpoint::dispatch(&self.shared, method, args)
     }
 
-    /// Carries out a call that has come through the encrypted channel of the board with the token `secret`.
-    pub(super) fn dispatch_for_board<'a>(
-        &'a self,
-        secret: &str,
-        method: &'a str,
-        args: Args<'a>,
-    ) -> BoxFuture<'a, Result<Reply, CallError>> {
-        endpoint::dispatch_for_board(&self.shared, secret, method, args)
+    /// Waits until the store has the log up to `index`. The caller needs a timeout.
+    pub(crate) async fn applied(&self, index: u64) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(10);
+        while self.consensus().view().applied_index < index {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Carries out a call of an agent that has no certificate yet. The only call that such an agent can make is the

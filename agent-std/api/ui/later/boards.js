@@ -32,7 +32,7 @@ export default function boards(view) {
       const state = !row.Failed && row.Update;
       const ota = [!(state && state.startsWith(`${row.Release} `)) && release(row.Release), state && update(state)].filter(Boolean);
       return [
-        named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, short(row.Board)),
+        named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, row.Remote ? [row.Board && [short(row.Board), ', '], say.remoteFrom(row.Remote.Source)] : short(row.Board)),
         [nodeStatus(row), row.Reason && !row.Problem && !row.Failed && h('span', { class: 'help' }, row.Reason)],
         since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
         labelled('firmware', (row.Firmware || ota.length) && [short(row.Firmware), ' ', h('span', { class: 'help' }, ota.map((part, at) => [at > 0 && ', ', part]))]),

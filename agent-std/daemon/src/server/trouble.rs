@@ -35,6 +35,8 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         }
         found.extend(of_servers(&config, servers.voters(), &members));
         let state = store.state();
+        // Gossip says nothing about a remote board, even if it has been a member.
+        found.retain(|finding| !agent_server::remote::is_remote(&state, &finding.node));
         if config.acl.enabled {
             let conflicts = members.conflicts(&state);
             // What such a member announces is not about a node that has no agent.

@@ -34,8 +34,8 @@ use super::{
 use crate::channel::BoardKeys;
 
 /// Maximum number of tokens in the cache for the store, and in the cache for tokens of the primary datacenter. A full
-/// cache is emptied.
-const REMEMBERED: usize = 8192;
+/// cache is emptied. The leader needs the token of every remote board for each of its heartbeats.
+const REMEMBERED: usize = 32_768;
 /// Minimum time for which a cached token is valid. The request that has waited for the token must still find it.
 const SHORTEST_TTL: Duration = Duration::from_secs(1);
 /// Time for which the down policy applies, or an old answer is used, until the primary datacenter is asked again.

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     net::IpAddr,
+    num::NonZeroU32,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -18,24 +19,43 @@ use agent_store::{
     acl_builtin::ANONYMOUS_SECRET,
     state::{AclTables, Interest, State, Store, acl_topic},
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{acl::tokens::ServerTokens, server::Server};
+use super::slots::Slots;
+use crate::{client_limiter::PerClientLimiter, server::Server};
 
 /// Maximum time in which a server catches up with the leader before it refuses an unknown key.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval at which it looks whether it has.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
+/// Minimum time between two such questions to the leader.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which an open channel looks whether its token has expired. A single timer would miss a change of the clock.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of channels of remote boards with one token. A board needs one: the others are dead, or a duplicate's.
+const REMOTE_CHANNELS: usize = 4;
+/// Calls per second of remote boards with one token. An OTA update needs about ten.
+const REMOTE_CALLS: NonZeroU32 = NonZeroU32::new(20).expect("20 is not zero");
 
-type KeyId = [u8; KEY_ID];
+pub(super) type KeyId = [u8; KEY_ID];
 
-/// The index of key IDs, and the number of open channels.
-#[derive(Default)]
+/// The index of key IDs, and the limits that all channels share.
 pub(crate) struct BoardKeys {
     index: Mutex<Index>,
     channels: Clients<(KeyId, IpAddr)>,
+    /// When the leader was last asked for its index, and the result unless the call was cancelled.
+    last_catch_up: tokio::sync::Mutex<Option<(Instant, Option<bool>)>>,
+    /// Handshakes take turns for their curve multiplications, so that thousands of them do not delay Raft and heartbeats.
+    pub(super) curve: tokio::sync::Mutex<()>,
+    pub(super) remote_channels: Slots<KeyId>,
+    pub(super) remote_calls: PerClientLimiter<KeyId>,
+}
+
+impl Default for BoardKeys {
+    fn default() -> Self {
+        let (index, channels, last_catch_up, curve) = Default::default();
+        let remote_channels = Slots::new(REMOTE_CHANNELS, usize::MAX);
+        let remote_calls = PerClientLimiter::new(REMOTE_CALLS);
+        BoardKeys { index, channels, last_catch_up, curve, remote_channels, remote_calls }
+    }
 }
 
 #[derive(Default)]
@@ -66,28 +86,40 @@ impl BoardKeys {
             valid(&index)
         })
     }
+
+    /// Returns the secret of the token with this key ID.
+    pub(super) async fn find(&self, server: &Server, id: KeyId) -> Result<String, Refusal> {
+        let look = || self.secret(&server.store().state(), id);
+        if let Some(secret) = look() {
+            return Ok(secret);
+        }
+        let is_current = timeout(CATCH_UP_TIMEOUT, self.catch_up(server)).await.unwrap_or(false);
+        look().ok_or(if is_current { Refusal::UnknownToken } else { Refusal::NotReady })
+    }
+
+    /// Waits until this server has all tokens that the leader has now. Returns `false` if the leader does not say which.
+    /// All who wait share the next call to the leader, so a flood of unknown keys does not reach it.
+    async fn catch_up(&self, server: &Server) -> bool {
+        let arrived = Instant::now();
+        let mut last = self.last_catch_up.lock().await;
+        match *last {
+            Some((began, Some(is_current))) if began > arrived => return is_current,
+            Some((began, _)) => sleep_until(began + CATCH_UP_INTERVAL).await,
+            None => {}
+        }
+        let (_, result) = last.insert((Instant::now(), None));
+        let request = DcRequest { datacenter: server.datacenter().to_owned(), ..<_>::default() };
+        let reply = Rpc::new(server.clone()).call("Status.TokenIndex", &request).await;
+        if let Ok(TokenIndexReply { index }) = reply {
+            server.applied(index).await;
+        }
+        *result.insert(reply.is_ok())
+    }
 }
 
-/// Returns the secret of the token with this key ID.
-pub(super) async fn find(server: &Server, tokens: &ServerTokens, id: KeyId) -> Result<String, Refusal> {
-    let look = || tokens.board_keys.secret(&server.store().state(), id);
-    if let Some(secret) = look() {
-        return Ok(secret);
-    }
-    let is_current = timeout(CATCH_UP_TIMEOUT, catch_up(server)).await.unwrap_or(false);
-    look().ok_or(if is_current { Refusal::UnknownToken } else { Refusal::NotReady })
-}
-
-/// Waits until this server has all tokens that the leader has now. Returns `false` if the leader does not say which.
-async fn catch_up(server: &Server) -> bool {
-    let request = DcRequest { datacenter: server.datacenter().to_owned(), ..<_>::default() };
-    let Ok(TokenIndexReply { index }) = Rpc::new(server.clone()).call("Status.TokenIndex", &request).await else {
-        return false;
-    };
-    while server.consensus().view().applied_index < index {
-        sleep(CATCH_UP_INTERVAL).await;
-    }
-    true
+/// Whether the token with this secret is a key now.
+pub(crate) fn is_key(state: &State, secret: &str) -> bool {
+    key(state.acl(), secret).is_some()
 }
 
 /// Waits until the token with this secret is no longer a key: it was deleted, has expired, has lost the role, or is gone

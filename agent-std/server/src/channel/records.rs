@@ -1,115 +1,106 @@
-//! Turns the records on a connection into a stream of plaintext, and back.
+//! Turns the records on a connection into a stream of plaintext, and back. An idle connection has no buffers on the heap.
 
-use std::io;
-
-use agent_core::wire::channel::{MAX_PLAINTEXT, Opener, RecordBuffer, Sealer};
-use agent_rpc::{exchange::MESSAGE_IDLE_TIMEOUT, tls};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
-    net::TcpStream,
-    time::timeout,
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
 };
 
-/// Bytes of plaintext that are buffered in each direction, and that are sent with one system call.
-const BUFFER: usize = 8 * MAX_PLAINTEXT;
+use agent_core::wire::channel::{MAX_PLAINTEXT, Opener, RecordBuffer, Sealer};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
 
-/// Both directions of a channel.
+/// Bytes of plaintext that are sent with one system call.
+pub(super) const CHUNK: usize = 8 * MAX_PLAINTEXT;
+
+/// The plaintext of a channel. After an invalid record, both directions fail.
 pub(super) struct Records {
+    pub socket: TcpStream,
     sealer: Sealer,
-    incoming: Incoming,
-}
-
-struct Incoming {
     opener: Opener,
-    record: RecordBuffer,
-    /// Verified plaintext that has not been passed on yet.
+    incoming: RecordBuffer,
+    /// Verified plaintext that has not been read yet.
     plaintext: Vec<u8>,
+    /// Records that have not been sent yet.
+    sealed: Vec<u8>,
+    is_broken: bool,
 }
 
 impl Records {
-    pub(super) fn new(sealer: Sealer, opener: Opener) -> Self {
-        Records { sealer, incoming: Incoming { opener, record: RecordBuffer::EMPTY, plaintext: Vec::new() } }
+    pub fn new(socket: TcpStream, sealer: Sealer, opener: Opener) -> Self {
+        let (plaintext, sealed) = (Vec::new(), Vec::new());
+        Records { socket, sealer, opener, incoming: RecordBuffer::EMPTY, plaintext, sealed, is_broken: false }
     }
 
-    /// Reads until the first record is verified. Its plaintext is kept for [`Records::relay`].
-    pub(super) async fn read_first(&mut self, stream: &mut TcpStream) -> io::Result<()> {
-        if self.incoming.read(stream).await? { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    /// Waits until the first record is verified. Its plaintext can still be read.
+    pub async fn verify_first(&mut self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_fill(cx)).await?;
+        if self.plaintext.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }
 
-    /// Runs `calls` on the plaintext of `stream`, until it has ended and its replies are sent. An invalid record ends the
-    /// connection at once.
-    pub(super) async fn relay<F: Future<Output = io::Result<()>>>(
-        self,
-        mut stream: TcpStream,
-        calls: impl FnOnce(DuplexStream) -> F,
-    ) -> io::Result<()> {
-        let (ours, theirs) = tokio::io::duplex(BUFFER);
-        let ((mut replies, mut requests), (mut from, mut to)) = (tokio::io::split(ours), stream.split());
-        tokio::select! {
-            error = self.incoming.pass_on(&mut from, &mut requests) => return Err(error),
-            ended = async { tokio::try_join!(calls(theirs), send(self.sealer, &mut replies, &mut to)) } => ended?,
-        };
-        tls::part(&mut stream).await;
-        Ok(())
+    fn check(&self) -> io::Result<()> {
+        if self.is_broken { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
     }
-}
 
-impl Incoming {
-    /// Reads until there is plaintext. Returns `false` if the stream ends between two records.
-    async fn read(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
-        let mut bytes = [0; 1024];
+    /// Reads until there is plaintext, or the stream ends between two records.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check()?;
         while self.plaintext.is_empty() {
-            let len = stream.read(&mut bytes).await?;
-            if len == 0 {
-                return if self.record.as_bytes().is_empty() {
-                    Ok(false)
-                } else {
-                    Err(io::ErrorKind::UnexpectedEof.into())
-                };
+            let mut bytes = [0; 1024];
+            let mut bytes = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut bytes))?;
+            let mut data = bytes.filled();
+            if data.is_empty() {
+                self.is_broken = !self.incoming.as_bytes().is_empty();
+                break;
             }
-            let mut data = &bytes[..len];
-            while let Some(plaintext) = self.opener.open(&mut self.record, &mut data).map_err(io::Error::other)? {
-                self.plaintext.extend_from_slice(plaintext);
-            }
-        }
-        Ok(true)
-    }
-
-    /// Copies plaintext to `requests`, and closes that at the end of `stream`. Only returns if the stream is broken.
-    async fn pass_on(
-        mut self,
-        stream: &mut (impl AsyncRead + Unpin),
-        requests: &mut (impl AsyncWrite + Unpin),
-    ) -> io::Error {
-        loop {
-            match self.read(stream).await {
-                Err(error) => return error,
-                Ok(true) if requests.write_all(&self.plaintext).await.is_ok() => self.plaintext.clear(),
-                // The peer has finished, or no more calls are served. The last reply may still be on its way.
-                Ok(_) => {
-                    let _ = requests.shutdown().await;
-                    return std::future::pending().await;
-                }
+            while let Some(opened) = self.opener.open(&mut self.incoming, &mut data).transpose() {
+                self.is_broken = opened.is_err();
+                self.plaintext.extend_from_slice(opened.map_err(io::Error::other)?);
             }
         }
+        Poll::Ready(self.check())
     }
 }
 
-/// Encrypts `replies` and writes them to `stream`, until they end.
-async fn send(
-    mut sealer: Sealer,
-    replies: &mut (impl AsyncRead + Unpin),
-    stream: &mut (impl AsyncWrite + Unpin),
-) -> io::Result<()> {
-    let (mut plaintext, mut sealed, mut record) = (Vec::with_capacity(BUFFER), Vec::new(), RecordBuffer::EMPTY);
-    while replies.read_buf(&mut plaintext).await? > 0 {
-        for piece in plaintext.chunks(MAX_PLAINTEXT) {
-            sealer.seal(piece, &mut record);
-            sealed.extend_from_slice(record.as_bytes());
-        }
-        timeout(MESSAGE_IDLE_TIMEOUT, stream.write_all(&sealed)).await??;
-        plaintext.clear();
-        sealed.clear();
+impl AsyncRead for Records {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_fill(cx))?;
+        let (read, rest) = self.plaintext.split_at(self.plaintext.len().min(out.remaining()));
+        out.put_slice(read);
+        self.plaintext = rest.to_vec();
+        Poll::Ready(Ok(()))
     }
-    Ok(())
+}
+
+impl AsyncWrite for Records {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, plaintext: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        let (taken, mut record) = (&plaintext[..plaintext.len().min(CHUNK)], RecordBuffer::EMPTY);
+        for piece in taken.chunks(MAX_PLAINTEXT) {
+            self.sealer.seal(piece, &mut record);
+            self.sealed.extend_from_slice(record.as_bytes());
+        }
+        Poll::Ready(Ok(taken.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check()?;
+        let Records { socket, sealed, .. } = self.get_mut();
+        while !sealed.is_empty() {
+            match ready!(Pin::new(&mut *socket).poll_write(cx, sealed))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => *sealed = sealed[sent..].to_vec(),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
 }

@@ -7,16 +7,31 @@ use agent_core::wire::rpc::Method;
 use agent_health::device::{DEVICE, IDENTIFIER, MQTT};
 
 use super::{permissions::Change, *};
+use crate::remote::{is_remote, messages::Heartbeat};
 
-/// Calls a method for the board whose channel has the token `secret`.
+/// The board at the other end of a channel.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller<'a> {
+    /// The secret of the channel's token.
+    pub secret: &'a str,
+    /// Whether it has connected to the board port.
+    pub is_public: bool,
+    /// Its last accepted heartbeat, if it is a remote board.
+    pub heartbeat: Option<&'a Heartbeat>,
+}
+
+/// Calls a method for a board.
 pub(crate) fn dispatch<'a>(
     shared: &'a Arc<Shared>,
-    secret: &str,
+    caller: Caller<'_>,
     method: &'a str,
     args: Args<'a>,
 ) -> BoxFuture<'a, CallResult> {
     let admitted = match Method::ALL.iter().find(|known| known.name() == method) {
-        Some(known) => require_own_node(Call { shared, method, args }, *known, secret),
+        Some(_) if caller.is_public && caller.heartbeat.is_none() => {
+            Err(CallError::Fatal("this port is for remote boards: send a heartbeat first".into()))
+        }
+        Some(known) => caller.admit(Call { shared, method, args }, *known),
         None => Err(CallError::Fatal(format!("rpc: can't find method {method}"))),
     };
     match admitted {
@@ -25,35 +40,73 @@ pub(crate) fn dispatch<'a>(
     }
 }
 
-fn require_own_node(call: Call<'_>, method: Method, secret: &str) -> Result<(), CallError> {
-    let (datacenter, node, id) = match method {
-        Method::Register => {
-            let RegisterRequest { datacenter, node, id, node_meta, .. } = call.decode()?;
-            // A gateway would move the device with this identifier here, and delete its real node.
-            let meta = node_meta.unwrap_or_default();
-            if meta.get(DEVICE).is_some_and(|kind| kind == MQTT) && meta.contains_key(IDENTIFIER) {
-                return Err(CallError::refused("a board cannot have the node metadata of an MQTT device"));
+impl Caller<'_> {
+    fn admit(self, call: Call<'_>, method: Method) -> Result<(), CallError> {
+        match method {
+            Method::Register => {
+                let request: RegisterRequest = call.decode()?;
+                // A gateway would move the device with this identifier here, and delete its real node.
+                let meta = |key| request.node_meta.as_ref()?.get(key);
+                if meta(DEVICE).is_some_and(|kind| kind == MQTT) && meta(IDENTIFIER).is_some() {
+                    return Err(CallError::refused("a board cannot have the node metadata of an MQTT device"));
+                }
+                // Only the leader says whether a board is alive.
+                let mut checks = request.check.iter().chain(request.checks.iter().flatten());
+                require(
+                    checks.all(|it| (if it.check_id.is_empty() { &it.name } else { &it.check_id }) != SERF_HEALTH),
+                )?;
+                self.admit_write(call, &request, &request.node, &request.id)?;
+                let Some(heartbeat) = self.heartbeat else { return Ok(()) };
+                require(heartbeat.id.eq_ignore_ascii_case(&request.id))?;
+                // The registration would create a node that nobody monitors.
+                let is_monitored = is_remote(&call.shared.config.store.state(), &request.node);
+                if is_monitored { Ok(()) } else { Err(CallError::Fatal("the node is gone: send a heartbeat".into())) }
             }
-            (datacenter, node, id)
+            Method::Deregister => {
+                let request: DeregisterRequest = call.decode()?;
+                let is_node = request.service_id.is_empty() && request.check_id.is_empty();
+                require(request.check_id != SERF_HEALTH && !(is_node && self.heartbeat.is_some()))?;
+                self.admit_write(call, &request, &request.node, "")
+            }
+            Method::CoordinateUpdate => {
+                let request: CoordinateRequest = call.decode()?;
+                self.admit_write(call, &request, &request.node, "")
+            }
+            Method::NodeServiceList | Method::NodeServices | Method::NodeChecks => self.admit_read::<NodeRequest>(call),
+            Method::ServiceNodes => self.admit_read::<ServiceRequest>(call),
+            Method::ExecuteRemote => self.admit_read::<QueryExecuteRemoteRequest>(call),
+            Method::KeyValue => self.admit_read::<KeyRequest>(call),
+            Method::Ping => Ok(()),
         }
-        Method::Deregister => call.decode().map(|it: DeregisterRequest| (it.datacenter, it.node, String::new()))?,
-        Method::CoordinateUpdate => {
-            call.decode().map(|it: CoordinateRequest| (it.datacenter, it.node, String::new()))?
-        }
-        Method::NodeServiceList
-        | Method::NodeServices
-        | Method::NodeChecks
-        | Method::ServiceNodes
-        | Method::ExecuteRemote
-        | Method::Ping
-        | Method::KeyValue => return Ok(()),
-    };
-    let config = &call.shared.config;
-    // In another datacenter, the same name is another node.
-    let is_here = datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&config.datacenter);
-    let may = config.tokens.authorizer(secret)?;
-    if is_here && permissions::allows(&*may, &config.store.state(), &node, Change::SetNode { id: &id }) {
-        return Ok(());
     }
-    Err(CallError::refused("Permission denied"))
+
+    fn admit_read<A: ReadArgs>(self, call: Call<'_>) -> Result<(), CallError> {
+        if !self.is_public {
+            return Ok(());
+        }
+        let request: A = call.decode()?;
+        require(is_here(call, request.datacenter()) && self.may_use(&request.options().token))
+    }
+
+    fn admit_write(self, call: Call<'_>, request: &impl WriteArgs, node: &str, id: &str) -> Result<(), CallError> {
+        // In another datacenter, the same name is another node.
+        require(is_here(call, request.datacenter()) && self.may_use(request.token()))?;
+        require(self.heartbeat.is_none_or(|heartbeat| heartbeat.node == node))?;
+        let config = &call.shared.config;
+        let may = config.tokens.authorizer(self.secret)?;
+        require(permissions::allows(&*may, &config.store.state(), node, Change::SetNode { id }))
+    }
+
+    /// From the internet, a board must not be a way to use other tokens, or to guess them.
+    fn may_use(self, token: &str) -> bool {
+        !self.is_public || token.is_empty() || token.eq_ignore_ascii_case(self.secret)
+    }
+}
+
+fn is_here(call: Call<'_>, datacenter: &str) -> bool {
+    datacenter.is_empty() || datacenter.eq_ignore_ascii_case(&call.shared.config.datacenter)
+}
+
+fn require(is_allowed: bool) -> Result<(), CallError> {
+    if is_allowed { Ok(()) } else { Err(CallError::refused("Permission denied")) }
 }

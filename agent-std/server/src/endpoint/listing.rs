@@ -21,7 +21,9 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let observed = args.observed.iter().map(|(node, text)| Finding::new(ProblemKind::Gossip, node, text));
         let observed: Vec<_> = observed.take(MAX_OBSERVED).collect();
         findings.retain(|finding| !observed.contains(finding));
-        findings.extend(observed);
+        // A board that has become remote is still a failed member for some days.
+        findings.extend(observed.into_iter().filter(|it| !crate::remote::is_remote(context.state, &it.node)));
+        findings.extend(context.shared.late_boards(context.state));
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
         let since = |check: CheckView<'_>| since(context.state, check);
         let page = if args.findings {

@@ -5,12 +5,13 @@ mod acl;
 mod acl_filter;
 mod authority;
 mod blocking_query;
-mod board;
+pub(crate) mod board;
 mod catalog;
 mod config_entry;
 mod coordinate;
 mod discovery_chain;
 mod health;
+mod heartbeats;
 mod intention;
 mod intention_entry;
 mod internal;
@@ -18,7 +19,7 @@ mod keyring;
 mod kv;
 mod listing;
 mod operator;
-mod permissions;
+pub(crate) mod permissions;
 mod query;
 mod query_template;
 mod session;
@@ -51,7 +52,6 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use acl_filter::AclFilter;
 pub(crate) use acl_filter::sees_instance;
-pub(super) use board::dispatch as dispatch_for_board;
 pub(crate) use catalog::{matching_instances, service_interests};
 pub(crate) use intention::by_default as default_verdict;
 pub(crate) use intention_entry::command as intention_entry_command;
@@ -83,6 +83,8 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Status.RaftStats" => Box::pin(ready(status::raft_stats(call))),
         "Status.Member" => Box::pin(ready(status::member(call))),
         "Status.TokenIndex" => Box::pin(status::token_index(call)),
+        "Board.Heartbeats" => Box::pin(heartbeats::batch(call)),
+        "Board.Late" => Box::pin(heartbeats::late(call)),
         "Catalog.Register" => Box::pin(catalog::register(call)),
         "Catalog.Deregister" => Box::pin(catalog::deregister(call)),
         "Catalog.ListDatacenters" => Box::pin(ready(catalog::list_datacenters(call))),

@@ -9,7 +9,7 @@ use agent_store::state::State;
 
 /// A change of one node, or of something on it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Change<'a> {
+pub(crate) enum Change<'a> {
     /// Writes the node with this node ID, which may be empty. Another node that has the ID is deleted.
     SetNode {
         id: &'a str,
@@ -37,7 +37,7 @@ pub(super) enum Change<'a> {
 ///
 /// A service and its checks need `service:write`, and everything else needs `node:write`. That is also enough to remove
 /// anything from the node.
-pub(super) fn allows(may: &dyn Authorizer, state: &State, node: &str, change: Change<'_>) -> bool {
+pub(crate) fn allows(may: &dyn Authorizer, state: &State, node: &str, change: Change<'_>) -> bool {
     let entry = state.node(node);
     let writes_node = |name: &str| may.allows(Access::Write, Resource::Node(name));
     let writes_service = |name: &str| may.allows(Access::Write, Resource::Service(name));

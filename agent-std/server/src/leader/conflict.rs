@@ -4,18 +4,24 @@
 //! alive. It neither takes over a node that has no agent, nor moves one that an agent has registered: only a token
 //! does that.
 
+use std::time::Duration;
+
 use agent_base::{
     member::MemberInfo,
     model::{Map, RegisterRequest, SERF_HEALTH},
+    name_case,
 };
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
 use super::{CONSUL, LOG, Leader};
+use crate::remote;
 
 /// Node metadata of a board that gossip has at another address. The board finds a difference at its next sync, and writes
 /// its node again, even if it has nothing else to register.
 const MOVED: &str = "lictor-moved";
+/// A board that gossips again gets its node when its heartbeat is overdue by this time, before `status` calls it late.
+const HANDOVER: Duration = Duration::from_secs(10);
 
 /// Why a live member does not get the node that it claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,17 +32,23 @@ pub enum Conflict {
     Id,
     /// An agent has registered its node with another address.
     Address,
+    /// Another board, which is remote and alive, has its name or ID.
+    Remote,
 }
 
 impl Conflict {
     /// Returns the conflict of a live member in a cluster with ACLs.
     pub fn of(member: &MemberInfo, state: &State) -> Option<Self> {
-        let node = state.node(&member.name);
+        let (node, id) = (state.node(&member.name), member.tag("id").unwrap_or_default());
+        let is_remote = |entry: &NodeEntry| remote::live_record(entry).is_some();
         match member.tag("role") {
             // A live server has proved its record.
             Some(CONSUL) => None,
+            // The board is being converted, see `is_still_remote`.
+            _ if node.is_some_and(|entry| is_remote(entry) && entry.node.id.eq_ignore_ascii_case(id)) => None,
+            _ if node.into_iter().chain(state.node_by_id(id)).any(is_remote) => Some(Conflict::Remote),
             _ if node.is_some_and(has_no_agent) => Some(Conflict::Name),
-            _ if state.node_by_id(member.tag("id").unwrap_or_default()).is_some_and(has_no_agent) => Some(Conflict::Id),
+            _ if state.node_by_id(id).is_some_and(has_no_agent) => Some(Conflict::Id),
             _ => node
                 .filter(|entry| is_from_agent(entry) && entry.node.address != member.address.ip().to_string())
                 .map(|_| Conflict::Address),
@@ -53,6 +65,9 @@ impl Conflict {
             Conflict::Id => {
                 "has the node ID of a node that was registered without an agent, and is ignored. Give it another ID, or \
                  deregister that node"
+            }
+            Conflict::Remote => {
+                "has the name or node ID of a remote board, and is ignored. Provision one of them again"
             }
             Conflict::Address => {
                 "is not at the address that a token has registered for its node. Either two agents use this name, or it \
@@ -111,6 +126,21 @@ impl Leader {
         conflict
     }
 
+    /// Whether heartbeats still arrive for the node of a live member. They have a token, so they win. The member is
+    /// reconciled again until it has failed or they end.
+    pub(super) fn is_still_remote(&self, member: &MemberInfo) -> bool {
+        let (state, name) = (self.server.store().state(), name_case::fold(&member.name));
+        let Some(entry) = state.node(&name).filter(|entry| remote::live_record(entry).is_some()) else { return false };
+        // Only the board's own registration moves its node.
+        let is_remote = member.tag("role") != Some(CONSUL)
+            && (entry.node.address != member.address.ip().to_string()
+                || self.server.shared.with_deadlines(|all| all.overdue(&name)) < HANDOVER);
+        if is_remote {
+            self.conflicts().insert(member.name.clone());
+        }
+        is_remote
+    }
+
     /// Handles [`Conflict::Address`]. No member is at the node's address, so DNS must not return it.
     pub(super) async fn await_new_address(&self, member: &MemberInfo) -> Result<(), RpcError> {
         let state = self.server.store().state();
@@ -133,6 +163,8 @@ impl Leader {
     /// Handles a member that has failed or is gone. Returns whether the node with its name is not its own.
     pub(super) fn leaves_foreign_node(&self, member: &MemberInfo) -> bool {
         self.conflicts().remove(&member.name);
-        self.server.acls().is_some() && self.server.store().state().node(&member.name).is_some_and(has_no_agent)
+        let state = self.server.store().state();
+        remote::is_remote(&state, &member.name)
+            || self.server.acls().is_some() && state.node(&member.name).is_some_and(has_no_agent)
     }
 }

@@ -63,6 +63,7 @@ impl Leader {
         let state = self.server.store().state();
         let Some(entry) = state.node(name) else { return Ok(()) };
         if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL)
+            || crate::remote::record(entry).is_some()
             || (self.members)().iter().any(|member| member.name.eq_ignore_ascii_case(name))
         {
             return Ok(());

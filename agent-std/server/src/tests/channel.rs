@@ -1,6 +1,9 @@
 //! The server's rules for the encrypted channel of boards. The boards of these tests use the crate `snow`, and derive their
 //! keys with `ring`, so they share no code with the server.
 
+mod liveness;
+mod remote;
+
 use agent_core::wire::{channel as wire, channel::Refusal, rpc::Method};
 use agent_rpc::tls::testing::Authority;
 use agent_store::{acl_builtin::ANONYMOUS_SECRET, consensus::ConsensusView, state::AclChange};
@@ -61,13 +64,21 @@ impl Board {
 
     /// Returns the reply, or the text of the error.
     async fn call(&mut self, method: &str, args: Value) -> Value {
-        for piece in request(method, &args).chunks(512) {
+        self.send(&request(method, &args)).await;
+        self.reply().await
+    }
+
+    async fn send(&mut self, plaintext: &[u8]) {
+        for piece in plaintext.chunks(512) {
             let record = self.seal(piece);
             self.stream.write_all(&record).await.unwrap();
         }
+    }
+
+    async fn reply(&mut self) -> Value {
         let mut reply = Vec::new();
         loop {
-            let mut message = vec![0; self.stream.read_u16().await.unwrap().into()];
+            let mut message = vec![0; timeout(PATIENCE, self.stream.read_u16()).await.unwrap().unwrap().into()];
             assert!((17..=528).contains(&message.len()));
             self.stream.read_exact(&mut message).await.unwrap();
             let mut plaintext = [0; 528];

@@ -106,6 +106,7 @@ fn addresses(settings: &Settings) -> Value {
     let dns: Vec<String> =
         ["tcp", "udp"].iter().flat_map(|kind| settings.dns.iter().map(move |at| format!("{kind}://{at}"))).collect();
     json!({
+        "BoardAddresses": settings.lictor.board_addresses, "BoardPort": settings.board_port.map_or(-1, i32::from),
         "BindAddr": settings.bind_addr, "ClientAddrs": settings.client_addrs,
         "AdvertiseAddrLAN": lan, "AdvertiseAddrWAN": wan,
         "TaggedAddresses": settings.tagged_addresses, "TranslateWANAddrs": settings.translate_wan_addrs,

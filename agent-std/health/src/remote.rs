@@ -1,0 +1,80 @@
+//! Remote boards: they send heartbeats through their channel, and are no gossip members (channel.md §7).
+//!
+//! The leader keeps its record of such a board in the check `serfHealth`, because the board's own sync replaces the node
+//! metadata. The type and the notes of that check are a stored format, which only this file reads and writes.
+
+use std::{net::IpAddr, ops::RangeInclusive};
+
+use agent_base::{
+    listed::{CheckView, NodeView},
+    model::{HealthCheck, SERF_HEALTH},
+};
+use serde::Serialize;
+
+use crate::reported;
+
+/// The heartbeat intervals that a board may have, in seconds.
+pub const INTERVALS: RangeInclusive<u32> = 10..=900;
+/// The type of the check.
+const TYPE: &str = "remote";
+
+/// The leader's record of a remote board.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Remote {
+    /// Seconds between two heartbeats.
+    pub interval: u32,
+    /// The version of Lictor in its firmware: one word.
+    pub version: String,
+    /// The address that its connection comes from. Behind NAT, that is the router's.
+    pub source: IpAddr,
+}
+
+impl Remote {
+    /// Reads the record of a node. `None`: it is not a remote board.
+    pub fn of_node(node: &NodeView<'_>) -> Option<Self> {
+        node.checks.iter().copied().find_map(Remote::of)
+    }
+
+    /// Reads the record in a check. Later versions may add words.
+    pub fn of(check: CheckView<'_>) -> Option<Self> {
+        if check.id() != SERF_HEALTH || check.kind() != TYPE {
+            return None;
+        }
+        let field = |wanted: &str| reported(check.notes()).find_map(|(name, value)| (name == wanted).then_some(value));
+        Some(Remote {
+            interval: field("interval")?.strip_suffix('s')?.parse().ok().filter(|it| INTERVALS.contains(it))?,
+            version: field("version")?.to_owned(),
+            source: field("source")?.parse().ok()?,
+        })
+    }
+
+    /// Adds the record to a check `serfHealth`.
+    pub fn add_to(&self, check: HealthCheck) -> HealthCheck {
+        let Remote { interval, version, source } = self;
+        let notes = format!("interval={interval}s version={version} source={source}");
+        HealthCheck { kind: TYPE.into(), notes, ..check }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As version 0.2.0 stores it. Never change this text.
+    const STORED: &str =
+        r#"{"CheckID": "serfHealth", "Type": "remote", "Notes": "interval=30s version=0.2.0 source=203.0.113.7"}"#;
+
+    #[test]
+    fn the_stored_record_is_read_and_written() {
+        let read = |text: &str| Remote::of(&serde_json::from_str::<HealthCheck>(text).unwrap());
+        let remote = Remote { interval: 30, version: "0.2.0".into(), source: [203, 0, 113, 7].into() };
+        let check = remote.add_to(HealthCheck { check_id: SERF_HEALTH.into(), ..<_>::default() });
+        assert_eq!(check, serde_json::from_str(STORED).unwrap());
+        assert_eq!(read(STORED), Some(remote.clone()));
+        assert_eq!(read(&STORED.replace("30s", "30s later=1")), Some(remote));
+        for (part, wrong) in [("serfHealth", "disk"), ("remote", "ttl"), ("30s", "901s"), ("203", "x")] {
+            assert_eq!(read(&STORED.replace(part, wrong)), None, "{wrong}");
+        }
+    }
+}

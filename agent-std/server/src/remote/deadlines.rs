@@ -1,0 +1,148 @@
+//! When remote boards turn critical. Only the leader knows it, in memory. This has no clock or I/O, so it can be simulated.
+//! Names are in lower case, and intervals in seconds.
+
+use std::{collections::BTreeMap, time::Duration};
+
+/// Time between two calls of [`Deadlines::advance`], at the most.
+pub const TICK: Duration = Duration::from_secs(1);
+/// The longest step of the clock. After a longer one the leader was paused, and could not hear its boards.
+const MAX_STEP: Duration = Duration::from_secs(2);
+/// A board gives up on a reply that is overdue by this time. From then on, it is shown as late.
+pub const OVERDUE: Duration = Duration::from_secs(15);
+/// The time in which a board notices a dead server, and finds another one.
+pub const MARGIN: Duration = Duration::from_secs(60);
+/// Grace for each board that a new leader takes over, because all of them may have to connect again: 50 per second.
+pub const GRACE_PER_BOARD: Duration = Duration::from_millis(20);
+/// A board's heartbeats cause one write in this time, after a burst of [`WRITE_BURST`].
+const WRITE_INTERVAL: Duration = Duration::from_secs(30);
+/// Enough for an OTA update with its rollback, and for a few problems that come and go.
+pub const WRITE_BURST: u32 = 10;
+/// A new source address alone is written only this long after the last write. Some NATs change it for each connection.
+const SOURCE_INTERVAL: Duration = Duration::from_secs(300);
+/// Number of a board's starts that are remembered, to find that several boards take turns.
+const BOOTS: usize = 4;
+
+/// Returns how long after its last heartbeat a board turns critical.
+///
+/// If a heartbeat gets lost, the board only notices that when the reply is overdue: two intervals after the last one
+/// that has counted.
+pub fn timeout(interval: u32) -> Duration {
+    let interval = Duration::from_secs(interval.into());
+    (interval + MARGIN).max(2 * (interval + OVERDUE))
+}
+
+/// The boards that one leader expects heartbeats from.
+pub struct Deadlines {
+    /// The caller's time at the last step.
+    now: Duration,
+    /// For how long this leader has been running, without its pauses. All other times are on this clock.
+    clock: Duration,
+    is_restored: bool,
+    boards: BTreeMap<Box<str>, Board>,
+}
+
+#[derive(Default)]
+struct Board {
+    /// When its next heartbeat is expected.
+    due: Duration,
+    deadline: Duration,
+    needs_sync: bool,
+    /// The latest first.
+    boots: [Option<u32>; BOOTS],
+    duplicate_until: Duration,
+    /// When its writes so far would end, if they were evenly spaced.
+    writes_until: Duration,
+    source_until: Duration,
+    sender: Option<Sender>,
+}
+
+/// Who has sent a board's last heartbeat.
+#[derive(Clone, Default)]
+pub struct Sender {
+    pub node_id: Box<str>,
+    pub token: Box<str>,
+}
+
+/// What follows from a heartbeat.
+pub struct Heard {
+    /// It is the board's first one since a restore.
+    pub needs_sync: bool,
+    /// Several boards use this name.
+    pub is_duplicate: bool,
+}
+
+impl Deadlines {
+    /// `is_restored`: the catalog may be older than what boards have registered.
+    pub fn new(now: Duration, is_restored: bool) -> Self {
+        Deadlines { now, clock: Duration::ZERO, is_restored, boards: BTreeMap::new() }
+    }
+
+    /// Sets the time for the following calls.
+    pub fn advance(&mut self, now: Duration) {
+        self.clock += now.saturating_sub(self.now).min(MAX_STEP);
+        self.now = now;
+    }
+
+    /// Gives a full timeout, and grace, to those of the catalog's live boards that have no deadline yet.
+    pub fn adopt(&mut self, live: impl Iterator<Item = (impl AsRef<str>, u32)>) {
+        let new: Vec<_> = live.filter(|(name, _)| !self.boards.contains_key(name.as_ref())).collect();
+        let grace = GRACE_PER_BOARD * u32::try_from(new.len()).unwrap_or(u32::MAX);
+        for (name, interval) in new {
+            let due = self.clock + Duration::from_secs(interval.into());
+            let deadline = self.clock + timeout(interval) + grace;
+            let board = Board { due, deadline, needs_sync: self.is_restored, ..Board::default() };
+            self.boards.insert(name.as_ref().into(), board);
+        }
+    }
+
+    /// Notes a heartbeat. `boot` is random for each start of a board, so an earlier value comes from another board.
+    pub fn heard(&mut self, name: &str, interval: u32, boot: u32, sender: Sender) -> Heard {
+        let board = self.boards.entry(name.into()).or_default();
+        board.due = self.clock + Duration::from_secs(interval.into());
+        board.deadline = self.clock + timeout(interval);
+        board.sender = Some(sender);
+        if board.boots[0] != Some(boot) {
+            if board.boots.contains(&Some(boot)) {
+                board.duplicate_until = board.deadline;
+            }
+            board.boots.rotate_right(1);
+            board.boots[0] = Some(boot);
+        }
+        Heard { needs_sync: std::mem::take(&mut board.needs_sync), is_duplicate: self.clock < board.duplicate_until }
+    }
+
+    /// Whether the heartbeat that was just heard may cause a write. If so, the write is counted.
+    pub fn may_write(&mut self, name: &str, is_only_source: bool) -> bool {
+        let Some(board) = self.boards.get_mut(name) else { return false };
+        let writes_until = board.writes_until.max(self.clock) + WRITE_INTERVAL;
+        let is_allowed = writes_until <= self.clock + WRITE_BURST * WRITE_INTERVAL
+            && (!is_only_source || board.source_until <= self.clock);
+        if is_allowed {
+            (board.writes_until, board.source_until) = (writes_until, self.clock + SOURCE_INTERVAL);
+        }
+        is_allowed
+    }
+
+    /// For how long a board's heartbeat has been overdue.
+    pub fn overdue(&self, name: &str) -> Duration {
+        self.boards.get(name).map_or(Duration::ZERO, |board| self.clock.saturating_sub(board.due))
+    }
+
+    /// Returns the boards whose heartbeats are [`OVERDUE`].
+    pub fn late(&self) -> impl Iterator<Item = &str> {
+        self.boards.iter().filter(|(_, board)| board.due + OVERDUE <= self.clock).map(|(name, _)| &**name)
+    }
+
+    /// Returns the boards whose deadlines have passed, with the sender if this leader has heard one.
+    pub fn expired(&self) -> impl Iterator<Item = (String, Option<Sender>)> {
+        let expired = self.boards.iter().filter(|(_, board)| board.deadline <= self.clock);
+        expired.map(|(name, board)| (name.to_string(), board.sender.clone()))
+    }
+
+    /// Forgets an expired board once the catalog shows that, unless it has been heard in the meantime.
+    pub fn forget(&mut self, name: &str) {
+        if self.boards.get(name).is_some_and(|board| board.deadline <= self.clock) {
+            self.boards.remove(name);
+        }
+    }
+}
