@@ -5,6 +5,7 @@
 //! bench         benchmarks of Lictor beside the real Consul
 //! browser       a real browser that opens the web UI
 //! c_device      firmware in C, and what it must do on every port
+//! channel       a board's encrypted channel, with calls of any content
 //! clients       programs and libraries that use Consul's HTTP API
 //! devices       devices that are members through gateways, and their MQTT broker
 //! dns           sends a DNS query to an agent
@@ -32,6 +33,7 @@ pub mod answers;
 pub mod bench;
 pub mod browser;
 pub mod c_device;
+pub mod channel;
 pub mod clients;
 pub mod devices;
 pub mod dns;

@@ -25,8 +25,8 @@ use agent_core::{
 };
 use serde_json::json;
 
-use super::{Target, channel::pack, pick};
-use crate::{Result, hostile::message, ports::Ports};
+use super::{Target, pick};
+use crate::{Result, channel::pack, hostile::message, ports::Ports};
 
 /// Tags that announce problems, also those of the whole cluster.
 const PROBLEMS: [(&str, &str); 8] = [

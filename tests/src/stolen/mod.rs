@@ -1,7 +1,6 @@
 //! What somebody can send who has read a board's flash: its token and the gossip key. The messages are well-formed, and
 //! use the names and IDs of others. `tests/stolen_board.rs` checks that they have no effect there.
 
-mod channel;
 mod gossip;
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,8 +12,13 @@ use agent_core::{
 use agent_embedded::provision::Settings;
 use serde_json::{Value, json};
 
-use self::{channel::Channel, gossip::Gossip};
-use crate::{Result, http::text, ports::Ports};
+use self::gossip::Gossip;
+use crate::{
+    Result,
+    channel::{Channel, HEARTBEAT, heartbeat},
+    http::text,
+    ports::Ports,
+};
 
 /// The IDs of services that calls name.
 const SERVICES: [&str; 5] = ["thermo", "files", "web", "consul", "new"];
@@ -45,8 +49,10 @@ pub struct Thief {
     token: String,
     ip: IpAddr,
     targets: Vec<Target>,
+    servers: Vec<SocketAddr>,
     channels: Vec<Channel>,
-    gossip: Gossip,
+    /// `None` for a remote board.
+    gossip: Option<Gossip>,
 }
 
 impl Thief {
@@ -59,12 +65,28 @@ impl Thief {
         let settings = Settings::decode(image)?;
         let key = settings.keys.first().and_then(|key| Key::new(key)).ok_or("no gossip key")?;
         let rpc: Vec<SocketAddr> = servers.iter().map(|ip| (*ip, ports.server).into()).collect();
-        let open = |server: &SocketAddr| Channel::open(*server, settings.token);
-        let channels = rpc.iter().map(open).collect::<Result<Vec<_>>>()?;
         let agents = servers.iter().chain(clients).map(|ip| (*ip, ports.serf_lan).into()).collect();
         let gossip = Gossip::new(key, ip, ports, agents, *rpc.first().ok_or("no server")?)?;
-        let (name, token) = (settings.node_name.to_owned(), settings.token.to_owned());
-        Ok(Thief { name, token, ip, targets: Vec::new(), channels, gossip })
+        Thief::connect(&settings, ip, rpc, Some(gossip))
+    }
+
+    /// Takes only the token, as from a remote board, and connects to these board ports.
+    ///
+    /// # Errors
+    /// A server refuses the channel or the heartbeat.
+    pub fn remote(image: &[u8], ip: IpAddr, servers: Vec<SocketAddr>) -> Result<Self> {
+        Thief::connect(&Settings::decode(image)?, ip, servers, None)
+    }
+
+    fn connect(settings: &Settings<'_>, ip: IpAddr, servers: Vec<SocketAddr>, gossip: Option<Gossip>) -> Result<Self> {
+        let (name, token, mut channels) = (settings.node_name.to_owned(), settings.token.to_owned(), Vec::new());
+        let first = if gossip.is_some() { "Status.Ping" } else { HEARTBEAT };
+        for server in &servers {
+            let mut channel = Channel::open(*server, &token)?;
+            channel.call(first, &heartbeat(&name, &unused_id(0), ip, 900))??;
+            channels.push(channel);
+        }
+        Ok(Thief { name, token, ip, targets: Vec::new(), servers, channels, gossip })
     }
 
     /// Uses the names and IDs of these rows of `/v1/catalog/nodes` from now on, and a few that nobody has.
@@ -78,20 +100,22 @@ impl Thief {
         };
         self.targets = nodes.iter().map(target).collect::<Result<_>>()?;
         for (number, name) in [&self.name, "a", "z"].into_iter().enumerate() {
-            let id = format!("ffffffff-0000-4000-8000-00000000000{number}");
-            self.targets.push(Target { name: name.to_owned(), id, ip: self.ip });
+            self.targets.push(Target { name: name.to_owned(), id: unused_id(number), ip: self.ip });
         }
         Ok(())
     }
 
-    /// Sends one random call or gossip message. Returns what it was.
+    /// Sends one random call, heartbeat or gossip message. Returns what it was.
     ///
     /// # Errors
     /// A server has closed the channel.
     pub fn step(&mut self, rng: &mut Rng) -> Result<String> {
         let target = self.target(rng);
         if rng.below(2) == 0 {
-            return self.gossip.step(rng, &target);
+            return match &mut self.gossip {
+                Some(gossip) => gossip.step(rng, &target),
+                None => self.heartbeat(rng, &target),
+            };
         }
         // Every second call is a write.
         let method = *pick(rng, &Method::ALL);
@@ -109,12 +133,22 @@ impl Thief {
     /// # Errors
     /// The system's error.
     pub fn hasten_sync(&mut self) -> Result<()> {
-        self.gossip.event("consul:new-leader")
+        self.gossip.as_mut().ok_or("no gossip key")?.event("consul:new-leader")
     }
 
     /// Stops answering pings, so that the members that it has invented fail.
     pub fn go_silent(&mut self) {
-        self.gossip.go_silent();
+        self.gossip.iter_mut().for_each(|gossip| gossip.go_silent());
+    }
+
+    /// Sends a heartbeat. It needs a new connection, because each is for one node.
+    fn heartbeat(&self, rng: &mut Rng, Target { name, id, ip }: &Target) -> Result<String> {
+        let mut args = heartbeat(name, id, *ip, *pick(rng, &[10, 900, 900, 100_000]));
+        // Its own leave would end its other calls.
+        args["Leaving"] = (rng.below(2) == 0 && !name.eq_ignore_ascii_case(&self.name)).into();
+        (args["Boot"], args["Problem"]) = (rng.below(2).into(), json!(pick(rng, &["", "denied"])));
+        let answer = Channel::open(*pick(rng, &self.servers), &self.token)?.call(HEARTBEAT, &args)?;
+        Ok(format!("{HEARTBEAT} {args}: {}", answer.err().unwrap_or_else(|| "done".to_owned())))
     }
 
     /// Returns a node. Its name, ID and address are mostly its own, and sometimes those of others.
@@ -156,6 +190,10 @@ impl Thief {
         args["Datacenter"] = (*pick(rng, &["dc1", "dc1", "DC1", "", "dc2"])).into();
         args
     }
+}
+
+fn unused_id(number: usize) -> String {
+    format!("ffffffff-0000-4000-8000-00000000000{number}")
 }
 
 fn pick<'a, T>(rng: &mut Rng, all: &'a [T]) -> &'a T {

@@ -3,11 +3,14 @@
 use std::{collections::BTreeMap, fs, net::IpAddr, process::Command, thread::sleep, time::Duration};
 
 use agent_core::rand::Rng;
+use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
+    channel::{Channel, HEARTBEAT, heartbeat},
     cluster::{SETTLE_TIMEOUT, Status},
     http::{list, text},
     peers,
+    ports::Network,
     process::Process,
     receiver::Receiver,
     repetitions,
@@ -22,6 +25,8 @@ use serde_json::{Value, json};
 const STOLEN: &str = "oven";
 /// A board that is off.
 const OFF: &str = "shed";
+/// A live remote board.
+const REMOTE: &str = "pump";
 /// A live client.
 const CLIENT: &str = "client-1";
 /// Number of calls and messages for one seed.
@@ -82,8 +87,8 @@ fn register_off_board(cluster: &SecureCluster) -> Result<()> {
 }
 
 /// Starts three servers and a client, with nodes of all kinds, and with locks.
-fn site(receiver: &Receiver) -> Result<SecureCluster> {
-    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "1s"}}});
+fn site(receiver: &Receiver, board_port: u16) -> Result<SecureCluster> {
+    let notify = json!({"lictor": {"board_port": board_port, "notify": {"url": receiver.url("/"), "after": "1s"}}});
     let mut cluster = SecureCluster::create(3, &[], &notify)?;
     cluster.enable_acls()?;
     cluster.add_clients(1, &[], &json!({}))?;
@@ -116,6 +121,23 @@ fn site(receiver: &Receiver) -> Result<SecureCluster> {
     until("the services", || cluster.shows_service(CLIENT, "web").and(cluster.shows_service("server-2", "thermo")))?;
     until("three voters", || wait::check(voters(&cluster)?.len() == 3, String::new))?;
     Ok(cluster)
+}
+
+/// Adds [`REMOTE`], and returns the function that sends its next heartbeat with an interval in seconds.
+fn remote_board(cluster: &SecureCluster) -> Result<impl Fn(usize) -> Result<()>> {
+    let (id, address) = ("44444444-4444-4444-4444-444444444444", cluster.network.address(24));
+    let token = Settings::decode(&cluster.provision(REMOTE, &[])?)?.token.to_owned();
+    let node = json!({
+        "Node": REMOTE, "ID": id, "Address": address, "NodeMeta": {"board": "pico-w"}, "Service": {"Service": "thermo"},
+    });
+    let server = (cluster.network.address(1), cluster.network.ports.server).into();
+    let send = move |interval| -> Result<()> {
+        Channel::open(server, &token)?.call(HEARTBEAT, &heartbeat(REMOTE, id, address, interval))??;
+        Ok(())
+    };
+    send(900)?;
+    register(cluster, &node)?;
+    Ok(send)
 }
 
 /// Returns the names and addresses of the voters.
@@ -186,7 +208,8 @@ fn raises_alert(cluster: &SecureCluster, receiver: &Receiver, seed: u32) -> Resu
 #[test]
 fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
     let receiver = Receiver::start()?;
-    let cluster = site(&receiver)?;
+    let cluster = site(&receiver, Network::free(1)?.ports.server)?;
+    let remote_heartbeat = remote_board(&cluster)?;
     let image = cluster.provision(STOLEN, &[])?;
     let [own, client, servers @ ..]: [IpAddr; 5] = [9, 4, 1, 2, 3].map(|host| cluster.network.address(host));
     let mut thief = Thief::new(&image, own, cluster.network.ports, &servers, &[client])?;
@@ -214,6 +237,7 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         has_joined |= after.keys().any(|part| !before.contains_key(part));
         // The thief may have deleted this node, or have its name.
         let _ = register_off_board(&cluster);
+        remote_heartbeat(900)?;
         if seed % 50 == 49 || seed + 1 == seeds.end {
             raises_alert(&cluster, &receiver, seed)?;
         }
@@ -232,6 +256,55 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
         cluster.shows_service(CLIENT, "web")?;
         if repetitions(0, 1) == 1 { cluster.shows_check(CLIENT, "serfHealth", "passing") } else { Ok(()) }
     })
+}
+
+#[test]
+fn the_board_port_allows_no_exception() -> Result<()> {
+    let (receiver, port) = (Receiver::start()?, Network::free(1)?.ports.server);
+    let cluster = site(&receiver, port)?;
+    let remote_heartbeat = remote_board(&cluster)?;
+    let servers = [1, 2, 3].map(|host| (cluster.network.address(host), port).into());
+    let mut thief = Thief::remote(&cluster.provision(STOLEN, &[])?, cluster.network.address(9), servers.into())?;
+    thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
+    let before = parts(&cluster)?;
+
+    let (first, mut has_written) = (std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse::<u32>())?, false);
+    for seed in first..first + repetitions(8, 250) {
+        let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+        let steps = (0..STEPS).map(|_| thief.step(&mut rng)).collect::<Result<Vec<_>>>()?;
+        assert_eq!(before, until("a leader", || parts(&cluster))?, "LICTOR_SEED={seed}:\n{}", steps.join("\n"));
+        has_written |= steps.iter().any(|step| step.starts_with("Catalog.Register") && step.ends_with("done"));
+        remote_heartbeat(900)?;
+    }
+    assert!(has_written, "the servers have ignored even what the board may do");
+    raises_alert(&cluster, &receiver, first)?;
+
+    let removed = cluster.run(&["device", "remove", "-cluster=cluster", STOLEN])?;
+    assert_eq!(removed.trim(), "Removed board: oven, and deleted its token");
+    assert_eq!(cluster.get(&format!("/v1/catalog/node/{STOLEN}"))?, Value::Null);
+    Ok(())
+}
+
+#[test]
+#[ignore = "waits for the deadline of a heartbeat"]
+fn all_servers_show_a_revoked_remote_board_as_late_and_then_name_its_token() -> Result<()> {
+    let cluster = SecureCluster::start(3)?;
+    remote_board(&cluster)?(10)?;
+    let listed = cluster.manage(&["device", "list"])?;
+    assert!(listed.contains("remote from 127.") && listed.contains(env!("CARGO_PKG_VERSION")), "{listed}");
+    let tokens = cluster.get("/v1/acl/tokens")?;
+    let token = list(&tokens).iter().find(|it| text(it, "Description").ends_with(REMOTE)).ok_or("no token")?;
+    cluster.request("DELETE", &format!("/v1/acl/token/{}", text(token, "AccessorID")), "")?;
+    for wanted in ["is overdue", "token was deleted"] {
+        for server in &cluster.servers {
+            let address = format!("-http-addr={}", server.http.address());
+            wait::until(wanted, RECOVERY_TIMEOUT, || {
+                let shown = [cluster.manage(&["status", &address])?, cluster.manage(&["device", "list", &address])?];
+                wait::check(shown.iter().all(|text| text.contains(wanted)), || shown.concat())
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Starts a server that has only the gossip key, as host `host`.
