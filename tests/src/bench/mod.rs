@@ -14,6 +14,7 @@ pub mod loss;
 pub mod proc;
 pub mod proxy;
 pub mod reads;
+pub mod remote;
 pub mod restore;
 pub mod services;
 pub mod start;
@@ -52,6 +53,8 @@ pub struct Plan {
     pub watchers: usize,
     /// Number of agents that gossip.
     pub members: u8,
+    /// Number of remote boards.
+    pub boards: usize,
 }
 
 impl Plan {
@@ -63,6 +66,7 @@ impl Plan {
         nodes: 1000,
         watchers: 1000,
         members: 8,
+        boards: 300,
     };
     /// This takes about ten minutes.
     pub const FULL: Plan = Plan {
@@ -72,6 +76,7 @@ impl Plan {
         nodes: 10_000,
         watchers: 5000,
         members: 50,
+        boards: 10_000,
     };
 }
 

@@ -5,14 +5,15 @@ use std::process::ExitCode;
 use agent_tests::{
     Result,
     bench::{
-        Plan, catalog, failover, gossip, idle, kv, lists, proxy, reads, restore, services, start, table::Table, watch,
+        Plan, catalog, failover, gossip, idle, kv, lists, proxy, reads, remote, restore, services, start, table::Table,
+        watch,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -25,6 +26,7 @@ const PARTS: [Part; 12] = [
     ("failover", |table, plan| failover::run(table, plan.rounds)),
     ("proxy", |table, plan| proxy::run(table, plan.load)),
     ("gossip", |table, plan| gossip::run(table, plan.members, plan.idle, plan.rounds)),
+    ("remote", |_, plan| remote::run(plan.boards, plan.idle)),
 ];
 
 fn main() -> ExitCode {
@@ -40,25 +42,36 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let mut plan = Plan::FULL;
-    let mut wanted = Vec::new();
+    let (mut wanted, mut boards) = (Vec::new(), None);
     for arg in std::env::args().skip(1) {
         match arg.as_str() {
             "--quick" => plan = Plan::QUICK,
+            _ if arg.starts_with("--boards=") => {
+                let count = arg["--boards=".len()..].parse().ok().filter(|count| *count > 0);
+                boards = Some(count.ok_or("--boards needs a positive number")?);
+            }
             name if PARTS.iter().any(|part| part.0 == name) => wanted.push(arg),
             other => {
-                return Err(
-                    format!("{other}: neither --quick nor one of {}", PARTS.map(|part| part.0).join(", ")).into()
-                );
+                return Err(format!(
+                    "{other}: neither --quick, --boards=N nor one of {}",
+                    PARTS.map(|part| part.0).join(", ")
+                )
+                .into());
             }
         }
     }
+    plan.boards = boards.unwrap_or(plan.boards);
     let mut table = Table::default();
     for (name, part) in PARTS {
-        if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
+        // Heartbeats cannot be hurried, so a quick run has remote boards only on request.
+        let is_usual = name != "remote" || plan.idle == Plan::FULL.idle;
+        if wanted.is_empty() && is_usual || wanted.iter().any(|wanted| wanted == name) {
             eprintln!("measuring: {name}");
             part(&mut table, plan)?;
         }
     }
-    println!("{table}");
+    if wanted != ["remote"] {
+        println!("{table}");
+    }
     Ok(())
 }
