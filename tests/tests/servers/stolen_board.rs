@@ -279,9 +279,14 @@ fn the_board_port_allows_no_exception() -> Result<()> {
     assert!(has_written, "the servers have ignored even what the board may do");
     raises_alert(&cluster, &receiver, first)?;
 
-    let removed = cluster.run(&["device", "remove", "-cluster=cluster", STOLEN])?;
-    assert_eq!(removed.trim(), "Removed board: oven, and deleted its token");
-    assert_eq!(cluster.get(&format!("/v1/catalog/node/{STOLEN}"))?, Value::Null);
+    // A board may write this metadata, too.
+    register(&cluster, &json!({"Node": STOLEN, "Address": cluster.network.address(9), "NodeMeta": {"device": "udp"}}))?;
+    for name in [REMOTE, STOLEN] {
+        let removed = cluster.run(&["device", "remove", "-cluster=cluster", name])?;
+        assert!(removed.trim().ends_with(&format!("Removed board: {name}, and deleted its token")), "{removed}");
+        assert_eq!(cluster.get(&format!("/v1/catalog/node/{name}"))?, Value::Null);
+    }
+    assert!(remote_heartbeat(900).is_err());
     Ok(())
 }
 

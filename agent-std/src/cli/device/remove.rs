@@ -25,8 +25,9 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Removes a board or a device",
     usage: "[options] NAME",
     about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. \
-            Switch the board off first. It still has the gossip key, so it stays a member while it runs, and this \
-            command warns. If it was lost, block it in the network before you rotate the gossip key.\n\n\
+            That disconnects a remote board. Switch any other board off first: it still has the gossip key, so it \
+            stays a member while it runs, and this command warns. If it was lost, block it in the network \
+            before you rotate the gossip key.\n\n\
             For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
             key.\n\n\
             For an MQTT device: deletes its node. While its retained announcement is on the broker, the device \
@@ -63,7 +64,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                 one_line(&broker)
             ));
         }
-        return Ok(());
+        // A board can give its node the metadata of a device. That must not save its token.
+        if !BoardAcls::read(&admin).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
+            return Ok(());
+        }
     }
     let mut nodes = Nodes::read(&admin)?;
     // The member list is that of the agent's own datacenter.
