@@ -13,8 +13,6 @@ use crate::{
 pub const BUILD_SUFFIX: &str = "+later";
 /// The gossip tag of servers on which the service mesh is enabled.
 pub const MESH_TAG: &str = "ft_mesh";
-/// The node metadata with the Lictor version of a remote board, which has no gossip tags.
-pub const VERSION_META: &str = "lictor-version";
 
 /// Major, minor and patch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +65,7 @@ impl Peer {
             .with(Marker::BoardChannel, tag(SERVER_TAG) == Some("1"))
     }
 
-    /// A remote board with this value of [`VERSION_META`].
+    /// A remote board with this version in its heartbeat.
     pub fn remote_board(version: &str) -> Self {
         Peer { program: Program::Board(Version::parse(version)), markers: 0 }
     }

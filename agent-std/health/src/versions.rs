@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use agent_base::{
-    feature::Feature,
-    peer::{Peer, VERSION_META},
-};
+use agent_base::{feature::Feature, peer::Peer};
 use serde::{Deserialize, Serialize};
 
-use crate::Item;
+use crate::{Item, remote::Remote};
 
 /// The features that can only be used if all servers have them.
 const NEED_ALL_SERVERS: [Feature; 3] = [Feature::REMOTE_BOARDS, Feature::NEWER_CONSUL, Feature::MESH];
@@ -73,8 +70,8 @@ impl NodesByVersion {
     pub(crate) fn of_remote_boards(nodes: &[Item<'_>]) -> Self {
         let mut boards = NodesByVersion::default();
         for node in nodes.iter().filter(|node| !node.failed) {
-            if let Some(version) = node.meta(VERSION_META) {
-                boards.add(node.name, Peer::remote_board(version));
+            if let Some(remote) = node.node.and_then(|node| Remote::of_node(node)) {
+                boards.add(node.name, Peer::remote_board(&remote.version));
             }
         }
         boards
@@ -163,8 +160,9 @@ mod tests {
     #[test]
     fn the_overview_has_the_versions_of_running_remote_boards() {
         let board = |name: &str, version: &str, status: &str| {
-            let check = json!({"Node": name, "CheckID": "serfHealth", "Status": status});
-            json!({"Node": name, "Meta": {VERSION_META: version}, "Checks": [check]})
+            let notes = format!("interval=30s version={version} source=10.0.0.1");
+            let check = json!({"CheckID": "serfHealth", "Status": status, "Type": "remote", "Notes": notes});
+            json!({"Node": name, "Checks": [check]})
         };
         let nodes = [board("a", "0.2.0", "passing"), board("b", "0.2.0", "critical"), board("c", "<b>", "passing")];
         let nodes: Vec<NodeInfo> = serde_json::from_value(json!(nodes)).unwrap();

@@ -61,6 +61,8 @@ struct Check {
     check_id: String,
     name: String,
     status: String,
+    #[serde(rename = "Type")]
+    kind: String,
     notes: String,
     output: String,
     #[serde(rename = "ServiceID")]
@@ -86,9 +88,9 @@ pub(super) struct Notes {
 impl From<Node> for NodeInfo {
     fn from(Node { node, address, meta, services, checks }: Node) -> Self {
         let service = |Service { id, service }| NodeService { id, service, ..NodeService::default() };
-        let check = |Check { check_id, name, status, notes, output, service_id, service_name }| {
+        let check = |Check { check_id, name, status, kind, notes, output, service_id, service_name }| {
             let (node, rest) = (node.clone(), HealthCheck::default());
-            HealthCheck { node, check_id, name, status, notes, output, service_id, service_name, ..rest }
+            HealthCheck { node, check_id, name, status, kind, notes, output, service_id, service_name, ..rest }
         };
         let checks = checks.map(|all| all.into_iter().map(check).collect());
         let services = services.map(|all| all.into_iter().map(service).collect());

@@ -61,26 +61,29 @@ export default function node(view, name, tab) {
     path: `internal/ui/node/${own}`,
     async more(data) {
       const health = data.Checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth');
+      // A remote board may still be a failed member from the time when it gossiped.
+      const isRemote = health?.Type === 'remote';
       const lives = health && !hasFailed([health]);
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
-      const isOther = lives && data.Node !== agent.node && view.dc === agent.dc;
-      const [history, leads, members, [there], [here], member, unapplied, row, device] = await Promise.all([
+      const isOther = lives && !isRemote && data.Node !== agent.node && view.dc === agent.dc;
+      const [history, leads, members, [there], [here], member, unapplied, row, device, board] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
         lives || view.dc !== agent.dc ? null : view.read('agent/members').catch(() => null),
         isOther ? place(data.Node) : [],
         isOther ? place(agent.node) : [],
-        health && view.read('internal/ui/list/servers', { node: data.Node }).then(({ Rows: [found] }) => found, () => null),
+        health && !isRemote && view.read('internal/ui/list/servers', { node: data.Node }).then(({ Rows: [found] }) => found, () => null),
         // Settings that were reloaded and have no effect yet. An agent only knows its own.
         data.Node === agent.node && view.dc === agent.dc ? view.read('agent/self').then(({ Stats }) => Stats.agent?.restart_needed_for, () => '') : '',
         listed(view, 'nodes', data.Node),
         data.Meta?.device && listed(view, 'devices', data.Node),
+        isRemote && listed(view, 'boards', data.Node),
       ]);
-      return { history, leads, members, member, unapplied, row, device, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { history, leads, members, member, unapplied, row, device, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { history, leads, members, member, unapplied, row, device, away }) {
+    draw(data, { history, leads, members, member, unapplied, row, device, remote, away }) {
       const isDead = hasFailed(data.Checks);
       // Consul's servers do not write this into the catalog, so gossip counts too.
       const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
@@ -90,17 +93,16 @@ export default function node(view, name, tab) {
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
       const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
       const isDevice = kind === 'mqtt' || kind === 'sleeping';
-      const isMember = data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
+      const isMember = !remote && data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
       const begin = beginning(history ?? [], view.now());
       const dns = dnsName(view, 'node', data.Node);
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: h('code', null, short(data.Address)) };
-      const remoteVersion = data.Meta?.['lictor-version'];
       const isOld = isDead || problem || device?.Last;
       return [
         h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && buttons(data, members, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Version: remoteVersion ? short(`lictor ${remoteVersion}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
+        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),

@@ -6,10 +6,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use agent_base::peer::{VERSION_META, Version};
+use agent_base::peer::Version;
 use agent_devices as sleeping;
 use agent_health::{
-    Findings, Health, Item, ListingKind, ProblemKind, reported,
+    Findings, Health, Item, ListingKind, ProblemKind,
+    remote::Remote,
+    reported,
     updates::{self, WantedReleases},
 };
 use clap::ArgMatches;
@@ -37,7 +39,7 @@ pub(crate) const SPEC: Spec = Spec {
     usage: "[options]",
     about: "Lists the boards of a datacenter with their model, their firmware and their last report: the reason for \
             the last restart, the uptime, and other details such as the release and the progress of an OTA update. A \
-            board that no member can reach is missing, and its last known values are shown. Otherwise its status is \
+            board that does not answer is missing, and its last known values are shown. Otherwise its status is \
             the worst of all its checks, as in `{cmd} status` and the web UI, and the causes are below the table.\n\n\
             Sleeping devices follow, with the gateway that received their last report, and the deadline for the next \
             one. MQTT devices are listed with their broker. Announcements on a broker that cannot be used come last, \
@@ -79,6 +81,9 @@ struct Device {
     /// The version of Lictor in its firmware, if it reports one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lictor_version: Option<String>,
+    /// Its heartbeat interval and source address, if it is a remote board.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote: Option<Remote>,
     /// The status of the node, or `missing` for a board that is critical because it does not answer.
     status: String,
     /// Why it is not passing.
@@ -196,12 +201,14 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
     let report = reported(report.map_or("", |check| check.output()));
     let keys = updates::metadata(node).into_iter().flat_map(|it| [it.everyday_key, it.emergency_key]).flatten();
+    let remote = Remote::of_node(node);
     Some(Device {
         node: node.name.to_owned(),
         address: node.address.to_owned(),
         board: meta(BOARD).unwrap_or_default(),
         firmware: meta(FIRMWARE).unwrap_or_default(),
-        lictor_version: item.meta(VERSION_META).and_then(Version::parse).map(|version| version.to_string()),
+        lictor_version: remote.as_ref().and_then(|it| Version::parse(&it.version)).map(|it| it.to_string()),
+        remote,
         status: if item.failed { MISSING } else { item.status().as_str() }.to_owned(),
         causes,
         missing_since: None,
@@ -259,6 +266,8 @@ fn table(devices: &[&Device]) -> String {
     }
     let has_keys = devices.iter().any(|device| !device.update_keys.is_empty());
     rows[0].extend(has_keys.then(|| "Keys".to_owned()));
+    let has_remote = devices.iter().any(|device| device.remote.is_some());
+    rows[0].extend(has_remote.then(|| "Connection".to_owned()));
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
@@ -272,6 +281,8 @@ fn table(devices: &[&Device]) -> String {
         cells.extend(
             has_keys.then(|| if device.update_keys.is_empty() { "-".to_owned() } else { device.update_keys.join(" ") }),
         );
+        let connection = device.remote.as_ref().map_or("gossip".to_owned(), |it| format!("remote from {}", it.source));
+        cells.extend(has_remote.then_some(connection));
         rows.push(cells);
     }
     columns(&rows)
@@ -297,7 +308,7 @@ mod tests {
     fn boards_and_what_they_report() {
         let nodes = json!([
             {"Node": "a", "Address": "10.0.0.1", "Meta": {"board": "lm3s6965evb", "firmware": "0.1.0"}},
-            {"Node": "b", "Address": "10.0.0.2", "Meta": {"board": "esp32-c3", "lictor-version": "0.3.0"}},
+            {"Node": "b", "Address": "10.0.0.2", "Meta": {"board": "esp32-c3"}},
             {"Node": "c", "Address": "10.0.0.6", "Meta": {"board": "pico-w", "firmware": "0.1.0"}},
             {"Node": "server", "Address": "10.0.0.3", "Meta": null},
             {"Node": "kitchen", "Address": "10.0.0.4", "Meta": {"device": "udp", "gateway": "server", "within": "300"}},
@@ -324,7 +335,7 @@ mod tests {
             tables(&devices),
             "Node  Address   Board        Firmware  Status    Uptime  Reset     RSSI  Sent/h  Received/h  Lictor   Missing since\n\
              a     10.0.0.1  lm3s6965evb  0.1.0     critical  3d      watchdog  -     500k    700k        0.2.0    -\n\
-             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           0.3.0    -\n\
+             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           unknown  -\n\
              c     10.0.0.6  pico-w       0.1.0     missing   9d      power-on  -     -       -           unknown  2026-12-23T04:26:40Z\n\n\
              a: other: uptime=9d\n\n\
              Node     Address   Gateway  Status    Within  Battery\n\
@@ -370,6 +381,16 @@ mod tests {
             shown.contains("\n\nnever: unknown\nrevoked: refused\ntagged: cannot register: it has no ACL"),
             "{shown}"
         );
+    }
+
+    #[test]
+    fn a_remote_board_has_its_source_and_version_even_without_a_model() {
+        let nodes = json!([{"Node": "a", "Meta": {"board": "pico-w"}}, {"Node": "b", "Meta": {}}]);
+        let notes = "interval=30s version=0.3.0 source=203.0.113.7";
+        let check = json!({"Node": "b", "CheckID": ALIVE, "Status": "passing", "Type": "remote", "Notes": notes});
+        let shown = tables(&listed(nodes, json!([check]), Vec::new()));
+        assert!(shown.contains("  Connection\n") && shown.contains("  gossip\n"), "{shown}");
+        assert!(shown.ends_with("0.3.0    -              remote from 203.0.113.7"), "{shown}");
     }
 
     #[test]
