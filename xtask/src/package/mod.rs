@@ -16,6 +16,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    thread,
 };
 
 use lexopt::prelude::*;
@@ -246,9 +247,13 @@ fn pack(processor: Processor, program: &Path, common: &files::Common, version: &
     // `tar -C /usr --strip-components=1` installs it.
     let names = format!("--transform=s,^\\(usr/\\?\\)\\?,{name}/,");
     shell::step_quietly("archive", tar(&archive, &files).args([&names, "usr", "lib"]))?;
-    gzip(&archive)?;
-    image::write_image(processor, &files, &folder.join(format!("{name}.oci.tar")), &work)?;
-    deb::write_package(processor, &files, version, folder)?;
+    thread::scope(|scope| {
+        // Its compression takes longer than both others. It adds to `files`, of which the image only reads the program.
+        let debian = scope.spawn(|| deb::write_package(processor, &files, version, folder));
+        gzip(&archive)?;
+        image::write_image(processor, &files, &folder.join(format!("{name}.oci.tar")), &work)?;
+        debian.join().unwrap_or_else(|_| Err("writing the Debian package has panicked".into()))
+    })?;
     remove_folder(&work)
 }
 
