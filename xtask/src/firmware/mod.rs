@@ -37,6 +37,7 @@ Usage: cargo xtask firmware <action>
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
+  check            type-check the firmware of the boards that QEMU does not run, as every test run does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
   packages         install what building and running need
 ";
@@ -136,6 +137,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             let mut run = cargo(&["run", "--quiet", "--package", "agent-tests", "--bin", "board", "--"]);
             step("board", run.args(args.raw_args()?))
         }
+        "check" => check_untested(false),
         "packages" => install(),
         other => Err(format!("no action {other:?}\n\n{USAGE}").into()),
     }
