@@ -26,6 +26,8 @@ use crate::{
     wait,
 };
 
+/// Chromium without its own user interface, which takes more processor time to start than most tests need.
+const HEADLESS_SHELL: &str = "/usr/lib/chromium/chromium-headless-shell";
 /// A browser starts within a second. The limit is higher, because the machine may also be compiling.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of attempts to start the driver.
@@ -93,8 +95,22 @@ impl Browser {
     ///
     /// # Errors
     ///
-    /// When Debian's packages `chromium` and `chromium-driver` are not installed, or the browser does not start.
+    /// When Debian's packages `chromium-headless-shell` and `chromium-driver` are not installed, or the browser does
+    /// not start.
     pub fn start() -> Result<Self> {
+        Self::launch(json!({"binary": HEADLESS_SHELL}))
+    }
+
+    /// Starts the complete Chromium, for tests with several tabs or windows: only there does one page hide another.
+    ///
+    /// # Errors
+    ///
+    /// As [`Browser::start`].
+    pub fn start_with_tabs() -> Result<Self> {
+        Self::launch(json!({}))
+    }
+
+    fn launch(mut chrome: Value) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("lictor-browser-").tempdir()?;
         let driver = (0..ATTEMPTS).find_map(|_| drive(folder.path()).transpose());
         let (driver, port) = driver.ok_or("the driver finds no port")??;
@@ -112,8 +128,9 @@ impl Browser {
         if rustix::process::geteuid().is_root() {
             options.push("--no-sandbox");
         }
+        chrome["args"] = options.into();
         let wanted = json!({
-            "goog:loggingPrefs": {"browser": "ALL"}, "goog:chromeOptions": {"args": options},
+            "goog:loggingPrefs": {"browser": "ALL"}, "goog:chromeOptions": chrome,
             "unhandledPromptBehavior": "accept",
             // axe-core takes long on a large page if the machine is busy.
             "timeouts": {"script": START_TIMEOUT.as_millis() as u64 * 3},

@@ -25,8 +25,11 @@ pub const RUST_SRC: Package = Package { name: "rust-web-src", provides: "/usr/li
 /// BIND's DNS client.
 pub const DIG: Package = Package { name: "bind9-dnsutils", provides: "dig" };
 /// The browser that opens the web UI, and the driver that controls it.
-pub const CHROMIUM: [Package; 2] =
-    [Package { name: "chromium", provides: "chromium" }, Package { name: "chromium-driver", provides: "chromedriver" }];
+pub const CHROMIUM: [Package; 3] = [
+    Package { name: "chromium", provides: "chromium" },
+    Package { name: "chromium-headless-shell", provides: "chromium-headless-shell" },
+    Package { name: "chromium-driver", provides: "chromedriver" },
+];
 /// Forwards names to the agent, as `docs/machine.md` shows.
 pub const DNSMASQ: Package = Package { name: "dnsmasq-base", provides: "dnsmasq" };
 /// Another resolver that does so.

@@ -297,7 +297,7 @@ fn nothing_stays_of_a_token_that_is_gone() {
     let as_root = |path: &str| format!("{path}?token={ROOT}");
     let policy = json!({"Name": "see", "Rules": "key_prefix \"\" { policy = \"read\" }"}).to_string();
     wait::until("the first policy", START_TIMEOUT, || http.put(&as_root("/v1/acl/policy"), &policy)).unwrap();
-    let browser = Browser::start().unwrap();
+    let browser = Browser::start_with_tabs().unwrap();
     let shown = |value: &str| format!("document.querySelector('.editor')?.value.includes('{value}')");
     let shows = |value: &str| browser.wait(&format!("return {}", shown(value))).unwrap();
     let hides = |value: &str| browser.wait(&format!("return !({})", shown(value))).unwrap();

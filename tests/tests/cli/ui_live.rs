@@ -17,7 +17,7 @@ fn pages_change_with_the_cluster() {
     let agent = server(&json!({})).unwrap();
     let http = &agent.http;
     register(http, "n1", "passing", "").unwrap();
-    let browser = Browser::start().unwrap();
+    let browser = Browser::start_with_tabs().unwrap();
     browser.open(http, "/ui/dc1/overview").unwrap();
     browser.sees(&["All checks pass."]).unwrap();
     let mut times = Vec::new();

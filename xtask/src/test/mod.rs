@@ -84,9 +84,9 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
     let across = !modules.is_empty();
     let runs = |area: Area| modules.iter().any(|module| module.area == area);
     if across {
-        let [browser, driver] = packages::CHROMIUM;
         packages::ensure(&[packages::DIG, packages::KDIG, packages::DNSMASQ, packages::UNBOUND, packages::IP])?;
-        packages::ensure(&[packages::SYSTEMD, browser, driver])?;
+        packages::ensure(&[packages::SYSTEMD])?;
+        packages::ensure(&packages::CHROMIUM)?;
         packages::ensure(&packages::MOSQUITTO)?;
         packages::ensure(&packages::CHECKS)?;
         packages::ensure(&packages::APPRISE)?;
