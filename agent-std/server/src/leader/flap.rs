@@ -11,7 +11,6 @@ use std::{
 };
 
 use agent_base::member::MemberInfo;
-use agent_health::registration::is_firmware;
 use tokio::time::Instant;
 
 /// Time for which a failure counts.
@@ -63,14 +62,14 @@ impl Flaps {
             FAILURE_WINDOW.as_secs() / 60,
             RELEASE_AFTER.as_secs()
         );
-        Some(if is_gossiping_board(member) { format!("{held}. {UNPROBED}") } else { held })
+        Some(if member.peer().is_board() { format!("{held}. {UNPROBED}") } else { held })
     }
 
     /// Returns what earlier failures say about a member that has failed. While it is held, that is the same text as when
     /// it is alive, so that its changes cause no writes.
     pub fn cause(&self, member: &MemberInfo, now: Instant) -> Option<String> {
         // A first failure looks like a power cut. A board that has returned reaches the cluster.
-        let has_returned = is_gossiping_board(member) && self.recent(&member.name, now) > 1;
+        let has_returned = member.peer().is_board() && self.recent(&member.name, now) > 1;
         self.held(member, now).or_else(|| has_returned.then(|| UNPROBED.to_owned()))
     }
 
@@ -87,10 +86,6 @@ impl Flaps {
     fn recent(&self, node: &str, now: Instant) -> usize {
         self.failures.get(node).into_iter().flatten().filter(|&&at| now.duration_since(at) < FAILURE_WINDOW).count()
     }
-}
-
-fn is_gossiping_board(member: &MemberInfo) -> bool {
-    is_firmware(member.tag("build"))
 }
 
 #[cfg(test)]
