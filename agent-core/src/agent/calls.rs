@@ -63,14 +63,14 @@ impl Agent<'_> {
                     Task::Sync(_) => sync.on_item(item, &us, local),
                     Task::LookUp(index) => dns.on_item(index, item),
                     Task::Watch => watch.on_polled_item(item),
-                    Task::Coordinate => {}
+                    Task::Coordinate | Task::Heartbeat => {}
                 })
             }
             StreamInput::Eof | StreamInput::Failed => {
                 let was_idle = self.session.is_free();
                 let arrival = self.session.on_end();
                 // A server closes the channel when the token is no longer valid. The next sync finds that out.
-                if self.session.is_encrypted && (was_idle || matches!(arrival, Arrival::Again)) {
+                if self.session.is_encrypted && !self.is_remote() && (was_idle || matches!(arrival, Arrival::Again)) {
                     self.sync.on_server_joined(now, &mut self.rng, self.pool.size());
                 }
                 arrival
@@ -85,6 +85,9 @@ impl Agent<'_> {
     }
 
     pub(super) fn on_arrival(&mut self, now: Instant, arrival: Arrival) {
+        if self.is_remote() && self.on_remote_arrival(now, arrival) {
+            return;
+        }
         let members = self.pool.size();
         match arrival {
             Arrival::Nothing => {}
@@ -106,7 +109,7 @@ impl Agent<'_> {
                     }
                     Task::LookUp(index) => self.dns.on_end(now, index, Some(error)),
                     Task::Watch => self.on_poll_end(now, true),
-                    Task::Coordinate => {}
+                    Task::Coordinate | Task::Heartbeat => {}
                 }
                 self.dns.unblock();
             }
@@ -138,12 +141,12 @@ impl Agent<'_> {
     }
 
     /// The call for `task` has failed.
-    fn on_call_lost(&mut self, now: Instant, task: Task) {
+    pub(super) fn on_call_lost(&mut self, now: Instant, task: Task) {
         match task {
             Task::Sync(_) => self.sync.on_failure(now, &mut self.rng, self.pool.size(), &mut self.local),
             Task::LookUp(index) => self.dns.on_end(now, index, None),
             Task::Watch => self.on_poll_end(now, false),
-            Task::Coordinate => {}
+            Task::Coordinate | Task::Heartbeat => {}
         }
         self.dns.unblock();
     }
@@ -157,10 +160,13 @@ impl Agent<'_> {
 
     /// Whether this agent calls servers and is not leaving.
     pub(super) fn may_call(&self) -> bool {
-        self.config.sync && !self.pool.is_leaving()
+        if self.is_remote() { self.remote.may_call() } else { self.config.sync && !self.pool.is_leaving() }
     }
 
     pub(super) fn has_server(&self) -> bool {
+        if self.is_remote() {
+            return self.remote.may_call();
+        }
         let backs_off = self.session.is_encrypted && !self.session.is_open() && self.now < self.call_after;
         !backs_off && self.missing_server().is_none()
     }
@@ -172,6 +178,10 @@ impl Agent<'_> {
 
     /// The server for the next connection.
     pub(super) fn choose_server(&mut self, now: Instant) -> Option<Candidate> {
+        if self.is_remote() {
+            // Its address is `remote_target`, which may be a host name.
+            return Some(Candidate { has_channel: true, ..Candidate::NONE });
+        }
         let mode = self.channel.mode(now, self.node.token);
         self.servers.choose(now, &mut self.rng, self.config.datacenter, mode, self.pool.members())
     }

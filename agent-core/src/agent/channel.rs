@@ -91,8 +91,10 @@ impl<'m> Agent<'m> {
         self.settle(now);
     }
 
-    /// Sets which connections use the channel, after [`Agent::use_channel`]. A change closes the open ones.
+    /// Sets which connections use the channel, after [`Agent::use_channel`]. A change closes the open ones. A remote
+    /// agent always requires the channel.
     pub fn set_channel_mode(&mut self, now: Instant, mode: ChannelMode) {
+        let mode = if self.is_remote() { ChannelMode::Required } else { mode };
         if mode != self.channel.mode {
             self.close_sessions(now);
             (self.channel.mode, self.call_after) = (mode, now);

@@ -14,14 +14,28 @@ impl Agent<'_> {
     /// See [`CommandError`]. Nothing was changed.
     #[inline(always)] // so that code for commands that an application never uses is not linked
     pub fn command(&mut self, now: Instant, command: Command<'_>) -> Result<Ticket, CommandError> {
+        let gossip = self.gossip();
         let rng = &mut self.rng;
         // The pool creates tickets for its commands. All other commands get theirs in `finish_command`.
         let done = match command {
+            Command::Join { .. }
+            | Command::ForceLeave { .. }
+            | Command::SetTags(_)
+            | Command::UserEvent { .. }
+            | Command::Query { .. }
+            | Command::Answer { .. }
+                if gossip.is_none() =>
+            {
+                Err(CommandError::invalid("a remote board does not gossip"))
+            }
             Command::Join { seed, ignore_old } => self.pool.join(now, seed, ignore_old).map(Some),
-            Command::Leave => self.pool.leave(now).map(Some),
+            Command::Leave => match gossip {
+                Some(gossip) => (gossip.leave)(&mut self.pool, now).map(Some),
+                None => self.remote.leave(now).map(Some),
+            },
             Command::ForceLeave { node, prune } => self.pool.force_leave(now, node, prune).map(Some),
             Command::SetTags(tags) => self.pool.set_tags(now, tags).map(Some).inspect(|_| self.renew_problem_tag()),
-            Command::SetAddress(address) => self.set_address(now, address).map(Some),
+            Command::SetAddress(address) => self.set_address(now, address),
             Command::UserEvent { name, payload, coalesce } => {
                 self.pool.user_event(now, name, payload, coalesce).map(Some)
             }
@@ -71,9 +85,15 @@ impl Agent<'_> {
         self.finish_command(now, done.map(|()| None)).map(drop)
     }
 
-    fn set_address(&mut self, now: Instant, address: SocketAddr) -> Result<Ticket, CommandError> {
+    fn set_address(&mut self, now: Instant, address: SocketAddr) -> Result<Option<Ticket>, CommandError> {
         let moves = address != self.pool.own_address();
-        let done = self.pool.set_address(now, address);
+        let done = match self.gossip() {
+            Some(gossip) => (gossip.set_address)(&mut self.pool, now, address).map(Some),
+            None => {
+                self.pool.store_address(address);
+                Ok(None)
+            }
+        };
         if moves && done.is_ok() {
             self.sync.on_moved(now, &mut self.local);
         }

@@ -331,6 +331,7 @@ impl Agent<'_> {
     #[inline(never)]
     fn look_up(&mut self, lookup: &Lookup, key: u64) -> Stage {
         if !self.session.is_free() {
+            self.interrupt_heartbeat();
             return Stage::Blocked;
         }
         let Some(slot) = self.dns.claim(key) else { return Stage::Blocked };

@@ -18,9 +18,13 @@ mod commands;
 mod dns;
 #[cfg_attr(not(feature = "watch"), path = "extra_meta_disabled.rs")]
 mod extra_meta;
+mod gossip;
 mod memory;
 mod outputs;
 mod problem;
+mod remote;
+#[cfg(feature = "channel")]
+mod remote_start;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -46,6 +50,9 @@ pub use dns::{Endpoint, FindError, Finder, LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};
 #[doc(hidden)]
 pub use memory::{at_least, given};
+pub use remote::HEARTBEAT_SECS;
+#[cfg(feature = "channel")]
+pub use remote_start::{REMOTE_CONNECTIONS, RemoteMemory};
 pub use streams::ConnectionSlot;
 
 use crate::{
@@ -65,7 +72,9 @@ use calls::{COORDINATE, NodeSettings, record_limit};
 use channel::Channel;
 use dns::DnsTables;
 use extra_meta::ExtraMeta;
+use gossip::{GOSSIP, Gossip};
 use problem::Problem;
+use remote::Remote;
 use streams::{Streams, Usage};
 use watch::Watch;
 
@@ -92,6 +101,8 @@ pub struct Stats {
 #[cfg_attr(target_pointer_width = "32", repr(C))] // hot fields first, for Thumb's short load offsets
 pub struct Agent<'m> {
     config: &'m Config<'m>,
+    /// `None`: the agent is remote, and its pool only stores its own name and address.
+    gossip: Option<&'static Gossip>,
     node: NodeSettings<'m>,
     /// The latest time that was passed in.
     now: Instant,
@@ -99,6 +110,7 @@ pub struct Agent<'m> {
     /// No call is started before this time, because the last attempt found no server.
     call_after: Instant,
     last_ticket: u32,
+    remote: Remote,
     streams: Streams<'m>,
     dns: DnsTables<'m>,
     sync: Sync,
@@ -123,6 +135,7 @@ impl<'m> Agent<'m> {
     pub fn new(config: &'m Config<'m>, mem: Regions<'m>, seed: [u8; 32], now: Instant) -> Result<Self, ConfigError> {
         Agent::check(config, &mem)?;
         let mut agent = Agent::assemble(config, mem, &seed, now);
+        agent.gossip = Some(GOSSIP);
         agent.pool.begin()?;
         Ok(agent)
     }
@@ -141,11 +154,18 @@ impl<'m> Agent<'m> {
     ) -> Result<&'p mut Self, ConfigError> {
         Agent::check(config, &mem)?;
         let agent = Agent::assemble_in(place, config, mem, &seed, now);
+        agent.gossip = Some(GOSSIP);
         agent.pool.begin()?;
         Ok(agent)
     }
 
     fn check(config: &Config<'_>, mem: &Regions<'_>) -> Result<(), ConfigError> {
+        Agent::check_calls(config, mem)?;
+        Pool::check(&config.pool, &mem.pool)
+    }
+
+    /// Checks what does not concern gossip.
+    fn check_calls(config: &Config<'_>, mem: &Regions<'_>) -> Result<(), ConfigError> {
         mem.check()?;
         if config.datacenter.is_empty() {
             return Err(ConfigError::Setting("datacenter missing"));
@@ -153,7 +173,7 @@ impl<'m> Agent<'m> {
         if record_limit(config, mem.request) < 256 {
             return Err(ConfigError::Region("request"));
         }
-        Pool::check(&config.pool, &mem.pool)
+        Ok(())
     }
 
     #[inline(never)] // keeps this frame off the caller's stack
@@ -191,6 +211,8 @@ impl<'m> Agent<'m> {
             coordinate_due: if COORDINATES { now + COORDINATE + rng.up_to(COORDINATE) } else { Instant::END },
             call_after: now,
             last_ticket: 0,
+            gossip: None,
+            remote: Remote::UNUSED,
             stats: Stats::default(),
             channel: Channel::OFF,
             problem: Problem::NONE,
@@ -230,7 +252,9 @@ impl<'m> Agent<'m> {
 
     /// Does what is due at `now`. It does no harm to call this early or often.
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.pool.handle_timeout(now);
+        if let Some(gossip) = self.gossip() {
+            (gossip.handle_timeout)(&mut self.pool, now);
+        }
         self.on_problem_time(now);
         self.step_handshake(now);
         self.settle(now);
@@ -239,6 +263,7 @@ impl<'m> Agent<'m> {
     /// Handles a datagram. Gossip is decrypted in place. Invalid datagrams are dropped and counted.
     pub fn handle_datagram(&mut self, now: Instant, port: Port, from: SocketAddr, data: &mut [u8]) {
         match port {
+            _ if self.is_remote() => {}
             Port::Gossip => self.pool.handle_datagram(now, from, data),
             Port::Dns => self.dns.take(now, from, data),
         }
@@ -249,7 +274,7 @@ impl<'m> Agent<'m> {
     pub fn handle_accept(&mut self, now: Instant, port: Port, from: SocketAddr) -> Option<StreamId> {
         self.now = now;
         match port {
-            Port::Gossip => self.pool.handle_accept(now, from),
+            Port::Gossip => (self.gossip()?.handle_accept)(&mut self.pool, now, from),
             // DNS over TCP is only needed for long answers, and ours are always short.
             Port::Dns => None,
         }
@@ -259,7 +284,7 @@ impl<'m> Agent<'m> {
     /// again after [`Output::Resume`].
     pub fn handle_stream(&mut self, now: Instant, id: StreamId, input: StreamInput<'_>) -> usize {
         if id.owner == Owner::Pool {
-            let taken = self.pool.handle_stream(now, id, input);
+            let taken = self.gossip().map_or(0, |gossip| (gossip.handle_stream)(&mut self.pool, now, id, input));
             self.settle(now);
             return taken;
         }
@@ -286,7 +311,7 @@ impl<'m> Agent<'m> {
     /// Writes the next bytes to send on a stream into `out`, and returns their number. 0: there is nothing to send.
     pub fn fill_stream(&mut self, now: Instant, id: StreamId, out: &mut [u8]) -> usize {
         if id.owner == Owner::Pool {
-            let filled = self.pool.fill_stream(now, id, out);
+            let filled = self.gossip().map_or(0, |gossip| (gossip.fill_stream)(&mut self.pool, now, id, out));
             self.settle(now);
             return filled;
         }
@@ -433,6 +458,9 @@ impl<'m> Agent<'m> {
         }
         let arrival = self.session.on_timeout(now);
         self.on_arrival(now, arrival);
+        if self.is_remote() {
+            self.next_heartbeat(now);
+        }
         self.next_call(now);
         self.next_watch(now);
     }

@@ -2,6 +2,7 @@
 
 use super::{
     Agent, CheckId, Event, HostCheck, Output, Port, Purpose, Target,
+    remote::LEAVE_TICKET,
     streams::{StreamOutput, Usage},
 };
 use crate::{
@@ -36,7 +37,11 @@ impl Agent<'_> {
             return self.render(own);
         }
         let own = self.own_deadline();
-        let output = self.pool.poll_output(buf);
+        let Some(gossip) = self.gossip() else {
+            let finished = |outcome| Output::Event(Event::Finished { ticket: LEAVE_TICKET, outcome });
+            return self.remote.take_outcome().map_or_else(|| own.wait(), finished);
+        };
+        let output = (gossip.poll_output)(&mut self.pool, buf);
         let has_news = match &output {
             Output::Wait { until, why } => {
                 let mut next = Next { at: until.unwrap_or(Instant::END), why: *why };
@@ -59,7 +64,7 @@ impl Agent<'_> {
     }
 
     fn next_own(&mut self, buf: &mut [u8]) -> Option<OwnOutput> {
-        if let Some((to, len)) = self.next_answer(buf) {
+        if let Some((to, len)) = self.gossip().and_then(|gossip| (gossip.next_answer)(self, buf)) {
             return Some(OwnOutput::Answer(to, len));
         }
         if let Some((slot, output)) = self.streams.next_output() {
@@ -104,7 +109,8 @@ impl Agent<'_> {
             let (server, is_encrypted) =
                 if is_watch { self.watch.server() } else { (self.session.server.address, self.session.is_encrypted) };
             let purpose = if is_encrypted { Purpose::Gossip } else { Purpose::Rpc };
-            return Output::Connect { id, to: Target::Address(server), purpose, timeout: DIAL };
+            let to = if self.is_remote() { self.remote_target() } else { Target::Address(server) };
+            return Output::Connect { id, to, purpose, timeout: DIAL };
         };
         let nowhere = Target::Address(NOWHERE);
         let (to, tls, verify) = match self.local.check_at(index).map(|check| check.job()) {

@@ -14,7 +14,7 @@ pub(super) struct Problem {
     /// When `latest` becomes `current`, or when the tag is written again. [`Instant::END`]: there is nothing to do.
     pub(super) due: Instant,
     is_published: bool,
-    is_incomplete: bool,
+    pub(super) is_incomplete: bool,
 }
 
 impl Problem {
@@ -91,8 +91,9 @@ impl Agent<'_> {
             None if is_new => info!("registered in the catalog again"),
             _ => {}
         }
-        if !self.pool.set_tag(SyncProblem::TAG, problem.current.map(SyncProblem::as_str)) {
-            problem.due = now + RETRY;
+        let value = problem.current.map(SyncProblem::as_str);
+        if self.gossip().is_some_and(|gossip| !(gossip.set_tag)(&mut self.pool, SyncProblem::TAG, value)) {
+            self.problem.due = now + RETRY;
         }
     }
 

@@ -18,6 +18,10 @@ impl Agent<'_> {
             let call = if COORDINATES { sync.min(self.coordinate_due) } else { sync };
             next.at(call.max(self.call_after), Reason::Rpc);
         }
+        if self.is_remote() {
+            // A heartbeat has to be sent or interrupted, or a leave times out.
+            next.at(self.heartbeat_due(), Reason::Rpc);
+        }
         // The watched key has to be read, or the server did not answer in time.
         next.at(self.watch_due(), Reason::Rpc);
         // A handshake of the encrypted channel has to compute, or a failure to register has lasted long enough.

@@ -11,7 +11,8 @@
 //! on the same connection would have to wait until the key changes. A second key shares the connection and the memory of the
 //! first one: each read waits half as long, and the next one is for the other key.
 //!
-//! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others.
+//! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others. A
+//! remote agent does the same, but only reads a key again when the reply to a heartbeat says that it has changed.
 
 use super::{
     Agent, CommandError, Event, StreamInput,
@@ -43,6 +44,7 @@ const REACTION: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_secs(10);
 /// 15 s, plus a random time of up to 15 s: the wait after a failure, as in anti-entropy.
 const RETRY: Duration = Duration::from_secs(15);
+const LONG_KEY: &str = "a watched key has at most 128 bytes";
 
 /// The state of the key in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +75,8 @@ struct Known {
     index: u64,
     /// The state that was reported last.
     told: Option<State>,
+    /// A heartbeat will report the next change, so the key need not be read.
+    is_current: bool,
 }
 
 /// The watched keys, and the connection to a server on which they are read.
@@ -136,6 +140,34 @@ impl<'m> Watch<'m> {
         }
     }
 
+    /// When a key has to be read.
+    pub(super) fn poll_due(&self) -> Instant {
+        if self.wants(0) || self.wants(1) { self.due } else { Instant::END }
+    }
+
+    /// The keys whose changes a heartbeat has to report, with their last known `ModifyIndex`.
+    pub(super) fn current_keys(&self) -> [(&str, u64); 2] {
+        core::array::from_fn(|key| match self.known[key] {
+            Known { is_current: true, told: Some(state), .. } => (self.name_of(key), state.modified),
+            _ => ("", 0),
+        })
+    }
+
+    /// A heartbeat has reported which keys have changed.
+    pub(super) fn on_changed(&mut self, now: Instant, changed: [bool; 2]) {
+        for (known, has_changed) in self.known.iter_mut().zip(changed) {
+            if has_changed {
+                known.is_current = false;
+                self.due = now;
+            }
+        }
+    }
+
+    /// The next read need not wait any longer after a failure.
+    pub(super) fn end_pause(&mut self, now: Instant) {
+        self.due = now;
+    }
+
     /// Returns true once after each change that the application has to be told about.
     pub(super) fn take_news(&mut self) -> bool {
         core::mem::take(&mut self.news)
@@ -149,14 +181,19 @@ impl<'m> Watch<'m> {
 
     /// The key that was read last.
     fn name(&self) -> &str {
-        // The first key was a `&str` when it was stored.
-        let first = || self.key.get(..self.key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
-        if self.turn == 0 { first() } else { self.second }
+        self.name_of(self.turn)
     }
 
-    /// Whether a key is watched.
-    fn has(&self, key: usize) -> bool {
-        if key == 0 { self.key_len > 0 } else { !self.second.is_empty() }
+    fn name_of(&self, key: usize) -> &str {
+        // The first key was a `&str` when it was stored.
+        let first = || self.key.get(..self.key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
+        if key == 0 { first() } else { self.second }
+    }
+
+    /// Whether a key is watched, and has to be read for that.
+    fn wants(&self, key: usize) -> bool {
+        let is_watched = if key == 0 { self.key_len > 0 } else { !self.second.is_empty() };
+        is_watched && !self.known[key].is_current
     }
 
     /// Lets the next read be that of `key`, about which nothing is known.
@@ -206,10 +243,13 @@ impl<'m> Agent<'m> {
     /// An empty `key` ends it. The agent reads both keys in turn, so that a change is reported up to half a minute later.
     ///
     /// # Errors
-    /// The agent cannot watch keys: it has no memory for it.
+    /// The agent cannot watch keys: it has no memory for it. Or it is remote, and the key has more than 128 bytes.
     pub fn watch_second(&mut self, now: Instant, key: &'m str) -> Result<(), CommandError> {
         if self.watch.key.is_empty() {
             return Err(CommandError::Full("watch"));
+        }
+        if self.is_remote() && key.len() > WATCH_KEY {
+            return Err(CommandError::invalid(LONG_KEY));
         }
         self.watch.second = key;
         self.begin_watch(now, 1);
@@ -235,7 +275,7 @@ impl Agent<'_> {
             return Err(CommandError::Full("watch"));
         }
         let Some(place) = self.watch.key.get_mut(..key.len()) else {
-            return Err(CommandError::invalid("a watched key has at most 128 bytes"));
+            return Err(CommandError::invalid(LONG_KEY));
         };
         place.copy_from_slice(key.as_bytes());
         self.watch.key_len = key.len();
@@ -261,10 +301,10 @@ impl Agent<'_> {
     fn read_due(&self) -> Instant {
         let watch = &self.watch;
         let (session, due) = match watch.way {
-            Way::Waits => (&watch.session, watch.due),
-            Way::Polls | Way::HasPolled => (&self.session, watch.due.max(self.call_after)),
+            Way::Waits => (&watch.session, watch.poll_due()),
+            Way::Polls | Way::HasPolled => (&self.session, watch.poll_due().max(self.call_after)),
         };
-        if (watch.has(0) || watch.has(1)) && session.is_free() && self.may_call() { due } else { Instant::END }
+        if session.is_free() && self.may_call() { due } else { Instant::END }
     }
 
     /// Called after every input. Starts the next read if the last answer has been reported.
@@ -275,11 +315,12 @@ impl Agent<'_> {
             return;
         }
         let upgrades = self.may_upgrade(now);
+        let is_remote = self.is_remote();
         let watch = &mut self.watch;
-        let (has, polls) = ([watch.has(0), watch.has(1)], watch.way != Way::Waits);
+        let (has, polls) = ([watch.wants(0), watch.wants(1)], watch.way != Way::Waits);
         let wait = if has == [true; 2] { WAIT / 2 } else { WAIT };
         watch.turn = if has[1 - watch.turn] { 1 - watch.turn } else { watch.turn };
-        (watch.due, watch.arriving) = (now + if polls { POLL } else { PAUSE }, ABSENT);
+        (watch.due, watch.arriving) = (now + if polls && !is_remote { POLL } else { PAUSE }, ABSENT);
         let Watch { key, key_len, second, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
         let first = key.get(..*key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
@@ -312,7 +353,10 @@ impl Agent<'_> {
         match self.session.error() {
             _ if !is_answered => self.pause_watch(now),
             // With the index 0, the next read does not wait either.
-            "" => self.watch.on_answer(now, 0),
+            "" => {
+                self.watch.on_answer(now, 0);
+                self.watch.known[self.watch.turn].is_current = self.is_remote();
+            }
             error => {
                 warn!("watch of {}: {}", self.watch.name(), error);
                 self.pause_watch(now);
@@ -370,7 +414,7 @@ impl Agent<'_> {
 
     fn pause_watch(&mut self, now: Instant) {
         self.watch.known.iter_mut().for_each(|known| known.index = 0);
-        self.watch.due = now + RETRY + self.rng.up_to(RETRY);
+        self.watch.due = now + self.heartbeat_interval().unwrap_or(RETRY) + self.rng.up_to(RETRY);
     }
 
     fn drop_watch(&mut self) {

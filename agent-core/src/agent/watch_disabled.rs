@@ -31,6 +31,18 @@ impl<'m> Watch<'m> {
 
     pub(super) fn on_polled_item(&mut self, _item: &Item<'_>) {}
 
+    pub(super) fn poll_due(&self) -> Instant {
+        Instant::END
+    }
+
+    pub(super) fn current_keys(&self) -> [(&str, u64); 2] {
+        [("", 0); 2]
+    }
+
+    pub(super) fn on_changed(&mut self, _now: Instant, _changed: [bool; 2]) {}
+
+    pub(super) fn end_pause(&mut self, _now: Instant) {}
+
     pub(super) fn take_news(&mut self) -> bool {
         false
     }

@@ -104,6 +104,11 @@ impl Pool<'_> {
         Ok(self.finished(Outcome::Ok))
     }
 
+    /// Changes our address without an announcement, for an agent that does not gossip.
+    pub(crate) fn store_address(&mut self, address: SocketAddr) {
+        self.members.get_mut(MemberId::SELF).set_address(address);
+    }
+
     /// The address at which others reach us.
     pub(crate) fn own_address(&self) -> SocketAddr {
         self.members.get(MemberId::SELF).address()

@@ -11,6 +11,8 @@ pub(crate) enum Task {
     LookUp(u16),
     /// An update of our coordinate.
     Coordinate,
+    /// The heartbeat of a remote agent.
+    Heartbeat,
     /// A read of the watched key.
     #[cfg_attr(not(feature = "watch"), expect(dead_code, reason = "nothing is watched"))]
     Watch,

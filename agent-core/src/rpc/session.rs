@@ -5,7 +5,7 @@ use crate::{
     time::{Duration, Instant},
     wire::{
         channel::Refusal,
-        rpc::{Item, Reply},
+        rpc::{Item, Reply, heartbeat::INTERRUPT},
     },
 };
 
@@ -22,6 +22,15 @@ enum State {
     Closed,
     Connecting,
     Open,
+}
+
+/// Whether the server holds back its reply to the call, which is a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hold {
+    No,
+    Held,
+    /// [`INTERRUPT`] has been appended to the call.
+    Interrupted,
 }
 
 /// The result of received bytes or of an event.
@@ -60,6 +69,7 @@ pub(crate) struct Session<'m> {
     len: usize,
     sent: usize,
     state: State,
+    hold: Hold,
     task: Option<Task>,
     /// Time by which the connection must be open or the answer complete, or at which an unused connection is closed.
     deadline: Instant,
@@ -86,6 +96,7 @@ impl<'m> Session<'m> {
             len: 0,
             sent: 0,
             state: State::Closed,
+            hold: Hold::No,
             task: None,
             deadline: Instant::ZERO,
             fresh: true,
@@ -155,6 +166,29 @@ impl<'m> Session<'m> {
         self.deadline = now + if self.state == State::Open { self.patience } else { DIAL };
     }
 
+    /// The server will hold back its reply to the call that has just begun, for at most `wait`.
+    pub(crate) fn hold(&mut self, wait: Duration) {
+        self.hold = Hold::Held;
+        self.deadline += wait;
+    }
+
+    /// Whether the call can be [interrupted](Self::interrupt).
+    pub(crate) fn is_held(&self) -> bool {
+        self.hold == Hold::Held
+    }
+
+    /// Requests the reply to a held call. Returns the stream that has bytes to send now.
+    pub(crate) fn interrupt(&mut self, now: Instant) -> Option<u16> {
+        if !self.is_held() {
+            return None;
+        }
+        self.hold = Hold::Interrupted;
+        self.deadline = self.deadline.min(now + self.patience);
+        *self.request.get_mut(self.len)? = INTERRUPT;
+        self.len += 1;
+        self.stream
+    }
+
     /// A connection to `server` on stream slot `stream` is being opened.
     pub(crate) fn connecting(&mut self, now: Instant, server: Candidate, is_encrypted: bool, stream: u16) {
         self.is_encrypted = is_encrypted;
@@ -202,6 +236,10 @@ impl<'m> Session<'m> {
     ) -> Arrival {
         let Some(task) = self.task else { return self.close() };
         self.answered = true;
+        if core::mem::replace(&mut self.hold, Hold::No) == Hold::Interrupted && self.sent < self.len {
+            // The reply has come before the interruption was sent.
+            self.len -= 1;
+        }
         let is_sent = self.sent >= self.len;
         let has_surplus = loop {
             let plain = match &mut self.tunnel {
@@ -255,8 +293,7 @@ impl<'m> Session<'m> {
         self.request
     }
 
-    /// `Index` of the last answer.
-    #[cfg(feature = "watch")]
+    /// `Index` of the last answer, or `Changed` if the call was a heartbeat.
     pub(crate) fn index(&self) -> u64 {
         self.reply.index()
     }
@@ -295,6 +332,7 @@ impl<'m> Session<'m> {
     /// Gives up the connection, and keeps the call.
     fn disconnect(&mut self) {
         self.state = State::Closed;
+        self.hold = Hold::No;
         self.stream = None;
         if let Some(tunnel) = &mut self.tunnel {
             tunnel.reset(false);

@@ -5,6 +5,8 @@ mod catalog;
 mod channel;
 mod checks;
 mod dns;
+#[cfg(all(feature = "channel", feature = "watch"))]
+mod remote;
 mod watch;
 
 use std::collections::BTreeMap;

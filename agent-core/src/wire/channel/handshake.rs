@@ -46,6 +46,11 @@ impl Keys {
         self.id
     }
 
+    /// The key that encrypts new settings for a remote board, which has no gossip key.
+    pub fn settings_key(&self) -> [u8; 32] {
+        Sha256::hmac(&self.psk, b"lictor board settings")
+    }
+
     /// The key ID in a board's first bytes.
     pub fn id_in(hello: &[u8; HELLO]) -> [u8; KEY_ID] {
         core::array::from_fn(|at| hello[2 + at])

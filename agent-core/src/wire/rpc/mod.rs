@@ -13,6 +13,7 @@
 //! [`crate::rpc`] and [`crate::local`] decide when to call which server, and what to do with the answer.
 
 mod digest;
+pub(crate) mod heartbeat;
 mod reply;
 pub mod request;
 mod text;
