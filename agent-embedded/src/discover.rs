@@ -11,7 +11,6 @@ use core::fmt::Write as _;
 use agent_core::{
     agent::Command,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    pool::MemberStatus,
 };
 use embassy_net::{
     Stack,
@@ -41,7 +40,7 @@ const PAUSE: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(60)];
 pub async fn keep_company(stack: Stack<'_>, lictor: &Link<'_>) -> ! {
     let mut pause = PAUSE[0];
     loop {
-        let is_alone = lictor.look(|agent| !agent.members().skip(1).any(|other| other.status == MemberStatus::Alive));
+        let is_alone = lictor.look(|agent| !agent.is_remote() && !agent.is_connected());
         if !is_alone {
             pause = PAUSE[0];
         } else if let Some(found) = find(stack, lictor).await {

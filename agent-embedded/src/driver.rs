@@ -7,10 +7,9 @@ use core::{
 };
 
 use agent_core::{
-    agent::{Asked, CheckId, Command, Event, HostCheck, Output, Port, Purpose, StreamId, StreamInput, Target, Ticket},
+    agent::{Command, Event, HostCheck, Port},
     checks::Health,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    serf::EVENTS,
+    net::{Ipv4Addr, SocketAddr},
     time::Instant,
 };
 use embassy_futures::yield_now;
@@ -19,9 +18,10 @@ use embassy_time::Timer;
 use heapless::{String, Vec};
 
 use crate::{
-    clock::{now, to_embassy},
+    clock::now,
+    dispatch::{Dispatcher, Drained},
     fmt::log,
-    link::{Destination, Job, Link, SLOTS},
+    link::{Link, SLOTS},
     names::resolve,
     tcp::{self, TcpBuffers},
     udp::{Metadata, Sent, Udp, UdpBuffers},
@@ -35,9 +35,6 @@ pub const SOCKETS: usize = 3 + SLOTS + cfg!(feature = "tls") as usize + cfg!(fea
 pub const OUTPUT: usize = 96;
 /// Bytes of the longest datagram, in or out.
 const DATAGRAM: usize = agent_core::pool::MAX_DATAGRAM;
-/// Minimum time between two reports of another machine with our address.
-#[cfg(feature = "usage")]
-const TWIN: agent_core::time::Duration = agent_core::time::Duration::from_secs(10);
 /// Number of attempts to send a datagram while the queue is full. The network task runs between two attempts. More
 /// attempts would only delay the agent.
 const TRIES: u8 = 8;
@@ -107,6 +104,10 @@ impl Buffers {
 /// When the stack has no room for [`SOCKETS`] sockets, or when called twice for one link.
 pub async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut Buffers, host: &mut impl Host) -> ! {
     let Buffers { packet, udp, tcp } = buffers;
+    #[cfg(feature = "channel")]
+    if link.look(|agent| agent.is_remote()) {
+        crate::remote::run(stack, link, tcp, host).await
+    }
     let mut meta = Metadata::EMPTY;
     let udp = Udp::new(stack, link.ports.get(), udp, &mut meta);
     // Each future is pinned where it is created. An array of futures would first be built on the stack. This would
@@ -115,32 +116,23 @@ pub async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut Buffers, host:
     let (a, b, c) =
         (pin!(tcp::run(stack, link, 0, a)), pin!(tcp::run(stack, link, 1, b)), pin!(tcp::run(stack, link, 2, c)));
     let d = pin!(run_watch_socket(stack, link, rest));
-    let mut pump = Pump {
-        link,
-        udp,
-        packet,
-        host,
-        stack,
-        address: address(stack),
-        #[cfg(feature = "usage")]
-        twin_told: None,
-        unsent: None,
-        tries: 0,
-    };
+    let mut pump = Pump { link, udp, packet, dispatcher: Dispatcher::new(stack, link, host), unsent: None, tries: 0 };
     let (pump, names) = (pin!(pump.run()), pin!(resolve(stack, link)));
     // The sockets come after the agent, so that they see its requests at once.
     let mut all = [apart(pump), apart(a), apart(b), apart(c), apart(d), apart(names)];
-    poll_fn(|cx| {
-        // None of them ends.
-        let ended = all.iter_mut().map(|part| part.as_mut().poll(cx)).find(Poll::is_ready);
-        ended.unwrap_or(Poll::Pending)
-    })
-    .await
+    poll_fn(|cx| poll_all(&mut all, cx)).await
+}
+
+/// Polls futures of which none ends.
+pub(crate) fn poll_all<T>(all: &mut [Pin<&mut (dyn Future<Output = T> + '_)>], cx: &mut Context<'_>) -> Poll<T> {
+    all.iter_mut().map(|part| part.as_mut().poll(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
 }
 
 /// Hides the type of a future, so that its code is not inlined into the caller's. If all these futures were inlined,
 /// their stack frames would add up, although only one of them runs at a time.
-fn apart<'a, T>(future: Pin<&'a mut (impl Future<Output = T> + 'a)>) -> Pin<&'a mut (dyn Future<Output = T> + 'a)> {
+pub(crate) fn apart<'a, T>(
+    future: Pin<&'a mut (impl Future<Output = T> + 'a)>,
+) -> Pin<&'a mut (dyn Future<Output = T> + 'a)> {
     future
 }
 
@@ -160,37 +152,19 @@ async fn run_watch_socket(_stack: Stack<'_>, _link: &Link<'_>, []: &mut [TcpBuff
 struct Pump<'a, 'm, H> {
     link: &'a Link<'m>,
     packet: &'a mut [u8; DATAGRAM],
-    host: &'a mut H,
-    stack: Stack<'a>,
+    dispatcher: Dispatcher<'a, 'm, H>,
     /// Tries left for the datagram in `unsent`.
     tries: u8,
-    /// The stack's address when it was last checked.
-    address: Option<Ipv4Addr>,
-    #[cfg(feature = "usage")]
-    twin_told: Option<Instant>,
     /// A datagram in `packet` that waits for room in its socket's queue: port, receiver and length.
     unsent: Option<(Port, SocketAddr, usize)>,
     udp: Udp<'a>,
-}
-
-/// Work that [`Pump::drain`] has to do after the agent is no longer borrowed.
-enum Step {
-    Send(Port, SocketAddr, usize),
-    /// The stream could not be opened.
-    Refuse(StreamId),
-    /// The name cannot be looked up: it is too long, or too many names are waiting.
-    Unresolved(Ticket),
-    Checked(CheckId, Health),
-    Answer(Asked),
-    Next,
-    Wait(Option<Instant>),
 }
 
 impl<H: Host> Pump<'_, '_, H> {
     async fn run(&mut self) -> ! {
         loop {
             self.unstick();
-            self.follow();
+            self.dispatcher.follow();
             self.link.with(|agent| agent.handle_timeout(now()));
             let until = loop {
                 match self.drain() {
@@ -229,41 +203,6 @@ impl<H: Host> Pump<'_, '_, H> {
         self.link.count(|counters| counters.stuck += stuck);
     }
 
-    /// Tells the agent if the stack's address has changed, unless the settings make the agent advertise another address
-    /// than the stack's. Called whenever the main loop runs, which is at least at every probe.
-    fn follow(&mut self) {
-        let current = address(self.stack);
-        #[cfg(feature = "usage")]
-        self.look_for_twin(current);
-        let Some(new) = current.filter(|new| self.address != Some(*new)) else { return };
-        let old = self.address.replace(new);
-        let Pump { link, host, .. } = self;
-        link.with(|agent| {
-            let own = agent.pool().local().address;
-            if old.is_some_and(|old| own.ip() == IpAddr::V4(old)) {
-                link.count(|counters| counters.moved = counters.moved.wrapping_add(1));
-                host.network(NetworkEvent::Moved(new));
-                // The agent refuses this only while it leaves, when no member needs our address any more.
-                let _ = agent.command(now(), Command::SetAddress(SocketAddr::new(IpAddr::V4(new), own.port())));
-            }
-        });
-    }
-
-    /// Reports another machine with our address.
-    #[cfg(feature = "usage")]
-    fn look_for_twin(&mut self, current: Option<Ipv4Addr>) {
-        let (Some(tap), Some(address)) = (self.link.meter.tap.get(), current) else { return };
-        tap.set_address(address, self.link.ports.get().gossip);
-        let now = now();
-        if let Some(mac) = tap.take_twin()
-            && self.twin_told.is_none_or(|at| now.saturating_since(at) >= TWIN)
-        {
-            self.twin_told = Some(now);
-            self.link.count(|counters| counters.twins = counters.twins.wrapping_add(1));
-            self.host.network(NetworkEvent::Twin(mac));
-        }
-    }
-
     /// Hands one waiting datagram to the agent.
     fn receive(&mut self) -> bool {
         let Some((len, port, from)) = self.udp.receive(self.packet) else {
@@ -285,7 +224,7 @@ impl<H: Host> Pump<'_, '_, H> {
     /// a datagram waits for room in the queue of its socket.
     #[inline(never)] // keeps this frame off the caller's stack
     fn drain(&mut self) -> Option<Option<Instant>> {
-        let (mut text, mut answer) = (Text::new(), Answer::new());
+        let mut answer = Answer::new();
         loop {
             if let Some((port, to, len)) = self.unsent {
                 if !self.send(port, to, len) {
@@ -293,66 +232,18 @@ impl<H: Host> Pump<'_, '_, H> {
                 }
                 self.unsent = None;
             }
-            match self.next(&mut text, &mut answer) {
-                Step::Send(port, to, len) => (self.unsent, self.tries) = (Some((port, to, len)), TRIES),
-                Step::Refuse(id) => {
-                    self.link.count(|counters| counters.refused += 1);
-                    self.link.stream(id, StreamInput::Failed);
-                }
-                Step::Unresolved(ticket) => self.link.with(|agent| agent.handle_resolved(now(), ticket, &[])),
-                Step::Checked(id, health) => self.link.with(|agent| agent.handle_check(now(), id, health, &text)),
-                Step::Answer(query) => {
+            match self.dispatcher.drain(self.packet, &mut answer) {
+                Drained::Send(port, to, len) => (self.unsent, self.tries) = (Some((port, to, len)), TRIES),
+                Drained::Unresolved(ticket) => self.link.with(|agent| agent.handle_resolved(now(), ticket, &[])),
+                Drained::Answer(query) => {
                     let answer = Command::Answer { query, payload: &answer };
                     if self.link.with(|agent| agent.command(now(), answer)).is_err() {
                         log!(warn, "a query could not be answered any more");
                     }
                 }
-                Step::Next => {}
-                Step::Wait(until) => return Some(until),
+                Drained::Wait(until) => return Some(until),
             }
         }
-    }
-
-    fn next(&mut self, text: &mut Text, answer: &mut Answer) -> Step {
-        let Pump { link, packet, host, .. } = self;
-        link.with(|agent| {
-            match agent.poll_output(&mut packet[..]) {
-                Output::Transmit { port, to, len } => return Step::Send(port, to, len),
-                Output::Connect { id, to, purpose, timeout } => {
-                    let to = destination(to).filter(|_| !matches!(purpose, Purpose::Check { tls: Some(_), .. }));
-                    let is_rpc = purpose == Purpose::Rpc;
-                    if !to.is_some_and(|to| link.queue(Job { id, to, is_rpc, deadline: now() + timeout })) {
-                        return Step::Refuse(id);
-                    }
-                }
-                Output::Writable { id } => link.touch(id, |slot| slot.writable.set(true)),
-                Output::Resume { id } => link.touch(id, |slot| slot.stalled.set(false)),
-                Output::Close { id } => link.close(id),
-                Output::Resolve { ticket, name } => {
-                    if !link.names.ask(ticket, name) {
-                        return Step::Unresolved(ticket);
-                    }
-                }
-                Output::RunCheck { id, check, timeout: _ } => {
-                    text.clear();
-                    return Step::Checked(id, host.check(check, text));
-                }
-                Output::Event(event) => {
-                    #[cfg(feature = "persist")]
-                    link.state_changed.signal(());
-                    host.event(&event);
-                    answer.clear();
-                    if EVENTS
-                        && let Event::Query { query, name, payload } = event
-                        && host.answer(name, payload, answer)
-                    {
-                        return Step::Answer(query);
-                    }
-                }
-                Output::Wait { until, why: _ } => return Step::Wait(until),
-            }
-            Step::Next
-        })
     }
 
     /// Sends the datagram that `poll_output` has left in the packet buffer, or drops and counts it. Returns `false` if
@@ -376,29 +267,8 @@ impl<H: Host> Pump<'_, '_, H> {
     /// Waits until there is something to do for the agent: a datagram, a stream, a request of the firmware or a
     /// deadline.
     fn sleep(&self, until: Option<Instant>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut is_over = pin!(self.link.kick.wait()).poll(cx).is_ready();
-        is_over |= self.udp.poll_receive(cx);
-        if let Some(until) = until {
-            is_over |= now() >= until;
-            // Polling the timer only makes sure that we are woken then.
-            let _ = pin!(Timer::at(to_embassy(until))).poll(cx);
-        }
+        let is_over = self.dispatcher.has_work(until, cx) | self.udp.poll_receive(cx);
         if is_over { Poll::Ready(()) } else { Poll::Pending }
-    }
-}
-
-/// The address that the stack has now.
-fn address(stack: Stack<'_>) -> Option<Ipv4Addr> {
-    stack.config_v4().map(|config| config.address.address())
-}
-
-fn destination(to: Target<'_>) -> Option<Destination> {
-    match to {
-        Target::Address(address) => Some(Destination::Address(address)),
-        #[cfg(feature = "names")]
-        Target::Name(name, port) => Some(Destination::Name(name.try_into().ok()?, port)),
-        #[cfg(not(feature = "names"))]
-        Target::Name(..) => None,
     }
 }
 
@@ -431,18 +301,7 @@ mod tests {
         packet: &'a mut [u8; DATAGRAM],
         udp: Udp<'a>,
     ) -> Pump<'a, 'm, Nothing> {
-        Pump {
-            link,
-            packet,
-            host,
-            stack,
-            tries: 0,
-            address: Some(OWN),
-            #[cfg(feature = "usage")]
-            twin_told: None,
-            unsent: None,
-            udp,
-        }
+        Pump { link, udp, packet, dispatcher: Dispatcher::new(stack, link, host), unsent: None, tries: 0 }
     }
 
     const OWN: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
@@ -482,7 +341,7 @@ mod tests {
 
         let test = async {
             stack.wait_config_up().await;
-            pump.follow();
+            pump.dispatcher.follow();
             for _ in 0..COUNT {
                 cable.rx_buf().await[..frame.len()].copy_from_slice(&frame);
                 cable.rx_done(frame.len());

@@ -93,7 +93,7 @@ pub enum Error {
     Key,
     /// Other members cannot reach the advertised address.
     Advertise,
-    /// Gossip and DNS cannot use these ports.
+    /// Gossip and DNS cannot use these ports, or they are those of a remote board and there is no token.
     Ports,
 }
 
@@ -189,11 +189,14 @@ impl<'a> Identity<'a> {
             keys.push(key).map_err(|_| Error::Key)?;
         }
         let Ports { gossip, dns } = settings.ports;
-        if gossip == 0 || dns == 0 || gossip == dns {
+        let is_remote = settings.is_remote() && !settings.token.is_empty();
+        if !is_remote && (gossip == 0 || dns == 0 || gossip == dns) {
             return Err(Error::Ports);
         }
         let advertise = match settings.advertise {
             Some((ip, port)) if ip == [0; 4] || port == 0 => return Err(Error::Advertise),
+            // With port 0, `Agent::new` refuses to gossip.
+            Some((ip, _)) if is_remote => SocketAddr::new(IpAddr::V4(ip.into()), 0),
             Some((ip, port)) => SocketAddr::new(IpAddr::V4(ip.into()), port),
             None => SocketAddr::new(IpAddr::V4(address), gossip),
         };
@@ -217,7 +220,9 @@ impl<'a> Identity<'a> {
         if !saved.keys.is_empty() && !self.keys.is_empty() {
             self.keys = saved.keys.clone();
         }
-        self.servers = saved.servers.iter().map(text_of).collect();
+        if !self.settings.is_remote() {
+            self.servers = saved.servers.iter().map(text_of).collect();
+        }
     }
 
     /// The node name.
@@ -248,7 +253,8 @@ impl<'a> Identity<'a> {
 
     /// The agent's configuration. It has Consul's LAN timing, or that for low bandwidth if the settings ask for it, and
     /// encrypts everything if there is a key. The agent registers in the catalog, unless the settings say that the pool
-    /// is plain Serf's; a member of such a pool has no tags.
+    /// is plain Serf's; a member of such a pool has no tags. That of a [remote](Ports::remote) board is only valid for
+    /// `Agent::new_remote_in`.
     #[inline(never)] // if inlined, each of its fields is copied by code of its own
     pub fn config<'b>(&'b self, tags: &'b Tags<'b>, seeds: &'b [&'b str]) -> Config<'b> {
         let settings = self.settings;
@@ -264,7 +270,11 @@ impl<'a> Identity<'a> {
             // Serf 0.9 supports the versions 2 to 5. Consul 1.8.7 contains an older Serf.
             delegate_version: if settings.serf_only { 5 } else { 4 },
             consul_rules: !settings.serf_only,
-            ..PoolConfig::lan(&self.name, self.advertise, if settings.serf_only { &[] } else { tags })
+            ..PoolConfig::lan(
+                &self.name,
+                self.advertise,
+                if settings.serf_only || settings.is_remote() { &[] } else { tags },
+            )
         };
         let mut config = Config {
             pool,

@@ -48,6 +48,8 @@ pub mod credentials;
 #[cfg(feature = "mdns")]
 pub mod discover;
 #[cfg(feature = "net")]
+mod dispatch;
+#[cfg(feature = "net")]
 mod driver;
 #[cfg(feature = "net")]
 mod event_queue;
@@ -77,6 +79,8 @@ pub mod provision;
 #[cfg(feature = "net")]
 mod pulse;
 pub mod registration;
+#[cfg(all(feature = "net", feature = "channel"))]
+mod remote;
 pub mod report;
 pub mod saving;
 #[cfg(feature = "tls")]
@@ -123,6 +127,8 @@ pub use event_queue::{EventKind, EventQueue, Listen, QueuedEvent};
 pub use link::{Counters, Handle, Link};
 #[cfg(feature = "net")]
 pub use pace::Paced;
+#[cfg(all(feature = "net", feature = "channel"))]
+pub use place::start_remote;
 #[cfg(feature = "net")]
 pub use place::{Board, Place, Runner, StartError, resume, settle, start};
 #[cfg(feature = "net")]
@@ -131,6 +137,8 @@ pub use probe::{Answering, Limits, Probe, Probes, Range, report_every};
 pub use probe::{Level, report_level};
 #[cfg(feature = "net")]
 pub use pulse::Pulse;
+#[cfg(all(feature = "net", feature = "channel"))]
+pub use remote::{REMOTE_SOCKETS, RemoteBuffers};
 #[cfg(feature = "tls")]
 pub use secure::Secure;
 #[cfg(feature = "net")]

@@ -141,9 +141,14 @@ impl<'m> Link<'m> {
     }
 
     /// Uses TLS for RPC. A task must run [`tls::run`](crate::tls::run) for `secure`. Call this before the agent runs.
-    /// There is only one such connection, so that watched keys are [polled](Agent::poll_watched_keys).
+    /// There is only one such connection, so that watched keys are [polled](Agent::poll_watched_keys). A remote board
+    /// keeps the encrypted channel, and logs a warning.
     #[cfg(feature = "tls")]
     pub fn secure(&self, secure: &'m crate::Secure) {
+        if self.look(Agent::is_remote) {
+            crate::fmt::log!(warn, "a remote board uses the encrypted channel, not its TLS credentials");
+            return;
+        }
         self.secure.set(Some(secure));
         self.input(|agent, now| agent.poll_watched_keys(now));
         #[cfg(feature = "channel")]

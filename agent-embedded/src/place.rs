@@ -17,6 +17,8 @@ use embassy_net::Stack;
 
 #[cfg(feature = "services")]
 use crate::registration::register_all;
+#[cfg(feature = "channel")]
+use crate::remote::{self, RemoteBuffers};
 use crate::{
     clock::now,
     driver::{Buffers, Host, run},
@@ -44,10 +46,10 @@ const CHANNELS: usize = if cfg!(feature = "watch") { 2 } else { 1 };
 /// static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 /// ```
 #[repr(C)] // keeps the guard words at both ends
-pub struct Place<M> {
+pub struct Place<M, B = Buffers> {
     before: AtomicU32,
     memory: M,
-    buffers: Buffers,
+    buffers: B,
     identity: MaybeUninit<Identity<'static>>,
     tags: MaybeUninit<Tags<'static>>,
     seeds: MaybeUninit<Seeds<'static>>,
@@ -63,10 +65,24 @@ pub struct Place<M> {
 impl<M> Place<M> {
     /// A place for an agent with the tables of `memory`.
     pub const fn new(memory: M) -> Self {
+        Place::with_buffers(memory, Buffers::EMPTY)
+    }
+}
+
+#[cfg(feature = "channel")]
+impl<M> Place<M, RemoteBuffers> {
+    /// A place for [`start_remote`]. `memory` is usually a [`RemoteMemory`](agent_core::agent::RemoteMemory).
+    pub const fn without_gossip(memory: M) -> Self {
+        Place::with_buffers(memory, RemoteBuffers::EMPTY)
+    }
+}
+
+impl<M, B> Place<M, B> {
+    const fn with_buffers(memory: M, buffers: B) -> Self {
         Place {
             before: AtomicU32::new(0),
             memory,
-            buffers: Buffers::EMPTY,
+            buffers,
             // Zeroed, not uninitialized: with undefined bytes, the whole static would be in .data, which takes flash as
             // well as RAM.
             identity: MaybeUninit::zeroed(),
@@ -152,7 +168,8 @@ impl core::fmt::Display for StartError {
 impl core::error::Error for StartError {}
 
 /// Creates an agent with these settings. The network stack must already have its address. Returns the handle for the
-/// firmware's tasks, and the runner, which one task must run.
+/// firmware's tasks, and the runner, which one task must run. The settings decide whether it gossips, or is
+/// [remote](crate::provision::Ports::remote).
 ///
 /// # Errors
 /// The reason why the agent cannot start. There is then no agent until the board restarts.
@@ -176,10 +193,54 @@ pub fn resume<M: Memory>(
     board: &Board,
     saved: &SavedState,
 ) -> Result<(Handle, Runner), StartError> {
+    let create: Create = |place, config, memory, seed, heartbeat_secs| match heartbeat_secs {
+        #[cfg(feature = "channel")]
+        Some(secs) => Agent::new_remote_in(place, config, memory, seed, now(), secs),
+        _ => Agent::new_in(place, config, memory, seed, now()),
+    };
+    launch(place, stack, settings, board, saved, create)
+}
+
+/// Like [`start`], for firmware that is always [remote](crate::provision::Ports::remote). Gossip and the DNS server are not
+/// linked, and take no RAM. Such a board has no state to save.
+///
+/// # Errors
+/// As [`start`]. Settings of a gossiping board are refused.
+#[cfg(feature = "channel")]
+pub fn start_remote<M: Memory>(
+    place: &'static mut Place<M, RemoteBuffers>,
+    stack: Stack<'static>,
+    settings: &'static Settings<'static>,
+    board: &Board,
+) -> Result<(Handle, Runner<RemoteBuffers>), StartError> {
+    let create: Create = |place, config, memory, seed, heartbeat_secs| match heartbeat_secs {
+        Some(secs) => Agent::new_remote_in(place, config, memory, seed, now(), secs),
+        None => Err(ConfigError::Setting("this firmware cannot gossip: provision the board with -remote")),
+    };
+    launch(place, stack, settings, board, &SavedState::default(), create)
+}
+
+/// Calls a constructor of [`Agent`]. The last argument is the heartbeat interval of the settings, in seconds.
+type Create = fn(
+    &'static mut MaybeUninit<Agent<'static>>,
+    &'static Config<'static>,
+    Regions<'static>,
+    [u8; 32],
+    Option<u16>,
+) -> Result<&'static mut Agent<'static>, ConfigError>;
+
+fn launch<M: Memory, B>(
+    place: &'static mut Place<M, B>,
+    stack: Stack<'static>,
+    settings: &'static Settings<'static>,
+    board: &Board,
+    saved: &SavedState,
+    create: Create,
+) -> Result<(Handle, Runner<B>), StartError> {
     let Place { before, memory, buffers, identity, tags, seeds, config, agent, link, guards, behind, .. } = place;
     let guards = guards.write(Guards::set([before, behind]));
     let parts = Parts { identity, tags, seeds, config, agent, link, guards };
-    let link = make(parts, memory.lend(), stack, settings, board, saved)?;
+    let link = make(parts, memory.lend(), stack, settings, board, saved, create)?;
     #[cfg(feature = "channel")]
     lend_channel(link, &mut place.channel);
     Ok((link, Runner { stack, link, buffers }))
@@ -223,6 +284,7 @@ fn make(
     settings: &'static Settings<'static>,
     board: &Board,
     saved: &SavedState,
+    create: Create,
 ) -> Result<Handle, StartError> {
     let Parts { identity, tags, seeds, config, agent, link, guards } = parts;
     if memory.pool.members.len() > NEIGHBOURS {
@@ -230,8 +292,9 @@ fn make(
     }
     let own = stack.config_v4().ok_or(StartError::NoAddress)?.address.address();
     let config = configure((identity, tags, seeds, config), settings, board, own, saved)?;
-    let seed = board.seed.or(config.pool.keys.is_empty().then_some([0; 32])).ok_or(StartError::NoEntropy)?;
-    let agent = Agent::new_in(agent, config, memory, seed, now()).map_err(StartError::Config)?;
+    let is_plain = config.pool.keys.is_empty() && !settings.is_remote();
+    let seed = board.seed.or(is_plain.then_some([0; 32])).ok_or(StartError::NoEntropy)?;
+    let agent = create(agent, config, memory, seed, settings.ports.heartbeat_secs()).map_err(StartError::Config)?;
     agent.publish_sync_problems();
     let link = wrap(link, agent, guards);
     link.ports.set(settings.ports);
@@ -289,10 +352,10 @@ fn wrap(
 }
 
 /// The driver of a started agent, for a task of its own.
-pub struct Runner {
+pub struct Runner<B: 'static = Buffers> {
     stack: Stack<'static>,
     link: Handle,
-    buffers: &'static mut Buffers,
+    buffers: &'static mut B,
 }
 
 impl Runner {
@@ -302,6 +365,17 @@ impl Runner {
     /// When the stack has no room for [`SOCKETS`](crate::SOCKETS) sockets.
     pub async fn run(self, host: &mut impl Host) -> ! {
         run(self.stack, self.link, self.buffers, host).await
+    }
+}
+
+#[cfg(feature = "channel")]
+impl Runner<RemoteBuffers> {
+    /// Runs the agent of [`start_remote`] forever.
+    ///
+    /// # Panics
+    /// When the stack has no room for [`REMOTE_SOCKETS`](crate::REMOTE_SOCKETS) sockets.
+    pub async fn run_remote(self, host: &mut impl Host) -> ! {
+        remote::run(self.stack, self.link, &mut self.buffers.0, host).await
     }
 }
 

@@ -7,20 +7,21 @@
 //! |---|---|---|
 //! | 0 | 4 | `lctr` |
 //! | 4 | 4 | CRC-32 (IEEE) of all that follows, little endian |
-//! | 8 | 1 | format version: 7, or an older one, see below |
+//! | 8 | 1 | format version: 8, or an older one, see below |
 //! | 9 | 1 | kind of content; 1: settings of a board. The meaning of a number never changes |
 //! | 10 | 2 | length of the body in bytes, little endian |
 //! | 12 | … | body: [`Settings`] in postcard's format, then `serf_only` |
-//! |   | 4 | ports of gossip and of DNS, little endian |
+//! |   | 4 | ports of gossip and of DNS, little endian. A remote board: 0, and its heartbeat interval in seconds |
 //! |   | 1 | `low_bandwidth` |
 //! |   | … | name of the Wi-Fi network and its password, each after a byte with its length |
 //! |   | … | [`MoreSettings`]: two letters of the country, or zeros; the number of update keys, and 32 bytes for each |
 //! |   | 1 | `require_channel` of [`MoreSettings`] |
 //! |   | … | what to register: [`Registration`](crate::registration::Registration)s, to the end |
 //!
-//! Pages of older format versions can still be read. Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
+//! Pages of older format versions can still be read. Format 7 has no remote boards.
+//! Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
 //! format 4 no Wi-Fi network, and format 3 no `low_bandwidth`. Format 2 ends before the ports, and format 1 before
-//! `serf_only`. Settings are written in the oldest of the formats 5 to 7 that can hold them, so that older firmware can
+//! `serf_only`. Settings are written in the oldest of the formats 5 to 8 that can hold them, so that older firmware can
 //! read them.
 //!
 //! Postcard's format does not describe itself, so fields are never moved. A new field needs a new format version. It
@@ -31,6 +32,7 @@ mod more;
 
 use core::net::Ipv4Addr;
 
+use agent_core::agent::HEARTBEAT_SECS;
 use heapless::Vec;
 use serde::Serialize;
 
@@ -44,7 +46,7 @@ pub const MAX_IMAGE: usize = 1024;
 
 /// The newest format of settings that this code reads. Without the feature `channel`, it refuses settings that require the
 /// encrypted channel, because it would call in plain text.
-pub const FORMAT: u8 = if cfg!(any(test, feature = "channel")) { VERSION_CHANNEL } else { VERSION_MORE };
+pub const FORMAT: u8 = if cfg!(any(test, feature = "channel")) { VERSION_REMOTE } else { VERSION_MORE };
 
 /// Returns the format of the settings in a page, or `None` if it has other content. Firmware reads them if its [`FORMAT`] is
 /// at least as high. The page may still be damaged.
@@ -68,6 +70,8 @@ const VERSION_WIFI: u8 = 5;
 const VERSION_MORE: u8 = 6;
 /// The first version that can require the encrypted channel.
 const VERSION_CHANNEL: u8 = 7;
+/// The first version with remote boards.
+const VERSION_REMOTE: u8 = 8;
 const KIND_SETTINGS: u8 = 1;
 
 /// The settings in which boards differ. There is no `Debug`, because they contain secrets.
@@ -84,7 +88,8 @@ pub struct Settings<'a> {
     /// Address and port at which other members reach the board's gossip port; `None`: its own address and
     /// [`Ports::gossip`].
     pub advertise: Option<([u8; 4], u16)>,
-    /// Members to join: `host`, `host:port`, `ip` or `ip:port`.
+    /// Members to join: `host`, `host:port`, `ip` or `ip:port`. For a [remote](Ports::remote) board: the servers, each
+    /// with its RPC port or `board_port`.
     pub seeds: Vec<&'a str, 4>,
     /// Gossip keys of 16, 24 or 32 bytes; the first one encrypts. Empty: no encryption.
     pub keys: Vec<&'a [u8], 4>,
@@ -119,13 +124,29 @@ pub struct Wifi<'a> {
     pub password: &'a str,
 }
 
-/// The ports on which a board listens.
+/// The ports on which a board listens, or the mark of a [remote](Ports::remote) board, which listens on none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
     /// Gossip, UDP and TCP.
     pub gossip: u16,
     /// DNS, UDP.
     pub dns: u16,
+}
+
+impl Ports {
+    /// Makes a board remote: it does not gossip, and sends a heartbeat to a server every `heartbeat_secs`. Its settings need
+    /// a token and seeds, and no gossip keys. Exists since format 8. `None`: the interval is not within [`HEARTBEAT_SECS`].
+    ///
+    /// The mode is stored here, as port 0 and the interval, because all firmware passes [`Settings`] to its agent. So none
+    /// can overlook it, and gossip without a key.
+    pub fn remote(heartbeat_secs: u16) -> Option<Self> {
+        HEARTBEAT_SECS.contains(&heartbeat_secs).then_some(Ports { gossip: 0, dns: heartbeat_secs })
+    }
+
+    /// The heartbeat interval of a [remote](Self::remote) board. `None`: the board gossips.
+    pub fn heartbeat_secs(self) -> Option<u16> {
+        (Ports::remote(self.dns) == Some(self)).then_some(self.dns)
+    }
 }
 
 impl Default for Ports {
@@ -268,6 +289,11 @@ impl<'a> Settings<'a> {
         decode(page).map(|(settings, _)| settings)
     }
 
+    /// Whether they are those of a [remote](Ports::remote) board.
+    pub fn is_remote(&self) -> bool {
+        self.ports.heartbeat_secs().is_some()
+    }
+
     /// Writes the settings as an image for the page and returns its length.
     ///
     /// # Errors
@@ -291,9 +317,11 @@ impl<'a> Settings<'a> {
         if name_len.max(password_len) > MAX_WIFI {
             return Err(Error::TooLong);
         }
+        let more = MoreSettings { require_channel: more.require_channel || self.is_remote(), ..*more };
         let mut extra = [0; more::MOST];
         let (version, extra) = match more.encode(&mut extra).ok_or(Error::TooLong)? {
             [] => (VERSION_WIFI, &[][..]),
+            extra if self.is_remote() => (VERSION_REMOTE, extra),
             extra if more.require_channel => (VERSION_CHANNEL, extra),
             extra => (VERSION_MORE, extra),
         };
@@ -328,6 +356,9 @@ fn decode(page: &[u8]) -> Result<(Settings<'_>, MoreSettings<'_>), Error> {
         Damage::Checksum => Error::Checksum,
     })?;
     let (settings, more) = body::read(page.version, body).ok_or(Error::Body)?;
+    if settings.is_remote() && (page.version < VERSION_REMOTE || !more.require_channel) {
+        return Err(Error::Body);
+    }
     if settings.network.is_possible() { Ok((settings, more)) } else { Err(Error::Address) }
 }
 
@@ -454,6 +485,19 @@ mod tests {
         // Unless the channel is required, older firmware can read the settings.
         settings.encode_with(&MoreSettings { require_channel: false, ..more }, &mut written).unwrap();
         assert_eq!(format_of(&written), Some(6));
+    }
+
+    #[test]
+    fn format_8_stays() {
+        // A remote board.
+        let page = b"lctr\xc6l\xe8x\x08\x01-\x00\x01a\x00\x03dc1\x00\x00\x01\x0eb.example:8304\x00\x06secret\x00\x00\x00\x1e\x00\x00\x00\x00\x00\x00\x00\x01";
+        let settings = Settings::decode(page).ok().unwrap();
+        assert_eq!((settings.ports.heartbeat_secs(), settings.seeds[0]), (Some(30), "b.example:8304"));
+        assert!(MoreSettings::decode(page).unwrap().require_channel);
+        let mut written = [0; MAX_IMAGE];
+        let len = settings.encode(&mut written).unwrap();
+        assert_eq!(written[..len], page[..]);
+        assert_eq!(Settings::decode(&sealed(7, &page[HEADER..])).err(), Some(Error::Body));
     }
 
     #[test]

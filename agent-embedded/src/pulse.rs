@@ -31,7 +31,7 @@ const LOST: Duration = Duration::from_secs(15 * 60);
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pulse {
-    /// Datagrams of the pool, as counted at the last call.
+    /// Datagrams of the pool, or replies to a remote board, as counted at the last call.
     heard: u32,
     /// When that count last changed, or when there was no link.
     at: Instant,
@@ -53,9 +53,11 @@ impl Pulse {
     ///
     /// The network counts as silent if there is a link, and gossip has arrived since the board's start, but none in the
     /// last day. Then either the board's network hardware hangs, or all other members are gone. A restart solves the
-    /// first problem. In the second case there is only one restart, because no gossip arrives after it.
+    /// first problem. In the second case there is only one restart, because no gossip arrives after it. On a remote
+    /// board, the replies of servers count as gossip.
     pub fn beats(&mut self, lictor: &Link<'_>, has_link: bool) -> bool {
-        let heard = lictor.look(|agent| agent.pool().stats().datagrams_in);
+        let heard = lictor
+            .look(|agent| if agent.is_remote() { agent.stats().calls } else { agent.pool().stats().datagrams_in });
         lictor.healthy() && self.hears(heard, has_link, now())
     }
 
@@ -65,8 +67,12 @@ impl Pulse {
     /// This is `true` once after every ten minutes in which there was a link, but no gossip, although members are known
     /// that have not left. With a radio, the first time is after two minutes. Call it beside [`Pulse::beats`], which notes what arrives.
     pub fn is_deaf(&mut self, lictor: &Link<'_>) -> bool {
-        let is_alone = lictor.look(|agent| !agent.members().skip(1).any(|other| other.status != MemberStatus::Left));
-        !is_alone && self.misses_gossip(now())
+        let expects_traffic = lictor.look(|agent| match agent.is_remote() {
+            // Between two heartbeats, silence is normal.
+            true => !agent.is_connected(),
+            false => agent.members().skip(1).any(|other| other.status != MemberStatus::Left),
+        });
+        expects_traffic && self.misses_gossip(now())
     }
 
     fn hears(&mut self, heard: u32, has_link: bool, now: Instant) -> bool {

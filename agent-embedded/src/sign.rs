@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU8, Ordering};
 
 use agent_core::{
-    pool::MemberStatus,
+    agent::Agent,
     time::{Duration, Instant},
 };
 use embassy_time::Timer;
@@ -48,11 +48,10 @@ impl Sign {
         Sign(AtomicU8::new(NO_NETWORK))
     }
 
-    /// Notes how the board is: whether its network stack has an address, whether another member is alive, and whether
-    /// it can register. Returns whether another member is alive.
+    /// Notes how the board is: whether its network stack has an address, whether it is [connected](Agent::is_connected),
+    /// and whether it can register. Returns whether it is connected.
     pub fn look(&self, lictor: &Link<'_>, has_address: bool) -> bool {
-        let is_alive = || lictor.look(|agent| agent.members().skip(1).any(|one| one.status == MemberStatus::Alive));
-        let is_member = has_address && is_alive();
+        let is_member = has_address && lictor.look(Agent::is_connected);
         self.set(has_address, is_member, lictor.look(|agent| agent.sync_problem().is_some()));
         is_member
     }

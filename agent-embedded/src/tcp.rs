@@ -7,7 +7,7 @@ use core::{
 };
 
 use agent_core::{
-    agent::{Port, StreamInput},
+    agent::{Agent, Port, StreamInput},
     net::SocketAddr,
 };
 use embassy_futures::poll_once;
@@ -55,7 +55,10 @@ impl TcpBuffers {
 pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, number: usize, buffers: &mut TcpBuffers) -> ! {
     let mut socket = TcpSocket::new(stack, &mut buffers.rx, &mut buffers.tx);
     let (slot, is_listener) = (&link.slots[number], number < LISTENERS);
-    socket.set_timeout(Some(if is_listener { LISTENER_SILENCE } else { SILENCE }));
+    // The connection of a remote board is silent between heartbeats, for which the agent has its own timeout.
+    if !link.look(Agent::is_remote) {
+        socket.set_timeout(Some(if is_listener { LISTENER_SILENCE } else { SILENCE }));
+    }
     let mut line = Line { link, slot, is_listener, socket, phase: Phase::Idle, until: Instant::MIN };
     loop {
         poll_fn(|cx| line.poll(cx)).await;

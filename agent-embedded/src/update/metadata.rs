@@ -7,6 +7,7 @@ use heapless::{String, Vec};
 use super::{RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SECURED_BY_TOKEN, SETTINGS_FORMAT, Status, Ticket, UPDATE};
 use crate::report::Reset;
 
+const SECURED_BY_REMOTE: &str = "remote";
 const ATTEMPT: &str = "attempt";
 const SETTINGS_ATTEMPT: &str = "settings_attempt";
 const IMAGE: &str = "image";
@@ -56,6 +57,8 @@ pub enum Protection {
     Token,
     /// The settings have a token, and require the encrypted channel.
     Channel,
+    /// The same for a remote board, which has no gossip key.
+    Remote,
 }
 
 /// The first four bytes of the hash of a release's first image. [`Display`](fmt::Display) writes eight hexadecimal digits.
@@ -113,8 +116,11 @@ impl Metadata {
             release: number(RELEASE)?,
             status: Status::parse(get(UPDATE).unwrap_or_default()),
             settings_format: number(SETTINGS_FORMAT).and_then(|format| format.try_into().ok()),
-            protection: get(SECURED_BY)
-                .map(|by| if by == SECURED_BY_CHANNEL { Protection::Channel } else { Protection::Token }),
+            protection: get(SECURED_BY).map(|by| match by {
+                SECURED_BY_CHANNEL => Protection::Channel,
+                SECURED_BY_REMOTE => Protection::Remote,
+                _ => Protection::Token,
+            }),
             attempt: number(ATTEMPT),
             settings_attempt: number(SETTINGS_ATTEMPT),
             image: get(IMAGE).and_then(|id| u32::from_str_radix(id, 16).ok()).map(ImageId),
@@ -135,6 +141,7 @@ impl Metadata {
         let protection = self.protection.map(|protection| match protection {
             Protection::Token => SECURED_BY_TOKEN,
             Protection::Channel => SECURED_BY_CHANNEL,
+            Protection::Remote => SECURED_BY_REMOTE,
         });
         let keys = self.everyday_key.map(|everyday| {
             fmt::from_fn(move |f| {

@@ -80,7 +80,7 @@ pub const UPDATE: &str = "update";
 /// Node metadata: the newest format of settings that the board accepts, because the firmware in both slots reads it. Without
 /// it, that is [`BASE_FORMAT`].
 pub const SETTINGS_FORMAT: &str = "settings_format";
-/// Node metadata: what the settings protect calls with, [`SECURED_BY_CHANNEL`] or [`SECURED_BY_TOKEN`]. It is missing if
+/// Node metadata: what the settings protect calls with, [`SECURED_BY_CHANNEL`], [`SECURED_BY_TOKEN`] or `remote`. It is missing if
 /// they have no token, and on older firmware.
 pub const SECURED_BY: &str = "secured_by";
 /// The settings have a token, and require the encrypted channel.

@@ -11,6 +11,8 @@
 //! | 74 | 1 + … | length of the node's name; the name |
 //! | … | … | the image of the settings, encrypted with the gossip key as a message of gossip is |
 //!
+//! For a board that is remote now, the key is derived from its token instead (channel.md §1).
+//!
 //! The order to keep them has five bytes: 4, and the attempt.
 //!
 //! The board writes the decrypted image into a page of its own, and restarts with it. This page always has the last settings that
@@ -57,7 +59,7 @@ pub enum SettingsOrder<'a> {
     Keep(u32),
 }
 
-/// New settings on their way. There is no way to read them without the gossip key.
+/// New settings on their way. There is no way to read them without the gossip key, or the token of a remote board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parcel<'a> {
     /// The time of the order, in seconds since 1970.

@@ -82,6 +82,10 @@ impl SettingsTrial {
         if self.last.is_some_and(|(attempt, _)| parcel.attempt < attempt) {
             return Judgement::Refused(Refusal::NotNewer);
         }
+        #[cfg(feature = "channel")]
+        let remote_key = self.remote_key(flash);
+        #[cfg(feature = "channel")]
+        let keys = remote_key.as_ref().map_or(keys, core::slice::from_ref);
         let mut page = [0xff; NewSettings::MOST];
         let Some(len) = parcel.open(keys, &mut page[NewSettings::START..]) else {
             return Judgement::Refused(Refusal::OtherGossipKey);
@@ -113,6 +117,16 @@ impl SettingsTrial {
         Judgement::Try
     }
 
+    /// The key of new settings, if the board is remote.
+    #[cfg(feature = "channel")]
+    #[inline(never)] // its buffer must not stay on the stack
+    fn remote_key<F: NorFlash>(&self, flash: &mut F) -> Option<Key> {
+        let mut page = [0; MAX_IMAGE];
+        flash.read(self.current(), &mut page).ok()?;
+        let current = Settings::decode(&page).ok().filter(Settings::is_remote)?;
+        Key::new(&agent_core::wire::channel::Keys::of(current.token).settings_key())
+    }
+
     /// Whether the board would lose one of its gossip `keys` that the cluster has installed and may be about to use, or would
     /// send with one that the cluster may be about to remove. Saved keys only stay if the keys of the settings do not change.
     #[inline(never)] // its buffer must not stay on the stack
@@ -123,7 +137,7 @@ impl SettingsTrial {
             next.keys.contains(&key.as_bytes()) || current.keys.contains(&key.as_bytes())
         };
         let has_primary = next.keys.first().copied() == keys.first().map(Key::as_bytes);
-        current.is_some_and(|current| {
+        current.filter(|current| !current.is_remote() && !next.is_remote()).is_some_and(|current| {
             current.keys != next.keys && !(has_primary && keys.iter().all(|key| is_known(key, &current)))
         })
     }

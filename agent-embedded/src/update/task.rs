@@ -204,6 +204,9 @@ pub(super) async fn drive<F: NorFlash>(
 }
 
 fn has_server(agent: &Agent<'_>) -> bool {
+    if agent.is_remote() {
+        return agent.is_connected();
+    }
     agent.sync_problem() != Some(SyncProblem::NoServer)
         && agent.members().any(|member| member.is_server() && member.status == MemberStatus::Alive)
 }
@@ -242,7 +245,8 @@ impl SeedTest {
     /// Whether no seed has answered so far. Tries the next one if that is due.
     fn fails(&mut self, link: Handle) -> bool {
         let (seeds, has_joined) = link.look(|agent| (agent.pool().seeds(), agent.pool().has_joined()));
-        if seeds.is_empty() || has_joined {
+        // A remote board cannot be confirmed at all unless a seed works.
+        if seeds.is_empty() || has_joined || link.look(Agent::is_remote) {
             return false;
         }
         if uptime() >= self.due {

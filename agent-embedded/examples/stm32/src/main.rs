@@ -8,7 +8,10 @@
 use core::fmt::Write as _;
 
 use agent_core::{agent::Command, checks::Health, local::CheckDef, local::ServiceDef, time::Duration};
-use agent_embedded::{Board, Level, Paced, Place, Probes, SOCKETS, Text, provision::Settings};
+use agent_embedded::{
+    Board, Level, Paced, Place, Probes, SOCKETS, Text,
+    provision::{Ports, Settings},
+};
 use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
 use embassy_net::{Config, StackResources};
@@ -32,6 +35,9 @@ const SERVER: &str = "192.168.1.10";
 /// For a secure cluster: its gossip key, and a token with the role `lictor-board`. Calls then only go through the encrypted channel.
 const GOSSIP_KEY: Option<&[u8]> = None;
 const TOKEN: Option<&str> = None;
+/// Seconds between the heartbeats of a remote board, which works behind NAT. It needs the token, no gossip key, and `SERVER` with
+/// port 8300 or the servers' `board_port`.
+const HEARTBEAT: Option<u16> = None;
 /// What the board offers. Its checks have the numbers of their probes at the end of `main`. If one of them is critical, DNS does
 /// not name the board.
 const SERVICE: ServiceDef<'static> = ServiceDef {
@@ -81,6 +87,9 @@ async fn main(spawner: Spawner) {
     let settings = SETTINGS.init(Settings { node_name: NAME, token: TOKEN.unwrap_or(""), ..Settings::default() });
     settings.seeds.push(SERVER).expect("there is room for four");
     settings.keys.extend(GOSSIP_KEY);
+    if let Some(seconds) = HEARTBEAT {
+        settings.ports = Ports::remote(seconds).expect("10 to 900 seconds");
+    }
     let board = Board { mac, seed: Some(seed), ..Board::default() };
     let (lictor, runner) =
         agent_embedded::start(LICTOR.take(), stack, settings, &board).expect("an address and a name");

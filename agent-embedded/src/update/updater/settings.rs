@@ -36,6 +36,7 @@ impl<F: NorFlash> Updater<F> {
     pub(in crate::update) fn note_settings(&mut self, page: &[u8]) {
         self.settings_format = format_of(page).unwrap_or_default();
         self.protection = match MoreSettings::decode(page).is_ok_and(|more| more.require_channel) {
+            true if Settings::decode(page).is_ok_and(|it| it.is_remote()) => Some(Protection::Remote),
             true => Some(Protection::Channel),
             false => Settings::decode(page).is_ok_and(|it| !it.token.is_empty()).then_some(Protection::Token),
         };

@@ -360,7 +360,7 @@ fn a_release_that_cannot_read_the_settings_is_not_loaded() {
 fn settings_are_accepted_if_both_slots_read_them() {
     let accepted = |flash: &mut Flash, slot| start(flash, slot).metadata().settings_format.unwrap();
     let mut flash = new_board();
-    assert_eq!(accepted(&mut flash, 0), 7, "the other slot is erased");
+    assert_eq!(accepted(&mut flash, 0), FORMAT, "the other slot is erased");
 
     // Older firmware in the first slot has loaded this one, and written a record without formats.
     let record = Record { count: 1, slot: 1, releases: [0, 16], ..Record::default() };
@@ -375,11 +375,32 @@ fn settings_are_accepted_if_both_slots_read_them() {
     assert_eq!(says(&mut board), "settings refused: other slot is too old");
 
     // The next release replaces the older firmware.
-    update(&mut flash, 1, orders(DAILY, 17, 7, [0; 32]));
-    assert_eq!(flash.bytes[0x2000..][8..12], [1, 7, 7, 0], "boards keep these bytes for years");
-    assert_eq!(accepted(&mut flash, 0), 7);
+    update(&mut flash, 1, orders(DAILY, 17, FORMAT, [0; 32]));
+    assert_eq!(flash.bytes[0x2000..][8..12], [1, FORMAT, FORMAT, 0], "boards keep these bytes for years");
+    assert_eq!(accepted(&mut flash, 0), FORMAT);
 
     // A release with older firmware is loaded, and never tried.
     assert_eq!(read(&mut start(&mut flash, 0), &orders(DAILY, 18, 6, [0; 32])[0]), Step::Watch);
     assert_eq!(accepted(&mut flash, 0), 6);
+}
+
+#[cfg(feature = "channel")]
+#[test]
+fn a_board_becomes_remote_and_returns_to_gossip() {
+    let gossiping = with_keys(&[DAILY]);
+    let mut settings = Settings::decode(&gossiping).ok().unwrap();
+    settings.keys.clear();
+    settings.ports = crate::provision::Ports::remote(30).unwrap();
+    let mut remote = [0; MAX_IMAGE];
+    let len = settings.encode_with(&MoreSettings::decode(&gossiping).unwrap(), &mut remote).unwrap();
+    let mut flash = flashed(&gossiping);
+    configure(&mut flash, 0, DAILY, 1, &remote[..len]);
+
+    let mut board = start(&mut flash, 0);
+    assert_eq!(board.metadata().protection, Some(Protection::Remote));
+    assert_eq!(read(&mut board, &parcel(DAILY, 2, &gossiping)), Step::Wait, "the gossip key no longer counts");
+    let key = Key::new(&agent_core::wire::channel::Keys::of("secret").settings_key()).unwrap();
+    let mut order = [0; MAX_ORDER];
+    let len = Parcel::encode(3, "a", &gossiping, (&key, [3; NONCE]), |bytes| sign(DAILY, bytes), &mut order).unwrap();
+    assert_eq!(read(&mut board, &order[..len]), Step::Restart(Some(SETTINGS_TRIAL)));
 }
