@@ -245,7 +245,9 @@ fn advice(why: Refusal) -> &'static str {
     match why {
         Refusal::EmergencyKey => ". Give its emergency key as the second -update-key, or sign with that key",
         Refusal::LacksGossipKey => ". Make the settings with all keys of `keyring -list`, the primary one first",
-        Refusal::OtherGossipKey => ". -encrypt-file must have a gossip key that the cluster has now",
+        Refusal::OtherGossipKey => {
+            ". -encrypt-file must have a gossip key that the cluster has now. A remote board must keep its token"
+        }
         _ => "",
     }
 }

@@ -152,3 +152,31 @@ fn rotate_during_trial() -> Result<()> {
 fn a_rotation_of_the_gossip_key_or_a_dead_seed_loses_no_board() {
     rotate_during_trial().unwrap();
 }
+
+#[test]
+fn a_board_is_converted_in_both_directions_and_rolls_back_without_a_connection() -> Result<()> {
+    let mut site = Site::start()?;
+    let convert = |site: &Site, flags: &[&str], secured_by: &str| {
+        site.cluster.provision(NAME, &[&[key_flag(&site.owner).as_str()], flags].concat())?;
+        let output = site.configure("-watch=5s")?.wait_with_output()?;
+        wait::check(output.status.success(), || format!("{output:?}"))?;
+        site.says("secured_by", secured_by)?;
+        site.is_healthy()?;
+        wait::until("a healthy cluster", TIMEOUT, || site.cluster.manage(&["status", "-check"]).map(drop))
+    };
+    convert(&site, &["-remote"], "remote")?;
+    convert(&site, &[], "channel")?;
+    site.power_cycle()?;
+
+    let image = site.cluster.provision(NAME, &[&key_flag(&site.owner), "-remote"])?;
+    let nobody = format!("{}:9", site.cluster.network.address(1));
+    let settings = Settings { seeds: [nobody.as_str()].into(), ..Settings::decode(&image)? };
+    let mut page = [0; 1024];
+    let len = settings.encode_with(&MoreSettings::decode(&image)?, &mut page)?;
+    std::fs::write(site.cluster.path(&format!("{NAME}.img")), &page[..len])?;
+    let output = site.configure("-watch=5s")?.wait_with_output()?;
+    wait::check(!output.status.success(), || format!("{output:?}"))?;
+    site.says("update", "settings returned")?;
+    site.says("secured_by", "channel")?;
+    site.is_healthy()
+}

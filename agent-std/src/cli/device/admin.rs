@@ -24,6 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const ALIVE: u8 = 1;
 /// The same for one that should leave, but has not failed or left yet.
 const LEAVING: u8 = 2;
+/// The same for one that has left.
+const LEFT: u8 = 3;
 
 /// An agent of the cluster.
 pub struct Admin {
@@ -45,6 +47,10 @@ pub struct Member {
 impl Member {
     pub fn is_alive(&self) -> bool {
         self.status == ALIVE
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.status == LEFT
     }
 
     /// Whether it still takes part in gossip, also after `force-leave`.

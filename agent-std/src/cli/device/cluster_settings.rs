@@ -47,12 +47,12 @@ impl Folder {
         Ok(Folder { datacenter, machines: all.into_iter().map(|(machine, _)| machine).collect() })
     }
 
-    /// Returns the gossip addresses of the folder's servers, those that are alive first. The folder also keeps servers
+    /// Returns as many of the folder's servers as a board has seeds, those that are alive first. The folder also keeps servers
     /// that were replaced, so only members count.
     ///
     /// # Errors
     /// None of them is a member, so the agent belongs to another cluster.
-    pub fn seeds(&self, members: &[Member]) -> Result<Vec<String>, String> {
+    pub fn servers<'m>(&self, members: &'m [Member]) -> Result<Vec<&'m Member>, String> {
         let is_ours = |member: &&Member| {
             let is_listed = self.machines.iter().any(|machine| machine.name.eq_ignore_ascii_case(&member.name));
             is_listed && member.is_server() && member.tag("dc") == self.datacenter
@@ -66,8 +66,14 @@ impl Folder {
             );
         }
         servers.sort_by_key(|server| (!server.is_alive(), !server.addr.is_ipv4(), &server.name));
-        Ok(servers.iter().take(LIMIT).map(|server| SocketAddr::new(server.addr, server.port).to_string()).collect())
+        servers.truncate(LIMIT);
+        Ok(servers)
     }
+}
+
+/// Returns the gossip addresses of `servers`.
+pub fn seeds(servers: &[&Member]) -> Vec<String> {
+    servers.iter().map(|server| SocketAddr::new(server.addr, server.port).to_string()).collect()
 }
 
 /// Checks that a server offers the channel. Returns a warning if others do not.
@@ -138,8 +144,11 @@ mod tests {
         };
         let folder = Folder { datacenter: "dc1".to_owned(), machines: (1..=6).map(machine).collect() };
         let members = [server(2, 4, ""), server(3, 1, ""), server(4, 1, ""), server(5, 1, ""), server(6, 1, "")];
-        assert_eq!(folder.seeds(&members).unwrap(), [3, 4, 5, 6].map(|number| format!("10.0.0.{number}:8301")));
-        assert!(folder.seeds(&[server(7, 1, "")]).unwrap_err().contains("another cluster"));
+        assert_eq!(
+            seeds(&folder.servers(&members).unwrap()),
+            [3, 4, 5, 6].map(|number| format!("10.0.0.{number}:8301"))
+        );
+        assert!(folder.servers(&[server(7, 1, "")]).unwrap_err().contains("another cluster"));
     }
 
     #[test]

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, path::Path};
 
 use agent_base::model::NodeInfo;
-use agent_core::wire::crypt::{Key, NONCE};
+use agent_core::wire::{
+    channel::Keys,
+    crypt::{Key, NONCE},
+};
 use agent_embedded::{
     provision::{MoreSettings, Settings, format_of},
     update::{BASE_FORMAT, KeyId, MAX_ORDER, Metadata, Parcel, Protection, SettingsOrder, Status},
@@ -14,12 +17,13 @@ use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::{
-    admin::Admin,
+    admin::{self, Admin},
+    board_acls::{BoardAcls, token_path},
     cluster_settings,
     files::Files,
     fleet, key,
     orders::{self, Job},
-    stages, table,
+    remote, stages, table,
 };
 use crate::cli::{
     CommandKind, Spec,
@@ -37,9 +41,11 @@ pub(crate) const SPEC: Spec = Spec {
             its services and checks are there and no worse than before. Otherwise it rolls back to its old settings, \
             at the latest after ten minutes.\n\n\
             The settings are signed with the private key for updates, and encrypted with the gossip key that the \
-            cluster has now. All settings are replaced, so IMAGE must also have those that stay, such as the keys for \
+            cluster has now, or for a remote board with its token. All settings are replaced, so IMAGE must also have those that stay, such as the keys for \
             updates. For a board of `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass \
             -cluster here too.\n\n\
+            An image made with -remote converts a gossiping board into a remote one. An image without it converts the \
+            board back, and gives it the gossip key.\n\n\
             With -each, all boards of a table get the images that `{cmd} device provision -each` has written into \
             DIRECTORY, in groups as with `{cmd} device update`.\n\n\
             Settings that require the encrypted channel are only sent if the firmware in both slots of the board can \
@@ -77,6 +83,10 @@ struct Image {
     bytes: Vec<u8>,
     /// The board's name with them, if that is another one.
     next_name: Option<String>,
+    /// The token that the board has now.
+    token: String,
+    /// Whether the board is remote now, so that its token encrypts the image.
+    is_remote: bool,
 }
 
 /// Settings on their way to boards.
@@ -98,8 +108,9 @@ impl Job for Configure {
         let nodes = by_name(snapshot);
         let find =
             |name: &str| nodes.get(name).map(|node| fleet::board(node, snapshot.findings_of(name))).unwrap_or_default();
-        let board = |(name, image): (&String, &Image)| {
+        let board = |(name, image): (&String, &mut Image)| {
             let old = find(name);
+            image.is_remote = old.metadata.map_or(image.is_remote, |it| it.protection == Some(Protection::Remote));
             // Both names are members for a moment after each restart.
             let is_back = old.is_member && old.metadata.is_some_and(|it| it.status == Status::SettingsRolledBack);
             let is_there = |next: &Board| next.is_member && next.metadata.is_some();
@@ -108,7 +119,7 @@ impl Job for Configure {
                 next.filter(|next| !is_back || next.metadata.map(|it| it.attempt) > old.metadata.map(|it| it.attempt));
             (name.clone(), next.unwrap_or(old))
         };
-        self.images.iter().map(board).collect()
+        self.images.iter_mut().map(board).collect()
     }
 
     fn order(&self, board: &str, attempt: u32, keep: bool) -> Vec<u8> {
@@ -119,7 +130,12 @@ impl Job for Configure {
         let nonce: [u8; NONCE] = *nonce.first_chunk().expect("a nonce is shorter");
         let sign = |signed: &[u8]| self.key.sign(signed).as_ref().try_into().expect("such a signature has 64 bytes");
         let mut order = [0; MAX_ORDER];
-        let len = Parcel::encode(attempt, board, &self.images[board].bytes, (&self.gossip, nonce), sign, &mut order);
+        let image = &self.images[board];
+        let key = match image.is_remote {
+            true => Key::new(&Keys::of(&image.token).settings_key()).expect("it has 32 bytes"),
+            false => self.gossip,
+        };
+        let len = Parcel::encode(attempt, board, &image.bytes, (&key, nonce), sign, &mut order);
         order[..len.expect("the lengths of the name and the image were checked")].to_vec()
     }
 
@@ -139,7 +155,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let gossip = if cluster.is_some() { flags::value(matches, "encrypt-file") } else { Some(needed("encrypt-file")?) };
     let plan = stages::plan(matches, Goal::Settings, "30s")?;
     let mut files = Files::new(context.input);
-    let images = match table {
+    let mut images = match table {
         Some(table) => each(&mut files, table, &path)?,
         None if Path::new(&path).is_dir() => {
             return Err(format!("{path} is a directory: pass its table with -each").into());
@@ -164,6 +180,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         )
         .into());
     }
+    if images.values().any(|image| is_remote(&image.bytes)) {
+        remote::check_servers(&admin.members()?)?;
+    }
+    for (name, image) in images.iter_mut().filter(|(_, image)| image.next_name.is_some()) {
+        // A new name comes with a new token. If the old one cannot be read, a remote board refuses the order, and says so.
+        if let Some(token) = current_token(&admin, name) {
+            image.token = token;
+        }
+    }
     let mut job = Configure { images, key, gossip, nonces: ring::rand::SystemRandom::new() };
     orders::with_cluster(&admin.client, Err("Interrupted before any order was given".into()), async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;
@@ -179,10 +204,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     })
 }
 
+fn current_token(admin: &Admin, board: &str) -> Option<String> {
+    let token = admin.get(&token_path(BoardAcls::read(admin).ok()?.tokens_of(board).first()?)).ok()?;
+    Some(admin::text(&token, "SecretID").to_owned())
+}
+
 /// Reads an image. Returns it with the name that its board has now, which is `node` if that is given.
 fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String, Image), String> {
     let bytes = files.read(path)?;
-    let named = Settings::decode(&bytes).map_err(|error| format!("Error in {path}: {error}"))?.node_name.to_owned();
+    let texts = Settings::decode(&bytes).map(|settings| [settings.node_name, settings.token].map(str::to_owned));
+    let [named, token] = texts.map_err(|error| format!("Error in {path}: {error}"))?;
     if update_keys(&bytes).is_empty() {
         return Err(format!(
             "Error in {path}: it has no update key, so the board could not be updated or configured remotely any more"
@@ -197,7 +228,7 @@ fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String
         return Err(format!("Error in {path}: it is too long, or the name of its board is"));
     }
     let next_name = Some(named).filter(|named| !named.is_empty() && *named != node);
-    Ok((node, Image { path: path.to_owned(), bytes, next_name }))
+    Ok((node, Image { path: path.to_owned(), bytes, next_name, token, is_remote: false }))
 }
 
 /// Reads the image of each board of a table.
@@ -247,7 +278,7 @@ impl Configure {
         let signer = self.key.public_key().as_ref().first_chunk().and_then(KeyId::of);
         let nodes = by_name(snapshot);
         let find = |name: &str| nodes.get(name).map(|node| fleet::board(node, &[]));
-        for (node, Image { path, bytes, next_name }) in &self.images {
+        for (node, Image { path, bytes, next_name, .. }) in &self.images {
             if let Some(next) = next_name.as_ref().filter(|next| find(next).is_some_and(|board| board.is_member)) {
                 return Err(format!("{node} cannot take {path}: another member has the name {next}"));
             }
@@ -260,6 +291,16 @@ impl Configure {
                 context.complain(&format!(
                     "Warning: {path} has one update key. If {node} has an emergency key now, it loses it"
                 ));
+            }
+            match (metadata.protection == Some(Protection::Remote), is_remote(bytes)) {
+                (false, true) => {
+                    context.say(&format!("{node} becomes a remote board. Rotate the gossip key afterwards"))
+                }
+                (true, false) => context.complain(&format!(
+                    "Warning: {node} is remote, and {path} was made without -remote. It gets the gossip key, and all \
+                     members must be able to reach it"
+                )),
+                _ => {}
             }
             if flags::is_on(matches, "allow-insecure") {
                 continue;
@@ -300,6 +341,10 @@ fn check_emergency_key(metadata: &Metadata, image: &[u8], signer: Option<KeyId>)
          -update-key. `device list` shows how the keys begin")
 }
 
+fn is_remote(image: &[u8]) -> bool {
+    Settings::decode(image).is_ok_and(|settings| settings.is_remote())
+}
+
 fn has_token(image: &[u8]) -> bool {
     Settings::decode(image).is_ok_and(|settings| !settings.token.is_empty())
 }
@@ -309,7 +354,7 @@ fn loss(metadata: &Metadata, image: &[u8]) -> Option<&'static str> {
     let requires_channel = MoreSettings::decode(image).is_ok_and(|more| more.require_channel);
     match metadata.protection? {
         _ if !has_token(image) => Some("token"),
-        protection => (protection == Protection::Channel && !requires_channel).then_some("setting require_channel"),
+        protection => (protection >= Protection::Channel && !requires_channel).then_some("setting require_channel"),
     }
 }
 

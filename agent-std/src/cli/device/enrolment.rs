@@ -26,6 +26,7 @@ use super::{
     nodes::{Nodes, Owner},
     policy::{self, Needs, Rule},
     provision::Board,
+    remote,
 };
 use crate::cli::{client::ClientError, context::Context, flags};
 
@@ -93,7 +94,15 @@ impl Enrolment {
         let acls =
             BoardAcls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
         let nodes = Nodes::read(&admin)?;
-        let seeds = folder.seeds(&nodes.members)?;
+        let servers = folder.servers(&nodes.members)?;
+        // A table has no column for this, so all boards agree.
+        let is_remote = boards.iter().any(|board| board.input.remote);
+        let seeds = if is_remote {
+            remote::check_servers(&nodes.members)?;
+            remote::seeds(&admin, &servers)?
+        } else {
+            cluster_settings::seeds(&servers)
+        };
         if let Some(warning) = cluster_settings::check_channel(&nodes.members)? {
             context.complain(&warning);
         }
@@ -109,7 +118,7 @@ impl Enrolment {
                     .to_owned(),
             );
         }
-        let gossip_keys = cluster_settings::gossip_keys(&enrolment.admin)?;
+        let gossip_keys = if is_remote { String::new() } else { cluster_settings::gossip_keys(&enrolment.admin)? };
         for (board, plan) in boards.iter_mut().zip(&enrolment.plans) {
             (board.keys, board.token) = (gossip_keys.clone(), plan.secret.clone());
             board.input.require_channel = Some(true);

@@ -25,6 +25,7 @@ pub(super) mod provision;
 mod qemu;
 mod registrations;
 mod releases;
+mod remote;
 pub(super) mod remove;
 pub(super) mod report;
 mod rules;

@@ -116,7 +116,7 @@ impl Emulated<'_> {
             }
             None => command.args(["-serial", "null"]),
         };
-        let forward = settings.and_then(|settings| {
+        let forward = settings.filter(|settings| !settings.is_remote()).and_then(|settings| {
             let (ip, gossip) = settings.advertise?;
             Some(forward(SocketAddrV4::new(Ipv4Addr::from(ip), gossip), settings.ports))
         });

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use agent_embedded::{
+    identity,
     provision::{MAX_IMAGE, MoreSettings, Network, Ports, Settings, UPDATE_KEYS, Wifi},
     registration::Registration,
     serial,
@@ -11,7 +12,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{registrations::registrations, rules};
+use super::{registrations::registrations, remote, rules};
 
 /// The settings that a user writes. Flags and the cluster may change the public fields.
 #[derive(Deserialize)]
@@ -25,11 +26,13 @@ pub struct Input {
     pub seeds: Vec<String>,
     pub serf_only: bool,
     pub require_channel: Option<bool>,
+    pub remote: bool,
+    pub heartbeat: Option<String>,
     low_bandwidth: bool,
     pub wifi: String,
     country: Option<String>,
     pub update_keys: Vec<String>,
-    ports: InputPorts,
+    ports: Option<InputPorts>,
     services: Value,
     checks: Value,
 }
@@ -45,11 +48,13 @@ impl Default for Input {
             seeds: Vec::new(),
             serf_only: false,
             require_channel: None,
+            remote: false,
+            heartbeat: None,
             low_bandwidth: false,
             wifi: String::new(),
             country: None,
             update_keys: Vec::new(),
-            ports: InputPorts::default(),
+            ports: None,
             services: json!([]),
             checks: json!([]),
         }
@@ -133,7 +138,7 @@ impl Input {
             serf_only: self.serf_only,
             low_bandwidth: self.low_bandwidth,
             wifi: wifi(&self.wifi, secrets.wifi)?,
-            ports: Ports { gossip: self.ports.gossip, dns: self.ports.dns },
+            ports: self.ports()?,
             registrations,
             ..Settings::default()
         };
@@ -144,6 +149,9 @@ impl Input {
             if !settings.keys.contains(&key.as_slice()) {
                 settings.keys.push(key).map_err(|_| "more than 4 gossip keys")?;
             }
+        }
+        if self.remote {
+            remote::check(&settings)?;
         }
         let update_keys = read_update_keys(&self.update_keys)?;
         let mut more = MoreSettings::default();
@@ -157,6 +165,21 @@ impl Input {
         serial::check(&page[..len])?;
         rules::subnet(settings.network)?;
         Ok(page[..len].to_vec())
+    }
+
+    fn ports(&self) -> Result<Ports, String> {
+        if self.remote {
+            if self.ports.is_some() || self.serf_only || self.require_channel == Some(false) {
+                return Err("a remote board only uses the channel: remove ports, serf_only and require_channel".into());
+            }
+            return remote::ports(self.heartbeat.as_deref(), self.low_bandwidth);
+        }
+        match self.ports {
+            _ if self.heartbeat.is_some() => Err("only a remote board has a heartbeat: add -remote".to_owned()),
+            Some(InputPorts { gossip: 0, .. }) => Err(identity::Error::Ports.to_string()),
+            Some(InputPorts { gossip, dns }) => Ok(Ports { gossip, dns }),
+            None => Ok(Ports::default()),
+        }
     }
 }
 
@@ -329,6 +352,33 @@ mod tests {
         assert_eq!((more.update_keys.len(), more.update_keys[0]), (2, [7; 32]), "the flags' keys replace the file's");
         assert!(image("{}", &[&other, &other]).unwrap_err().contains("both update keys are the same"));
         assert!(image("{}", &[&other; 3]).unwrap_err().contains("more than 2"));
+    }
+
+    #[test]
+    fn a_remote_board_has_a_heartbeat_and_no_gossip_key() {
+        let heartbeat = |more: Value, keys| {
+            let mut text = json!({ "remote": true, "seeds": ["boards.example:8304"] });
+            text.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+            let image = image(&text.to_string(), Secrets { keys, token: "secret", wifi: "" }, &[]);
+            image.map(|image| Settings::decode(&image).ok().unwrap().ports.heartbeat_secs())
+        };
+        assert_eq!(heartbeat(json!({}), ""), Ok(Some(30)));
+        assert_eq!(heartbeat(json!({ "low_bandwidth": true }), ""), Ok(Some(240)));
+        assert_eq!(heartbeat(json!({ "heartbeat": "15m" }), ""), Ok(Some(900)));
+        for (more, keys, cause) in [
+            (json!({}), KEY, "no gossip key"),
+            (json!({ "heartbeat": "9s" }), "", "10s to 15m"),
+            (json!({ "heartbeat": "30" }), "", "10s to 15m"),
+            (json!({ "heartbeat": "-30s" }), "", "10s to 15m"),
+            (json!({ "heartbeat": "30s", "remote": false }), "", "add -remote"),
+            (json!({ "ports": { "gossip": 0, "dns": 53 }, "remote": false }), "", "not 0"),
+            (json!({ "ports": {} }), "", "remove ports"),
+            (json!({ "seeds": [] }), "", "pass -cluster"),
+            (json!({ "seeds": ["10.0.0.1"] }), "", "board_port"),
+            (json!({ "seeds": ["[fd00::1]:8304"] }), "", "IPv6"),
+        ] {
+            assert!(heartbeat(more, keys).unwrap_err().contains(cause), "{cause}");
+        }
     }
 
     #[test]
