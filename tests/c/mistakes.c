@@ -173,6 +173,10 @@ static void wrong_settings(char *memory, size_t size) {
     EXPECT(LICTOR_INVALID, "a:70000", START(.name = "a", .join = "a:70000"));
     EXPECT(LICTOR_INVALID, "IPv4", START(.name = "a", .join = "[::1]:8301"));
     EXPECT(LICTOR_INVALID, "needs a token", START(.name = "a", .require_channel = 1));
+    EXPECT(LICTOR_INVALID, "10 to 900", START(.name = "a", .heartbeat = 9));
+    EXPECT(LICTOR_INVALID, "needs a token", START(.name = "a", .heartbeat = 30, .join = "a:8300"));
+    EXPECT(LICTOR_INVALID, "HOST:PORT", START(.name = "a", .heartbeat = 30, .token = "t", .join = "a"));
+    EXPECT(LICTOR_INVALID, "no gossip_port", START(.name = "a", .heartbeat = 30, .dns_port = 53));
     EXPECT(LICTOR_INVALID, "too long", START(.name = "a", .token = letters(2000)));
     EXPECT(LICTOR_INVALID, "64 bytes", START(.name = "a", .firmware = letters(65)));
     EXPECT(LICTOR_INVALID, "reset", START(.name = "a", .reset = 6));

@@ -213,7 +213,15 @@ impl<'a> Trial<'a> {
     /// # Errors
     /// What has not happened.
     pub fn start(cluster: &'a SecureCluster, launch: Launch<'a>, address: IpAddr) -> Result<Self> {
-        let page = cluster.provision(NAME, &["-watch-key=order"])?;
+        Trial::start_with(cluster, launch, address, &[])
+    }
+
+    /// The same with more `flags` for `device provision`.
+    ///
+    /// # Errors
+    /// What has not happened.
+    pub fn start_with(cluster: &'a SecureCluster, launch: Launch<'a>, address: IpAddr, flags: &[&str]) -> Result<Self> {
+        let page = cluster.provision(NAME, &[&["-watch-key=order"], flags].concat())?;
         let device = Device::start(launch, &page, &[])?;
         finds_thermo(cluster.servers[0].dns, &[address])?;
         Ok(Trial { device, page, cluster, launch, address })
@@ -255,7 +263,9 @@ impl<'a> Trial<'a> {
         self.is_listed(&[("/Board", board), ("/Firmware", "1.2.3"), ("/Status", "passing")])?;
         self.is_listed(&[("/Report/reset", "watchdog"), ("/Report/uptime", "m")])?;
         device.says("2 members, 1 servers, room for 1")?;
-        finds_thermo((self.address, 8600).into(), &[self.address])?;
+        if !agent_embedded::provision::Settings::decode(&self.page)?.is_remote() {
+            finds_thermo((self.address, 8600).into(), &[self.address])?;
+        }
 
         device.says("value none")?;
         self.order(&"7".repeat(512))?;

@@ -18,11 +18,11 @@ const DISTRIBUTION: [Package; 4] = [RUSTC, CARGO, RUST_SRC, LLD];
 const SOURCE: &str = "src/rust/library/core";
 
 /// The target whose chips have the least flash.
-const SMALLEST: &str = "thumbv7m-none-eabi";
+pub const SMALLEST: &str = "thumbv7m-none-eabi";
 
 /// Options of LLVM that make the code for [`SMALLEST`] smaller. Each was measured on the lm3s6965evb; together they
 /// save 2 % of its flash. Do not add `-machine-outliner-reruns`: it can make functions that lose their return address.
-const SIZE_OPTIONS: [&str; 6] = [
+pub const SIZE_OPTIONS: [&str; 6] = [
     // Constants and addresses that are computed before a loop, and loads before a branch, occupy registers that other
     // values need.
     "-disable-machine-licm",
@@ -74,20 +74,38 @@ impl Toolchain {
     /// source.
     ///
     /// A panic becomes a single faulting instruction, instead of a call with a location and a message. So this is only
-    /// for boards whose fault handler reports the address of the fault. Besides, no register is reserved for the frame
-    /// pointer, although the compiler's description of Cortex-M targets asks for it.
+    /// for boards whose fault handler reports the address of the fault.
     ///
     /// # Errors
     ///
     /// When no compiler has the source of `core`, the compiler does not know the target, or the target's description
     /// cannot be written.
     pub fn cargo_for_size(self, target: &str, std: &str, args: &[&str]) -> Result<Command> {
+        let mut command = self.cargo_without_frame_pointer(target, std, args)?;
+        let mut flags = String::from("['-Zunstable-options', '-Cpanic=immediate-abort'");
+        if target == SMALLEST {
+            SIZE_OPTIONS.iter().for_each(|option| flags += &format!(", '-Cllvm-args={option}'"));
+            // Functions with equal code are merged, because nothing compares their addresses.
+            flags += ", '-Clink-arg=--icf=all'";
+        }
+        flags += "]";
+        command.args(["--config", &format!("target.{target}.rustflags={flags}")]);
+        Ok(command)
+    }
+
+    /// A `cargo` command that builds `core` from source, and reserves no register for the frame pointer, although the
+    /// compiler's description of Cortex-M targets asks for it.
+    ///
+    /// # Errors
+    ///
+    /// As [`Toolchain::cargo_for_size`].
+    pub fn cargo_without_frame_pointer(self, target: &str, std: &str, args: &[&str]) -> Result<Command> {
         let rustc = match self {
             Toolchain::FromSource => "rustc",
             Toolchain::Installed if has_source() => "rustc",
             Toolchain::Installed => {
                 packages::ensure(&DISTRIBUTION)?;
-                return Toolchain::Distribution.cargo_for_size(target, std, args);
+                return Toolchain::Distribution.cargo_without_frame_pointer(target, std, args);
             }
             Toolchain::Distribution => RUSTC.provides,
         };
@@ -112,14 +130,7 @@ impl Toolchain {
         let mut command = self.cargo(&file.to_string_lossy(), std, args);
         // `build-std` is unstable. Both cargo and rustc read the variable that allows it.
         command.env("RUSTC_BOOTSTRAP", "1").env("CARGO_UNSTABLE_BUILD_STD", std);
-        let mut flags = String::from("['-Zunstable-options', '-Cpanic=immediate-abort'");
-        if target == SMALLEST {
-            SIZE_OPTIONS.iter().for_each(|option| flags += &format!(", '-Cllvm-args={option}'"));
-            // Functions with equal code are merged, because nothing compares their addresses.
-            flags += ", '-Clink-arg=--icf=all'";
-        }
-        flags += "]";
-        command.args(["-Zjson-target-spec", "--config", &format!("target.{target}.rustflags={flags}")]);
+        command.arg("-Zjson-target-spec");
         Ok(command)
     }
 

@@ -73,10 +73,12 @@ typedef struct { /* Zero or NULL means the default. */
     uint8_t require_channel;        /* 1: never call servers in plain text */
     uint8_t low_bandwidth;          /* 1: send rarely */
     uint8_t reset;                  /* LICTOR_RESET_* */
+    uint16_t heartbeat;             /* 10 to 900 seconds: a remote device, which works behind NAT. It needs a token and
+                                     * no key, and join has the servers' RPC port or board_port. Since 0.2 */
 } lictor_config;
 
 typedef struct {
-    uint16_t members, servers; /* alive ones; the device itself is a member */
+    uint16_t members, servers; /* alive ones; the device itself is a member. A remote one counts itself, and its server */
     uint16_t room;             /* members that fit into the memory */
     uint16_t unsynced;         /* services and checks whose state or removal the catalog does not have yet */
     uint16_t denied;           /* those of them that the servers refuse, because the token lacks the right */
@@ -87,7 +89,7 @@ typedef struct {
 #define LICTOR_ENTRY_MEMORY 448 /* add this for each further service or check */
 
 /* The agent uses memory, which may have any alignment and content, until lictor_poll returns LICTOR_STOPPED. */
-#define lictor_start lictor_start_v1 /* a library with other structs does not link */
+#define lictor_start lictor_start_v2 /* a library with other structs does not link */
 int lictor_start(const lictor_config *config, void *memory, size_t size);
 /* Does the work and calls the callbacks. Call it at least every 400 ms, from one task. Sleeps for at most wait_ms.
  * Returns the milliseconds until the next timer is due, or an error. */

@@ -44,7 +44,8 @@ int lictor_port_receive(int socket, uint8_t *bytes, size_t size);    /* 0: the p
 void lictor_port_close(int socket);
 /* LICTOR_OK or LICTOR_UNKNOWN. After LICTOR_AGAIN, it is called again with the same name, for up to 10 s. */
 int lictor_port_resolve(const char *name, uint8_t ip[4]);
-/* Sleeps until a socket can do what it wants, for at most ms. It may return early, even at once. */
+/* Sleeps until a socket can do what it wants, for at most ms. It may return early, even at once.
+ * count is 0 while a remote device has no connection. */
 void lictor_port_wait(const lictor_interest *list, size_t count, int ms);
 
 #ifdef __cplusplus

@@ -168,5 +168,6 @@ void lictor_port_wait(const lictor_interest *list, size_t count, int ms) {
         if (list[at].wants & LICTOR_READ) entries[at].events |= POLLIN;
         if (list[at].wants & LICTOR_WRITE) entries[at].events |= POLLOUT;
     }
-    CALL(poll)(entries, (nfds_t)count, ms);
+    /* lwIP refuses an empty list unless it is NULL. */
+    CALL(poll)(count ? entries : NULL, (nfds_t)count, ms);
 }

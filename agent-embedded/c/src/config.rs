@@ -7,7 +7,7 @@ use core::{
 
 use agent_core::{net, wire::ip};
 use agent_embedded::{
-    provision::{MoreSettings, Network, Settings},
+    provision::{MoreSettings, Network, Ports, Settings},
     report::Reset,
 };
 use base64ct::{Base64, Encoding as _};
@@ -21,7 +21,7 @@ use crate::{
     store::SaveFn,
 };
 
-/// `lictor_config`. A new field comes at the end, and changes the number in `lictor_start_v1`.
+/// `lictor_config`. A new field comes at the end, and changes the number in `lictor_start_v2`.
 #[repr(C)]
 pub struct Config {
     name: *const c_char,
@@ -46,6 +46,7 @@ pub struct Config {
     require_channel: u8,
     low_bandwidth: u8,
     reset: u8,
+    heartbeat: u16,
 }
 
 /// Bytes of the longest `board`, `firmware` and `datacenter`. Each call to a server has to carry them.
@@ -93,6 +94,12 @@ impl Config {
         ] {
             *place = or(text(given, what)?, place);
         }
+        if self.heartbeat != 0 {
+            settings.ports = Ports::remote(self.heartbeat).ok_or_else(|| invalid("heartbeat must be 10 to 900 s"))?;
+        }
+        if settings.is_remote() && self.gossip_port | self.dns_port != 0 {
+            return Err(invalid("a remote board has no gossip_port or dns_port"));
+        }
         settings.ports.gossip = or(self.gossip_port, settings.ports.gossip);
         settings.ports.dns = or(self.dns_port, settings.ports.dns);
         settings.low_bandwidth |= self.low_bandwidth != 0;
@@ -109,9 +116,9 @@ impl Config {
             let key = Base64::decode(text(self.key, "key")?, key).ok().filter(|key| [16, 24, 32].contains(&key.len()));
             settings.keys = [key.ok_or_else(|| invalid("key is not base64 of 16, 24 or 32 bytes"))?].into();
         }
-        let require_channel = more.require_channel || self.require_channel != 0;
+        let require_channel = more.require_channel || self.require_channel != 0 || settings.is_remote();
         if require_channel && settings.token.is_empty() {
-            return Err(invalid("require_channel needs a token, which is the key of the channel"));
+            return Err(invalid("heartbeat or require_channel needs a token, which is the key of the channel"));
         }
         if settings.node_name.is_empty() && mac.is_none() {
             return Err(invalid("the device needs a name or a mac"));

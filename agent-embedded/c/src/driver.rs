@@ -40,7 +40,8 @@ pub struct Poller {
     pub streams: &'static mut [Option<Stream>; STREAMS],
     pub store: &'static mut Store,
     pub names: Names,
-    pub sockets: Sockets,
+    /// `None` on a remote device.
+    pub sockets: Option<Sockets>,
     /// The network's address when it was last read. `None`: the agent's address is fixed.
     pub address: Option<Ipv4Addr>,
     pub address_due: Instant,
@@ -59,6 +60,12 @@ pub struct Sockets {
     pub gossip: Socket,
     pub dns: Socket,
     pub listener: Socket,
+}
+
+impl Sockets {
+    fn of(&self, port: Port) -> &Socket {
+        if port == Port::Gossip { &self.gossip } else { &self.dns }
+    }
 }
 
 /// Work that has to be done without the lock.
@@ -118,9 +125,10 @@ impl Poller {
 
     /// What the sockets wait for.
     pub fn interests(&self) -> Vec<Interest, SOCKETS> {
-        let Sockets { gossip, dns, listener } = &self.sockets;
-        let own = [gossip, dns, listener].map(|socket| socket.interest(READ));
-        own.into_iter().chain(self.streams.iter().flatten().filter_map(Stream::interest)).collect()
+        let own = self.sockets.iter().flat_map(|Sockets { gossip, dns, listener }| [gossip, dns, listener]);
+        own.map(|socket| socket.interest(READ))
+            .chain(self.streams.iter().flatten().filter_map(Stream::interest))
+            .collect()
     }
 
     /// Passes on the result of a look-up.
@@ -157,10 +165,11 @@ impl Poller {
         let agent = &mut *shared.agent;
         loop {
             match agent.poll_output(self.packet) {
-                Output::Transmit { port: Port::Gossip, to, len } => {
-                    self.sockets.gossip.send_to(&self.packet[..len], to)
+                Output::Transmit { port, to, len } => {
+                    if let Some(sockets) = &self.sockets {
+                        sockets.of(port).send_to(&self.packet[..len], to);
+                    }
                 }
-                Output::Transmit { port: Port::Dns, to, len } => self.sockets.dns.send_to(&self.packet[..len], to),
                 Output::Connect { id, to: Target::Address(to), purpose, timeout } => {
                     let is_rpc = purpose == Purpose::Rpc;
                     self.connect(agent, now, id, to, is_rpc, now + timeout);
@@ -228,15 +237,15 @@ impl Poller {
     }
 
     fn receive(&mut self, agent: &mut Agent<'_>, now: Instant, port: Port) -> bool {
-        let socket = if port == Port::Gossip { &self.sockets.gossip } else { &self.sockets.dns };
-        let Some((len, from)) = socket.receive_from(self.packet) else { return false };
+        let Some(sockets) = &self.sockets else { return false };
+        let Some((len, from)) = sockets.of(port).receive_from(self.packet) else { return false };
         agent.handle_datagram(now, port, from, &mut self.packet[..len]);
         true
     }
 
     /// A connection for which there is no room is closed. The other member tries again later.
     fn accept(&mut self, agent: &mut Agent<'_>, now: Instant) -> bool {
-        let Some((socket, from)) = self.sockets.listener.accept() else { return false };
+        let Some((socket, from)) = self.sockets.as_ref().and_then(|it| it.listener.accept()) else { return false };
         if let Some(slot) = self.streams.iter_mut().find(|slot| slot.is_none())
             && let Some(id) = agent.handle_accept(now, Port::Gossip, from)
         {

@@ -53,7 +53,7 @@ fn register(work: impl FnOnce(&mut Shared) -> Result<()>) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn lictor_start_v1(config: Option<&config::Config>, memory: *mut c_void, size: usize) -> c_int {
+unsafe extern "C" fn lictor_start_v2(config: Option<&config::Config>, memory: *mut c_void, size: usize) -> c_int {
     let Some(config) = config.filter(|_| !memory.is_null()) else {
         return Error::Invalid.log(&["lictor_start: config or memory is NULL"]) as c_int;
     };
@@ -197,6 +197,10 @@ extern "C" fn lictor_status(state: Option<&mut MaybeUninit<State>>) -> c_int {
         for member in shared.agent.members().filter(|member| member.status == MemberStatus::Alive) {
             state.members += 1;
             state.servers += u16::from(member.is_server());
+        }
+        if shared.agent.is_remote() && shared.agent.is_connected() {
+            state.members += 1;
+            state.servers += 1;
         }
         let local = shared.agent.local();
         let services = local.services().map(|it| (it.in_sync(), it.is_denied()));

@@ -56,14 +56,22 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     let entropy = port::entropy().zip(port::entropy()).filter(|(seed, secret)| seed != secret);
     let (seed, secret) =
         entropy.ok_or_else(|| Error::System.log(&["lictor_port_random fails, or repeats its bytes"]))?;
-    let agent = Agent::new_in(agent, config, lent.regions(fixed, plan), seed, Instant::ZERO).map_err(|why| {
+    let regions = lent.regions(fixed, plan);
+    let agent = match plan.settings.ports.heartbeat_secs() {
+        Some(secs) => Agent::new_remote_in(agent, config, regions, seed, Instant::ZERO, secs),
+        None => Agent::new_in(agent, config, regions, seed, Instant::ZERO),
+    };
+    let agent = agent.map_err(|why| {
         Error::Invalid.log(&[match why {
             ConfigError::Region(_) => "token, name, board and firmware are too long for a call to a server",
             ConfigError::Setting(what) => what,
             _ => "the name, the keys or the address cannot work",
         }])
     })?;
-    let sockets = open_sockets(plan.bind.unwrap_or(Ipv4Addr::UNSPECIFIED), plan.settings.ports)?;
+    let sockets = match agent.is_remote() {
+        true => None,
+        false => Some(open_sockets(plan.bind.unwrap_or(Ipv4Addr::UNSPECIFIED), plan.settings.ports)?),
+    };
     plan.warn();
     use_channel(agent, channels, &secret, plan.require_channel);
     register(agent, &plan.settings);
@@ -182,7 +190,7 @@ fn make_driver(
     places: &'static mut memory::Driver,
     agent: &'static mut Agent<'static>,
     store: &'static mut Store,
-    sockets: Sockets,
+    sockets: Option<Sockets>,
     address: Option<Ipv4Addr>,
     plan: &Plan<'_>,
     lent: &mut Lent,

@@ -106,6 +106,20 @@ fn a_device_uses_every_function_and_survives_a_power_cut_after_a_rotation() {
 }
 
 #[test]
+fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
+    with_trial(|cluster, launch, address| {
+        let mut trial = Trial::start_with(cluster, launch, address, &["-remote"])?;
+        let _free = (UdpSocket::bind((address, 8301))?, UdpSocket::bind((address, 8600))?);
+        trial.uses_everything("linux")?;
+        trial.order("leave")?;
+        let status = trial.device.process.wait(TIMEOUT)?;
+        wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))?;
+        let node = cluster.get(&format!("/v1/catalog/node/{NAME}"))?;
+        wait::check(node.is_null(), || node.to_string())
+    })
+}
+
+#[test]
 #[ignore = "it waits for the next full sync, and for a server's restart"]
 fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
     with_trial(|cluster, launch, address| {

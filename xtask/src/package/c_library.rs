@@ -10,7 +10,7 @@ use super::{copy, gzip, licences, new_folder, remove_folder, tar, write};
 use crate::{
     packages::{self, Package},
     shell::{self, Result, root, step, step_quietly},
-    toolchain::Toolchain,
+    toolchain::{SIZE_OPTIONS, SMALLEST, Toolchain},
 };
 
 /// The crate. It is not in the workspace, because it has a panic handler.
@@ -124,8 +124,16 @@ fn copy_sources(files: &Path) -> Result<()> {
 
 fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
     let args = [action, "--release", "--locked", "--no-default-features", "--features", features];
-    let mut command = Toolchain::find(target)?.cargo(target, "core", &args);
+    let toolchain = Toolchain::find(target)?;
     let mut flags = SOFT_CIPHERS.map(String::from).to_vec();
+    let mut command = if target == SMALLEST {
+        // As for firmware, but a panic must still call `lictor_port_panic`.
+        flags.push("-Zunstable-options".to_owned());
+        flags.extend(SIZE_OPTIONS.map(|option| format!("-Cllvm-args={option}")));
+        toolchain.cargo_without_frame_pointer(target, "core", &args)?
+    } else {
+        toolchain.cargo(target, "core", &args)
+    };
     // The places of panics that remain in the code must not name folders of this machine.
     let sysroot = shell::output(Command::new("rustc").args(["--print", "sysroot"]));
     let folders = [std::env::home_dir(), std::env::var_os("CARGO_HOME").map(Into::into), sysroot.map(Into::into)];
