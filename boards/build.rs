@@ -40,6 +40,10 @@ fn main() {
     if env::var_os("CARGO_FEATURE_LOG").is_some() {
         println!("cargo:rustc-link-arg=-Tdefmt.x");
     }
+    // Examples are for the smallest chips, so their RAM ends after 32 KB. The linker checks that the statics fit.
+    if folder("CARGO_MANIFEST_DIR").join("examples").exists() {
+        println!("cargo:rustc-link-arg-examples=--defsym=_stack_start=ORIGIN(RAM)+32K");
+    }
     // defmt selects log levels at compile time. Without this variable, only errors would stay.
     println!("cargo:rustc-env=DEFMT_LOG={}", env::var("DEFMT_LOG").unwrap_or_else(|_| "info".into()));
     println!("cargo:rerun-if-env-changed=DEFMT_LOG");

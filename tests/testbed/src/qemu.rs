@@ -83,6 +83,9 @@ pub static WITH_DOOR: Model = Model { build: &["--door"], ..LM3S6965EVB };
 /// The same board as a device that sleeps, which is no member. It has the same door.
 pub static SLEEPER: Model = Model { build: &["--sleeper"], ..LM3S6965EVB };
 
+/// The same board with firmware that is always remote, and uses only half of the RAM. It has the same door.
+pub static WITHOUT_GOSSIP: Model = Model { build: &["--remote"], ram: (0x2000_0000, 32 << 10), ..LM3S6965EVB };
+
 /// RISC-V with a virtio network card.
 pub static RISCV32_VIRT: Model = Model {
     name: "riscv32-virt",

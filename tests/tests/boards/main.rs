@@ -29,6 +29,7 @@ mod qemu_door;
 mod qemu_hostile;
 mod qemu_join;
 mod qemu_links;
+mod qemu_remote;
 mod qemu_rpc;
 mod qemu_secure;
 mod qemu_sleeper;

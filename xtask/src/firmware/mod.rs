@@ -34,6 +34,7 @@ Usage: cargo xtask firmware <action>
                    `--weighed`: the same without log lines, as `cargo xtask size` measures it;
                    `--door`: with the example of boards/README.md;
                    `--sleeper`: the example of docs/sleeping-devices.md;
+                   `--remote`: the firmware without gossip of docs/remote-boards.md;
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
@@ -59,6 +60,8 @@ const DOOR: &str = "default,door";
 const FAULTY: &str = "default,faulty";
 /// Stands for the program `boards/lm3s6965evb/examples/sleeper.rs` in place of a set of features.
 const SLEEPER: &str = "sleeper";
+/// The same for `remote.rs`.
+const REMOTE: &str = "remote";
 
 /// The end of the name of a partition table. The start is the same as that of the firmware's file.
 const PARTITIONS: &str = "partitions.csv";
@@ -122,6 +125,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                     Long("smallest") => features = runnable_product,
                     Long("door") => features = |_| Ok(DOOR.into()),
                     Long("sleeper") => features = |_| Ok(SLEEPER.into()),
+                    Long("remote") => features = |_| Ok(REMOTE.into()),
                     Long("faulty") => features = |_| Ok(FAULTY.into()),
                     Long("weighed") => features = |board| Ok(product(board)?.into()),
                     other => return Err(other.unexpected().into()),
@@ -178,7 +182,7 @@ pub fn install() -> Result<()> {
 fn build_tested() -> Result<()> {
     BOARDS.iter().filter(|board| board.runs()).try_for_each(|board| build(board, DEFAULT).map(drop))?;
     c_library::build_for_host()?;
-    [DOOR, SLEEPER].iter().try_for_each(|features| build(&BOARDS[0], features).map(drop))
+    [DOOR, SLEEPER, REMOTE].iter().try_for_each(|features| build(&BOARDS[0], features).map(drop))
 }
 
 /// The manifest of every board and of their boot loader, each with a name.
@@ -240,6 +244,7 @@ pub fn build_all() -> Result<PathBuf> {
     }
     build(&BOARDS[0], DOOR)?;
     build(&BOARDS[0], SLEEPER)?;
+    build(&BOARDS[0], REMOTE)?;
     let sums = shell::output(Command::new("sha256sum").args(&names).current_dir(&folder));
     let sums = sums.ok_or("sha256sum is needed for the checksums, and failed")?;
     let path = folder.join("SHA256SUMS");
@@ -280,7 +285,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         };
         match features {
             DEFAULT => &mut build,
-            SLEEPER => build.args(["--example", SLEEPER]),
+            SLEEPER | REMOTE => build.args(["--example", features]),
             _ => build.args(["--no-default-features", "--features", features]),
         };
         if !slot.is_empty() {
@@ -292,7 +297,8 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         build.envs(boot.iter().map(|boot| (BOOT.2, boot)));
         in_folder(&mut build, &root().join("boards").join(board.name), &cargo_folder(board));
         step(&format!("firmware of {}{slot}", board.name), &mut build)?;
-        let program = if features == SLEEPER { format!("examples/{SLEEPER}") } else { board.name.into() };
+        let program =
+            if [SLEEPER, REMOTE].contains(&features) { format!("examples/{features}") } else { board.name.into() };
         write(&elf, &read(&cargo_folder(board).join(board.target).join("release").join(program))?)?;
     }
     // `lictor device flash` looks for this file beside the firmware.

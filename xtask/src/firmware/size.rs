@@ -27,6 +27,9 @@ const TABLE_END: &str = "<!-- end -->\n";
 /// A row of the table is reported as outdated if a number in it has changed by more than this. A new version of the
 /// compiler usually changes more.
 const TOLERANCE: u32 = 512;
+/// Bytes that the firmware without gossip may take. A chip with 128 KB of flash and 32 KB of RAM keeps about a quarter free.
+const REMOTE_FLASH: u32 = 100_000;
+const REMOTE_RAM: u32 = 24_000;
 
 /// Runs `cargo xtask size`: prints one line per board, and fails if one is over its limit. `--write` updates the table
 /// in `agent-embedded/README.md`.
@@ -87,7 +90,7 @@ fn measure(boards: impl Iterator<Item = &'static Board>) -> Result<()> {
     let mut over = Vec::new();
     for board in boards {
         let (elf, (flash, statics)) = build_and_measure(board, DEFAULT)?;
-        let stack = if board.runs() { stack(board, &elf)? } else { 0 };
+        let stack = if board.runs() { stack(board.stack_tests, &elf)? } else { 0 };
         println!(
             "{}: flash {flash} of {} bytes, and {} reserved for settings and saved state (limit {}); \
              RAM {} of {} bytes (limit {}): .data+.bss {statics}, stack high-water {}",
@@ -107,6 +110,16 @@ fn measure(boards: impl Iterator<Item = &'static Board>) -> Result<()> {
         if board.runs() && statics + stack > board.ram_limit() {
             over.push(format!("the RAM of {}", board.name));
         }
+    }
+    let (elf, (flash, statics)) = build_and_measure(&BOARDS[0], super::REMOTE)?;
+    let stack = stack(&["qemu_remote"], &elf)?;
+    println!(
+        "without gossip: flash {flash} bytes (limit {REMOTE_FLASH}); \
+         RAM {} bytes (limit {REMOTE_RAM}): .data+.bss {statics}, stack high-water {stack}",
+        statics + stack
+    );
+    if flash > REMOTE_FLASH || statics + stack > REMOTE_RAM {
+        over.push("the firmware without gossip".to_owned());
     }
     if over.is_empty() {
         return Ok(());
@@ -152,17 +165,17 @@ fn build_and_measure(board: &Board, features: &str) -> Result<(PathBuf, (u32, u3
     Ok((elf, sizes))
 }
 
-/// Bytes of stack that the board's tests have seen in use. Runs these tests if there is no measurement newer than the
+/// Bytes of stack that the tests in `modules` have seen in use. Runs these tests if there is no measurement newer than the
 /// firmware.
 ///
 /// The ELF file does not say how much stack is needed, so the tests with the most load measure it.
-fn stack(board: &Board, elf: &Path) -> Result<u32> {
+fn stack(modules: &[&str], elf: &Path) -> Result<u32> {
     let note = elf.with_extension("stack");
     let is_new = |path: &Path| fs::metadata(path).and_then(|meta| meta.modified()).ok();
     if is_new(&note).is_none_or(|measured| is_new(elf).is_some_and(|built| built > measured)) {
         packages::ensure(&QEMU)?;
         let mut tests = cargo(&["test", "--package", "agent-tests", "--test", "boards", "--"]);
-        step(&format!("stack of {}", board.name), tests.args(board.stack_tests))?;
+        step("peak of the stack", tests.args(modules))?;
     }
     let text = String::from_utf8(read(&note)?).unwrap_or_default();
     text.trim().parse().map_err(|_| format!("{} holds no number: {text:?}", note.display()).into())

@@ -129,6 +129,7 @@ pub const MODULES: &[Module] = &[
     module("qemu_hostile", Boards, 60),
     module("qemu_join", Boards, 90),
     module("qemu_links", Boards, 120),
+    module("qemu_remote", Boards, 40),
     module("qemu_rpc", Boards, 90),
     module("qemu_secure", Boards, 100),
     module("qemu_sleeper", Boards, 30),
