@@ -198,21 +198,22 @@ const EXAMPLES: [(&str, &str, &str); 3] = [
     ("esp32", "riscv32imc-unknown-none-elf", "core,alloc"),
 ];
 
-/// Type-checks the firmware of the boards that a quick test run does not start, and their boot loader.
+/// Type-checks the firmware of the boards that a quick test run does not start. `with_others` adds their boot
+/// loader and the examples.
 ///
 /// # Errors
 /// When some does not compile.
-pub fn check_untested(with_examples: bool) -> Result<()> {
+pub fn check_untested(with_others: bool) -> Result<()> {
     let boards = BOARDS.iter().filter(|board| !board.runs());
     let boards = boards.map(|board| (root().join("boards").join(board.name), board.target, board.std));
-    let examples = EXAMPLES.into_iter().filter(|_| with_examples);
-    let examples = examples.map(|(name, target, std)| (root().join("agent-embedded/examples").join(name), target, std));
-    for (folder, target, std) in boards.chain(examples).chain([(root().join(BOOT.0), BOOT.1, "core")]) {
+    let examples = EXAMPLES.map(|(name, target, std)| (root().join("agent-embedded/examples").join(name), target, std));
+    let others = examples.into_iter().chain([(root().join(BOOT.0), BOOT.1, "core")]).filter(|_| with_others);
+    for (folder, target, std) in boards.chain(others) {
         let mut check = Toolchain::find(target)?.cargo(target, std, &["check", "--release"]);
         in_folder(&mut check, &folder, &root().join(SHARED));
         // Boards that are built for size may use unstable features. If the others were built without this permission,
-        // cargo would compile the same macros again.
-        check.env("RUSTC_BOOTSTRAP", "1");
+        // or with other debug information, cargo would compile the same macros again.
+        check.env("RUSTC_BOOTSTRAP", "1").env("CARGO_PROFILE_RELEASE_DEBUG", "limited");
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         shell::step_quietly(&format!("firmware of {name} is checked"), &mut shell::with_priority(19, &check))?;
     }

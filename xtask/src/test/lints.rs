@@ -1,7 +1,7 @@
 //! Steps that only need the compiler: lints, documentation, licences, sets of features. They run beside the tests, with
 //! low priority.
 
-use std::{process::Command, thread};
+use std::{process::Command, sync::OnceLock, thread};
 
 use super::{
     areas::Area,
@@ -35,11 +35,14 @@ pub fn format() -> Result<()> {
 ///
 /// # Errors
 /// The steps that failed. Their output has been shown.
-pub fn run(areas: &[Area], long: bool, free: impl FnOnce()) -> Result<()> {
+pub fn run(areas: &[Area], long: bool, firmware_built: &OnceLock<()>, free: impl FnOnce()) -> Result<()> {
     let mut ends = Vec::new();
     thread::scope(|scope| {
-        // Firmware is built in folders of its own, so this step only has to wait for other builds of firmware.
-        let check = || firmware::check_untested(if_long(long, "the check of the firmware templates"));
+        let check = || {
+            // With its low priority, it would hold the lock of their common folder for minutes.
+            firmware_built.wait();
+            firmware::check_untested(if_long(long, "the check of the boot loader and the firmware templates"))
+        };
         let boards = areas.contains(&Area::Lints).then(|| scope.spawn(check));
         free();
         run_on_host(areas, long, &mut ends);

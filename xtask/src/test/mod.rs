@@ -17,7 +17,12 @@ mod skipped;
 mod systems;
 mod workflows;
 
-use std::{path::PathBuf, process::Command, sync::mpsc, thread};
+use std::{
+    path::PathBuf,
+    process::Command,
+    sync::{OnceLock, mpsc},
+    thread,
+};
 
 use areas::{Area, Module};
 
@@ -127,12 +132,13 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
     };
     // Each part runs to its end, so that one run shows all failures.
     let mut ends = Vec::new();
+    let firmware_built = &OnceLock::new();
     thread::scope(|scope| {
         let (built, wait_for_build) = mpsc::channel::<()>();
         let lints = scope.spawn(move || {
             // Cargo runs only one build at a time in a folder, and the tests wait for the helpers. So the lints that
             // use the same folder start after they are built. `recv` returns when `built` is dropped.
-            lints::run(areas, long, || {
+            lints::run(areas, long, firmware_built, || {
                 let _ = wait_for_build.recv();
             })
         });
@@ -141,7 +147,12 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
             drop(built);
             ended
         };
-        ends.push(programs::run_side_by_side(&programs, &setting, build_helpers, firmware));
+        let wait_for_firmware = || {
+            let ended = firmware.map_or(Ok(()), Background::finish);
+            let _ = firmware_built.set(());
+            ended
+        };
+        ends.push(programs::run_side_by_side(&programs, &setting, build_helpers, wait_for_firmware));
         ends.push(lints.join().unwrap_or_else(|_| Err("the lints have panicked".into())));
     });
     ends.push(programs::run_alone(&programs, &setting));

@@ -14,7 +14,7 @@ use std::{
 use super::{Setting, areas::Module, build::Built, skipped};
 use crate::{
     firmware,
-    shell::{self, Background, Result, lock},
+    shell::{self, Result, lock},
 };
 
 /// How many programs run at the same time. With more, clusters would have to wait for the processors, and live members
@@ -60,7 +60,7 @@ pub fn run_side_by_side<'programs>(
     programs: &'programs [Built],
     setting: &Setting,
     build_agent: impl FnOnce() -> Result<()>,
-    firmware: Option<Background>,
+    wait_for_firmware: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let wanted = |built: &&Built| built.module.is_none_or(|module| !module.alone);
     let of_boards = |built: &&Built| built.module.is_some_and(|module| module.area == super::Area::Boards);
@@ -100,7 +100,7 @@ pub fn run_side_by_side<'programs>(
             }
         };
         let with_agent = add(build_agent(), across);
-        let ready = firmware.map_or(Ok(()), Background::finish);
+        let ready = wait_for_firmware();
         add(ready, if with_agent { boards } else { Vec::new() });
         lock(&queue).open = false;
         changed.notify_all();
