@@ -91,7 +91,7 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
     roll_call("their start")?;
     let (index, failures) = (last_index(cluster)?, fleet.failures.load(Relaxed));
     let (since, [cpu_before, _]) = (Instant::now(), usage(cluster)?);
-    sleep(span);
+    let coordinates = coordinate_writes(cluster, span)?;
     let [cpu, memory] = usage(cluster)?;
     let cpu = (cpu - cpu_before) / since.elapsed().as_secs_f64() * 100.0;
     let writes = last_index(cluster)? - index;
@@ -121,7 +121,7 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
         "| {boards} remote boards on three servers | measured |\n\
          | --- | --- |\n\
          | boards wrongly critical when the leader is killed; when all servers restart | {after_kill}; {after_restart} |\n\
-         | Raft writes while idle, in {span:?} | {writes} |\n\
+         | Raft writes while idle, in {span:?}; those for the servers' own coordinates | {writes}; {coordinates} |\n\
          | servers' CPU time, together | {cpu:.1} % of a core |\n\
          | servers' memory per board, together; without its stored policy and token | {all:.1} KB; {connected:.1} KB |\n\
          | a board's IP traffic per day; with `low_bandwidth` | {usual:.2} MB; {low:.2} MB |\n\n\
@@ -136,6 +136,19 @@ fn usage(cluster: &SecureCluster) -> Result<[f64; 2]> {
     cluster.servers.iter().try_fold([0.0; 2], |[cpu, memory], server| {
         Usage::of(server.process.id()).map(|it| [cpu + it.cpu, memory + it.private * f64::from(1 << 20)])
     })
+}
+
+/// Waits for `span`, and counts the writes of network coordinates. Those of new servers still change, with or without boards.
+fn coordinate_writes(cluster: &SecureCluster, span: Duration) -> Result<usize> {
+    let index = || cluster.servers[0].http.ask("/v1/coordinate/nodes").map(|answer| answer.index);
+    let (since, mut indexes) = (Instant::now(), vec![index()?]);
+    while since.elapsed() < span {
+        // The leader writes them at most every 5 s.
+        sleep(Duration::from_secs(4));
+        indexes.push(index()?);
+    }
+    indexes.dedup();
+    Ok(indexes.len() - 1)
 }
 
 fn last_index(cluster: &SecureCluster) -> Result<u64> {
