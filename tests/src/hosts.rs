@@ -97,15 +97,7 @@ impl Host {
     ///
     /// When the network cannot be entered, or when `work` fails.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let network = File::open(format!("/proc/{}/ns/net", self.holder.id()))?;
-        // Use a separate thread, because a thread stays in the network that it has entered.
-        thread::scope(|scope| {
-            let there = scope.spawn(|| {
-                move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
-                work()
-            });
-            there.join().map_err(|_| "the work on the host has panicked")?
-        })
+        inside(&File::open(format!("/proc/{}/ns/net", self.holder.id()))?, work)
     }
 
     /// Waits until `look` succeeds with the HTTP API of this host's agent.
@@ -129,8 +121,20 @@ impl Host {
     }
 }
 
+/// Runs `work` in the namespace `network`.
+pub(crate) fn inside<T: Send>(network: &File, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    // Use a separate thread, because a thread stays in the network that it has entered.
+    thread::scope(|scope| {
+        let there = scope.spawn(|| {
+            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+            work()
+        });
+        there.join().map_err(|_| "the work on the host has panicked")?
+    })
+}
+
 /// Starts a process that runs `script` in new namespaces, and then does nothing but keep them open.
-fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path) -> Result<Process> {
+pub(crate) fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path) -> Result<Process> {
     let (log, ready) = (folder.join(format!("{name}.log")), "furnished");
     let mut command = Command::new("unshare");
     command.args(kinds).args(["sh", "-c", &format!("{script} && echo {ready} && exec sleep {LIFE}")]);

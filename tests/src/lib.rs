@@ -14,6 +14,7 @@
 //! hosts         machines with addresses of their own
 //! issuer        signs tokens for logins, and publishes its keys
 //! mesh          services of the mesh, and their proxies
+//! nat           boards behind a router with NAT, a firewall and a bad uplink
 //! pages         runs the commands of the documentation
 //! proxy         a network between servers that can be cut, without privileges
 //! receiver      an HTTP server that takes alerts
@@ -44,6 +45,7 @@ pub mod hostile;
 pub mod hosts;
 pub mod issuer;
 pub mod mesh;
+pub mod nat;
 pub mod pages;
 pub mod proxy;
 pub mod real_receivers;

@@ -64,6 +64,8 @@ pub const APPRISE: [Package; 3] = [
 ];
 /// Creates network namespaces for tests.
 pub const IP: Package = Package { name: "iproute2", provides: "ip" };
+/// The NAT router in front of remote boards.
+pub const NFT: Package = Package { name: "nftables", provides: "nft" };
 
 /// PostgreSQL with Patroni, which keeps its cluster in Consul.
 pub const PATRONI: [Package; 3] = [

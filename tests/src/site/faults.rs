@@ -53,7 +53,7 @@ pub enum Fault {
 
 use Fault::*;
 
-const ALL: [Fault; 18] = [
+const ALL: [Fault; 20] = [
     BoardOff(0),
     LampOff(0),
     ShopToken,
@@ -72,6 +72,8 @@ const ALL: [Fault; 18] = [
     ShopMaintenance,
     LampOff(1),
     RackDown,
+    BoardCut(2),
+    BoardHot(2),
 ];
 
 /// One step of a test.

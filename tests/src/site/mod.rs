@@ -40,7 +40,9 @@ use crate::{
 const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 /// The gateway of all devices. It also runs the services `web` and `shop` with their proxies.
 const CLIENT: &str = "client-1";
-const BOARDS: [&str; 2] = ["oven", "fridge"];
+const BOARDS: [&str; 3] = ["oven", "fridge", REMOTE];
+/// The board that sends heartbeats instead of gossip.
+const REMOTE: &str = "pump";
 const LAMPS: [&str; 2] = ["lamp-1", "lamp-2"];
 /// A node without an agent.
 const RACK: &str = "rack";
@@ -106,8 +108,9 @@ impl Site {
         let switch = Switch::new(seed);
         let router = Gateway::new(&switch, &cluster.network)?;
         let mut boards = Vec::new();
-        for ((number, name), model) in (1..).zip(BOARDS).zip([&LM3S6965EVB, &MPS2_AN386]) {
-            let (image, (port, cable)) = (cluster.provision(name, &[])?, switch.plug()?);
+        for ((number, name), model) in (1..).zip(BOARDS).zip([&LM3S6965EVB, &MPS2_AN386, &LM3S6965EVB]) {
+            let flags: &[&str] = if name == REMOTE { &["-remote", "-heartbeat=10s"] } else { &[] };
+            let (image, (port, cable)) = (cluster.provision(name, flags)?, switch.plug()?);
             let board = Board::start_with_page(model, number, qemu::Network::Cable(cable), &image);
             boards.push(SiteBoard { board, port, token: Settings::decode(&image)?.token.to_owned() });
         }

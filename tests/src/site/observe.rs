@@ -79,7 +79,7 @@ impl Site {
             Some(at) => self.cluster.network.address(at as u8 + 1),
             // The door reports from the gateway's machine.
             None if node == DOOR => self.cluster.network.address(4),
-            None => self.router.address_of(if node == BOARDS[0] { 1 } else { 2 }).into(),
+            None => self.router.address_of(BOARDS.iter().take_while(|it| **it != node).count() as u8 + 1).into(),
         };
         for (service, instances) in truth.instances() {
             let found = instances.iter().filter(|(_, state)| matches!(state, Instance::Healthy | Instance::Unknown));

@@ -36,7 +36,7 @@ fn library() -> PathBuf {
 }
 
 /// Compiles `sources` as C99 with these files of `port`, and returns a folder with the file `program`.
-fn compile(sources: &[PathBuf], port: &[&str]) -> Result<TempDir> {
+pub(super) fn compile(sources: &[PathBuf], port: &[&str]) -> Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let mut cc = Command::new("cc");
     cc.args(["-std=c99", "-g", "-pthread"]).args(WARNINGS).arg("-I").arg(ARCHIVE.join("include"));

@@ -38,6 +38,7 @@ mod qemu_smallest;
 mod qemu_tls;
 #[cfg(feature = "long")]
 mod released_firmware;
+mod remote_networks;
 mod rollouts;
 #[cfg(feature = "long")]
 mod secure_updates;

@@ -109,6 +109,7 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
     }
     if runs(Area::Boards) {
         packages::ensure(&packages::C_TESTS)?;
+        packages::ensure(&[packages::NFT])?;
     }
     if runs(Area::Boards) || has(Area::Lints) {
         firmware::install()?;

@@ -1,0 +1,214 @@
+//! Boards behind a Linux router with NAT, in network namespaces without a route to other networks.
+//!
+//! ```text
+//! boards ── LAN ── router ── uplink ── port forward ── servers on loopback
+//! 192.168.1.N      198.51.100.200      198.51.100.N
+//! ```
+//!
+//! The LAN and the uplink are [`Switch`]es, to which the namespaces are connected by TAP devices. So a board's own TCP
+//! stack talks to the server's, and loss and delay need no `netem`, which some kernels lack.
+//!
+//! Needs root, `/dev/net/tun`, and `ip`, `nft` and `unshare`.
+
+use std::{
+    fs::{self, File},
+    net::{IpAddr, Ipv4Addr, UdpSocket},
+    process::Command,
+    sync::{Arc, mpsc},
+    thread,
+    time::Duration,
+};
+
+use smoltcp::{
+    phy::{Device as _, Medium, RxToken as _, TunTapInterface, TxToken as _},
+    time::Instant,
+};
+
+use crate::{
+    Result,
+    c_device::run,
+    ether::{Conditions, Port, Switch},
+    hosts,
+};
+
+/// The router's address in the LAN, whose prefix has 24 bits.
+pub const GATEWAY: Ipv4Addr = private(254);
+/// The router's public address.
+pub const SOURCE: Ipv4Addr = public(200);
+/// Longest time that a frame waits for a TAP device.
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
+
+/// The address of a host in the LAN.
+pub const fn private(host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(192, 168, 1, host)
+}
+
+/// The address of a host on the uplink.
+pub const fn public(host: u8) -> Ipv4Addr {
+    Ipv4Addr::new(198, 51, 100, host)
+}
+
+/// A network namespace. It lasts while this value or a process in it does.
+pub struct Namespace(Arc<File>);
+
+impl Namespace {
+    fn new() -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let holder = hosts::hold("namespace", &["--net"], "ip link set lo up", folder.path())?;
+        Ok(Namespace(Arc::new(File::open(format!("/proc/{}/ns/net", holder.id()))?)))
+    }
+
+    /// Runs `work` here. Its threads and processes stay here.
+    ///
+    /// # Errors
+    /// The namespace cannot be entered, or `work` fails.
+    pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        hosts::inside(&self.0, work)
+    }
+
+    fn shell(&self, script: &str) -> Result<String> {
+        self.inside(|| run(Command::new("sh").args(["-ec", script])))
+    }
+
+    /// Sets one of this namespace's kernel parameters below `net`.
+    fn set(&self, parameter: &str, value: u64) -> Result<()> {
+        self.inside(|| Ok(fs::write(format!("/proc/sys/net/{parameter}"), value.to_string())?))
+    }
+
+    /// Connects a new interface to `switch`.
+    fn plug(&self, name: &'static str, address: Ipv4Addr, switch: &Switch) -> Result<Port> {
+        let mac = mac(address);
+        self.shell(&format!(
+            "ip tuntap add {name} mode tap; ip link set {name} address {mac} up; ip address add {address}/24 dev {name}"
+        ))?;
+        let ((port, cable), owner, (tell, opened)) = (switch.plug()?, Arc::downgrade(&self.0), mpsc::channel());
+        cable.set_read_timeout(Some(POLL_INTERVAL))?;
+        let relay = move || {
+            // It cannot be moved between threads.
+            let mut tap = match TunTapInterface::new(name, Medium::Ethernet) {
+                Ok(tap) => tap,
+                Err(error) => return tell.send(Err(error)),
+            };
+            tell.send(Ok(()))?;
+            while owner.strong_count() > 0 {
+                pass_frames(&mut tap, &cable);
+            }
+            Ok(())
+        };
+        self.inside(|| Ok(thread::spawn(relay)))?;
+        opened.recv()??;
+        Ok(port)
+    }
+}
+
+/// The router, and the networks on both sides. It silently drops all that boards have not begun.
+pub struct Nat {
+    /// Where the servers run, and whatever talks to them directly.
+    pub datacenter: Namespace,
+    /// The boards' network. It has no DHCP.
+    pub lan: Switch,
+    router: Namespace,
+    uplink: Switch,
+    uplink_ports: [Port; 2],
+}
+
+impl Nat {
+    /// Sets the networks up. `seed` decides which frames a bad uplink loses.
+    ///
+    /// # Errors
+    /// This process may not make namespaces, or a program is missing.
+    pub fn new(seed: u64) -> Result<Self> {
+        let (datacenter, router) = (Namespace::new()?, Namespace::new()?);
+        let (lan, uplink, edge) = (Switch::new(seed), Switch::new(seed), public(254));
+        router.plug("lan", GATEWAY, &lan)?;
+        let uplink_ports = [router.plug("wan", SOURCE, &uplink)?, datacenter.plug("wan", edge, &uplink)?];
+        // Like a cellular link, the uplink needs no ARP.
+        datacenter.shell(&format!(
+            "ip neighbour add {SOURCE} lladdr {} dev wan
+             nft 'table ip edge {{ chain ports {{ type nat hook prerouting priority -100; }}; }}'",
+            mac(SOURCE)
+        ))?;
+        datacenter.set("ipv4/conf/wan/route_localnet", 1)?;
+        router.shell(
+            "nft 'table ip router {
+                counter connections {}
+                chain firewall { type filter hook forward priority 0; ct state invalid drop; iifname wan ct state new drop; }
+                chain own { type filter hook input priority 0; policy drop; }
+                chain source { type nat hook postrouting priority 100; oifname wan counter name connections masquerade; }
+            }'",
+        )?;
+        router.set("ipv4/ip_forward", 1)?;
+        // Otherwise, a board's next segment would restore a forgotten mapping.
+        router.set("netfilter/nf_conntrack_tcp_loose", 0)?;
+        Ok(Nat { datacenter, lan, router, uplink, uplink_ports })
+    }
+
+    /// Forwards the TCP ports of a [`public`] address to a loopback address in the datacenter.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub fn forward(&self, from: Ipv4Addr, to: IpAddr) -> Result<()> {
+        self.router.shell(&format!("ip neighbour add {from} lladdr {} dev wan", mac(public(254))))?;
+        self.datacenter
+            .shell(&format!("nft add rule edge ports ip daddr {from} ip protocol tcp dnat to {to}"))
+            .map(drop)
+    }
+
+    /// Adds a Linux machine to the LAN.
+    ///
+    /// # Errors
+    /// As [`Nat::new`].
+    pub fn machine(&self, address: Ipv4Addr) -> Result<Namespace> {
+        let machine = Namespace::new()?;
+        machine.plug("lan", address, &self.lan)?;
+        machine.shell(&format!("ip route add default via {GATEWAY}"))?;
+        Ok(machine)
+    }
+
+    /// Drops all that boards send, except to this TCP port.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub fn allow_only(&self, port: u16) -> Result<()> {
+        let rule = "nft add rule router firewall iifname lan";
+        self.router.shell(&format!("{rule} tcp dport {port} accept; {rule} drop")).map(drop)
+    }
+
+    /// Forgets each mapping that is idle for this long after its next packet.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn forget_after(&self, idle: Duration) -> Result<()> {
+        self.router.set("netfilter/nf_conntrack_tcp_timeout_established", idle.as_secs())
+    }
+
+    /// Sets the conditions of the uplink, for each direction.
+    pub fn set_uplink(&self, conditions: Conditions) {
+        self.uplink_ports.iter().for_each(|port| self.uplink.set(*port, conditions));
+    }
+
+    /// The number of mappings that the router has made so far, for any protocol.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub fn mappings(&self) -> Result<u64> {
+        let listed = self.router.shell("nft list counter router connections")?;
+        Ok(listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).ok_or("no counter")?.parse()?)
+    }
+}
+
+fn mac(address: Ipv4Addr) -> String {
+    format!("02:00:00:00:01:{:02x}", address.octets()[3])
+}
+
+/// Passes waiting frames from `tap` to `cable`, and waits for one in the other direction.
+fn pass_frames(tap: &mut TunTapInterface, cable: &UdpSocket) {
+    while let Some((frame, _)) = tap.receive(Instant::ZERO) {
+        // The switch may be gone.
+        let _ = frame.consume(|frame| cable.send(frame));
+    }
+    let mut frame = [0; 2048];
+    if let (Ok(len @ 1..), Some(room)) = (cable.recv(&mut frame), tap.transmit(Instant::ZERO)) {
+        room.consume(len, |room| room.copy_from_slice(&frame[..len]));
+    }
+}
