@@ -9,12 +9,15 @@ use agent_tests::{
     ether::Conditions,
     http::{list, text},
     nat::{GATEWAY, Namespace, Nat, SOURCE, private, public},
+    pico::{self, Pico},
     process::Process,
     qemu::{Board, LM3S6965EVB, Network},
+    releases::{Fault, Owner, faulty_firmware},
     secure_cluster::SecureCluster,
     subject::Program,
     wait,
 };
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
 use super::c_library::compile;
@@ -30,6 +33,7 @@ const BOARD_PORT: u16 = 8304;
 type Host = (&'static str, u8);
 const QEMU: Host = ("oven", 10);
 const C: Host = ("kitchen", 11);
+const PICO: Host = ("pico", 12);
 
 struct Site<'a> {
     nat: &'a Nat,
@@ -196,5 +200,34 @@ fn boards_register_and_stay_healthy_with_30_percent_loss_and_600_ms_delay() {
     with_boards(1, prepare, |site, boards| {
         site.stays_healthy(DEADLINE * 2)?;
         site.follows_checks(boards)
+    });
+}
+
+#[test]
+#[ignore = "an emulated Pico takes minutes"]
+fn an_ota_update_and_a_rollback_pass_through_the_nat() {
+    pico::install().unwrap();
+    let (firmware, owner) = (faulty_firmware(), Owner::new().unwrap());
+    with_site(1, |site| {
+        site.nat.allow_only(BOARD_PORT)?;
+        let image = site.provision(PICO, &[], &[&format!("-update-key={}", BASE64_STANDARD.encode(owner.keys[0]))])?;
+        let _board = Pico::start_with_image(firmware, PICO.1, site.nat.lan.plug()?.1, &image)?;
+        let runs = |release: &str| {
+            wait::until(&format!("release {release}"), TIMEOUT, || {
+                let node = site.cluster.get(&format!("/v1/catalog/node/{}", PICO.0))?;
+                wait::check(node["Node"]["Meta"]["release"] == release, || node.to_string())?;
+                site.resolves(&[PICO])
+            })
+        };
+        let update = |number, fault| {
+            let file = owner.sign_with(fault, number)?;
+            site.cluster.manage(&["device", "update", "-watch=5s", &file.display().to_string()])
+        };
+        runs("0")?;
+        update(1, Fault::None)?;
+        runs("1")?;
+        let error = update(2, Fault::Panics).err().ok_or("the release was kept")?.to_string();
+        wait::check(error.contains("release 1 again"), || error.clone())?;
+        runs("1")
     });
 }
