@@ -183,7 +183,7 @@ fn destination(to: Target<'_>) -> Option<Destination> {
         Target::Name(name, port) => Some(Destination::Name(name.try_into().ok()?, port)),
         #[cfg(not(feature = "names"))]
         Target::Name(name, _) => {
-            crate::fmt::log!(warn, "{} is no address, and this firmware cannot look names up", name);
+            crate::fmt::log!(error, "{} is no address, and this firmware cannot look names up", name);
             None
         }
     }

@@ -196,6 +196,10 @@ impl Agent<'_> {
     fn send_heartbeat(&mut self, now: Instant) {
         let waits = self.remote.may_call() && self.other_call_due() > now;
         let problem = self.sync.problem().or(self.problem.is_incomplete.then_some(SyncProblem::Incomplete));
+        if self.sync.problem().is_some() {
+            // Nothing tells us when a missing permission is granted, so retry as often as a member does.
+            self.sync.hasten(now + self.config.sync_interval);
+        }
         let remote = &mut self.remote;
         let heartbeat = Heartbeat {
             node: self.config.pool.name,
@@ -247,7 +251,7 @@ impl Agent<'_> {
                 return false;
             }
             Arrival::Answered(_) => {
-                warn!("heartbeat refused: {}", self.session.error());
+                error!("heartbeat refused: {}", self.session.error());
                 match ErrorKind::of(self.session.error()) {
                     ErrorKind::UnknownToken => SyncProblem::TokenRefused,
                     ErrorKind::Denied => SyncProblem::Denied,
@@ -284,7 +288,7 @@ impl Agent<'_> {
     }
 
     fn try_next_seed(&mut self, now: Instant, problem: SyncProblem) {
-        warn!("no connection to {}: {}", self.current_seed(), problem.as_str());
+        error!("no connection to {}: {}", self.current_seed(), problem.as_str());
         self.drop_connection();
         self.note_problem(now, Some(problem));
         let remote = &mut self.remote;

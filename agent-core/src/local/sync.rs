@@ -196,6 +196,11 @@ impl Sync {
         self.not_before = self.not_before.min(now + wait);
     }
 
+    /// The next full sync begins at `latest`, unless it begins earlier anyway.
+    pub(crate) fn hasten(&mut self, latest: Instant) {
+        self.full_due = self.full_due.min(latest);
+    }
+
     /// The application asks for a full sync now.
     pub(crate) fn on_command(&mut self, now: Instant) {
         self.full_due = now;

@@ -290,6 +290,10 @@ fn a_lost_node_is_registered_again_and_a_refusal_is_reported() {
     site.command(Command::Register(&ServiceDef::new("other", 80)));
     site.run(2);
     assert_eq!(site.heartbeats.last().unwrap().1["Problem"], "denied");
+    site.catalog.errors.clear();
+    site.run(62);
+    assert!(site.catalog.services.contains_key("other"));
+    assert_eq!(site.heartbeats.last().unwrap().1["Problem"], "");
 }
 
 #[test]
