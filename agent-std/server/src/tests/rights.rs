@@ -117,8 +117,9 @@ const REFUSED: &[&str] = &[
     "PreparedQuery.Explain",
     "Session.Apply",
 ];
-/// Methods that need other arguments. The tests below call them, or those of the service mesh.
+/// Methods that need other arguments. The tests below call them, or those of the service mesh and of remote boards.
 const OTHERS: &[&str] = &[
+    "Board.Heartbeats",
     "ConfigEntry.Apply",
     "ConfigEntry.Delete",
     "DiscoveryChain.Get",
@@ -138,6 +139,8 @@ const OTHERS: &[&str] = &[
 /// Methods that need no rights, or that always return nothing.
 const OPEN: &[&str] = &[
     "ACL.ReplicationStatus",
+    // It only returns Raft indexes.
+    "Board.Late",
     "Catalog.ListDatacenters",
     "Coordinate.ListDatacenters",
     "FederationState.Get",
