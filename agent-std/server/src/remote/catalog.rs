@@ -32,10 +32,10 @@ use crate::{
 };
 
 const ALIVE: &str = "Remote board alive";
-const DUPLICATE: &str = "several boards use this name and overwrite each other's services. Provision each board under \
+const DUPLICATE: &str = "several boards use this name, so only one of them is monitored. Provision each board under \
                          a name of its own";
-const REVOKED: &str = "its ACL token was deleted, has expired, or has lost the role lictor-board or node:write. `lictor \
-                       device provision -cluster=DIR -remote -replace` makes a new one";
+const REVOKED: &str = "its ACL token was deleted, has expired, or has lost the role lictor-board or node:write. Repeat \
+                       `lictor device provision`, with -keep-token to repair it, or -replace for a new one";
 
 /// Handles heartbeats, and returns when their changes are committed. One that is refused does not affect the others.
 pub(crate) async fn accept(server: &Server, heartbeats: &[Arc<Forwarded>]) -> Vec<Receipt> {
@@ -97,7 +97,10 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     heartbeat.validate().map_err(RpcError::Endpoint)?;
     let source: IpAddr = source.parse().map_err(|_| RpcError::endpoint("the heartbeat has an invalid Source"))?;
     authorize(server, &state, token, node, id)?;
-    require_own_node(&state, node, id).map_err(RpcError::endpoint)?;
+    if let Err(why) = require_own_node(&state, node, id) {
+        server.shared.with_deadlines(|all| all.note_duplicate(&fold(node), *interval));
+        return Err(RpcError::endpoint(why));
+    }
     let known = state.node(node);
     if heartbeat.leaving {
         let request = known.and_then(record).map(|_| DeregisterRequest { node: node.clone(), ..<_>::default() });

@@ -111,6 +111,13 @@ impl Deadlines {
         Heard { needs_sync: std::mem::take(&mut board.needs_sync), is_duplicate: self.clock < board.duplicate_until }
     }
 
+    /// Notes that a board with another ID was refused this name. That renews no deadline.
+    pub fn note_duplicate(&mut self, name: &str, interval: u32) {
+        if let Some(board) = self.boards.get_mut(name) {
+            board.duplicate_until = self.clock + timeout(interval);
+        }
+    }
+
     /// Whether the heartbeat that was just heard may cause a write. If so, the write is counted.
     pub fn may_write(&mut self, name: &str, is_only_source: bool) -> bool {
         let Some(board) = self.boards.get_mut(name) else { return false };

@@ -162,8 +162,11 @@ async fn restarts_are_no_conflict_but_boards_that_take_turns_are() {
     assert_eq!(site.health().status, PASSING);
 
     assert!(site.beat(json!({"ID": OTHER_ID})).await.starts_with("another node has this name"));
+    site.beat(json!({"Boot": 3})).await;
+    assert!(site.health().output.starts_with("several boards"));
     pass(92).await;
     assert_eq!(site.beat(json!({"ID": OTHER_ID})).await, "", "it replaces a dead board");
+    assert_eq!(site.health().status, PASSING);
 }
 
 #[tokio::test(start_paused = true)]
