@@ -190,7 +190,7 @@ impl Settings {
         let response_headers = web::headers(keys.http_config.response_headers.clone(), &mut warnings);
         let bootstrap_expect = validate::check(&mut keys, (dev, server), advertised, &mut warnings)?;
         definitions::warn_of_scripts(&keys, &services, &checks, &mut warnings);
-        let taken = validate::listeners(&addresses, advertised)?;
+        let taken = validate::listeners(&addresses, advertised, &keys.lictor)?;
 
         let acl_datacenter = keys.acl_datacenter()?;
         // Consul shows warnings about old keys first.

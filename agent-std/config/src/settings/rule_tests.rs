@@ -169,6 +169,9 @@ fn single_problems() {
         (json!({"ports": {"server": 8301}}), {
             "Serf Advertise LAN address 127.0.0.1:8301 already configured for RPC Advertise"
         }),
+        (json!({"lictor": {"board_port": 8300}}), {
+            "lictor.board_port address 127.0.0.1:8300 already configured for RPC Advertise"
+        }),
         (json!({"protocol": 9}), "Protocol version '9' too high. Must be in range: [2, 3]"),
         (json!({"lictor": {"label": "x".repeat(65)}}), "lictor.label has 65 bytes: use at most 64"),
         (json!({"log_level": "zz"}), "Invalid log level: zz. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"),
