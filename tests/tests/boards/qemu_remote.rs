@@ -56,7 +56,12 @@ fn all_firmware_registers_without_gossip_and_outlives_a_restart_of_the_server() 
     assert!(!switch.has_carried(b"ServiceMethod"));
     boards.iter().chain([&small]).try_for_each(Board::note_stack)?;
 
-    let gossiping = cluster.provision("door-2", &[])?;
+    let said = cluster.run(&["device", "provision", "-cluster=cluster", "-replace", "-out=door-1.img", "door-1"])?;
+    for warning in ["Without -remote, it gets the gossip key", "door-1 may still run"] {
+        assert!(said.contains(warning), "{said}");
+    }
+    small.wait_for("token-refused", TIMEOUT);
+    let gossiping = std::fs::read(cluster.path("door-1.img"))?;
     let refusing = Board::start_with_page(&WITHOUT_GOSSIP, 5, Network::Cable(switch.plug()?.1), &gossiping);
     refusing.wait_for("provision the board with -remote", SETTLE_TIMEOUT);
     Ok(())

@@ -9,7 +9,10 @@
 
 use std::path::Path;
 
-use agent_base::text::{is_uuid, uuid};
+use agent_base::{
+    model::CRITICAL,
+    text::{is_uuid, uuid},
+};
 use agent_embedded::update::StoreKey;
 use agent_embedded::{
     provision::{Error, MoreSettings, Settings},
@@ -109,6 +112,12 @@ impl Enrolment {
         let mut enrolment = Enrolment { admin, acls, nodes, services, keys, plans: Vec::new(), undo: Vec::new() };
         for board in &*boards {
             let plan = enrolment.plan_one(board, existing).map_err(|why| board.error(&why))?;
+            let was_known = plan.kept.is_some() || plan.replaces.is_some();
+            if was_known && !is_remote && remote::status(&enrolment.admin, &plan.name).is_some() {
+                let name = &plan.name;
+                context
+                    .complain(&format!("Warning: {name} is a remote board. Without -remote, it gets the gossip key"));
+            }
             enrolment.plans.push(plan);
         }
         // In a table, new boards may stand beside those that keep their tokens.
@@ -200,7 +209,8 @@ impl Enrolment {
             }
             // Another board has another node ID, with which the old node would be in conflict. But a running board whose
             // token is still valid may get these settings by `device configure`, which needs its node.
-            let is_alive = self.nodes.is_alive(name);
+            let is_alive =
+                self.nodes.is_alive(name) || remote::status(&self.admin, name).is_some_and(|it| it != CRITICAL);
             if !is_alive || !tokens.is_empty() {
                 self.nodes.remove(&self.admin, name)?;
             }

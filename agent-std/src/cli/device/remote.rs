@@ -1,7 +1,8 @@
 //! The settings of remote boards: their heartbeat interval, and the servers that they call.
 
-use agent_base::{feature::Feature, go_duration::parse_duration};
+use agent_base::{feature::Feature, go_duration::parse_duration, model::HealthCheck, url::escape_path};
 use agent_embedded::provision::{Ports, Settings};
+use agent_health::remote::Remote;
 
 use super::admin::{Admin, Member};
 
@@ -46,8 +47,13 @@ pub fn check(settings: &Settings<'_>) -> Result<(), String> {
 /// # Errors
 /// One does not.
 pub fn check_servers(members: &[Member]) -> Result<(), String> {
-    let mut servers = members.iter().filter(|member| member.is_server() && !member.has_left());
-    servers.try_for_each(|server| Feature::REMOTE_BOARDS.require(&server.name, server.peer()))
+    let is_old = |it: &&Member| it.is_server() && !it.has_left() && !it.peer().supports(Feature::REMOTE_BOARDS);
+    let old: Vec<&str> = members.iter().filter(is_old).map(|server| server.name.as_str()).collect();
+    if old.is_empty() {
+        return Ok(());
+    }
+    let since = Feature::REMOTE_BOARDS.since;
+    Err(format!("Remote boards need Lictor {since} on all servers. Upgrade these first: {}", old.join(", ")))
 }
 
 /// Returns the addresses that remote boards call, by the settings of the agent that answers.
@@ -66,4 +72,10 @@ pub fn seeds(admin: &Admin, servers: &[&Member]) -> Result<Vec<String>, String> 
     }
     // The board_port of other servers is unknown here, but each announces its RPC port.
     Ok(servers.iter().map(|server| format!("{}:{}", server.addr, server.tag("port"))).collect())
+}
+
+/// Returns the status of the node `name`, if it is a remote board. This is only for warnings, so errors count as `None`.
+pub fn status(admin: &Admin, name: &str) -> Option<String> {
+    let checks: Vec<HealthCheck> = admin.list(&format!("/v1/health/node/{}", escape_path(name)), &[]).ok()?;
+    checks.into_iter().find(|check| Remote::of(check).is_some()).map(|check| check.status)
 }
