@@ -60,7 +60,7 @@ export function worst(checks, instance) {
 /** How many instances of a service are healthy. @param {string} name its status @param {number} healthy @param {number} all @param {number} [unknown] */
 export const health = (name, healthy, all, unknown) => status(name, name === 'warning' && healthy === all ? say.warned(all) : say.healthy(healthy, all) + (unknown ? say.unknown(unknown) : ''));
 
-/** The row of a node or service in its list, which has its status. Null if it cannot be read. @param {import('./main.js').View} view @param {'nodes' | 'services' | 'devices'} kind @param {string} name */
+/** The row of a node or service in its list, which has its status. Null if it cannot be read. @param {import('./main.js').View} view @param {'nodes' | 'services' | 'boards' | 'devices'} kind @param {string} name */
 export const listed = (view, kind, name) => view.read(`internal/ui/list/${kind}`, { q: `"${name.split('"')[0].slice(0, NAME)}"`, limit: 5, stale: '1' }).then(({ Rows, Kinds }) => {
   const row = Rows.find((/** @type {any} */ row) => row.Name === name);
   return row && { ...row, Kinds };
