@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
     process::Command,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use agent_tests::{
@@ -129,7 +129,9 @@ fn devices_behind_a_broker_are_nodes() {
     broker.restart().unwrap();
 
     // The door sleeps, and a meter falls silent.
-    let sleep = json!({"DeepSleep": {"DeepSleep": 1_766_370_000, "Wakeup": 1_766_373_600}});
+    // If the gateway has not reconnected yet, it gets a retained message, and checks its date.
+    let since = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let sleep = json!({"DeepSleep": {"DeepSleep": since, "Wakeup": since + 3600}});
     broker.write("tele/door/DEEPSLEEP", sleep).unwrap();
     broker.write("tele/door/LWT", "Offline").unwrap();
     let meter = json!({"~": "meter", "stat_t": "~/state", "exp_aft": 5, "dev": {"ids": ["m-1"], "name": "Meter"}});
