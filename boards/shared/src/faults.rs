@@ -43,7 +43,7 @@ pub fn hear(event: &Event<'_>) {
 /// Causes a fault that is due. Call it regularly.
 pub fn obey() {
     let [panics, hangs] =
-        DUE.each_ref().map(|due| (1..=Instant::now().as_secs()).contains(&due.load(Ordering::Relaxed).into()));
+        DUE.each_ref().map(|due| (1..=Instant::now().as_secs()).contains(&u64::from(due.load(Ordering::Relaxed))));
     assert!(!panics, "as a test asked");
     if hangs {
         hang();

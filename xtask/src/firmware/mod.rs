@@ -215,6 +215,10 @@ pub fn check_untested(with_others: bool) -> Result<()> {
         // or with other debug information, cargo would compile the same macros again.
         check.env("RUSTC_BOOTSTRAP", "1").env("CARGO_PROFILE_RELEASE_DEBUG", "limited");
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        if name == "w5500-evb-pico" {
+            // As `demo --ota` builds it.
+            check.args(["--features", FAULTY]);
+        }
         shell::step_quietly(&format!("firmware of {name} is checked"), &mut shell::with_priority(19, &check))?;
     }
     Ok(())
