@@ -263,8 +263,8 @@ impl Enrolment {
                  another name, or pass -replace to give this name a new token"
             ),
             false => format!(
-                "the name {name} is in use. Pass -replace if another board takes its place, which deletes the old token. \
-                 Pass -keep-token if these are new settings for the same board"
+                "the name {name} is in use. Pass -keep-token if these are new settings for the same board. Pass \
+                 -replace if another board takes its place: that deletes the old token, and locks the old board out"
             ),
         })
     }
@@ -291,7 +291,10 @@ impl Enrolment {
                 return Err(format!("node_id is that of the member {}: remove it, or choose another one", other.name));
             }
             if other.is_alive()
-                && board.input.advertise.is_some_and(|own| (other.addr, other.port) == ((*own.ip()).into(), own.port()))
+                && board
+                    .input
+                    .advertised_socket()
+                    .is_some_and(|own| (other.addr, other.port) == ((*own.ip()).into(), own.port()))
             {
                 return Err(format!("advertise is the address of the member {}: choose another one", other.name));
             }

@@ -27,7 +27,14 @@ pub fn token(given: &str) -> Result<&str, String> {
 ///
 /// # Errors
 /// It is not the address of one host.
-pub fn advertise(address: SocketAddrV4) -> Result<([u8; 4], u16), String> {
+pub fn advertise(text: &str, is_remote: bool) -> Result<([u8; 4], u16), String> {
+    let address = match text.trim().parse() {
+        // The format has a port, which a remote board does not use.
+        Ok(ip) if is_remote => Ok(SocketAddrV4::new(ip, 8301)),
+        _ => text.trim().parse(),
+    };
+    let needed = if is_remote { "an IPv4 address is" } else { "an IPv4 address and a port are" };
+    let address = address.map_err(|_| format!("advertise {text:?}: {needed} needed"))?;
     match is_host((*address.ip()).into()) {
         true => Ok((address.ip().octets(), address.port())),
         false => Err(format!("advertise: the address {address} must be one that others can reach")),

@@ -22,7 +22,7 @@ pub struct Input {
     pub node_id: String,
     pub datacenter: Option<String>,
     network: Value,
-    pub advertise: Option<SocketAddrV4>,
+    pub advertise: Option<String>,
     pub seeds: Vec<String>,
     pub serf_only: bool,
     pub require_channel: Option<bool>,
@@ -133,7 +133,7 @@ impl Input {
             node_id: &node_id,
             datacenter: &datacenter,
             network: network(self.network.clone())?,
-            advertise: self.advertise.map(rules::advertise).transpose()?,
+            advertise: self.advertise.as_deref().map(|text| rules::advertise(text, self.remote)).transpose()?,
             token: rules::token(secrets.token)?,
             serf_only: self.serf_only,
             low_bandwidth: self.low_bandwidth,
@@ -165,6 +165,11 @@ impl Input {
         serial::check(&page[..len])?;
         rules::subnet(settings.network)?;
         Ok(page[..len].to_vec())
+    }
+
+    /// The advertised address, if it has a port. Without one, remote boards behind one router may share it.
+    pub fn advertised_socket(&self) -> Option<SocketAddrV4> {
+        self.advertise.as_deref()?.trim().parse().ok()
     }
 
     fn ports(&self) -> Result<Ports, String> {
@@ -310,6 +315,14 @@ mod tests {
     const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 
     #[test]
+    fn a_remote_board_advertises_without_a_port() {
+        let text = r#"{"remote": true, "advertise": "192.0.2.1", "seeds": ["10.0.0.2:8300"]}"#;
+        let image = image(text, Secrets { keys: "", token: "secret", wifi: "" }, &[]).unwrap();
+        assert_eq!(Settings::decode(&image).unwrap().advertise.unwrap().0, [192, 0, 2, 1]);
+        assert_eq!(Input::parse(text, &[]).unwrap().advertised_socket(), None);
+    }
+
+    #[test]
     fn an_image_has_all_that_was_given() {
         let text = r#"{"name": "north", "datacenter": "dc2", "network": {"address": "10.0.0.7/24", "gateway": "10.0.0.1"},
                        "advertise": "192.0.2.1:8301", "seeds": ["10.0.0.2", "consul.example:8301"],
@@ -429,6 +442,7 @@ mod tests {
             (r#"{"network": {"adress": "10.0.0.7/24"}}"#, "", "network: unknown field `adress`"),
             (r#"{"network": 7}"#, "", "neither \"dhcp\" nor"),
             (r#"{"network": {"address": "224.0.0.1/24"}}"#, "", "no address of a board"),
+            (r#"{"advertise": "192.0.2.1"}"#, "", "advertise \"192.0.2.1\": an IPv4 address and a port"),
             (r#"{"advertise": "0.0.0.0:1"}"#, "", "must be one that others can reach"),
             (r#"{"advertise": "224.0.0.1:8301"}"#, "", "must be one that others can reach"),
             (r#"{"network": {"address": "10.0.0.255/24"}}"#, "", "first or last address"),
