@@ -121,6 +121,7 @@ pub async fn run(
         };
         if let Some(MemberNews::Changed(member)) = &event
             && member.status == MemberStatus::Failed
+            && !remote::is_remote(&leader.server.store().state(), &member.name)
             && leader.flaps().failed(&member.name, Instant::now())
         {
             flaps.fetch_add(1, Ordering::Relaxed);

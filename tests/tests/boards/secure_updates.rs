@@ -165,6 +165,11 @@ fn a_board_is_converted_in_both_directions_and_rolls_back_without_a_connection()
         wait::until("a healthy cluster", TIMEOUT, || site.cluster.manage(&["status", "-check"]).map(drop))
     };
     convert(&site, &["-remote"], "remote")?;
+    wait::until("the board to leave the member list", TIMEOUT, || {
+        let members = site.cluster.manage(&["members"])?;
+        wait::check(!members.contains(NAME), || members.clone())
+    })?;
+    site.is_healthy()?;
     convert(&site, &[], "channel")?;
     site.power_cycle()?;
 

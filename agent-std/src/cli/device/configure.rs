@@ -21,7 +21,7 @@ use super::{
     board_acls::{BoardAcls, token_path},
     cluster_settings,
     files::Files,
-    fleet, key,
+    fleet, key, nodes,
     orders::{self, Job},
     remote, stages, table,
 };
@@ -201,7 +201,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         cluster.lock_or_fail(context, &job).await?;
         let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
         orders::report(context, &summary)
-    })
+    })?;
+    // Gossip would list converted boards as failed for days.
+    let is_converted = |name: &str| job.images.get(name).is_some_and(|image| image.is_remote);
+    if !flags::is_on(matches, "dry-run") && job.images.values().any(|image| image.is_remote) {
+        for member in admin.members().iter().flatten().filter(|member| is_converted(&member.name)) {
+            if let Err(error) = nodes::prune(&admin, member) {
+                let name = &member.name;
+                context.complain(&format!("Warning: {name} stays in `members` until `force-leave -prune`: {error}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn current_token(admin: &Admin, board: &str) -> Option<String> {
@@ -290,6 +301,12 @@ impl Configure {
             if metadata.everyday_key.is_none() && update_keys(bytes).len() == 1 {
                 context.complain(&format!(
                     "Warning: {path} has one update key. If {node} has an emergency key now, it loses it"
+                ));
+            }
+            let has_key = |it: Settings<'_>| it.is_remote() || it.keys.contains(&self.gossip.as_bytes());
+            if !Settings::decode(bytes).is_ok_and(has_key) {
+                context.complain(&format!(
+                    "Warning: {path} lacks the gossip key that the cluster has now. Make it again after a rotation"
                 ));
             }
             match (metadata.protection == Some(Protection::Remote), is_remote(bytes)) {

@@ -81,8 +81,7 @@ impl Nodes {
     pub fn remove(&self, admin: &Admin, name: &str) -> Result<(), String> {
         let failed = |error: ClientError| format!("Error removing the node {name}: {error}");
         if let Some(member) = self.member(name) {
-            let path = format!("/v1/agent/force-leave/{}", escape_path(&member.name));
-            admin.send(Method::PUT, &path, &[("prune", "1")], Bytes::new()).map_err(failed)?;
+            prune(admin, member).map_err(failed)?;
         }
         if let Some(node) = self.node(name) {
             admin.put("/v1/catalog/deregister", &json!({ "Node": text(node, "Node") })).map_err(failed)?;
@@ -97,6 +96,15 @@ impl Nodes {
     fn node(&self, name: &str) -> Option<&Value> {
         self.catalog.iter().find(|node| text(node, "Node").eq_ignore_ascii_case(name))
     }
+}
+
+/// Removes a member from the member lists of all agents.
+///
+/// # Errors
+/// The request has failed.
+pub fn prune(admin: &Admin, member: &Member) -> Result<(), ClientError> {
+    let path = format!("/v1/agent/force-leave/{}", escape_path(&member.name));
+    admin.send(Method::PUT, &path, &[("prune", "1")], Bytes::new()).map(drop)
 }
 
 #[cfg(test)]
