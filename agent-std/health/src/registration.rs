@@ -48,8 +48,8 @@ pub fn reported_problem(tag: Option<&str>) -> Option<String> {
              `lictor device admit` adds the role, and `lictor device provision -cluster=DIR -replace` makes a new token"
         }
         Some(SyncProblem::Denied) => {
-            "its ACL token lacks a permission. Grant it node:write for its node and service:write for its services: see \
-             `lictor device policy -h`"
+            "its ACL token lacks a permission. Grant it node:write for its node and service:write for its services: \
+             repeat `lictor device provision` with -keep-token and a -service for each, or see `lictor device policy -h`"
         }
         Some(SyncProblem::NoChannel) => {
             "no server offers the encrypted channel that it requires. Upgrade the servers, and enable ACLs and \

@@ -44,6 +44,9 @@ fn all_firmware_registers_without_gossip_and_outlives_a_restart_of_the_server() 
     assert!(cluster.sees(MODELS[0].name, Status::Alive).is_err(), "it is no member");
 
     cluster.restart()?;
+    for board in &boards {
+        board.wait_for("no connection to", TIMEOUT);
+    }
     boards[0].set_sensor(999);
     small.set_door(true);
     wait::until("the open door", TIMEOUT, || cluster.shows_check("door-1", "door", "critical"))?;
