@@ -63,6 +63,10 @@ pub fn cargo(args: &[&str]) -> Command {
     }
     if !INCREMENTAL.load(Ordering::Relaxed) {
         set_default(&mut command, "CARGO_INCREMENTAL", "0");
+        // Splitting a crate adds work, and only pays with processors to spare.
+        if std::thread::available_parallelism().is_ok_and(|count| count.get() <= 2) {
+            set_default(&mut command, "CARGO_PROFILE_DEV_CODEGEN_UNITS", "1");
+        }
     }
     command
 }

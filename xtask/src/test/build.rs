@@ -22,7 +22,7 @@ pub const FEATURES: [&str; 2] = [
 ];
 
 /// All crates except the reader of boards' logs, whose features would change the code under test.
-pub const WORKSPACE: [&str; 4] = ["--locked", "--workspace", "--exclude", "agent-log"];
+const WORKSPACE: [&str; 4] = ["--locked", "--workspace", "--exclude", "agent-log"];
 
 /// Adds the cross-crate tests that only `--long` runs.
 pub const LONG: [&str; 2] = ["--features", "agent-tests/long"];
@@ -74,6 +74,23 @@ impl Built {
     }
 }
 
+/// A cargo command for the whole workspace. With `lints`, clippy's driver compiles our crates, and a warning is an error.
+/// That spares a run of `cargo clippy`, which would check them and all dependencies a second time.
+pub fn workspace(words: &[&str], lints: bool) -> Command {
+    let mut command = cargo(words);
+    command.args(WORKSPACE).args(FEATURES);
+    if lints {
+        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings");
+    }
+    command
+}
+
+/// Whether building the tests also lints them. Only the whole quick run does so: it builds all crates, and measures no
+/// speed, which clippy's code lacks.
+pub fn includes_lints(areas: &[Area], long: bool) -> bool {
+    areas == Area::ALL && !long
+}
+
 /// Builds the tests of the crates in `areas`, and the cross-crate tests `modules`.
 ///
 /// # Errors
@@ -83,10 +100,10 @@ pub fn build(areas: &[Area], modules: &[&'static Module]) -> Result<Vec<Built>> 
     let long = modules.iter().any(|module| module.long);
     let mut built = Vec::new();
     if areas == Area::ALL {
-        built.extend(tests(&[], long)?);
+        built.extend(tests(&[], long, includes_lints(areas, long))?);
     } else {
         if has(Area::Core) {
-            built.extend(run("tests of the core are built", &["test", "--locked", "--package", "agent-core"])?);
+            built.extend(run("tests of the core are built", cargo(&["test", "--locked", "--package", "agent-core"]))?);
         }
         let mut targets = Vec::new();
         if has(Area::Servers) || has(Area::Cli) || has(Area::Boards) {
@@ -96,7 +113,7 @@ pub fn build(areas: &[Area], modules: &[&'static Module]) -> Result<Vec<Built>> 
         targets.extend(programs.into_iter().flat_map(|name| ["--test", name]));
         if !targets.is_empty() {
             targets.extend(["--test", COMMANDS]);
-            built.extend(tests(&targets, long)?);
+            built.extend(tests(&targets, long, false)?);
         }
         let wanted = |built: &Built| match built.title.as_str() {
             "agent-core" => has(Area::Core),
@@ -133,20 +150,17 @@ fn tests_of<'a>(module: &str, list: &'a str) -> Vec<&'a str> {
     names.filter(|name| name.split("::").next() == Some(module)).collect()
 }
 
-fn tests(targets: &[&str], long: bool) -> Result<Vec<Built>> {
-    let mut words = vec!["test"];
-    words.extend(WORKSPACE);
-    words.extend(FEATURES);
-    words.extend(targets);
+fn tests(targets: &[&str], long: bool, lints: bool) -> Result<Vec<Built>> {
+    let mut command = workspace(&["test"], lints);
+    command.args(targets);
     if long {
-        words.extend(LONG);
+        command.args(LONG);
     }
-    run("tests are built", &words)
+    run(if lints { "tests are built and linted" } else { "tests are built" }, command)
 }
 
 /// Runs cargo without starting the tests, and reads what it has built.
-fn run(title: &str, words: &[&str]) -> Result<Vec<Built>> {
-    let mut command = cargo(words);
+fn run(title: &str, mut command: Command) -> Result<Vec<Built>> {
     command.args(["--no-run", "--message-format", "json-render-diagnostics"]).stdout(Stdio::piped());
     let output = shell::output_of_step(title, &mut command)?;
     let mut seen = BTreeSet::new();

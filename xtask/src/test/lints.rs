@@ -5,7 +5,7 @@ use std::{process::Command, sync::OnceLock, thread};
 
 use super::{
     areas::Area,
-    build::{FEATURES, LONG, WORKSPACE},
+    build::{self, LONG},
     semver,
     skipped::{self, if_long},
     systems, workflows,
@@ -57,13 +57,11 @@ pub fn run(areas: &[Area], long: bool, firmware_built: &OnceLock<()>, free: impl
 /// Runs the steps that share the workspace's target folder, one after the other.
 fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
     if areas.contains(&Area::Lints) {
-        let all = |words: &[&str]| {
-            let mut command = cargo(words);
-            command.args(WORKSPACE).args(FEATURES);
-            command
-        };
-        // This also type-checks the long tests, which a quick run does not build.
-        ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
+        let is_linted = build::includes_lints(areas, long);
+        let all = |words: &[&str]| build::workspace(words, is_linted);
+        if if_long(!is_linted, "the lints of long tests and benchmarks, which `test lints` also has") {
+            ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
+        }
         // With the flags of the tests, no crate is compiled again.
         ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
         if if_long(long, "the docs of all crates, and the lints of the reader of boards' logs") {
