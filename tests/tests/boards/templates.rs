@@ -46,11 +46,12 @@ async fn publish(lictor: Handle) -> ! {
     const BROKER: CheckDef<'static> = CheckDef::ttl("broker", Duration::from_secs(30));
     lictor.command(Command::RegisterCheck(&BROKER)).expect("there is room");
     agent_embedded::report_every(lictor, BROKER.id, embassy_time::Duration::from_secs(2), async |output| {
-        let _ = match lictor.find("mqtt").await {
+        let found = lictor.find("mqtt").await;
+        let _ = match &found {
             Ok(broker) => write!(output, "{}", broker.address),
             Err(why) => write!(output, "{why}"),
         };
-        agent_core::checks::Health::Passing
+        if found.is_ok() { agent_core::checks::Health::Passing } else { agent_core::checks::Health::Critical }
     })
     .await
 }
@@ -140,6 +141,8 @@ fn use_product() -> Result<()> {
 
     for (gone, there, address) in [("pc-2", "pc-1", "10.1.1.1"), ("pc-1", "pc-2", "10.1.1.2")] {
         cluster.request("PUT", "/v1/catalog/deregister", &json!({"Node": gone}).to_string())?;
+        // Only with a new status does a new output reach the catalog at once.
+        wait::until("the board to miss the broker", TIMEOUT, || cluster.shows_check("door-1", "broker", "critical"))?;
         let node = json!({"Node": there, "Address": address, "Service": {"Service": "mqtt", "Port": 1883}});
         cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
         wait::until("the board to find the broker", TIMEOUT, || {
