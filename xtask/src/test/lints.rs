@@ -117,6 +117,7 @@ pub(super) fn install(tool: &str) -> Result<()> {
     // These tools only read a few files, so an optimised build takes longer than it ever saves. By default, cargo
     // installs from a temporary target folder. Ours keeps the partial build if this step is interrupted.
     let mut install = cargo(&["install", "--locked", "--debug", &format!("cargo-{tool}")]);
+    install.args(["--config", r#"profile.dev.package."*".opt-level=0"#]);
     install.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_TARGET_DIR", shell::root().join("target/tools"));
     quietly(&format!("cargo-{tool}, once"), &mut install)
 }
