@@ -10,8 +10,6 @@ use crate::Result;
 /// Time between two looks. It is short compared to everything that agents do, and long compared to the cost of a
 /// look.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A long wait looks less often, because many tests share the processors.
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Calls `look` again and again until it succeeds.
 ///
@@ -19,14 +17,14 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 ///
 /// When `limit` has passed. The message says `what` was waited for, and what the last look saw instead.
 pub fn until<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Result<T>) -> Result<T> {
-    let start = Instant::now();
+    let deadline = Instant::now() + limit;
     loop {
         match look() {
             Ok(found) => return Ok(found),
-            Err(error) if start.elapsed() >= limit => {
+            Err(error) if Instant::now() >= deadline => {
                 return Err(format!("waited {} s for {what}: {error}", limit.as_secs()).into());
             }
-            Err(_) => thread::sleep((start.elapsed() / 16).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)),
+            Err(_) => thread::sleep(POLL_INTERVAL),
         }
     }
 }
