@@ -85,8 +85,8 @@ pub fn workspace(words: &[&str], lints: bool) -> Command {
     command
 }
 
-/// Whether building the tests also lints them. Only the whole quick run does so: it builds all crates, and measures no
-/// speed, which clippy's code lacks.
+/// Whether building the tests also lints them. Only the whole quick run does so: other runs leave crates out or
+/// measure times, and clippy's driver generates slower code than rustc.
 pub fn includes_lints(areas: &[Area], long: bool) -> bool {
     areas == Area::ALL && !long
 }
