@@ -103,6 +103,7 @@ pub mod dns;
 mod hash;
 mod health;
 pub mod local;
+pub mod log_ring;
 pub mod membership;
 pub mod memory;
 pub mod net;

@@ -1,7 +1,7 @@
 //! Calls to servers: which call comes next, its connection and its answer.
 
 use super::{
-    Agent, StreamInput, SyncProblem,
+    Agent, START_KEY, StreamInput, SyncProblem,
     streams::{StreamOutput, Usage},
 };
 use crate::{
@@ -26,6 +26,9 @@ const NO_SERVER: Duration = Duration::from_secs(1);
 pub(super) const COORDINATE: Duration = Duration::from_secs(15);
 /// In a large cluster the interval grows, so that the servers get at most 64 updates per second.
 const COORDINATES_PER_SECOND: u64 = 64;
+
+/// Writes the arguments of a call.
+type Emit<'a> = &'a dyn Fn(&mut Writer<'_>, &Sync, &mut Local<'_>);
 
 /// What the configuration says about this node, with all later changes.
 #[derive(Clone, Copy, Debug)]
@@ -56,19 +59,19 @@ impl Agent<'_> {
             }
             StreamInput::Data(data) => {
                 let meta = self.extra_meta.with(self.node.meta);
-                let us =
-                    identity(self.config, &NodeSettings { meta: &meta, ..self.node }, self.pool.own_address().ip());
+                let node = NodeSettings { meta: &meta, ..self.node };
+                let us = identity(self.config, &node, self.start.as_str(), self.pool.own_address().ip());
                 let (sync, local, dns, watch) = (&mut self.sync, &mut self.local, &mut self.dns, &mut self.watch);
                 self.session.on_data(now, data, &mut |task, item, _| match task {
                     Task::Sync(_) => sync.on_item(item, &us, local),
                     Task::LookUp(index) => dns.on_item(index, item),
                     Task::Watch => watch.on_polled_item(item),
-                    Task::Coordinate | Task::Heartbeat => {}
+                    Task::Coordinate | Task::Heartbeat | Task::Poll => {}
                 })
             }
             StreamInput::Eof | StreamInput::Failed => {
                 let was_idle = self.session.is_free();
-                let arrival = self.session.on_end();
+                let arrival = if self.control.is_answering { self.session.close() } else { self.session.on_end() };
                 // A server closes the channel when the token is no longer valid. The next sync finds that out.
                 if self.session.is_encrypted && !self.is_remote() && (was_idle || matches!(arrival, Arrival::Again)) {
                     self.sync.on_server_joined(now, &mut self.rng, self.pool.size());
@@ -109,6 +112,7 @@ impl Agent<'_> {
                     }
                     Task::LookUp(index) => self.dns.on_end(now, index, Some(error)),
                     Task::Watch => self.on_poll_end(now, true),
+                    Task::Poll => self.on_polled(now, self.session.index()),
                     Task::Coordinate | Task::Heartbeat => {}
                 }
                 self.dns.unblock();
@@ -146,6 +150,7 @@ impl Agent<'_> {
             Task::Sync(_) => self.sync.on_failure(now, &mut self.rng, self.pool.size(), &mut self.local),
             Task::LookUp(index) => self.dns.on_end(now, index, None),
             Task::Watch => self.on_poll_end(now, false),
+            Task::Poll => self.on_polled(now, 0),
             Task::Coordinate | Task::Heartbeat => {}
         }
         self.dns.unblock();
@@ -195,15 +200,19 @@ impl Agent<'_> {
             self.call_after = now + NO_SERVER;
             return self.note_problem(now, Some(problem));
         }
+        if now >= self.control.due() {
+            return self.poll_requests(0, 0);
+        }
         let members = self.pool.size();
         let call = self.sync.next(now, &mut self.rng, members, &mut self.local);
         if call.is_none() {
             self.note_problem(now, self.sync.problem());
         }
         if let Some(call) = call {
-            let extra = self.extra_meta;
+            let (extra, start) = (self.extra_meta, self.start);
             let meta = extra.with(self.node.meta);
-            let us = identity(self.config, &NodeSettings { meta: &meta, ..self.node }, self.pool.own_address().ip());
+            let node = NodeSettings { meta: &meta, ..self.node };
+            let us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
             let method = self.sync.method(call);
             self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
         } else if COORDINATES && now >= self.coordinate_due {
@@ -211,7 +220,7 @@ impl Agent<'_> {
             self.coordinate_due = now + interval + self.rng.up_to(interval);
             let coordinate = *self.pool.coordinate();
             let (scope, name) =
-                (identity(self.config, &self.node, self.pool.own_address().ip()).scope(""), self.config.pool.name);
+                (identity(self.config, &self.node, "", self.pool.own_address().ip()).scope(""), self.config.pool.name);
             self.call(Task::Coordinate, Method::CoordinateUpdate, &|w, _, _| {
                 request::coordinate(w, &scope, name, &coordinate);
             });
@@ -219,11 +228,16 @@ impl Agent<'_> {
     }
 
     /// Writes a call, and sends it or opens a connection for it.
-    pub(super) fn call(&mut self, task: Task, method: Method, emit: &dyn Fn(&mut Writer<'_>, &Sync, &mut Local<'_>)) {
+    pub(super) fn call(&mut self, task: Task, method: Method, emit: Emit<'_>) {
+        self.call_named(task, method.name(), emit);
+    }
+
+    /// Like [`Agent::call`], also for the methods that only Lictor has.
+    pub(super) fn call_named(&mut self, task: Task, method: &str, emit: Emit<'_>) {
         let now = self.now;
         let (seq, buffer) = self.session.request_buffer();
         let mut w = Writer::new(buffer);
-        request::header(&mut w, seq, method);
+        request::header_named(&mut w, seq, method);
         emit(&mut w, &self.sync, &mut self.local);
         // The call should always fit: the length of records is checked when they are registered (see `overhead`), and
         // all other calls are short.
@@ -256,8 +270,13 @@ impl Agent<'_> {
     }
 }
 
-/// The catalog entry of this node.
-pub(super) fn identity<'a>(config: &'a Config<'_>, node: &NodeSettings<'a>, ip: IpAddr) -> Identity<'a> {
+/// The catalog entry of this node. `start` is the value of [`START_KEY`], or empty.
+pub(super) fn identity<'a>(
+    config: &'a Config<'_>,
+    node: &NodeSettings<'a>,
+    start: &'a str,
+    ip: IpAddr,
+) -> Identity<'a> {
     Identity {
         node: request::Node {
             id: config.node_id,
@@ -266,6 +285,7 @@ pub(super) fn identity<'a>(config: &'a Config<'_>, node: &NodeSettings<'a>, ip: 
             tagged_addresses: config.tagged_addresses,
             meta: node.meta,
         },
+        start: (START_KEY, start),
         datacenter: config.datacenter,
         token: node.token,
         default_token: node.default_token,
@@ -279,7 +299,8 @@ pub(super) fn record_limit(config: &Config<'_>, request: &[u8]) -> usize {
 
 /// Maximum length of a call without its service or check record.
 fn overhead(config: &Config<'_>) -> usize {
-    let us = identity(config, &NodeSettings::new(config), config.pool.advertise.ip());
+    // The start is only sent in calls without a record.
+    let us = identity(config, &NodeSettings::new(config), "", config.pool.advertise.ip());
     let fixed = Writer::measure(|w| {
         request::header(w, u64::MAX, Method::Register);
         request::register(w, &us.scope(""), &us.node, false, &[], &mut core::iter::empty());

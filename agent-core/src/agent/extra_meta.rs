@@ -83,10 +83,11 @@ impl Agent<'_> {
             extra.0.push(&[END as u8]);
         }
         let meta = extra.with(self.node.meta);
-        let us = identity(self.config, &NodeSettings { meta: &meta, ..self.node }, self.pool.own_address().ip());
+        let node = NodeSettings { meta: &meta, ..self.node };
+        let us = identity(self.config, &node, self.start.as_str(), self.pool.own_address().ip());
         let len = Writer::measure(|w| {
             request::header(w, u64::MAX, Method::Register);
-            request::register(w, &us.scope(""), &us.node, false, &[], &mut core::iter::empty());
+            request::register_with(w, &us.scope(""), &us.node, us.more_meta(), false, &[], &mut core::iter::empty());
         });
         let has_room = len + RESERVE <= self.session.memory().len();
         if !extra.0.is_whole() || pairs.len() + self.node.meta.len() > PAIRS || !has_room {

@@ -15,6 +15,7 @@ mod calls;
 mod channel;
 mod checks;
 mod commands;
+mod control;
 mod dns;
 #[cfg_attr(not(feature = "watch"), path = "extra_meta_disabled.rs")]
 mod extra_meta;
@@ -25,6 +26,7 @@ mod problem;
 mod remote;
 #[cfg(feature = "channel")]
 mod remote_start;
+mod start;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -46,6 +48,7 @@ pub use crate::api::{
 pub use crate::rpc::ChannelMode;
 #[cfg(feature = "channel")]
 pub use channel::ChannelSlot;
+pub use control::Request;
 pub use dns::{Endpoint, FindError, Finder, LookUpSlot, QuerySlot};
 pub use memory::{Memory, REQUEST_MIN, Regions, WATCH_MIN};
 #[doc(hidden)]
@@ -53,6 +56,7 @@ pub use memory::{at_least, given};
 pub use remote::HEARTBEAT_SECS;
 #[cfg(feature = "channel")]
 pub use remote_start::{REMOTE_CONNECTIONS, RemoteMemory};
+pub use start::START_KEY;
 pub use streams::ConnectionSlot;
 
 use crate::{
@@ -70,11 +74,13 @@ use crate::{
 };
 use calls::{COORDINATE, NodeSettings, record_limit};
 use channel::Channel;
+use control::Control;
 use dns::DnsTables;
 use extra_meta::ExtraMeta;
 use gossip::{GOSSIP, Gossip};
 use problem::Problem;
 use remote::Remote;
+use start::Start;
 use streams::{Streams, Usage};
 use watch::Watch;
 
@@ -123,6 +129,8 @@ pub struct Agent<'m> {
     stats: Stats,
     channel: Channel,
     problem: Problem,
+    control: Control<'m>,
+    start: Start,
     extra_meta: ExtraMeta,
 }
 
@@ -216,6 +224,8 @@ impl<'m> Agent<'m> {
             stats: Stats::default(),
             channel: Channel::OFF,
             problem: Problem::NONE,
+            control: Control::IDLE,
+            start: Start::EMPTY,
             extra_meta: ExtraMeta::NONE,
             node: NodeSettings::new(config),
             config,
@@ -266,6 +276,9 @@ impl<'m> Agent<'m> {
             _ if self.is_remote() => {}
             Port::Gossip => self.pool.handle_datagram(now, from, data),
             Port::Dns => self.dns.take(now, from, data),
+        }
+        if core::mem::take(&mut self.pool.is_woken) {
+            self.on_wake_up();
         }
         self.settle(now);
     }

@@ -21,7 +21,7 @@ use crate::{
     time::{Duration, Instant},
     wire::{
         msgpack::Writer,
-        rpc::heartbeat::{CHANGED_KEYS, CHANGED_NODE, Heartbeat},
+        rpc::heartbeat::{CHANGED_KEYS, CHANGED_NODE, CHANGED_REQUEST, Heartbeat},
     },
 };
 
@@ -148,9 +148,9 @@ impl Agent<'_> {
         seeds.get(turn % seeds.len().max(1)).copied().unwrap_or_default()
     }
 
-    /// When anti-entropy or a watch needs the connection.
+    /// When anti-entropy, a watch or a request needs the connection.
     fn other_call_due(&self) -> Instant {
-        self.sync.due(&self.local, self.now).min(self.watch.poll_due())
+        self.sync.due(&self.local, self.now).min(self.watch.poll_due()).min(self.control.due())
     }
 
     /// When [`Agent::next_heartbeat`] has something to do.
@@ -283,6 +283,9 @@ impl Agent<'_> {
         let changed = self.session.index();
         if changed & CHANGED_NODE != 0 {
             self.sync.on_command(now);
+        }
+        if changed & CHANGED_REQUEST != 0 {
+            self.on_wake_up();
         }
         self.watch.on_changed(now, CHANGED_KEYS.map(|bit| changed & bit != 0));
     }

@@ -13,8 +13,8 @@ impl Agent<'_> {
         // The server did not answer in time, or the connection was unused for too long.
         next.at(self.session.due(), Reason::Rpc);
         if self.session.is_free() && self.may_call() {
-            // Anti-entropy has a call to make, or our coordinate has to be sent.
-            let sync = self.sync.due(&self.local, self.now);
+            // Anti-entropy has a call to make, a request has to be fetched, or our coordinate has to be sent.
+            let sync = self.sync.due(&self.local, self.now).min(self.control.due());
             let call = if COORDINATES { sync.min(self.coordinate_due) } else { sync };
             next.at(call.max(self.call_after), Reason::Rpc);
         }

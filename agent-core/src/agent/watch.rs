@@ -324,7 +324,7 @@ impl Agent<'_> {
         let Watch { key, key_len, second, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
         let first = key.get(..*key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
-        let us = identity(self.config, &self.node, self.pool.own_address().ip());
+        let us = identity(self.config, &self.node, "", self.pool.own_address().ip());
         let (seq, buffer) = session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header(&mut w, seq, Method::KeyValue);

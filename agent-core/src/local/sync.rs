@@ -63,6 +63,8 @@ enum Step {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity<'a> {
     pub(crate) node: request::Node<'a>,
+    /// One more pair of node metadata, unless its value is empty.
+    pub(crate) start: (&'a str, &'a str),
     pub(crate) datacenter: &'a str,
     /// Token for calls about the node itself.
     pub(crate) token: &'a str,
@@ -71,6 +73,11 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
+    /// The node metadata that `node` lacks.
+    pub(crate) fn more_meta(&self) -> &[(&'a str, &'a str)] {
+        if self.start.1.is_empty() { &[] } else { core::slice::from_ref(&self.start) }
+    }
+
     /// Our datacenter with `token`, or with the node's token if `token` is empty.
     pub(crate) fn scope<'t>(&self, token: &'t str) -> request::Scope<'t>
     where
@@ -312,7 +319,8 @@ impl Sync {
                 let service = local.slots.get(key).filter(|_| key & CHECK == 0).map(|slot| alone(local.record(slot)));
                 let scope = if key == SPARE { us.scope("") } else { us.scope_of(local.token_of(key)) };
                 let service = service.unwrap_or_default();
-                request::register(w, &scope, &us.node, self.node_in_sync, service, &mut local.sent_checks());
+                let checks = &mut local.sent_checks();
+                request::register_with(w, &scope, &us.node, us.more_meta(), self.node_in_sync, service, checks);
             }
             Call::Drop(key) => {
                 let id = match local.slots.get(key) {
@@ -331,8 +339,9 @@ impl Sync {
         match *item {
             Item::Node(_, digest) => {
                 self.node_seen = true;
-                let same = digest == node_digest(us.node.id, us.node.tagged_addresses, us.node.meta);
-                self.node_in_sync = same && !self.moved;
+                let mut ours = node_digest(us.node.id, us.node.tagged_addresses, us.node.meta);
+                ours.fields = ours.fields.wrapping_add(node_digest("", &[], us.more_meta()).fields);
+                self.node_in_sync = digest == ours && !self.moved;
                 self.node_denied &= !self.node_in_sync;
             }
             Item::Record(record, digest) => {

@@ -115,6 +115,7 @@ impl<'m> Pool<'m> {
             mail: ByteQueue::new(mem.mail),
             queues: mem.queues,
             lagged: false,
+            is_woken: false,
             keys_changed: false,
             holds_keys: false,
             #[cfg(feature = "watch")]

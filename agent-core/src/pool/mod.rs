@@ -92,6 +92,8 @@ pub use transmit::{MAX_DATAGRAM, MAX_LABEL};
 pub struct Pool<'m> {
     config: &'m PoolConfig<'m>,
     lagged: bool,
+    /// A [wake-up](Pool::wake) has arrived, which the agent has not handled yet.
+    pub(crate) is_woken: bool,
     keys_changed: bool,
     /// See [`Pool::hold_keys`].
     holds_keys: bool,

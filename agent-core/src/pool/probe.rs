@@ -53,7 +53,18 @@ impl Probe {
     }
 }
 
+/// The sequence number of a ping that is a wake-up. A probe that happens to have it costs a board one call.
+pub(super) const WAKE_UP: u32 = u32::MAX;
+
 impl Pool<'_> {
+    /// Makes a board ask the servers for an operator's request (channel.md §9). This is a [ping](Pool::ping), which all
+    /// other members merely answer.
+    pub fn wake(&mut self, name: &str) {
+        if let Some(member) = self.other_member(name) {
+            self.send(Packet::Ping { member, seq: WAKE_UP });
+        }
+    }
+
     /// Sends one ping to a member, apart from the probes. Its ack causes no event: the caller can see that a datagram
     /// arrives from the member's address. Does nothing if the member is unknown, is gone, or is this one.
     pub fn ping(&mut self, name: &str) {

@@ -1,6 +1,6 @@
 //! Receives datagrams: removes their layers, then calls one function per message.
 
-use super::{Pool, memory::RelaySlot, stats::count, transmit::Packet};
+use super::{Pool, memory::RelaySlot, probe::WAKE_UP, stats::count, transmit::Packet};
 use crate::{
     net::SocketAddr,
     time::{Duration, Instant},
@@ -71,6 +71,7 @@ impl Pool<'_> {
         }
         // A ping for another name is meant for an agent that had our address before. It must not be answered.
         if ping.node.is_empty() || ping.node == self.config.name {
+            self.is_woken |= ping.seq == WAKE_UP;
             let to = ping.source.unwrap_or(from);
             self.send(Packet::Ack { to, seq: ping.seq, direct: true, known: self.is_at(ping.source_node, to) });
         }

@@ -13,6 +13,8 @@ pub(crate) enum Task {
     Coordinate,
     /// The heartbeat of a remote agent.
     Heartbeat,
+    /// A board asks for the request of an operator, and answers the last one.
+    Poll,
     /// A read of the watched key.
     #[cfg_attr(not(feature = "watch"), expect(dead_code, reason = "nothing is watched"))]
     Watch,

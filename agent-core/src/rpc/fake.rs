@@ -16,6 +16,8 @@ pub(crate) struct Server {
     pub(crate) entry: Option<(String, u64)>,
     /// The store's index. A read that has already seen it must wait.
     pub(crate) index: u64,
+    /// The requests of operators, for the next polls.
+    pub(crate) requests: Vec<u64>,
     /// Method and arguments of every call.
     pub(crate) calls: Vec<(String, Value)>,
     /// The errors to return, by method.
@@ -101,6 +103,7 @@ impl Server {
                 });
                 json!({"Entries": entry, "Index": self.index, "KnownLeader": true})
             }
+            "Board.Poll" => json!({"Request": self.requests.pop()}),
             _ => json!({}),
         }
     }

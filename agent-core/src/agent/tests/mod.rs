@@ -4,6 +4,7 @@ mod catalog;
 #[cfg(feature = "channel")]
 mod channel;
 mod checks;
+mod control;
 mod dns;
 #[cfg(all(feature = "channel", feature = "watch"))]
 mod remote;

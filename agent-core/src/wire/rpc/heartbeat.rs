@@ -15,6 +15,8 @@ pub(crate) const INTERRUPT: u8 = 0xc0;
 pub(crate) const CHANGED_NODE: u64 = 1;
 /// The bits of `Changed` for the two watched keys.
 pub(crate) const CHANGED_KEYS: [u64; 2] = [2, 4];
+/// The bit of `Changed` that says that the leader has a request for the board.
+pub(crate) const CHANGED_REQUEST: u64 = 8;
 
 /// The arguments.
 pub(crate) struct Heartbeat<'a> {
@@ -35,7 +37,7 @@ pub(crate) struct Heartbeat<'a> {
 impl Heartbeat<'_> {
     /// Writes the first value of the call.
     pub fn emit_header(w: &mut Writer<'_>, seq: u64) {
-        Entries::new(w, keys!("Seq", "ServiceMethod")).uint(seq).text("Board.Heartbeat");
+        super::request::header_named(w, seq, "Board.Heartbeat");
     }
 
     pub fn emit(&self, w: &mut Writer<'_>) {

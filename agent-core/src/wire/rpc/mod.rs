@@ -12,6 +12,7 @@
 //!
 //! [`crate::rpc`] and [`crate::local`] decide when to call which server, and what to do with the answer.
 
+pub mod control;
 mod digest;
 pub(crate) mod heartbeat;
 mod reply;

@@ -141,8 +141,9 @@ const ENTRIES: &[(u32, Place)] = &[
     entry(Place::Top, "Error", Place::Error),
     entry(Place::Top, "Seq", Place::Seq),
     entry(Place::Top, "Index", Place::Index),
-    // The only number in the reply to a heartbeat.
+    // The only number in the reply to a heartbeat, and in that to a poll.
     entry(Place::Top, "Changed", Place::Index),
+    entry(Place::Top, "Request", Place::Index),
     entry(Place::Top, "Nodes", Place::Instances),
     entry(Place::Top, "NodeServices", Place::NodeServices),
     entry(Place::Top, "HealthChecks", Place::Records),

@@ -51,7 +51,12 @@ pub enum Removal<'a> {
 
 /// The first value of a call.
 pub fn header(w: &mut Writer<'_>, seq: u64, method: Method) {
-    Entries::new(w, keys!("Seq", "ServiceMethod")).uint(seq).text(method.name());
+    header_named(w, seq, method.name());
+}
+
+/// Like [`header`], also for the methods that only Lictor has.
+pub(crate) fn header_named(w: &mut Writer<'_>, seq: u64, method: &str) {
+    Entries::new(w, keys!("Seq", "ServiceMethod")).uint(seq).text(method);
 }
 
 /// Arguments of Status.Ping.
@@ -110,7 +115,20 @@ pub fn register(
     service: &[u8],
     checks: &mut dyn Iterator<Item = &[u8]>,
 ) {
-    let (meta, addresses) = if skip_node { Default::default() } else { (node.meta, node.tagged_addresses) };
+    register_with(w, scope, node, &[], skip_node, service, checks);
+}
+
+/// Like [`register`], with `more` pairs of node metadata.
+pub(crate) fn register_with(
+    w: &mut Writer<'_>,
+    scope: &Scope<'_>,
+    node: &Node<'_>,
+    more: &[(&str, &str)],
+    skip_node: bool,
+    service: &[u8],
+    checks: &mut dyn Iterator<Item = &[u8]>,
+) {
+    let (meta, more, addresses) = if skip_node { Default::default() } else { (node.meta, more, node.tagged_addresses) };
     let keys = keys!(
         "Address",
         "Checks",
@@ -134,7 +152,10 @@ pub fn register(
         count += 1;
     }
     list.patch(head + 1, &count.to_be_bytes());
-    pairs(entries.text(scope.datacenter).text(node.id).text(node.name).value(), meta);
+    let map = entries.text(scope.datacenter).text(node.id).text(node.name).value();
+    map.map(meta.len() + more.len());
+    texts(map, meta);
+    texts(map, more);
     entries.value().bytes(if service.is_empty() { &[0xc0] } else { service });
     pairs(entries.bool(skip_node).value(), addresses);
     entries.text(scope.token);
@@ -158,6 +179,10 @@ pub fn key_value(w: &mut Writer<'_>, scope: &Scope<'_>, key: &str, index: u64, w
 /// A map of texts.
 pub(crate) fn pairs(w: &mut Writer<'_>, pairs: &[(&str, &str)]) {
     w.map(pairs.len());
+    texts(w, pairs);
+}
+
+fn texts(w: &mut Writer<'_>, pairs: &[(&str, &str)]) {
     for (key, value) in pairs {
         w.text(key);
         w.text(value);

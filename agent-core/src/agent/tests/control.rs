@@ -1,0 +1,123 @@
+//! What a board reports about its start, and the requests of an operator.
+
+use core::sync::atomic::AtomicU8;
+
+use super::*;
+use crate::{
+    log_ring::{Code, Kind, LogRing},
+    wire::{
+        gossip::Ping,
+        rpc::control::{DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED, UNSUPPORTED, pack},
+    },
+};
+
+impl World {
+    /// A registered board that can restart and blink.
+    fn board() -> Self {
+        let mut world = World::new(true);
+        world.agent.report_start(world.now, true);
+        world.agent.allow_restart(true);
+        world.agent.allow_identify(true);
+        world.meet_server();
+        world.run(secs(10));
+        world.server.calls.clear();
+        world
+    }
+
+    fn ping(&mut self, seq: u32) {
+        let mut packet = [0; 128];
+        let mut w = Writer::new(&mut packet);
+        Ping { node: "n1", seq, source: None, source_node: "" }.emit(&mut w);
+        let len = w.finish().unwrap();
+        self.agent.handle_datagram(self.now, Port::Gossip, SERVER, &mut packet[..len]);
+    }
+
+    /// Wakes the board for a request, and returns its answer.
+    fn request(&mut self, action: u8, argument: u32) -> serde_json::Value {
+        self.server.requests.push(pack(7, action, argument));
+        self.ping(u32::MAX);
+        self.run(secs(1));
+        let calls = core::mem::take(&mut self.server.calls);
+        let answered: Vec<_> = calls.iter().filter(|(method, _)| method == "Board.Poll").map(|(_, it)| it).collect();
+        assert_eq!(answered.len(), 2, "{calls:?}");
+        assert_eq!(
+            (&answered[0]["Answered"], &answered[1]["Answered"]),
+            (&json!(0), &json!(pack(7, action, argument)))
+        );
+        answered[1].clone()
+    }
+}
+
+#[test]
+fn the_first_registration_has_the_start_and_is_not_repeated() {
+    let mut world = World::new(true);
+    let config = Config { pool: PoolConfig { epoch: 12, ..world.agent.config.pool }, ..*world.agent.config };
+    world.agent.config = Box::leak(Box::new(config));
+    world.agent.report_start(world.now, true);
+    world.agent.set_start_reason(&["software"]);
+    world.agent.set_start_reason(&["panic", "main.rs:83"]);
+    world.agent.set_meta(world.now, &[("room", "attic")]);
+    world.meet_server();
+    world.run(secs(600));
+    assert_eq!(world.server.node["Meta"], json!({"room": "attic", START_KEY: "12 panic main.rs:83"}));
+    assert_eq!(world.server.take_methods().iter().filter(|method| *method == "Register").count(), 1);
+
+    let mut random = || {
+        world.agent.report_start(world.now, false);
+        world.agent.start.as_str().to_owned()
+    };
+    let (first, second) = (random(), random());
+    assert!(first != second && u32::from_str_radix(first.strip_prefix('r').unwrap(), 16).is_ok(), "{first}");
+}
+
+#[test]
+fn a_wake_up_only_makes_a_board_ask() {
+    let mut world = World::board();
+    world.ping(5);
+    world.run(secs(1));
+    assert!(world.server.calls.is_empty());
+    for _ in 0..100 {
+        world.ping(u32::MAX);
+        world.run(Duration::from_millis(20));
+    }
+    assert!((2..=5).contains(&world.server.calls.len()), "{:?}", world.server.calls);
+    assert_eq!(world.agent.take_request(), None);
+
+    let mut machine = World::new(true);
+    machine.meet_server();
+    machine.ping(u32::MAX);
+    machine.run(secs(10));
+    assert!(!machine.server.take_methods().contains(&"Poll".into()));
+}
+
+#[test]
+fn a_request_is_carried_out_once_if_the_firmware_can() {
+    let mut world = World::board();
+    assert_eq!(world.request(IDENTIFY, 30)["Status"], DONE);
+    assert_eq!(world.agent.take_request(), Some(Request::Identify(secs(30))));
+    assert_eq!(world.request(RESTART, 0)["Status"], DONE);
+    assert_eq!([(); 2].map(|()| world.agent.take_request()), [Some(Request::Restart), None]);
+    world.agent.allow_restart(false);
+    for action in [RESTART, LOGS, 99] {
+        assert_eq!(world.request(action, 0)["Status"], UNSUPPORTED);
+        assert_eq!(world.agent.take_request(), None);
+    }
+}
+
+/// Whoever has the gossip key can pretend to be a server without the channel.
+#[test]
+fn a_board_with_a_token_obeys_no_plain_connection() {
+    static MEMORY: LogRing<[AtomicU8; 300]> = LogRing::new();
+    let (mut world, ring): (_, &LogRing) = (World::board(), &MEMORY);
+    ring.resume(Code::NONE);
+    ring.write(Kind::Info, b"secret");
+    world.agent.use_log_ring(ring);
+    world.agent.set_tokens(world.now, "token", "token");
+    for action in [RESTART, IDENTIFY, LOGS] {
+        let answer = world.request(action, 0);
+        assert_eq!((&answer["Status"], &answer["Log"]), (&json!(UNAUTHENTICATED), &json!(null)));
+        assert_eq!(world.agent.take_request(), None);
+    }
+    world.agent.trust_rpc_connections();
+    assert_eq!(world.request(LOGS, 0)["Log"]["Data"], "\u{6}\u{3}secret");
+}
