@@ -112,7 +112,10 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
                 }
                 Step::Checked(id, health) => self.link.with(|agent| agent.handle_check(now(), id, health, &text)),
                 Step::Next => {}
-                Step::Return(drained) => return drained,
+                Step::Return(drained) => {
+                    self.link.pass_on_request();
+                    return drained;
+                }
             }
         }
     }

@@ -44,6 +44,8 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 
 #[cfg(feature = "net")]
 mod clock;
+#[cfg(feature = "net")]
+mod control;
 pub mod credentials;
 #[cfg(feature = "mdns")]
 pub mod discover;
@@ -63,6 +65,8 @@ mod fmt;
 pub mod identity;
 #[cfg(feature = "net")]
 mod link;
+#[cfg(feature = "defmt")]
+mod logger;
 pub mod mdns;
 #[cfg(feature = "net")]
 #[cfg_attr(not(feature = "names"), path = "names_disabled.rs")]
@@ -125,6 +129,9 @@ pub use driver::{Answer, Buffers, Host, NetworkEvent, OUTPUT, SOCKETS, Text, run
 pub use event_queue::{EventKind, EventQueue, Listen, QueuedEvent};
 #[cfg(feature = "net")]
 pub use link::{Counters, Handle, Link};
+#[cfg(feature = "defmt")]
+#[doc(hidden)]
+pub use logger::Stream as LogStream; // for `log_ring!`
 #[cfg(feature = "net")]
 pub use pace::Paced;
 #[cfg(all(feature = "net", feature = "channel"))]

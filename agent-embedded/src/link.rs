@@ -14,7 +14,7 @@ use agent_core::{
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, mutex::Mutex, signal::Signal};
 use heapless::Vec;
 
-use crate::{clock::now, names::Names, place::Guards, provision::Ports};
+use crate::{clock::now, control::Requests, names::Names, place::Guards, provision::Ports};
 
 /// Number of connections that can wait for a socket. Any further ones fail at once.
 const WAITING: usize = 4;
@@ -56,6 +56,7 @@ pub struct Link<'m> {
     #[cfg(feature = "tls")]
     pub(crate) secure: Cell<Option<&'m crate::Secure>>,
     pub(crate) counters: Cell<Counters>,
+    pub(crate) requests: Requests,
     /// One search at a time, because the agent may have memory for only one look-up.
     pub(crate) finder: Mutex<NoopRawMutex, Finder>,
 }
@@ -120,6 +121,7 @@ impl<'m> Link<'m> {
     }
 
     pub(crate) fn guarded(agent: &'m mut Agent<'m>, guards: Option<&'m Guards>) -> Self {
+        agent.report_start(now(), true);
         Link {
             agent: RefCell::new(agent),
             kick: Signal::new(),
@@ -127,6 +129,7 @@ impl<'m> Link<'m> {
             jobs: RefCell::new(Vec::new()),
             names: Names::new(),
             counters: Cell::default(),
+            requests: Requests::default(),
             finder: Mutex::new(Finder::new()),
             #[cfg(feature = "persist")]
             state_changed: Signal::new(),
@@ -150,7 +153,10 @@ impl<'m> Link<'m> {
             return;
         }
         self.secure.set(Some(secure));
-        self.input(|agent, now| agent.poll_watched_keys(now));
+        self.input(|agent, now| {
+            agent.poll_watched_keys(now);
+            agent.trust_rpc_connections();
+        });
         #[cfg(feature = "channel")]
         self.set_channel_mode(ChannelMode::Off);
     }

@@ -9,7 +9,7 @@
 //! same reason. The strength of a radio's signal is not rounded. It always varies a little, so firmware should report
 //! the old value until the difference is clear.
 
-use agent_core::{config::Traffic, time::Duration, wire::rpc::Text};
+use agent_core::{agent::Agent, config::Traffic, time::Duration, wire::rpc::Text};
 use heapless::{CapacityError, string::StringView};
 
 /// Node metadata: the kind of board.
@@ -46,6 +46,32 @@ impl Reset {
             Reset::Watchdog => "watchdog",
             Reset::Software => "software",
             Reset::Unknown => "unknown",
+        }
+    }
+}
+
+/// Why a board started, as the history of its node shows it. A planned start never counts as a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StartReason<'a> {
+    /// What the chip says, if the firmware knows nothing more.
+    Reset(Reset),
+    /// A panic at this place, such as `udp.rs:212`. It is empty if the firmware does not know it.
+    Panic(&'a str),
+    /// Planned: `lictor device restart`.
+    Requested,
+    /// Planned: an OTA update, a rollback by order, or new settings.
+    Update,
+}
+
+impl StartReason<'_> {
+    /// Adds this reason to the start that `agent` [reports](Agent::report_start).
+    pub fn report(self, agent: &mut Agent<'_>) {
+        match self {
+            StartReason::Reset(reset) => agent.set_start_reason(&[reset.as_str()]),
+            StartReason::Panic(place) => agent.set_start_reason(&["panic", place]),
+            StartReason::Requested => agent.set_start_reason(&["requested"]),
+            StartReason::Update => agent.set_start_reason(&["update"]),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! What a board's LED says about its place in the cluster.
 
-use core::sync::atomic::{AtomicU8, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use agent_core::{
     agent::Agent,
     time::{Duration, Instant},
 };
-use embassy_time::Timer;
+use embassy_time::{Timer, with_timeout};
 
 use crate::{clock::now, link::Link};
 
@@ -22,7 +22,8 @@ const UNREGISTERED: u8 = 3;
 
 /// A sign of life on an LED, for boards without a log. It blinks slowly without a network, blinks fast if the network is
 /// there and no other member answers, and is steady while the board is a member. It flashes twice every two seconds
-/// while the board is a member that [cannot register](agent_core::agent::Agent::sync_problem).
+/// while the board is a member that [cannot register](agent_core::agent::Agent::sync_problem). With
+/// [`Sign::identify`], it flashes three times a second after `lictor device identify`.
 ///
 /// ```no_run
 /// static SIGN: agent_embedded::Sign = agent_embedded::Sign::new();
@@ -40,12 +41,15 @@ const UNREGISTERED: u8 = 3;
 /// # }
 /// ```
 #[derive(Debug, Default)]
-pub struct Sign(AtomicU8);
+pub struct Sign {
+    place: AtomicU8,
+    is_identifying: AtomicBool,
+}
 
 impl Sign {
     /// A board without a network.
     pub const fn new() -> Self {
-        Sign(AtomicU8::new(NO_NETWORK))
+        Sign { place: AtomicU8::new(NO_NETWORK), is_identifying: AtomicBool::new(false) }
     }
 
     /// Notes how the board is: whether its network stack has an address, whether it is [connected](Agent::is_connected),
@@ -62,7 +66,7 @@ impl Sign {
             true => MEMBER,
             false => u8::from(has_address) * NO_MEMBER,
         };
-        self.0.store(place, Ordering::Relaxed);
+        self.place.store(place, Ordering::Relaxed);
     }
 
     /// Whether the LED is lit now. This is for an LED that cannot be switched at once: ask ten times a second.
@@ -71,7 +75,10 @@ impl Sign {
     }
 
     fn is_lit_at(&self, now: Instant) -> bool {
-        let span = match self.0.load(Ordering::Relaxed) {
+        let span = match self.place.load(Ordering::Relaxed) {
+            _ if self.is_identifying.load(Ordering::Relaxed) => {
+                return matches!(now.as_micros() / FAST.as_micros() % 10, 0 | 2 | 4);
+            }
             MEMBER => return true,
             // Of ten steps of 200 ms, the first and the third are lit.
             UNREGISTERED => return matches!(now.as_micros() / (2 * FAST.as_micros()) % 10, 0 | 2),
@@ -79,6 +86,16 @@ impl Sign {
             _ => SLOW,
         };
         (now.as_micros() / span.as_micros()).is_multiple_of(2)
+    }
+
+    /// Carries out `lictor device identify`, forever. A later request replaces an earlier one.
+    pub async fn identify(&self, lictor: &Link<'_>) -> ! {
+        let mut left = None;
+        loop {
+            self.is_identifying.store(left.is_some(), Ordering::Relaxed);
+            let timeout = left.unwrap_or(Duration::from_secs(3600)).as_micros();
+            left = with_timeout(embassy_time::Duration::from_micros(timeout), lictor.identify_requested()).await.ok();
+        }
     }
 
     /// Switches the LED with `set`, forever.
@@ -111,6 +128,9 @@ mod tests {
         sign.set(true, true, true);
         assert_eq!(changes(&sign), 20, "it cannot register");
         sign.set(true, true, false);
+        sign.is_identifying.store(true, Ordering::Relaxed);
+        assert_eq!(changes(&sign), 60, "an operator looks for it");
+        sign.is_identifying.store(false, Ordering::Relaxed);
         assert!(changes(&sign) == 0 && sign.is_lit_at(Instant::ZERO));
         assert!(!sign.look(&idle(None), false));
         assert_eq!(changes(&sign), 10);

@@ -153,6 +153,18 @@ static void without_an_agent(void) {
     EXPECT(LICTOR_STOPPED, "lictor_start", lictor_leave());
     EXPECT(LICTOR_INVALID, "NULL", lictor_status(NULL));
     EXPECT(LICTOR_INVALID, "negative", lictor_poll(-1));
+    EXPECT(LICTOR_STOPPED, "lictor_start", lictor_on_restart(NULL, NULL));
+}
+
+static void wrong_rings(void) {
+    static char ring[512];
+    EXPECT(LICTOR_INVALID, "512 to", lictor_log_ring(NULL, sizeof ring));
+    EXPECT(LICTOR_INVALID, "512 to", lictor_log_ring(ring, sizeof ring - 1));
+    lictor_log(1, "there is no ring yet");
+    WORKS(lictor_log_ring(ring, sizeof ring));
+    EXPECT(LICTOR_INVALID, "once", lictor_log_ring(ring, sizeof ring));
+    lictor_log(-7, NULL);
+    lictor_log(99, letters(2000));
 }
 
 static void wrong_settings(char *memory, size_t size) {
@@ -179,7 +191,7 @@ static void wrong_settings(char *memory, size_t size) {
     EXPECT(LICTOR_INVALID, "no gossip_port", START(.name = "a", .heartbeat = 30, .dns_port = 53));
     EXPECT(LICTOR_INVALID, "too long", START(.name = "a", .token = letters(2000)));
     EXPECT(LICTOR_INVALID, "64 bytes", START(.name = "a", .firmware = letters(65)));
-    EXPECT(LICTOR_INVALID, "reset", START(.name = "a", .reset = 6));
+    EXPECT(LICTOR_INVALID, "reset", START(.name = "a", .reset = 8));
     EXPECT(LICTOR_INVALID, "ports", START(.name = "a", .dns_port = 8301));
     EXPECT(LICTOR_INVALID, "something else", START(.settings = "no page of settings", .settings_size = 19));
     EXPECT(LICTOR_INVALID, "blank", START(.settings = erased, .settings_size = sizeof erased));
@@ -357,6 +369,7 @@ int main(int count, char **arguments) {
     char *memory = malloc(size + 1);
     own = arguments[1];
     without_an_agent();
+    wrong_rings();
     wrong_settings(memory + 1, size);
     little_memory();
     for (int round = 0; round < 2; round++) wrong_calls(memory + 1, size);

@@ -5,6 +5,19 @@
 
 static int health = LICTOR_PASSING, is_flash_broken;
 
+static char erased[TRIAL_RETAINED];
+/* The first byte says why the last run has ended. The rest is the ring of the log, which is thus not aligned. */
+char *trial_retained = erased;
+
+/* The test then cuts the power. */
+static void restart(void *arg) {
+    trial_retained[0] = 'r';
+    lictor_log(2, arg);
+    say("restarting");
+}
+
+static void identify(unsigned seconds, void *arg) { say("%s for %u s", (const char *)arg, seconds); }
+
 static int sensor(char *text, size_t size, void *arg) {
     snprintf(text, size, "%s", (const char *)arg);
     return health;
@@ -47,15 +60,22 @@ static void obey(const char *value, size_t size, void *arg) {
     if (!strcmp(value, "overflow")) lictor_check_ttl("no-such-service", "lost", 10);
     if (!strcmp(value, "foreign")) lictor_service("vault", 8200, NULL);
     if (!strcmp(value, "remove")) lictor_remove_service("thermo");
+    if (!strcmp(value, "crash")) trial_retained[0] = 'p';
     if (!strcmp(value, "leave")) lictor_leave();
 }
 
 int trial_start(lictor_config *config, void *memory, size_t size) {
     config->firmware = "1.2.3";
-    config->reset = LICTOR_RESET_WATCHDOG;
+    config->reset = trial_retained[0] == 'r' ? LICTOR_RESET_REQUESTED : LICTOR_RESET_WATCHDOG;
     config->save = save;
+    static int has_ring;
+    if (!has_ring) has_ring = lictor_log_ring(trial_retained + 1, TRIAL_RETAINED - 1) == LICTOR_OK;
     const int started = lictor_start(config, memory, size);
     if (started != LICTOR_OK) return started;
+    if (trial_retained[0] == 'p') lictor_panicked("trial.c:7");
+    trial_retained[0] = 0;
+    lictor_on_restart(restart, "last \033[2Jwords");
+    lictor_on_identify(identify, "blinking");
     lictor_service("thermo", 80, "indoor, c");
     lictor_check("thermo", "sensor", 1, sensor, "21 degrees");
     lictor_check_ttl(NULL, "loop", 120);

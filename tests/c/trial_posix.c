@@ -1,9 +1,12 @@
-/* The trial on Linux: trial INPUT ADDRESS. The file INPUT has a page of settings in 1,024 bytes, and then saved state. */
+/* The trial on Linux: trial INPUT ADDRESS. The file INPUT has a page of settings in 1,024 bytes, and then saved state.
+ * A file beside the program stands for RAM that survives a reset. */
 #define _DEFAULT_SOURCE
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include "trial.h"
@@ -31,6 +34,12 @@ int main(int count, char **arguments) {
     FILE *file = count == 3 ? fopen(arguments[1], "rb") : NULL;
     if (!file || !fread(input, 1024 + LICTOR_SAVED_SIZE, 1, file)) return 2;
     fclose(file);
+    char path[4096];
+    snprintf(path, sizeof path, "%s.ram", arguments[0]);
+    const int ram = open(path, O_RDWR | O_CREAT, 0600);
+    if (ram < 0 || ftruncate(ram, TRIAL_RETAINED)) return 2;
+    trial_retained = mmap(NULL, TRIAL_RETAINED, PROT_READ | PROT_WRITE, MAP_SHARED, ram, 0);
+    if (trial_retained == MAP_FAILED) return 2;
     lictor_config config = {.board = "linux", .address = arguments[2], .settings = input, .settings_size = 1024};
     config.saved = input + 1024;
     config.saved_size = LICTOR_SAVED_SIZE;

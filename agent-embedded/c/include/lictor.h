@@ -34,7 +34,9 @@ enum { /* Why the device has started. */
     LICTOR_RESET_PIN = 2,
     LICTOR_RESET_BROWN_OUT = 3,
     LICTOR_RESET_WATCHDOG = 4,
-    LICTOR_RESET_SOFTWARE = 5
+    LICTOR_RESET_SOFTWARE = 5,
+    LICTOR_RESET_REQUESTED = 6, /* by the function of lictor_on_restart. This and the next are no problem. Since 0.2 */
+    LICTOR_RESET_UPDATE = 7     /* for new firmware or settings */
 };
 
 typedef struct { uint8_t ip[4]; uint16_t port; } lictor_address;
@@ -85,7 +87,7 @@ typedef struct {
 } lictor_state;
 
 /* Bytes that are enough for this many members (at least 4), 2 services and 4 checks. */
-#define LICTOR_MEMORY(members) (40900 + 432 * sizeof(void *) + 272 * (size_t)(members))
+#define LICTOR_MEMORY(members) (41040 + 440 * sizeof(void *) + 272 * (size_t)(members))
 #define LICTOR_ENTRY_MEMORY 448 /* add this for each further service or check */
 
 /* The agent uses memory, which may have any alignment and content, until lictor_poll returns LICTOR_STOPPED. */
@@ -112,6 +114,22 @@ int lictor_find(const char *service, lictor_found_fn found, void *arg);
 int lictor_status(lictor_state *state);
 /* Leaves the cluster. Go on polling until LICTOR_STOPPED. */
 int lictor_leave(void);
+
+/* The rest is since 0.2. */
+
+/* Reports that the last run has crashed at this place, such as "main.c:83". Call it before the first lictor_poll. */
+int lictor_panicked(const char *place);
+/* For `lictor device restart` and `identify`. The device refuses a command whose function is NULL, as it is at first. */
+typedef void (*lictor_restart_fn)(void *arg); /* resets the device; the next start gives LICTOR_RESET_REQUESTED */
+typedef void (*lictor_identify_fn)(unsigned seconds, void *arg); /* begins to blink an LED, and returns at once */
+int lictor_on_restart(lictor_restart_fn restart, void *arg);
+int lictor_on_identify(lictor_identify_fn identify, void *arg);
+/* Keeps the latest log lines for `lictor device logs`, in 512 to 65,536 bytes that are lent for ever. Lines from before a
+ * reset stay if the start of the firmware does not overwrite this memory. Call it once, best before lictor_start. */
+int lictor_log_ring(void *memory, size_t size);
+/* Adds a line of the firmware to the ring, which has those of the library already. Levels: 1 error, 2 warning, 3 info. It
+ * takes no lock, so a handler of crashes may call it too. */
+void lictor_log(int level, const char *line);
 
 #ifdef __cplusplus
 }

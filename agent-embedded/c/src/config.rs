@@ -8,7 +8,7 @@ use core::{
 use agent_core::{net, wire::ip};
 use agent_embedded::{
     provision::{MoreSettings, Network, Ports, Settings},
-    report::Reset,
+    report::{Reset, StartReason},
 };
 use base64ct::{Base64, Encoding as _};
 
@@ -61,7 +61,7 @@ pub struct Plan<'a> {
     pub mac: [u8; 6],
     pub board: &'a str,
     pub firmware: &'a str,
-    pub reset: Reset,
+    pub reason: StartReason<'static>,
     pub saved: &'a [u8],
     pub save: Option<Callback<SaveFn>>,
     pub services: usize,
@@ -137,7 +137,7 @@ impl Config {
             mac: mac.copied().unwrap_or_default(),
             board,
             firmware,
-            reset: reset(self.reset)?,
+            reason: reason(self.reset)?,
             saved,
             save: self.save.map(|function| Callback { function, arg: self.save_arg }),
             services: or(self.services, 2).into(),
@@ -207,8 +207,13 @@ fn address(text: &str) -> Result<Option<Ipv4Addr>> {
     Ok(Some(address).filter(|ip| !ip.is_unspecified()))
 }
 
-fn reset(code: u8) -> Result<Reset> {
+fn reason(code: u8) -> Result<StartReason<'static>> {
     const ALL: [Reset; 6] =
         [Reset::Unknown, Reset::PowerOn, Reset::Pin, Reset::BrownOut, Reset::Watchdog, Reset::Software];
-    ALL.get(usize::from(code)).copied().ok_or_else(|| invalid("reset is none of LICTOR_RESET_*"))
+    match (code, ALL.get(usize::from(code))) {
+        (_, Some(reset)) => Ok(StartReason::Reset(*reset)),
+        (6, _) => Ok(StartReason::Requested),
+        (7, _) => Ok(StartReason::Update),
+        _ => Err(invalid("reset is none of LICTOR_RESET_*")),
+    }
 }

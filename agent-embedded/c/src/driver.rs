@@ -1,18 +1,19 @@
 //! Moves bytes between the agent and the port, with the lock held. It never blocks, and never calls a callback.
 
-use core::ffi::c_int;
+use core::ffi::{c_int, c_uint};
 
 use agent_core::{
-    agent::{Agent, CheckId, Command, Event, Output, Port, Purpose, StreamId, StreamInput, Target},
+    agent::{Agent, CheckId, Command, Event, Output, Port, Purpose, Request, StreamId, StreamInput, Target},
     checks::Health,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     pool::MAX_DATAGRAM,
     time::{Duration, Instant},
 };
-use agent_embedded::report::{CHECK, Report, Reset};
+use agent_embedded::report::{CHECK, Report, Reset, StartReason};
 use heapless::{String, Vec};
 
 use crate::{
+    control::{IdentifyFn, RestartFn},
     find::Found,
     logging,
     names::{Names, Need},
@@ -45,7 +46,7 @@ pub struct Poller {
     /// The network's address when it was last read. `None`: the agent's address is fixed.
     pub address: Option<Ipv4Addr>,
     pub address_due: Instant,
-    pub reset: Reset,
+    pub reason: StartReason<'static>,
     pub is_low_bandwidth: bool,
     /// The socket that was read last, so that a flood on one does not starve the others.
     pub turn: usize,
@@ -75,6 +76,9 @@ pub enum Next {
     /// The value is in `packet`, and has this length.
     Value(Option<usize>, Callback<ValueFn>),
     Found(Found),
+    Restart(Callback<RestartFn>),
+    /// For so many seconds.
+    Identify(c_uint, Callback<IdentifyFn>),
     Resolve(Instant),
     Save(Instant),
     /// Nothing is due for so many milliseconds.
@@ -97,6 +101,13 @@ impl Poller {
                 Ok(until) => until,
                 Err(next) => return next,
             };
+            match (shared.agent.take_request(), shared.restart, shared.identify) {
+                (Some(Request::Restart), Some(callback), _) => return Next::Restart(callback),
+                (Some(Request::Identify(span)), _, Some(callback)) => {
+                    return Next::Identify(span.as_secs() as c_uint, callback);
+                }
+                _ => {}
+            }
             if self.store.due <= now {
                 return Next::Save(now);
             }
@@ -287,9 +298,9 @@ impl Poller {
     fn report(&self, agent: &mut Agent<'_>, now: Instant, id: CheckId) {
         let uptime = now.saturating_since(Instant::ZERO);
         let mut text = String::<96>::new();
+        let reset = if let StartReason::Reset(reset) = self.reason { reset } else { Reset::Software };
         // A report never has more bytes.
-        let _ =
-            Report { reset: self.reset, uptime, writes: self.store.writes(), rssi: None, hour: None }.write(&mut text);
+        let _ = Report { reset, uptime, writes: self.store.writes(), rssi: None, hour: None }.write(&mut text);
         // A change of the output waits for minutes before it is synced, unless the check had none. The report is rounded,
         // so it changes rarely, and need not wait.
         let has_changed = agent.local().check(CHECK).is_some_and(|check| check.output() != text.as_str());

@@ -10,6 +10,7 @@
 
 mod arguments;
 mod config;
+mod control;
 mod driver;
 mod error;
 mod find;

@@ -8,7 +8,7 @@ use agent_core::{
 };
 use heapless::Vec;
 
-use crate::port;
+use crate::{control, port};
 
 /// Logs an error, also without the feature `log`.
 pub fn error(parts: &[&str]) {
@@ -67,6 +67,7 @@ impl Line {
     }
 
     fn log(&mut self, level: c_int) {
+        control::keep(level, &self.0);
         // `push` has left room.
         let _ = self.0.push(0);
         if let Ok(line) = core::ffi::CStr::from_bytes_until_nul(&self.0) {

@@ -34,6 +34,10 @@ pub fn poll(mut wait_ms: c_int) -> Result<c_int> {
                 unsafe { function(value.cast(), len.unwrap_or(0), arg) }
             }
             Next::Found(found) => found.deliver(),
+            // SAFETY: as above.
+            Next::Restart(Callback { function, arg }) => unsafe { function(arg) },
+            // SAFETY: as above.
+            Next::Identify(seconds, Callback { function, arg }) => unsafe { function(seconds, arg) },
             Next::Resolve(now) => {
                 if let Poll::Ready((need, address)) = poller.names.step(now) {
                     with(|shared| poller.on_resolved(shared.agent, shared.clock.now(), need, address));

@@ -47,7 +47,7 @@ pub struct Interest {
 }
 
 unsafe extern "C" {
-    safe fn lictor_port_millis() -> u32;
+    pub safe fn lictor_port_millis() -> u32;
     fn lictor_port_random(bytes: *mut u8, size: usize) -> c_int;
     safe fn lictor_port_address(ip: &mut [u8; 4]) -> c_int;
     pub safe fn lictor_port_lock();

@@ -7,8 +7,10 @@ use agent_core::{
     local::CheckDef,
     time::Duration,
 };
+use agent_embedded::report::{Reset, StartReason};
 
 use crate::{
+    control::{IdentifyFn, RestartFn},
     driver::Poller,
     error::{Error, Result},
     find::Searches,
@@ -39,6 +41,8 @@ pub struct Shared {
     /// The function of a check runs now.
     pub is_in_check: bool,
     pub watcher: Option<Callback<ValueFn>>,
+    pub restart: Option<Callback<RestartFn>>,
+    pub identify: Option<Callback<IdentifyFn>>,
     pub searches: Searches,
     /// The command to leave, once it was given.
     pub leave: Option<Ticket>,
@@ -107,11 +111,12 @@ pub fn launch(start: impl FnOnce() -> Result<&'static mut Shared>) -> Result<()>
         *phase = Phase::Saving(shared);
         Ok(poller)
     })?;
-    if let Some(poller) = &mut poller {
-        poller.store.note_start();
-    }
+    let reason = poller.as_ref().map_or(StartReason::Reset(Reset::Unknown), |poller| poller.reason);
+    let is_saved = poller.as_mut().is_some_and(|poller| poller.store.note_start());
     locked(|phase| {
         if let Phase::Saving(shared) = core::mem::replace(phase, Phase::Stopped) {
+            shared.agent.report_start(shared.clock.now(), is_saved);
+            reason.report(shared.agent);
             shared.poller = poller;
             *phase = Phase::Running(shared);
         }

@@ -21,6 +21,7 @@ use agent_embedded::{
 use crate::{
     arguments::{self, RESERVED},
     config::{Config, Plan},
+    control,
     driver::{BOARD_KEY, Poller, Sockets},
     error::{Error, Result},
     logging,
@@ -203,18 +204,23 @@ fn make_driver(
         sockets,
         address,
         address_due: if address.is_some() { Instant::ZERO } else { Instant::END },
-        reset: plan.reset,
+        reason: plan.reason,
         is_low_bandwidth: plan.settings.low_bandwidth,
         turn: 0,
         lacks_socket: false,
         has_conflict: false,
     });
+    if let Some(ring) = control::ring() {
+        agent.use_log_ring(ring);
+    }
     places.shared.write(Shared {
         agent,
         clock: Clock::start(),
         checks: lent.table(plan.checks, || None),
         is_in_check: false,
         watcher: None,
+        restart: None,
+        identify: None,
         searches: Default::default(),
         leave: None,
         room: lent.members as u16,

@@ -66,12 +66,14 @@ impl Store {
         saved
     }
 
-    /// Saves that a new run has begun. The agent also runs if that fails. The lock must not be held.
-    pub fn note_start(&mut self) {
+    /// Saves that a new run has begun, and returns whether that has worked. The agent also runs if not. The lock must not
+    /// be held.
+    pub fn note_start(&mut self) -> bool {
         if let Some(callback) = self.callback {
             self.writes += u32::from(write(callback, &self.record).is_ok());
             self.due = Instant::ZERO + LOOK;
         }
+        self.writes > 0
     }
 
     /// How often the state was saved since the start. `None`: the firmware saves nothing.
