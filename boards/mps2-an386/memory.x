@@ -15,3 +15,6 @@ _settings_start = ORIGIN(SETTINGS);
 _settings_end = ORIGIN(SETTINGS) + LENGTH(SETTINGS);
 _credentials_start = ORIGIN(CREDENTIALS);
 _credentials_end = ORIGIN(CREDENTIALS) + LENGTH(CREDENTIALS);
+
+/* RAM that a reset leaves as it is. At each reset, QEMU clears a section at its load address, so that must be elsewhere. */
+SECTIONS { .retained (NOLOAD) : ALIGN(4) { *(.retained .retained.*); . = ALIGN(4); } > RAM AT > FLASH } INSERT AFTER .uninit;

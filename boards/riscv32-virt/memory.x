@@ -19,3 +19,6 @@ _keep_start = ORIGIN(KEEP);
 _keep_end = ORIGIN(KEEP) + LENGTH(KEEP);
 _settings_start = ORIGIN(SETTINGS);
 _settings_end = ORIGIN(SETTINGS) + LENGTH(SETTINGS);
+
+/* RAM that a reset leaves as it is. At each reset, QEMU clears a section at its load address, so that must be elsewhere. */
+SECTIONS { .retained (NOLOAD) : ALIGN(4) { *(.retained .retained.*); . = ALIGN(4); } > RAM AT > FLASH } INSERT AFTER .uninit;

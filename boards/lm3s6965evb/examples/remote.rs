@@ -18,7 +18,15 @@ use agent_embedded::{
 };
 use embassy_executor::Spawner;
 use embassy_net::{Stack, StackResources};
-use shared::{entropy, eth::Ethernet, idle, irq::Irq, log::log, reg, settings};
+use shared::{
+    control::{self, Controls},
+    entropy,
+    eth::Ethernet,
+    idle,
+    irq::Irq,
+    log::log,
+    reg, settings,
+};
 use static_cell::{ConstStaticCell, StaticCell};
 
 const META: &[(&str, &str)] = &[(BOARD, "door"), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
@@ -47,7 +55,7 @@ fn spawn_tasks(spawner: Spawner) {
     let seed = u32::from_le_bytes([a, b, c, d]).into();
     let (stack, runner) = embassy_net::new(eth::start(), settings.network.into(), resources, seed);
     spawner.spawn(network(runner).expect("started once"));
-    spawner.spawn(agent(stack, settings).expect("started once"));
+    spawner.spawn(agent(spawner, stack, settings).expect("started once"));
 }
 
 #[embassy_executor::task]
@@ -56,9 +64,9 @@ async fn network(mut runner: embassy_net::Runner<'static, Ethernet<eth::Controll
 }
 
 #[embassy_executor::task]
-async fn agent(stack: Stack<'static>, settings: &'static Settings<'static>) {
+async fn agent(spawner: Spawner, stack: Stack<'static>, settings: &'static Settings<'static>) {
     stack.wait_config_up().await;
-    let runner = start_agent(stack, settings);
+    let runner = start_agent(spawner, stack, settings);
     let mut door = |_: &mut Text| if DOOR.read() == 0 { Health::Passing } else { Health::Critical };
     let mut probes: [&mut dyn Probe; _] = [&mut door];
     let mut host = Probes::new(&mut probes);
@@ -70,12 +78,13 @@ async fn agent(stack: Stack<'static>, settings: &'static Settings<'static>) {
 }
 
 #[inline(never)] // as above
-fn start_agent(stack: Stack<'static>, settings: &'static Settings<'static>) -> Runner<RemoteBuffers> {
+fn start_agent(spawner: Spawner, stack: Stack<'static>, settings: &'static Settings<'static>) -> Runner<RemoteBuffers> {
     let board = Board { mac: eth::mac(), seed: Some(random()), meta: META };
     let (lictor, runner) =
         agent_embedded::start_remote(LICTOR.take(), stack, settings, &board).unwrap_or_else(|why| stop(why.as_str()));
     lictor.add_entropy(&random());
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
+    control::start(spawner, lictor, &CONTROLS);
     runner
 }
 
@@ -91,8 +100,13 @@ fn stop(why: &str) -> ! {
 mod clock;
 #[path = "../src/eth.rs"]
 mod eth;
+#[path = "../src/led.rs"]
+mod led;
 #[path = "../src/time.rs"]
 mod time;
+
+/// For `lictor device restart` and `identify`.
+const CONTROLS: Controls = Controls { reset: cortex_m::peripheral::SCB::sys_reset, led: Some(led::set) };
 
 /// The interrupt lines of the alarm and of the network.
 const TIMER0: Irq = Irq(19);

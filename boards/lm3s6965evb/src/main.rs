@@ -12,7 +12,8 @@ use agent_embedded::{
 };
 use embassy_executor::Spawner;
 use shared::{
-    entropy, eth::Ethernet, idle, irq::Irq, port, settings, store::Store, thermometer::Start, watchdog::cmsdk,
+    control::Controls, entropy, eth::Ethernet, idle, irq::Irq, port, settings, store::Store, thermometer::Start,
+    watchdog::cmsdk,
 };
 use static_cell::ConstStaticCell;
 
@@ -23,6 +24,7 @@ mod clock;
 mod door;
 mod eth;
 mod flash;
+mod led;
 #[cfg(feature = "channel")]
 mod noise;
 mod reset;
@@ -52,6 +54,8 @@ const _: () = assert!(
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
+
+const CONTROLS: Controls = Controls { reset: cortex_m::peripheral::SCB::sys_reset, led: Some(led::set) };
 
 /// Serial port 0: something arrived.
 const UART0: Irq = Irq(5);
@@ -95,7 +99,7 @@ fn start(spawner: Spawner) {
     spawner.spawn(buttons().expect("started once"));
 }
 
-shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: Flash, own: own }
+shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: Flash, controls: CONTROLS, own: own }
 
 /// Starts the board's own tasks, once the agent runs.
 fn own(_spawner: Spawner, _lictor: agent_embedded::Handle) {

@@ -12,15 +12,16 @@ use agent_embedded::{
     report::{BOARD, FIRMWARE, Reset},
     tls::{self, TlsBuffers},
 };
-use cortex_m::peripheral::NVIC;
+use cortex_m::peripheral::{NVIC, SCB};
 use embassy_executor::raw;
 use embassy_sync::once_lock::OnceLock;
 use shared::{
+    control::Controls,
     entropy,
     eth::Ethernet,
     idle::{self, line_executor},
     irq::Irq,
-    port, settings,
+    port, reg, settings,
     store::{self, HostFile, Store},
     thermometer::{Start, Tls},
     watchdog::cmsdk,
@@ -45,6 +46,13 @@ static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
+
+const CONTROLS: Controls = Controls { reset: SCB::sys_reset, led: Some(|is_lit| LEDS.write(is_lit.into())) };
+
+reg! {
+    /// The two LEDs of the FPGA.
+    LEDS = 0x4002_8000;
+}
 
 /// Serial port 0: a byte arrived.
 const UART0: Irq = Irq(0);
@@ -115,7 +123,7 @@ fn work() {
     }
 }
 
-shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: HostFile }
+shared::tasks! { agent: LICTOR, network: Ethernet<Controller>, serial: Uart0, flash: HostFile, controls: CONTROLS }
 
 /// Feeds the watchdog.
 #[embassy_executor::task]

@@ -14,6 +14,7 @@ use agent_embedded::{
 };
 use embassy_executor::Spawner;
 use shared::{
+    control::Controls,
     entropy, idle, settings,
     store::{self, HostFile, Store},
     thermometer::Start,
@@ -41,6 +42,8 @@ static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 
+const CONTROLS: Controls = Controls { reset: trap::reset, led: None };
+
 #[riscv_rt::entry]
 fn main() -> ! {
     stack::paint();
@@ -61,7 +64,7 @@ fn start(spawner: Spawner) {
     spawn_tasks(spawner, card, start);
 }
 
-shared::tasks! { agent: LICTOR, network: Ethernet, serial: Uart0, flash: HostFile }
+shared::tasks! { agent: LICTOR, network: Ethernet, serial: Uart0, flash: HostFile, controls: CONTROLS }
 
 #[panic_handler]
 fn panic(_: &PanicInfo<'_>) -> ! {

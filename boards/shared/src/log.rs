@@ -14,14 +14,35 @@ macro_rules! log {
 }
 pub use log;
 
-#[cfg(feature = "semihosting")]
+#[cfg(all(feature = "semihosting", not(feature = "logs")))]
 use defmt_semihosting as _; // sends the log lines out of QEMU
+
+#[cfg(feature = "logs")]
+agent_embedded::log_ring! { bytes: 2048, section: ".retained.log", code: __stext..__etext, output: print }
+
+/// Sends bytes of the log out of QEMU.
+#[cfg(feature = "logs")]
+fn print(bytes: &[u8]) {
+    use semihosting::io::{Stdout, Write as _, stdout};
+
+    /// Each call of `stdout` opens another file on the host.
+    static mut STDOUT: Option<Stdout> = None;
+    let place = &raw mut STDOUT;
+    // SAFETY: only the logger calls this, in its critical section.
+    let place = unsafe { &mut *place };
+    if place.is_none() {
+        *place = stdout().ok();
+    }
+    // There is nowhere to report a failure.
+    let _ = place.as_mut().map(|stdout| stdout.write_all(bytes));
+}
 
 #[cfg(feature = "log")]
 defmt::timestamp!("{=u64:us}", embassy_time::Instant::now().as_micros());
 
 /// Restarts the board with `reset` after a panic, because nobody may be near to press the reset button. With the
-/// feature `semihosting`, it logs where the panic was and ends QEMU with status 101 instead, so that tests notice it.
+/// feature `semihosting`, it logs where the panic was. Unless `logs` keeps that line for the next start, it then ends QEMU
+/// with status 101 instead.
 ///
 /// The log has the address of the panic and those of its callers; `addr2line -e ELF` turns them into files and lines.
 /// It does not have the panic's own file, line and message: for all possible panics, these would take 35 KB of flash.
@@ -32,6 +53,8 @@ pub fn panicked(reset: fn() -> !) -> ! {
     {
         let [a, b, c, d, e, f] = calls();
         log!(error, "panic at {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x}", a, b, c, d, e, f);
+        #[cfg(feature = "logs")]
+        keep_backtrace(&[a, b, c, d, e, f].map(call_before));
     }
     end(reset)
 }
@@ -39,7 +62,24 @@ pub fn panicked(reset: fn() -> !) -> ! {
 /// Logs where the processor faulted, then ends like [`panicked`].
 pub fn faulted(at: u32, from: u32, reset: fn() -> !) -> ! {
     log!(error, "hard fault at {=u32:#x}, called from {=u32:#x}", at, from);
+    #[cfg(feature = "logs")]
+    keep_backtrace(&[at, call_before(from)]);
     end(reset)
+}
+
+/// Adds addresses to the ring, which `lictor device logs` shows as files and lines.
+#[cfg(feature = "logs")]
+fn keep_backtrace(addresses: &[u32]) {
+    let ring = log_ring();
+    ring.begin(agent_core::log_ring::Kind::Backtrace);
+    addresses.iter().filter(|address| **address != 0).for_each(|address| ring.push(&address.to_le_bytes()));
+    ring.finish();
+}
+
+/// An address within the call that returns to `address`.
+#[cfg(feature = "logs")]
+fn call_before(address: u32) -> u32 {
+    (address & !1).saturating_sub(1)
 }
 
 /// Return addresses, the latest first: words on the stack that point into the program. Some of them may be stale.
@@ -67,12 +107,14 @@ fn calls() -> [u32; 6] {
     calls
 }
 
-#[cfg(feature = "semihosting")]
+#[cfg(all(feature = "semihosting", not(feature = "logs")))]
 fn end(_reset: fn() -> !) -> ! {
     semihosting::process::exit(101)
 }
 
-#[cfg(not(feature = "semihosting"))]
+#[cfg(any(not(feature = "semihosting"), feature = "logs"))]
 fn end(reset: fn() -> !) -> ! {
+    #[cfg(feature = "bare")]
+    crate::control::note_panic();
     reset()
 }

@@ -13,7 +13,7 @@ use agent_core::{
 use agent_embedded::{
     Answer, Board, Handle, Limits, Place, Probe, Probes, Pulse, SOCKETS, Sign, Text,
     provision::Settings,
-    report::{self, Reset},
+    report::{self, Reset, StartReason},
 };
 use embassy_executor::Spawner;
 use embassy_net::{StackResources, driver::Driver};
@@ -184,6 +184,7 @@ fn begin<M: Memory, F: NorFlash>(
         let name = agent.pool().local().name;
         log!(info, "agent {=str} up, start {=u64}, incarnation {=u32}", name, saved.epoch, incarnation);
     });
+    lictor.set_start_reason(panic.map_or(StartReason::Reset(reset), |place| StartReason::Panic(place.as_str())));
     metered::begin(lictor);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         log!(error, "the service was refused");
