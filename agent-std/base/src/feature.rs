@@ -38,6 +38,8 @@ pub enum Marker {
 impl Feature {
     /// Boards that do not gossip.
     pub const REMOTE_BOARDS: Self = Feature::since("remote boards", V0_2);
+    /// The history, silences, and boards that were provisioned and have not joined.
+    pub const HISTORY: Self = Feature::since("the history and silences", V0_2);
     /// The encrypted channel for boards.
     pub const BOARD_CHANNEL: Self =
         Feature::since("the encrypted channel", V0_2).marked(Marker::BoardChannel).enabled_by("lictor.board_channel");

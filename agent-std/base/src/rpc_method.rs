@@ -59,7 +59,8 @@ impl RpcMethod {
             | "Operator.AutopilotSetConfiguration"
             | "Operator.RaftRemovePeerByAddress"
             | "Operator.RaftRemovePeerByID"
-            | "Operator.RaftTransferLeader" => Self::WRITE,
+            | "Operator.RaftTransferLeader"
+            | "Operator.Silence" => Self::WRITE,
             _ => Self::READ,
         }
     }

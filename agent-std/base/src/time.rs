@@ -16,3 +16,13 @@ pub fn unix_now() -> Duration {
 pub fn unix_millis() -> u64 {
     u64::try_from(unix_now().as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Formats a duration for people, rounded down to one unit: `45 s`, `12 min`, `3 h` or `5 days`.
+pub fn span(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}

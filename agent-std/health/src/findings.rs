@@ -9,13 +9,13 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{GoTime, PASSING, is_zero},
+    model::{GoTime, PASSING, Silence, is_zero},
     peer::Peer,
 };
 use agent_config::DeviceGateway;
 use serde::{Deserialize, Serialize};
 
-use crate::{Announced, Denied, Node, ProblemKind, Severity, device, registration, updates};
+use crate::{Announced, Awaited, Denied, Node, ProblemKind, Severity, device, registration, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -113,12 +113,15 @@ pub struct Health<'a> {
     findings: BTreeMap<String, Vec<Finding>>,
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
     pub(crate) is_partial: bool,
+    /// The silences that have not ended.
+    pub(crate) silences: Vec<Silence>,
 }
 
 impl<'a> Health<'a> {
     /// `is_partial`: the reader may not see all nodes and services.
     pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
-        let mut health = Health { nodes: nodes.iter().map(Node::new).collect(), findings: BTreeMap::new(), is_partial };
+        let (all, silences) = (nodes.iter().map(Node::new).collect(), Vec::new());
+        let mut health = Health { nodes: all, findings: BTreeMap::new(), is_partial, silences };
         findings.into_iter().for_each(|finding| health.add(finding));
         for node in nodes {
             // The leader has written the tag into the catalog, or has found that a board registers nothing.
@@ -127,10 +130,23 @@ impl<'a> Health<'a> {
             {
                 health.add(Finding::new(ProblemKind::Registration, node.name, check.output()));
             }
+            if Awaited::of_node(node) == Some(Awaited::First) {
+                health.add(Finding::new(ProblemKind::NeverJoined, node.name, Awaited::First.text()));
+            }
             updates::findings(node).into_iter().for_each(|finding| health.add(finding));
         }
         health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
+        // A crash loop names the release, so it says more about the same restarts.
+        for own in health.findings.values_mut().filter(|own| own.iter().any(|it| it.kind == ProblemKind::CrashLoop)) {
+            own.retain(|finding| finding.kind != ProblemKind::Restarts);
+        }
         health
+    }
+
+    /// Adds the silences that have not ended. They mark symptoms, and change no status of a node or service.
+    #[must_use]
+    pub fn with_silences(self, silences: Vec<Silence>) -> Self {
+        Health { silences, ..self }
     }
 
     fn add(&mut self, finding: Finding) {

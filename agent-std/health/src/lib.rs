@@ -10,6 +10,7 @@
 //! would take 11 MiB. Consul's servers cannot create such lists. In their clusters, the agent that serves the web UI
 //! requests all nodes and creates the list itself.
 
+mod awaited;
 mod counts;
 mod day;
 mod delivery;
@@ -27,8 +28,10 @@ mod problems;
 mod progress;
 pub mod registration;
 pub mod remote;
+pub mod restarts;
 mod rows;
 mod search;
+mod silences;
 mod symptoms;
 #[cfg(test)]
 mod tests;
@@ -39,6 +42,7 @@ pub use agent_base::{
     listed::{CheckView, NodeView},
     severity::Severity,
 };
+pub use awaited::Awaited;
 pub use counts::Counts;
 pub use day::Day;
 pub use delivery::{Delivery, DeliveryError};

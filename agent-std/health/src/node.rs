@@ -8,7 +8,7 @@ use agent_base::{
     model::{NODE_MAINTENANCE, SERF_HEALTH, SERVICE_MAINTENANCE, is_maintenance},
 };
 
-use crate::{Counts, Severity};
+use crate::{Awaited, Counts, Severity};
 
 /// A node of the catalog. Creating it takes O(n log n) for n checks, and each lookup O(log n).
 pub struct Node<'a> {
@@ -19,6 +19,8 @@ pub struct Node<'a> {
     maintained: Vec<&'a str>,
     /// Whether the other members do not reach it, so that its other checks only have their last status.
     pub(crate) has_failed: bool,
+    /// Whether it is a board that was provisioned, and has never joined.
+    pub has_never_joined: bool,
     /// The check that says that the whole node is in maintenance.
     pub(crate) maintenance: Option<CheckView<'a>>,
 }
@@ -31,7 +33,9 @@ impl<'a> Node<'a> {
             view.checks.iter().filter_map(|check| check.id().strip_prefix(SERVICE_MAINTENANCE)).collect();
         maintained.sort_unstable();
         let maintenance = view.checks.iter().copied().find(|check| check.id() == NODE_MAINTENANCE);
-        Node { view, by_service, maintained, has_failed: has_failed(view), maintenance }
+        let has_never_joined = Awaited::of_node(view) == Some(Awaited::First);
+        let has_failed = has_failed(view) && !has_never_joined;
+        Node { view, by_service, maintained, has_failed, has_never_joined, maintenance }
     }
 
     /// Returns the checks of the node itself, which count for all its instances.
@@ -58,6 +62,7 @@ impl<'a> Node<'a> {
         match Severity::parse(check.status()) {
             Severity::Passing => Severity::Passing,
             _ if is_maintenance(check.id()) || self.is_maintained(check.service_id()) => Severity::Maintenance,
+            _ if self.has_never_joined && check.id() == SERF_HEALTH => Severity::Warning,
             status => status,
         }
     }

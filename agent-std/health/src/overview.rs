@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::HashSet};
 
 use agent_base::{
     listed::CheckView,
-    model::{CheckTransition, ListingRequest},
+    model::{CheckTransition, ListingRequest, Silence},
     product::VERSION,
 };
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,9 @@ pub struct Overview<'a> {
     pub problems: Vec<Problem<'a>>,
     /// Number of all problems, also of those that are left out.
     pub problem_count: usize,
+    /// The silences that have not ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silences: Vec<Silence>,
     /// Whether ACLs have hidden nodes or services, which may have problems, too.
     #[serde(default)]
     pub hidden: bool,
@@ -94,6 +97,7 @@ impl<'a> Overview<'a> {
             remote_boards_by_version: NodesByVersion::of_remote_boards(&all),
             problems,
             problem_count,
+            silences: health.silences.clone(),
             hidden: health.is_partial,
             changes: None,
             map: asked.by.as_ref().map(|by| Map::new(&all, by)),

@@ -46,6 +46,10 @@ pub enum ProblemKind {
     Late,
     /// A board crashes again and again, or has rolled back because of that.
     CrashLoop,
+    /// A board restarts again and again, for whatever reason.
+    Restarts,
+    /// A board was provisioned, and has never joined.
+    NeverJoined,
     /// A board lags behind the wanted release, or cannot get one.
     Update,
     /// Some alerts would not be sent.
@@ -63,6 +67,16 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
+    /// Its name in JSON, such as `crash-loop`.
+    pub fn name(self) -> String {
+        serde_json::to_value(self).ok().and_then(|name| Some(name.as_str()?.to_owned())).unwrap_or_default()
+    }
+
+    /// Reads a [`ProblemKind::name`].
+    pub fn parse(name: &str) -> Option<Self> {
+        serde_json::from_value::<Self>(name.into()).ok().filter(|kind| kind.name() == name)
+    }
+
     /// A few words for tables and messages.
     pub fn title(self) -> &'static str {
         match self {
@@ -82,6 +96,8 @@ impl ProblemKind {
             ProblemKind::Unheard => "no gateway",
             ProblemKind::Late => "late heartbeat",
             ProblemKind::CrashLoop => "crash loop",
+            ProblemKind::Restarts => "keeps restarting",
+            ProblemKind::NeverJoined => "never joined",
             ProblemKind::Update => "OTA update",
             ProblemKind::Alerts => "alerts",
             ProblemKind::Delivery => "alert delivery",

@@ -23,6 +23,7 @@ const OUTPUT: usize = 1024;
 struct Cause<'a> {
     kind: ProblemKind,
     status: Severity,
+    silenced_until: u64,
     output: &'a str,
     node: &'a str,
     service: &'a str,
@@ -31,8 +32,10 @@ struct Cause<'a> {
 
 impl<'a> Cause<'a> {
     fn of(symptom: &Symptom<'a>) -> Self {
-        let Symptom { kind, status, node, service, name, output, .. } = *symptom;
-        let cause = Cause { kind, status, output, ..Cause::default() };
+        let Symptom { kind, status, node, service, name, output, silenced_until, .. } = *symptom;
+        // Older commands know no silences, but also ignore a maintenance.
+        let status = if silenced_until > 0 { Severity::Maintenance } else { status };
+        let cause = Cause { kind, status, silenced_until, output, ..Cause::default() };
         match kind {
             ProblemKind::Failed | ProblemKind::Maintenance if service.is_empty() => Cause { node, ..cause },
             // Checks of different services that say the same, such as `disk 91 % full`.
@@ -58,6 +61,9 @@ pub struct Problem<'a> {
     pub kind: ProblemKind,
     /// The status of its checks or findings. A service with other healthy instances is only degraded by a critical one.
     pub status: Severity,
+    /// When the silence ends that covers it, in Unix milliseconds, or 0. Its status is [`Severity::Maintenance`] until then.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub silenced: u64,
     /// Name of its checks, or the title of a finding. Empty if the names differ, and for failures and maintenance.
     pub name: &'a str,
     /// Output of its checks, the text of a finding, or the reason of a maintenance.
@@ -141,7 +147,7 @@ fn problem<'a>(
     nodes: &HashMap<&str, &'a Node<'a>>,
     services: &[Item<'a>],
 ) -> Problem<'a> {
-    let Cause { kind, status, output, .. } = cause;
+    let Cause { kind, status, silenced_until, output, .. } = cause;
     let mut checks: Vec<CheckView<'a>> = symptoms.iter().filter_map(|symptom| symptom.check).collect();
     checks.sort_by_key(|check| Reverse(check.modify_index()));
     let mut read = HashSet::new();
@@ -162,6 +168,7 @@ fn problem<'a>(
     Problem {
         kind,
         status,
+        silenced: silenced_until,
         name: if has_name { common(|symptom| symptom.name) } else { "" },
         output: &output[..output.floor_char_boundary(OUTPUT)],
         check_type: silent.map_or("", |check| check.kind()),

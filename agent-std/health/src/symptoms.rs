@@ -8,7 +8,7 @@ use agent_base::{
     model::{PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
 };
 
-use crate::{Finding, Health, ProblemKind, Severity};
+use crate::{Finding, Health, ProblemKind, Severity, silences};
 
 /// One thing that is wrong.
 #[derive(Clone, Copy)]
@@ -26,10 +26,18 @@ pub struct Symptom<'a> {
     pub output: &'a str,
     /// The check that shows it.
     pub check: Option<CheckView<'a>>,
+    /// The end of the silence that covers it, in Unix milliseconds. 0 if there is none.
+    pub silenced_until: u64,
     pub(crate) finding: Option<&'a Finding>,
 }
 
-impl Symptom<'_> {
+impl<'a> Symptom<'a> {
+    /// Creates one that a check shows, or has shown.
+    pub fn of(kind: ProblemKind, status: Severity, check: CheckView<'a>, name: &'a str, output: &'a str) -> Self {
+        let (node, service) = (check.node(), check.service_name());
+        Symptom { kind, status, node, service, name, output, check: Some(check), silenced_until: 0, finding: None }
+    }
+
     /// Whether a maintenance explains it.
     pub fn is_planned(&self) -> bool {
         self.status == Severity::Maintenance
@@ -88,8 +96,10 @@ impl Health<'_> {
             name: finding.kind.title(),
             output: &finding.text,
             check: None,
+            silenced_until: 0,
             finding: Some(finding),
         }));
+        silences::apply(&self.silences, &mut found);
         found
     }
 
@@ -123,6 +133,5 @@ fn of_check<'a>(kind: ProblemKind, node: &NodeView<'a>, check: CheckView<'a>) ->
             (status, if check.name().is_empty() { check.id() } else { check.name() }, check.output())
         }
     };
-    let service = check.service_name();
-    Symptom { kind, status, node: node.name, service, name, output, check: Some(check), finding: None }
+    Symptom { node: node.name, ..Symptom::of(kind, status, check, name, output) }
 }

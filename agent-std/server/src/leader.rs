@@ -37,7 +37,7 @@ use agent_base::{
     name_case,
 };
 use agent_core::pool::MemberStatus;
-use agent_health::{Denied, registration};
+use agent_health::{Awaited, Denied, registration};
 use agent_rpc::RpcError;
 use agent_store::{
     consensus::ConsensusView,
@@ -446,7 +446,7 @@ impl Leader {
         let (is_foreign, state) = (self.leaves_foreign_node(member), self.server.store().state());
         // A member that has failed before it was registered is not needed in the catalog.
         let Some(entry) = state.node(&member.name) else { return Ok(()) };
-        if is_foreign || self.lives_as_another(entry, member) {
+        if is_foreign || is_awaited(entry) || self.lives_as_another(entry, member) {
             return Ok(());
         }
         if entry.checks.get(SERF_HEALTH).is_none_or(|check| check.status() != CRITICAL) {
@@ -489,7 +489,8 @@ impl Leader {
     /// many nodes.
     async fn forget(&self, node: &str, reason: &str) -> Result<(), RpcError> {
         let is_back = |member: &MemberInfo| name_case::same(&member.name, node) && member.status != MemberStatus::Left;
-        if (self.members)().iter().any(is_back) || remote::is_remote(&self.server.store().state(), node) {
+        let stays = |entry: &NodeEntry| is_awaited(entry) || remote::record(entry).is_some();
+        if (self.members)().iter().any(is_back) || self.server.store().state().node(node).is_some_and(stays) {
             return Ok(());
         }
         // The message has the words of old and of new Consul versions, because scripts may wait for either.
@@ -565,13 +566,18 @@ fn is_cut_off(servers: &[raft::Server], members: &[MemberInfo]) -> bool {
 }
 
 /// Returns the nodes that gossip has forgotten while no leader was watching. Nodes without serfHealth have never been
-/// in gossip, and remote boards need not be.
+/// in gossip, and remote and awaited boards need not be.
 fn forgotten(state: &State, members: &[MemberInfo]) -> Vec<String> {
     // There may be thousands of both, so do not compare each node with each member.
     let known: HashSet<String> = members.iter().map(|member| member.name.to_ascii_lowercase()).collect();
     let gossips = |entry: &&NodeEntry| entry.checks.contains(SERF_HEALTH) && remote::record(entry).is_none();
-    let nodes = state.nodes().filter(gossips).map(|entry| &entry.node.node);
+    let nodes = state.nodes().filter(gossips).filter(|entry| !is_awaited(entry)).map(|entry| &entry.node.node);
     nodes.filter(|name| !known.contains(&name.to_ascii_lowercase())).cloned().collect()
+}
+
+/// Whether the node waits for a board that was provisioned. Gossip about its former board does not change it.
+fn is_awaited(entry: &NodeEntry) -> bool {
+    entry.checks.get(SERF_HEALTH).is_some_and(|check| Awaited::of(&**check).is_some())
 }
 
 /// Returns the request that registers a live member. It preserves what the member's agent has registered itself, even

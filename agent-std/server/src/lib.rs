@@ -6,6 +6,7 @@ pub mod client_limiter;
 pub mod endpoint;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_consensus;
+pub mod history;
 pub mod leader;
 pub mod listener;
 pub mod primary_tokens;

@@ -6,7 +6,7 @@ mod outcome;
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -128,6 +128,8 @@ pub(super) struct Shared {
     pub snapshots: snapshot::SnapshotSlots,
     /// Tells the leader's task that this server has restored an archive.
     pub restored: tokio::sync::Notify,
+    /// The last time at which this server saw a leader record the history, in Unix milliseconds.
+    pub recorded_until: AtomicU64,
     /// The services to which agents have subscribed.
     pub followed: FollowedServices,
     /// The certificates that this server has signed.
@@ -148,6 +150,7 @@ impl Server {
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
                 restored: tokio::sync::Notify::new(),
+                recorded_until: AtomicU64::default(),
                 followed: FollowedServices::default(),
                 signing: Signing::default(),
             }),

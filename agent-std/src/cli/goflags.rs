@@ -14,6 +14,9 @@ pub const UINT: &str = "uint";
 /// In usage texts, the name of a value that is a signed number.
 pub const INT: &str = "int";
 
+/// The last words of the commands whose flags may also follow their arguments. These are only names, which begin with no hyphen.
+const FLAGS_AFTER_NAMES: [&str; 5] = ["history", "identify", "logs", "restart", "silence"];
+
 /// Why Go's flag package would refuse the arguments. The texts are the same as in Go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlagError {
@@ -64,6 +67,9 @@ pub fn to_clap(command: &Command, args: &[String]) -> Result<Vec<String>, FlagEr
         }
         let Some(body) = arg.strip_prefix('-').filter(|body| !body.is_empty()) else {
             plain.push(arg.clone());
+            if FLAGS_AFTER_NAMES.contains(&command.get_name()) {
+                continue;
+            }
             break;
         };
         let body = body.strip_prefix('-').unwrap_or(body);

@@ -38,7 +38,7 @@ pub(super) const SPEC: Spec = Spec {
         flags: |command| {
             flags::http_and_server(command).arg(flags::format()).arg(flags::switch("check", {
                 "Print a summary first, and exit like a Nagios plugin: 0 OK, 1 warning, 2 critical, 3 unknown. The result is \
-                 unknown if the agent does not answer, or if ACLs hide something. Maintenance is OK."
+                 unknown if the agent does not answer, or if ACLs hide something. Maintenance and silenced problems are OK."
             }))
         },
         run,

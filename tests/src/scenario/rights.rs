@@ -22,13 +22,17 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 9] = [
+const OWN: [&str; 13] = [
     "GET /v1/acl/check",
     "GET /v1/acl/templated-polic",
     "POST /v1/acl/templated-policy",
     "POST /v1/operator/raft/transfer-leader",
     "PUT /v1/agent/notify/test",
     "PUT /v1/agent/query/",
+    "GET /v1/health/history",
+    "GET /v1/operator/silences",
+    "PUT /v1/operator/silences",
+    "DELETE /v1/operator/silences",
     "GET /v1/health/transitions",
     "GET /v1/internal/ui/list/",
     "GET /v1/internal/ui/overview",

@@ -2,7 +2,10 @@
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use agent_base::model::{GoTime, SERF_HEALTH};
+use agent_base::{
+    model::{GoTime, SERF_HEALTH},
+    time::unix_millis,
+};
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, Finding, ProblemKind, updates::WantedReleases};
@@ -46,6 +49,7 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
             found.extend(conflicts);
         }
         found.extend(members.unproved());
+        found.extend(agent_server::history::restarting(&state, unix_millis()));
         let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
         let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));
         found.extend(WantedReleases::read(wanted).lagging(state.nodes().map(Into::into)));

@@ -12,7 +12,8 @@ use agent_health::{
 use super::{transitions::newest, *};
 
 pub(super) async fn page(call: Call<'_>) -> CallResult {
-    let interests = |_: &ListingRequest| [Topic::Nodes, Topic::Services, Topic::Checks].map(topic).into();
+    let interests =
+        |_: &ListingRequest| [Topic::Nodes, Topic::Services, Topic::Checks, Topic::History].map(topic).into();
     call.read(interests, |context, args| {
         let mut is_partial = false;
         let nodes: Vec<_> = context.state.nodes().filter_map(|node| seen(context.may, node, &mut is_partial)).collect();
@@ -29,7 +30,9 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
         } else if args.list == OVERVIEW {
-            let health = Health::new(&nodes, findings, is_partial);
+            let mut silences = context.state.history().silences(unix_millis());
+            silences.retain(|silence| super::silences::sees(context.may, silence));
+            let health = Health::new(&nodes, findings, is_partial).with_silences(silences);
             let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
             if args.by.is_some() {
@@ -45,7 +48,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         };
         let page = page.map_err(|error| CallError::refused(error.to_string()))?;
         Ok((
-            context.state.catalog_index(),
+            context.state.catalog_index().max(context.state.history().index()),
             ListingReply { page, version: VERSION.to_owned(), model: 1, ..<_>::default() },
         ))
     })
@@ -78,7 +81,7 @@ fn day(state: &State, nodes: &[NodeView<'_>]) -> Day {
 
 /// Returns what the caller may read of a node. `None` if the caller may not even read the node itself. Sets `is_partial`
 /// if anything is left out.
-fn seen<'a>(may: &dyn Authorizer, node: &'a NodeEntry, is_partial: &mut bool) -> Option<NodeView<'a>> {
+pub(super) fn seen<'a>(may: &dyn Authorizer, node: &'a NodeEntry, is_partial: &mut bool) -> Option<NodeView<'a>> {
     let mut view = NodeView::from(node);
     if may.allows_all() {
         return Some(view);

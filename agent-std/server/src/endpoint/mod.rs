@@ -12,6 +12,7 @@ mod coordinate;
 mod discovery_chain;
 mod health;
 mod heartbeats;
+pub(crate) mod history;
 mod intention;
 mod intention_entry;
 mod internal;
@@ -23,6 +24,7 @@ pub(crate) mod permissions;
 mod query;
 mod query_template;
 mod session;
+mod silences;
 mod sort_by_distance;
 mod status;
 mod transitions;
@@ -121,6 +123,8 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Internal.NodeDump" => Box::pin(internal::node_dump(call)),
         "Internal.ServiceDump" => Box::pin(internal::service_dump(call)),
         "Internal.CheckTransitions" => Box::pin(transitions::list(call)),
+        "Internal.History" => Box::pin(history::read(call)),
+        "Internal.Silences" => Box::pin(silences::list(call)),
         "Internal.Listing" => Box::pin(listing::page(call)),
         "Internal.EventFire" => Box::pin(internal::event_fire(call)),
         "Internal.KeyringOperation" => Box::pin(keyring::operation(call)),
@@ -138,6 +142,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Operator.AutopilotGetConfiguration" => Box::pin(operator::autopilot_get(call)),
         "Operator.AutopilotSetConfiguration" => Box::pin(operator::autopilot_set(call)),
         "Operator.ServerHealth" => Box::pin(operator::server_health(call)),
+        "Operator.Silence" => Box::pin(silences::change(call)),
         "Txn.Apply" => Box::pin(txn::apply(call)),
         "Txn.Read" => Box::pin(txn::read(call)),
         "ACL.ReplicationStatus" => Box::pin(unsupported::acl_replication(call)),
@@ -392,6 +397,7 @@ use with_meta; // for replies in other files
 
 reads!(
     DcRequest,
+    HistoryRequest,
     NodeRequest,
     ServiceRequest,
     ChecksInStateRequest,

@@ -113,11 +113,12 @@ const REFUSED: &[&str] = &[
     "Operator.RaftRemovePeerByID",
     "Operator.RaftTransferLeader",
     "Operator.ServerHealth",
+    "Operator.Silence",
     "PreparedQuery.Apply",
     "PreparedQuery.Explain",
     "Session.Apply",
 ];
-/// Methods that need other arguments. The tests below call them, or those of the service mesh and of remote boards.
+/// Methods that need other arguments. The tests below call them, or those of the mesh, the history and remote boards.
 const OTHERS: &[&str] = &[
     "Board.Heartbeats",
     "ConfigEntry.Apply",
@@ -128,6 +129,8 @@ const OTHERS: &[&str] = &[
     "Intention.Get",
     "Intention.List",
     "Intention.Match",
+    "Internal.History",
+    "Internal.Silences",
     "KVS.Apply",
     "KVS.Get",
     "PreparedQuery.Get",

@@ -33,7 +33,10 @@ pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
         (0, 1.., _) => result(1, &summary),
         (0, 0, Some(other)) => result(1, &other),
         (0, 0, None) if shown.is_partial() => return unknown("ACLs hide nodes or services from this token"),
-        (0, 0, None) => result(0, "no problem"),
+        (0, 0, None) => match problems.iter().filter(|problem| problem.silenced > 0).count() {
+            0 => result(0, "no problem"),
+            count => result(0, &format!("{count} silenced, and no other problem")),
+        },
     };
     (code, format!("{line} | critical={critical};;;0 warning={warning};;;0"))
 }

@@ -70,6 +70,8 @@ Versions  3  lictor 0.1.0 on s2
 
 To use remote boards, these servers need Lictor 0.2.0: s2
 
+To use the history and silences, these servers need Lictor 0.2.0: s2
+
 No check fails.";
     assert!(shown.text().ends_with(expected), "{}", shown.text());
     assert_eq!(check::judge(&shown, None).0, 0);

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use agent_base::text::one_line;
+use agent_base::{text::one_line, time::span};
 use agent_health::{
     Counts, ExpectedServers, Leader, Overview, Problem, ProblemKind,
     versions::{HeldBack, NodesByVersion, Versions},
@@ -15,6 +15,7 @@ use super::Member;
 use crate::cli::{
     health::HIDDEN,
     members::trouble_lines,
+    silence,
     table::{columns, row},
 };
 
@@ -44,7 +45,7 @@ impl Shown<'_> {
         if !leader.leader {
             let since = time(leader.since).map(|time| format!(" since {}", humantime::format_rfc3339_seconds(time)));
             let failed =
-                (!leader.failed.is_empty()).then(|| format!(" Failed: {}.", one_line(&leader.failed.join(", "))));
+                (!leader.failed.is_empty()).then(|| format!(" No answer: {}.", one_line(&leader.failed.join(", "))));
             let (since, failed) = (since.unwrap_or_default(), failed.unwrap_or_default());
             parts.push(format!("The cluster has no leader{since}, so nothing can be written.{failed}"));
         }
@@ -53,7 +54,7 @@ impl Shown<'_> {
             one_line(&format!("To use {feature}, these servers need {needs}: {}", servers.join(", ")))
         }));
         // The table has no room for what to do about these problems.
-        let advised = overview.problems.iter().take(ROWS).filter(|problem| advice_follows(problem));
+        let advised = overview.problems.iter().take(ROWS).filter(|it| advice_follows(it) && it.silenced == 0);
         // Each failed node is a problem of its own, but many may need the same advice.
         let (failed, advised): (Vec<_>, Vec<_>) = advised.partition(|problem| problem.kind == ProblemKind::Failed);
         parts.extend(trouble_lines(failed.iter().filter_map(|it| Some((*it.nodes.first()?, it.output)))));
@@ -67,6 +68,7 @@ impl Shown<'_> {
         if !overview.problems.is_empty() {
             parts.push(table(overview));
         }
+        parts.extend((!overview.silences.is_empty()).then(|| silence::table(&overview.silences)));
         match (self.is_partial(), is_quiet) {
             (true, _) => parts.push(HIDDEN.to_owned()),
             (false, true) if leader.leader => parts.push("No check fails.".to_owned()),
@@ -141,7 +143,8 @@ fn table(overview: &Overview<'_>) -> String {
     for problem in overview.problems.iter().take(ROWS) {
         let age = time(problem.since).map(|since| SystemTime::now().duration_since(since).unwrap_or_default());
         let since = age.map(span).unwrap_or_default();
-        rows.push(row([&subject(problem), problem.status.as_str(), &places(problem), &since, &cause(problem)]));
+        let status = if problem.silenced > 0 { "silenced" } else { problem.status.as_str() };
+        rows.push(row([&subject(problem), status, &places(problem), &since, &cause(problem)]));
     }
     match overview.problem_count.saturating_sub(rows.len() - 1) {
         0 => columns(&rows),
@@ -189,13 +192,4 @@ fn cause(problem: &Problem<'_>) -> String {
 
 fn time(unix_millis: u64) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::from_millis(unix_millis)).filter(|_| unix_millis > 0)
-}
-
-fn span(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }

@@ -14,7 +14,11 @@ use agent_base::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{AuthorityChange, Refusal, RestorePiece, acl::AclChange};
+use super::{
+    AuthorityChange, Refusal, RestorePiece,
+    acl::AclChange,
+    history::{Carrier, HistoryChange},
+};
 use crate::authority::Authority;
 
 /// Format version of all kinds below.
@@ -70,6 +74,8 @@ pub enum Command {
     Intention(Box<IntentionRequest>),
     /// Replaces the certificate authorities and their configuration. Private keys are included.
     Authorities(Box<AuthorityChange>),
+    /// Extends the history, or changes a silence. Older versions read it as the deregistration of no node.
+    History(Box<HistoryChange>),
 }
 
 /// A log entry does not contain a command that this program can read.
@@ -111,7 +117,8 @@ impl Command {
             | Command::ConfigEntry(_)
             | Command::Acl(_)
             | Command::Authority(_)
-            | Command::Authorities(_) => {}
+            | Command::Authorities(_)
+            | Command::History(_) => {}
         }
         match &self {
             Command::Register(request) => registration(request),
@@ -128,6 +135,7 @@ impl Command {
             Command::Authority(authority) => with(AUTHORITY, authority),
             Command::Intention(request) => with(INTENTION, request),
             Command::Authorities(change) => with(AUTHORITIES, change),
+            Command::History(change) => with(DEREGISTER, &Carrier { key: String::new(), history: Some(change) }),
         }
     }
 
@@ -142,7 +150,10 @@ impl Command {
         }
         Ok(match (*version, *kind) {
             (VERSION, REGISTER) => Command::Register(body_of(body)?),
-            (VERSION, DEREGISTER) => Command::Deregister(body_of(body)?),
+            (VERSION, DEREGISTER) => match body_of::<Carrier<_>>(body)?.history {
+                Some(change) => Command::History(change),
+                None => Command::Deregister(body_of(body)?),
+            },
             (VERSION, KVS) => Command::Kvs(body_of(body)?),
             (VERSION, SESSION) => Command::Session(body_of(body)?),
             (VERSION, COORDINATES) => Command::Coordinates(body_of(body)?),

@@ -13,7 +13,7 @@
 //! | 6 | list of coordinates | coordinates |
 //! | 7 | prepared query | prepared queries |
 //! | 9 | autopilot's configuration | the same |
-//! | 16 | index of a table or service | indexes |
+//! | 16 | index of a table or service | indexes; the history, in a field that Consul ignores |
 //! | 22 | configuration entry, as a request to write it | configuration entries or intentions; unknown kinds: see [`OpaqueRecord`] |
 //! | 17, 19, 23, 25, 27 | ACL token, policy, role, binding rule, auth method | the same |
 //! | 11 | mark of the first ACL token, from before Consul 1.4 | index of the ACL bootstrap |
@@ -38,7 +38,7 @@ use agent_base::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{acl, tables::State};
+use super::{acl, history::Carrier, tables::State};
 
 const REGISTRATION: u8 = 0;
 const KEY: u8 = 2;
@@ -50,6 +50,8 @@ const AUTOPILOT: u8 = 9;
 pub(super) const INTENTION: u8 = 12;
 const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
+/// The name of the indexes that carry the history.
+const HISTORY: &str = "lictor-history";
 
 /// Number of records by name.
 pub type Counts = BTreeMap<String, u64>;
@@ -242,6 +244,12 @@ impl State {
         authority::write(self, &mut out)?;
         for OpaqueRecord { kind, value } in self.opaque.iter() {
             out.0.write_all(&[&[*kind], &value.0[..]].concat())?;
+        }
+        for part in self.history.parts() {
+            let mut bytes = vec![INDEX];
+            let record = Carrier { key: HISTORY.to_owned(), history: Some(part) };
+            msgpack::append_sparse(&mut bytes, &record).map_err(io::Error::other)?;
+            out.0.write_all(&bytes)?;
         }
         let tables = &self.indexes;
         out.index("acl-auth-methods", tables.acl_auth_methods)?;

@@ -42,7 +42,7 @@ impl State {
             Topic::ConfigEntries => self.config_entries.len(),
             Topic::Session(_) if *topic == acl_topic() => self.acl.tokens().take(LONG).count(),
             Topic::Intentions => self.intentions.len(),
-            Topic::Session(_) | Topic::Authorities => 1,
+            Topic::Session(_) | Topic::Authorities | Topic::History => 1,
         }
     }
 }

@@ -7,7 +7,7 @@
 //! ([`Store::watch`]).
 //!
 //! - Tables: `tables` defines them, `records` has the compact form of services and checks, `instances` finds services
-//!   by name, and `transitions` has earlier statuses of checks.
+//!   by name, and `transitions` has earlier statuses of checks. `history` keeps the problems of 30 days.
 //! - Writes: `catalog`, `kv`, `session`, `coordinate`, `query`, `config_entry`, `autopilot`, `acl`,
 //!   `authority`, `intention` and `txn`.
 //! - Reads: `read` and `watch`.
@@ -23,6 +23,7 @@ pub mod command;
 mod config_entry;
 mod consul;
 mod coordinate;
+pub mod history;
 mod instances;
 mod intention;
 mod kv;
@@ -152,6 +153,7 @@ impl Store {
             Command::Query(request) => Outcome::of_text(change.query(&request.op, request.query)),
             Command::ConfigEntry(change_of) => Outcome::of_bool(change.config_entry(&change_of.op, change_of.entry)),
             Command::Autopilot(request) => Outcome::of_bool(Ok(change.autopilot(request.config, request.cas))),
+            Command::History(history) => Outcome::of(change.history(*history)),
             Command::Restore(piece) => {
                 let done = change.restore(piece, &self.ahead)?;
                 everything = done == Ok(true);

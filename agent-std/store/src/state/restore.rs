@@ -73,6 +73,7 @@ impl Change {
         state.indexes.offset = index - raft_index;
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
+        state.history.resume(&self.state.history, self.unix_millis);
         self.keep_authorities(&mut state);
         self.state = state;
         Ok(Ok(true))
@@ -118,6 +119,7 @@ impl State {
             tables.acl_auth_methods,
             tables.acl_binding_rules,
             tables.restored,
+            self.history.index(),
             self.autopilot.as_ref().map_or(0, |config| config.modify_index),
         ]
         .into_iter()

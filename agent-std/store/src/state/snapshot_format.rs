@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{
     RestorePiece,
     consul::{self, OpaqueRecord},
+    history::Carrier,
     records::{ById, CheckRecord, ServiceRecord},
     tables::{Indexes, Name, NodeEntry, State, Tombstone, fold},
     transitions::Transition,
@@ -107,6 +108,10 @@ impl State {
         let mut out = Records { to, crc: crc32fast::Hasher::new() };
         out.bytes(MAGIC)?;
         out.bytes(&[VERSION])?;
+        // Older versions read these as empty indexes, so the real ones must follow.
+        for part in self.history.parts() {
+            out.record(INDEXES, &Carrier { key: String::new(), history: Some(part) })?;
+        }
         out.record(INDEXES, &self.indexes)?;
         for entry in self.nodes() {
             let record = NodeRecord {
@@ -216,7 +221,10 @@ fn take(state: &mut State, kind: u8, body: &[u8]) -> Result<(), RestoreError> {
         Ok(msgpack::from_slice(body)?)
     }
     match kind {
-        INDEXES => state.indexes = body_of::<Indexes>(body)?,
+        INDEXES => match body_of::<Carrier<_>>(body)?.history {
+            Some(part) => state.history.load(part),
+            None => state.indexes = body_of::<Indexes>(body)?,
+        },
         NODE => state.load_node(body_of(body)?),
         SERVICE_INDEX => {
             let (name, index): (String, u64) = body_of(body)?;

@@ -14,6 +14,7 @@ use super::{
     acl::AclTables,
     config_entry::EntryKey,
     consul::OpaqueRecord,
+    history::HistoryTable,
     instances::ServiceEntry,
     intention::Intentions,
     records::{ById, CheckRecord, ServiceRecord},
@@ -149,6 +150,7 @@ pub struct State {
     /// Their configuration. `None` means the defaults.
     pub(super) ca_configuration: Option<Arc<CaConfiguration>>,
     pub(super) intentions: Intentions,
+    pub(super) history: HistoryTable,
     /// Records from Consul's archives that this program does not use. Only another archive replaces them.
     pub(super) opaque: Arc<[OpaqueRecord]>,
     /// Id of the restore that created this state. It is not part of snapshots, because only the caller that waits for

@@ -42,6 +42,8 @@ pub enum Topic {
     Authorities,
     /// Any intention.
     Intentions,
+    /// The history, or a silence.
+    History,
 }
 
 /// What a blocking read waits for. Prefixes must stay the last variant, because `take_prefixes` relies on the order.

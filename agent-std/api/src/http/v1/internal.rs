@@ -58,7 +58,7 @@ impl Indexed for TransitionsReply {
 }
 
 /// Like [`Api::read`], but if there is no leader, any server may answer. Consul does this for its web UI.
-async fn read_always<A, R>(
+pub(super) async fn read_always<A, R>(
     api: &Api,
     ask: &ApiRequest,
     method: &'static str,
@@ -338,7 +338,7 @@ async fn remembered(
 }
 
 /// Returns a number from the query string, or `default` if it is not given.
-fn number(ask: &ApiRequest, name: &str, default: u64) -> std::result::Result<u64, HttpError> {
+pub(super) fn number(ask: &ApiRequest, name: &str, default: u64) -> std::result::Result<u64, HttpError> {
     match ask.params.first(name) {
         "" => Ok(default),
         text => text.parse().map_err(|_| HttpError::bad(format!("Invalid {name}: {text:?} is no number"))),

@@ -12,6 +12,7 @@ mod event;
 mod force_leave;
 mod gossip_query;
 mod health;
+mod history;
 mod host;
 mod intentions;
 mod internal;
@@ -129,6 +130,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::EventList => Box::pin(event::list(api, ask)),
         Endpoint::HealthChecks => Box::pin(health::checks(api, ask)),
         Endpoint::HealthConnect => Box::pin(health::service(api, ask, Way::Connect)),
+        Endpoint::HealthHistory => Box::pin(history::history(api, ask)),
         Endpoint::HealthIngress => Box::pin(health::service(api, ask, Way::Ingress)),
         Endpoint::HealthNode => Box::pin(health::node(api, ask)),
         Endpoint::HealthService => Box::pin(health::service(api, ask, Way::Direct)),
@@ -147,6 +149,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::Queries => Box::pin(query::all(api, ask)),
         Endpoint::Query => Box::pin(query::one(api, ask)),
         Endpoint::RaftConfiguration => Box::pin(operator::raft_configuration(api, ask)),
+        Endpoint::Silences => Box::pin(history::silences(api, ask)),
         Endpoint::RaftPeer => Box::pin(operator::raft_peer(api, ask)),
         Endpoint::RaftTransferLeader => Box::pin(operator::transfer_leader(api, ask)),
         Endpoint::Snapshot => Box::pin(snapshot::call(api, ask)),

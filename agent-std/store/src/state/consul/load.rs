@@ -21,6 +21,7 @@ use super::{
 };
 use crate::state::{
     acl,
+    history::Carrier,
     records::HasId as _,
     tables::{NodeEntry, State, Tombstone, fold},
 };
@@ -217,7 +218,10 @@ impl Loading {
             authority::ROOT => self.authority.roots.push(body(at, kind, value)?),
             authority::KEY => self.authority.keys.push(body(at, kind, value)?),
             authority::CONFIGURATION => self.authority.configuration = Some(body(at, kind, value)?),
-            INDEX => self.index(body(at, kind, value)?),
+            INDEX => match body::<Carrier<_>>(at, kind, value)?.history {
+                Some(part) => self.state.history.load(part),
+                None => self.index(body(at, kind, value)?),
+            },
             CHUNKING if value != CHUNKS_OF_NOTHING => {
                 return Err(wrong("an entry of many pieces was under way; save the archive once more".into()));
             }

@@ -1,0 +1,114 @@
+//! The starts of boards, and when their restarts are a problem.
+
+use agent_base::{listed::NodeView, time::span};
+use agent_embedded::report::CHECK;
+
+use crate::{Finding, ProblemKind, reported};
+
+/// So many unplanned restarts within [`WITHIN`] are a problem.
+pub const COUNT: usize = 3;
+/// A day, in milliseconds.
+const WITHIN: u64 = 24 * 3600 * 1000;
+/// The problem lasts at least this long after the last restart, in milliseconds.
+const QUIET: u64 = 15 * 60 * 1000;
+/// The node metadata in which a board reports its start: what tells it from others, and the reason.
+const START: &str = "lictor-start";
+
+/// A start of a board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Start<'a> {
+    /// The number of all its starts, or a random text if the board saves nothing.
+    pub id: &'a str,
+    /// Such as `brown-out` or `panic udp.rs:212`.
+    pub reason: &'a str,
+}
+
+impl<'a> Start<'a> {
+    /// Returns the latest start of a node. Firmware before 0.2 reports none.
+    pub fn of(node: &NodeView<'a>) -> Option<Self> {
+        let value = node.meta?.get(START)?;
+        let (id, reason) = value.split_once(' ').unwrap_or((value, "unknown"));
+        (!id.is_empty()).then_some(Start { id, reason })
+    }
+
+    /// Returns the start that a shorter uptime shows. This works with older firmware, unless it restarts within a minute.
+    pub fn by_uptime(before: &NodeView<'_>, node: &NodeView<'a>) -> Option<Self> {
+        let minutes = |node: &NodeView<'_>| {
+            let uptime = value(node, "uptime")?;
+            let mut units = [('m', 1), ('h', 60), ('d', 1440)].into_iter();
+            units.find_map(|(unit, factor)| uptime.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor))
+        };
+        // A board that has just started has no report for a moment.
+        let has_restarted = minutes(node).map_or_else(|| report(node) == Some(""), |now| Some(now) < minutes(before));
+        let reason = value(node, "reset").unwrap_or("unknown");
+        (has_restarted && minutes(before).is_some()).then_some(Start { id: "", reason })
+    }
+
+    /// Whether an operator or an update has caused it.
+    pub fn is_planned(self) -> bool {
+        matches!(self.reason, "requested" | "update")
+    }
+
+    /// The number of starts since the one with this ID, or 0 if that is unknown.
+    pub fn count_since(self, id: &str) -> u64 {
+        let numbers = self.id.parse::<u64>().ok().zip(id.parse().ok());
+        numbers.map_or(0, |(now, before)| now.saturating_sub(before))
+    }
+}
+
+fn report<'a>(node: &NodeView<'a>) -> Option<&'a str> {
+    node.checks.iter().find(|check| check.id() == CHECK).map(|check| check.output())
+}
+
+fn value<'a>(node: &NodeView<'a>, name: &str) -> Option<&'a str> {
+    reported(report(node)?).find(|(own, _)| *own == name).map(|(_, value)| value)
+}
+
+/// Returns a finding without its node, if a board with unplanned restarts at these `times` keeps restarting. That ends when
+/// it has run twice as long as its last three restarts were apart, so a repaired board is not blamed for a whole day. All
+/// times are Unix milliseconds, and `reason` is that of the last restart.
+pub fn finding(times: &[u64], reason: &str, now: u64) -> Option<Finding> {
+    let [first, .., last] = *times.last_chunk::<COUNT>()?;
+    let apart = last.saturating_sub(first);
+    (apart <= WITHIN && now.abs_diff(last) < (2 * apart).clamp(QUIET, WITHIN)).then(|| {
+        let apart = span(std::time::Duration::from_millis(apart));
+        let text = format!(
+            "{COUNT} restarts within {apart}, the last one with the reason {reason}. `lictor history NAME` lists all, and \
+             `lictor device logs NAME` shows what came before"
+        );
+        Finding::new(ProblemKind::Restarts, "", text)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::model::NodeInfo;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn three_restarts_within_a_day_are_a_problem_until_the_board_has_run_for_a_while() {
+        let is_problem = |minutes: &[u64], now: u64| {
+            finding(&minutes.iter().map(|it| it * 60_000).collect::<Vec<_>>(), "pin", now * 60_000).is_some()
+        };
+        assert!(!is_problem(&[1, 2], 2));
+        assert_eq!([3, 17, 18].map(|now| is_problem(&[1, 2, 3], now)), [true, true, false]);
+        assert_eq!([600, 1799, 1800].map(|now| is_problem(&[0, 300, 600], now)), [true, true, false]);
+        assert!(!is_problem(&[0, 1440, 2880], 2880), "a timer switch restarts it once a day");
+    }
+
+    #[test]
+    fn older_firmware_shows_a_restart_by_its_uptime() {
+        let reason = |before: &str, now: &str| {
+            let node = |output| json!({"Checks": [{"CheckID": "board", "Output": output}]});
+            let [before, now] = [before, now].map(|it| serde_json::from_value::<NodeInfo>(node(it)).unwrap());
+            Start::by_uptime(&(&before).into(), &(&now).into()).map(|start| start.reason.to_owned())
+        };
+        assert_eq!(reason("uptime=2h", "reset=panic udp.rs:7 uptime=5m").as_deref(), Some("panic udp.rs:7"));
+        assert_eq!(reason("uptime=0m", "").as_deref(), Some("unknown"));
+        for (before, now) in [("uptime=40m", "uptime=1h"), ("", "uptime=0m"), ("uptime=1d", "TTL expired"), ("", "")] {
+            assert_eq!(reason(before, now), None, "{before} {now}");
+        }
+    }
+}

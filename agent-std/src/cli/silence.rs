@@ -1,0 +1,94 @@
+//! `silence`: creates, ends and lists silences.
+
+use agent_base::{model::Silence, text::one_line};
+use clap::ArgMatches;
+
+use super::{
+    CommandKind, Spec,
+    client::Client,
+    context::{Context, Outcome, too_many},
+    flags,
+    history::{TIMEOUT, explain},
+    local_time::{self, Direction},
+    table::{columns, row},
+};
+
+pub(super) const SPEC: Spec = Spec {
+    path: "silence",
+    synopsis: "Silences the alerts of a node, a service or one problem",
+    usage: "[options] [NODE]",
+    about: "Stops the alerts of a node, a service or one problem until a time. It also works for boards and devices, and \
+            while they are down. DNS does not change. `{cmd} status` lists the silence, and `status -check` ignores \
+            what it covers. A problem that outlasts it causes an alert. It needs the permission operator:write.\n\n\
+            $ {cmd} silence oven -until=\"monday 8:00\" -reason=\"waits for a fuse\"\n\
+            $ {cmd} silence oven -problem=temperature -until=2h -reason=baking\n\
+            $ {cmd} silence -service=web -until=18:00 -reason=migration\n\
+            $ {cmd} silence oven -end\n\n\
+            Without a node, service or problem, it lists the silences.",
+    kind: CommandKind::Leaf {
+        flags: |command| {
+            flags::http_and_server(command).args([
+                flags::format(),
+                flags::text("service", "name", "Silence the checks of this service: on NODE, or on all nodes."),
+                flags::text("problem", "name", {
+                    "Silence only this problem: the ID or name of a check, or a kind such as failed or restarts."
+                }),
+                flags::text("until", "time", {
+                    "A duration such as 2h or 3d, or a local time such as 18:00, monday or \"2027-01-04 8:00\"."
+                }),
+                flags::text("reason", "text", "Why it is silenced, for those who see it later."),
+                flags::switch("end", "End the silence with this node, service and problem now."),
+            ])
+        },
+        run,
+    },
+    ours: true,
+};
+
+const PATH: &str = "/v1/operator/silences";
+
+fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    let (mut names, wants_json) = (flags::values(matches, "args"), flags::wants_json(matches)?);
+    if names.len() > 1 {
+        return Err(too_many(1, names.len()));
+    }
+    let given = |flag| flags::value(matches, flag).unwrap_or_default().trim().to_owned();
+    let (node, service, problem) = (names.pop().unwrap_or_default(), given("service"), given("problem"));
+    let mut silence = Silence { node, service, problem, reason: given("reason"), ..Silence::default() };
+    let (target, client) = (one_line(&silence.target()), Client::connect(context, matches)?.with_timeout(TIMEOUT));
+    if target.is_empty() {
+        flags::refuse(matches, &["until", "reason", "end"], "needs a NODE, -service or -problem")?;
+        let all: Vec<Silence> = client.get(PATH, &[]).map_err(|error| explain("Error listing silences", error))?;
+        match all.is_empty() {
+            _ if wants_json => flags::print_json(context, &all)?,
+            true => context.complain("This token sees no silence."),
+            false => context.say(&table(&all)),
+        }
+        return Ok(());
+    }
+    let done = if flags::is_on(matches, "end") {
+        flags::excludes(matches, "end", &["until", "reason"])?;
+        let query = [("node", &*silence.node), ("service", &silence.service), ("problem", &silence.problem)];
+        client.delete(PATH, &query).map_err(|error| explain("Error ending the silence", error))?;
+        format!("Ended the silence of {target}")
+    } else {
+        let until = flags::value(matches, "until").filter(|_| !silence.reason.is_empty());
+        let until = until.ok_or_else(|| "Pass -until and -reason, such as -until=2h -reason=repair".to_owned())?;
+        silence.until = local_time::parse("until", until, Direction::Future)?;
+        let body = serde_json::to_vec(&silence).map_err(|error| error.to_string())?;
+        client.put(PATH, &[], body).map_err(|error| explain("Error creating the silence", error))?;
+        format!("Silenced {target} until {}", local_time::show(silence.until))
+    };
+    if wants_json {
+        return flags::print_json(context, &silence);
+    }
+    context.say(&done);
+    Ok(())
+}
+
+/// Lists silences, also for `status`.
+pub(super) fn table(silences: &[Silence]) -> String {
+    let mut rows = vec![row(["Silence", "Until", "Reason"])];
+    rows.extend(silences.iter().map(|it| row([&it.target(), &local_time::show(it.until), &it.reason])));
+    columns(&rows)
+}

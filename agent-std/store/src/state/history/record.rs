@@ -1,0 +1,211 @@
+//! The history of one node or service: its entries, their limits, and the availability that follows from them.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+};
+
+use agent_base::model::{Availability, ByteString, Effect, EntryType, HistoryEntry};
+use serde::{Deserialize, Serialize};
+
+use super::DAY;
+
+/// What the table and the allocator add to each record, in bytes.
+const OVERHEAD: usize = 160;
+
+/// What a record is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scope {
+    /// The problems of no single node, and the gaps in the history.
+    #[default]
+    Cluster,
+    Node,
+    /// The times in which a service had no healthy instance. Those of single instances belong to their nodes.
+    Service,
+}
+
+/// The last values that a board has reported, from which the leader sees what changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BoardMarks {
+    /// What tells its latest start from others.
+    pub start: String,
+    /// When that was noticed, in Unix milliseconds.
+    pub started: u64,
+    /// The times of its last few unplanned restarts, oldest first.
+    pub restarts: Vec<u64>,
+    /// The reason of the last of these.
+    pub reason: String,
+    /// Its last confirmed release.
+    pub release: Option<u32>,
+    /// The state of its update.
+    pub update: String,
+    /// Whether it waits for a spare.
+    pub is_replaced: bool,
+}
+
+/// The history of a node, a service or the cluster. All times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub scope: Scope,
+    pub name: String,
+    /// When recording began.
+    pub since: u64,
+    /// Entries that ended before this time may be missing.
+    pub complete_since: u64,
+    /// The entries that go on.
+    pub open: Vec<HistoryEntry>,
+    pub board: Option<Box<BoardMarks>>,
+    /// The other entries, one after the other in postcard. As structs, they would take five times the memory.
+    ended: ByteString,
+    /// The earliest end in `ended`.
+    first_end: u64,
+    /// From this time on, the availability follows from the entries. Before, it follows from `days`.
+    exact_since: u64,
+    days: Vec<Day>,
+}
+
+/// The sums of entries that the size limit has dropped, from `start` to at most the next midnight in UTC. In milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Day {
+    start: u64,
+    up: u32,
+    down: u32,
+    planned: u32,
+}
+
+impl Record {
+    pub(super) fn new(scope: Scope, name: &str, now: u64) -> Self {
+        Record { scope, name: name.to_owned(), since: now, complete_since: now, exact_since: now, ..Record::default() }
+    }
+
+    /// All its entries.
+    pub fn entries(&self) -> impl Iterator<Item = HistoryEntry<&str>> {
+        decode(&self.ended.0).map(|(entry, _)| entry).chain(self.open.iter().map(HistoryEntry::as_ref))
+    }
+
+    /// Since when it has not been in the catalog.
+    pub fn removed_since(&self) -> Option<u64> {
+        self.open.first().filter(|entry| entry.what == EntryType::Removed).map(|entry| entry.start)
+    }
+
+    /// How the last `days` before `now` were spent. `gaps` are the times in which nothing was recorded.
+    pub fn availability(&self, days: u64, now: u64, gaps: &[Range<u64>]) -> Availability {
+        let start = now.saturating_sub(days * DAY);
+        let [mut up, mut down, mut planned] = self.measure(start.max(self.exact_since)..now, gaps);
+        // Nobody knows how the sums of a day that begins earlier are divided, so that day is unknown.
+        for day in self.days.iter().filter(|day| (start..now).contains(&day.start)) {
+            up += u64::from(day.up);
+            down += u64::from(day.down);
+            planned += u64::from(day.planned);
+        }
+        Availability { days, up, down, planned, unknown: (days * DAY).saturating_sub(up + down + planned) }
+    }
+
+    /// Approximately the memory that it takes, in bytes.
+    pub fn size(&self) -> usize {
+        let marks = |it: &BoardMarks| size_of::<BoardMarks>() + 96 + it.reason.len() + it.update.len();
+        let open: usize = self.open.iter().map(HistoryEntry::size).sum();
+        let lists = self.ended.0.len() + size_of_val(&self.days[..]) + open;
+        size_of::<Self>() + OVERHEAD + 2 * self.name.len() + self.board.as_deref().map_or(0, marks) + lists
+    }
+
+    /// For the record of the cluster: the times in which nothing was recorded, or of which the gaps are forgotten.
+    pub(super) fn gaps(&self) -> Vec<Range<u64>> {
+        let gaps = self.entries().filter(|entry| entry.what == EntryType::Unknown);
+        gaps.map(|gap| gap.start..gap.end).chain(std::iter::once(0..self.exact_since)).collect()
+    }
+
+    pub(super) fn append<'a>(&mut self, entries: impl IntoIterator<Item = HistoryEntry<&'a str>>) {
+        for entry in entries {
+            self.first_end = if self.ended.0.is_empty() { entry.end } else { self.first_end.min(entry.end) };
+            self.ended.0.extend(postcard::to_stdvec(&entry).unwrap_or_default());
+        }
+        self.ended.0.shrink_to_fit();
+    }
+
+    /// Whether [`Record::trim`] would drop something.
+    pub(super) fn exceeds(&self, bytes: usize, cutoff: u64) -> bool {
+        let has_old_day = self.days.first().is_some_and(|day| day.start < cutoff);
+        has_old_day || !self.ended.0.is_empty() && (self.first_end < cutoff || self.size() > bytes)
+    }
+
+    /// Drops what has ended before `kept`, and then more until it is well below `bytes`. The oldest entries of the sort that
+    /// takes the most room go first, so a flapping check does not push out the outages of its node.
+    pub(super) fn trim(&mut self, bytes: usize, kept: Range<u64>, gaps: &[Range<u64>]) {
+        let all = self.ended.clone();
+        let entries: Vec<_> = decode(&all.0).filter(|(entry, _)| entry.end >= kept.start).collect();
+        let mut sorts: BTreeMap<_, (usize, VecDeque<usize>)> = BTreeMap::new();
+        for (at, (entry, size)) in entries.iter().enumerate() {
+            let sort = sorts.entry((entry.what, entry.kind, entry.service)).or_default();
+            sort.0 += size;
+            sort.1.push_back(at);
+        }
+        let size = self.size() - all.0.len() + entries.iter().map(|(_, size)| size).sum::<usize>();
+        let mut excess = if size > bytes { size - bytes * 15 / 16 } else { 0 };
+        let (mut is_kept, mut exact_since) = (vec![true; entries.len()], self.exact_since);
+        while excess > 0
+            && let Some(sort) = sorts.values_mut().max_by_key(|sort| sort.0)
+            && let Some(at) = sort.1.pop_front()
+        {
+            let (entry, size) = entries[at];
+            (is_kept[at], sort.0, excess) = (false, sort.0 - size, excess.saturating_sub(size));
+            self.complete_since = self.complete_since.max(entry.end);
+            if entry.effect != Effect::Up {
+                exact_since = exact_since.max(entry.end.min(kept.end));
+            }
+        }
+        self.sum_up(self.exact_since.max(kept.start)..exact_since, gaps);
+        self.days.retain(|day| day.start >= kept.start);
+        self.days.shrink_to_fit();
+        (self.exact_since, self.ended) = (exact_since, ByteString::default());
+        self.append(entries.iter().zip(is_kept).filter(|(_, is_kept)| *is_kept).map(|((entry, _), _)| *entry));
+    }
+
+    /// Adds a time to the sums of its days.
+    fn sum_up(&mut self, Range { mut start, end }: Range<u64>, gaps: &[Range<u64>]) {
+        while start < end {
+            let stop = end.min((start / DAY + 1).saturating_mul(DAY));
+            let [up, down, planned] = self.measure(start..stop, gaps).map(|millis| millis as u32);
+            let day = self.days.pop_if(|day| day.start / DAY == start / DAY).unwrap_or(Day { start, ..Day::default() });
+            let [up, down, planned] = [(day.up, up), (day.down, down), (day.planned, planned)]
+                .map(|(before, more)| before.saturating_add(more));
+            self.days.push(Day { up, down, planned, ..day });
+            start = stop;
+        }
+    }
+
+    /// Returns the milliseconds of `time` in which it was up, down and in maintenance.
+    fn measure(&self, time: Range<u64>, gaps: &[Range<u64>]) -> [u64; 3] {
+        // A gap outranks all effects.
+        const GAP: usize = Effect::Planned as usize + 1;
+        let own = self.entries().map(|it| (it.start..if it.end == 0 { u64::MAX } else { it.end }, it.effect as usize));
+        let spans = own.chain(gaps.iter().map(|gap| (gap.clone(), GAP))).chain([(time.clone(), Effect::Up as usize)]);
+        let mut edges = Vec::new();
+        for (span, rank) in spans {
+            let (start, end) = (span.start.max(time.start), span.end.min(time.end));
+            if start < end {
+                edges.extend([(start, rank, 1), (end, rank, -1)]);
+            }
+        }
+        edges.sort_unstable();
+        let (mut active, mut sums, mut last) = ([0; GAP + 1], [0; GAP + 1], time.start);
+        for (at, rank, step) in edges {
+            sums[active.iter().rposition(|count| *count > 0).unwrap_or(GAP)] += at - last;
+            active[rank] += step;
+            last = at;
+        }
+        [Effect::Up, Effect::Down, Effect::Planned].map(|effect| sums[effect as usize])
+    }
+}
+
+/// Returns each entry with its size in bytes.
+fn decode(mut bytes: &[u8]) -> impl Iterator<Item = (HistoryEntry<&str>, usize)> {
+    std::iter::from_fn(move || {
+        let (entry, rest) = postcard::take_from_bytes(bytes).ok()?;
+        Some((entry, std::mem::replace(&mut bytes, rest).len() - rest.len()))
+    })
+}
