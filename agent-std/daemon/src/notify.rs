@@ -30,7 +30,7 @@ use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 use agent_base::{
     listed::NodeView,
     log_seldom,
-    model::{ByteString, DirEntry, KvsRequest},
+    model::{ByteString, DirEntry, KvsRequest, Silence},
     time::unix_millis,
     whole_file,
 };
@@ -103,8 +103,8 @@ struct Leading {
     index: u64,
     /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
     may_send: bool,
-    /// The symptoms are only computed again if the catalog's index or the findings have changed.
-    seen: Option<(u64, Vec<Finding>)>,
+    /// The symptoms are only computed again if the catalog's index, the findings or the silences have changed.
+    seen: Option<(u64, Vec<Finding>, Vec<Silence>)>,
 }
 
 struct Notifier {
@@ -194,9 +194,10 @@ impl Notifier {
         {
             let (findings, state) = (findings(), server.store().state());
             leading.outbox.follow_restores(state.restored_index(), || record(&state), now);
-            let seen = (state.catalog_index().max(state.restored_index()), findings);
+            let silences = state.history().silences(now.unix_millis);
+            let seen = (state.catalog_index().max(state.restored_index()), findings, silences);
             if leading.seen.as_ref() != Some(&seen) {
-                observe(&mut leading.outbox, &state, seen.1.clone(), now);
+                observe(&mut leading.outbox, &state, seen.1.clone(), seen.2.clone(), now);
                 leading.seen = Some(seen);
             }
             if std::mem::replace(&mut leading.receiver, receiver.clone()) != *receiver
@@ -309,16 +310,18 @@ impl Notifier {
 }
 
 /// Passes the symptoms of the catalog and the `findings` to the outbox.
-fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, now: Now) {
+fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, silences: Vec<Silence>, now: Now) {
     let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
-    let health = Health::new(&nodes, findings, false);
+    let health = Health::new(&nodes, findings, false).with_silences(silences);
     let alert = |symptom: &Symptom<'_>| {
         let since = symptom.check.map(|check| agent_server::check_since(state, check).unix_millis);
         Alert::new(symptom, since.filter(|since| *since > 0).unwrap_or(now.unix_millis))
     };
-    // A message about a receiver that is down would only arrive after the end of that problem.
+    // A message about a receiver that is down would only arrive after the end of that problem. A board that
+    // has never joined may be in a drawer.
     let is_wanted = |symptom: &&Symptom<'_>| {
-        !symptom.is_planned() && ![ProblemKind::Delivery, ProblemKind::NoLeader].contains(&symptom.kind)
+        let quiet = [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined];
+        !symptom.is_planned() && !quiet.contains(&symptom.kind)
     };
     let present = health.symptoms().iter().filter(is_wanted).map(alert).collect();
     let names: HashSet<&str> = nodes.iter().flat_map(|node| &node.services).map(|service| service.name()).collect();
@@ -327,7 +330,12 @@ fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, now: Now)
         !alert.service.is_empty() && !services.contains(&alert.service) && state.node(&alert.node).is_some()
     };
     let absence = health.absence();
+    let silenced = |outbox: &Outbox| outbox.tracker.open().filter(|alert| alert.is_silenced).count();
+    let before = silenced(outbox);
     outbox.tracker.observe(present, now.unix_millis, |alert| absence(&alert.node, &alert.check), is_extinct);
+    if silenced(outbox) > before {
+        outbox.silence();
+    }
 }
 
 /// Whether a majority follows this server, and its store has all that earlier leaders have written.

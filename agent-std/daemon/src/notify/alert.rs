@@ -52,6 +52,12 @@ pub(super) struct Alert {
     /// It has ended before the receiver confirmed its beginning.
     #[serde(skip_serializing_if = "is_zero")]
     pub is_missed: bool,
+    /// A silence covers it. An open alert keeps this mark until it ends, or is sent again after the silence.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub is_silenced: bool,
+    /// For an end: how long the problem has lasted, in seconds. 0 if that is unknown.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lasted: u64,
     /// When its latest beginning or end became due, in Unix milliseconds.
     #[serde(skip_serializing_if = "is_zero")]
     pub changed: u64,
@@ -77,6 +83,7 @@ impl Alert {
             name: cut(&without_secrets(symptom.name), MAX_NAME),
             output: cut(&without_secrets(symptom.output.trim()), MAX_OUTPUT),
             is_critical: symptom.status == Severity::Critical,
+            is_silenced: symptom.silenced_until > 0,
             since,
             ..Alert::default()
         }

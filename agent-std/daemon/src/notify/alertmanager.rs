@@ -60,7 +60,11 @@ pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
             }
         }
         let place = if alert.node.is_empty() { String::new() } else { format!(" on {}", alert.node) };
-        let output = if message.topic == Topic::Removed { REMOVED } else { &alert.output };
+        let output = match message.topic {
+            Topic::Removed => REMOVED,
+            Topic::Firing if alert.is_silenced => "it is silenced in Lictor, and has not recovered",
+            _ => &alert.output,
+        };
         let annotations = json!({"summary": one_line(&(subject(alert) + &place)), "description": one_line(output)});
         // It refuses an alert that ends before it starts.
         let start = clocks.convert(alert.since).min(end);
@@ -70,6 +74,8 @@ pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
     for alert in &message.alerts {
         let changed = clocks.convert(alert.changed);
         let (name, end) = match message.topic {
+            // Alertmanager would remind people of an open alert.
+            Topic::Firing if alert.is_silenced => (PROBLEM, clocks.receiver),
             Topic::Firing => (PROBLEM, clocks.receiver + VALIDITY),
             Topic::Test => ("LictorTest", clocks.receiver + NOTICE_VALIDITY),
             _ => (PROBLEM, changed),

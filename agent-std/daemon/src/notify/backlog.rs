@@ -110,7 +110,8 @@ impl Backlog {
 
     fn end(&mut self, mut alert: Alert) -> Alert {
         if let Some(beginning) = self.take(Status::Firing, &alert) {
-            alert = Alert { is_missed: true, is_removed: alert.is_removed, changed: alert.changed, ..beginning };
+            let Alert { is_removed, changed, lasted, .. } = alert;
+            alert = Alert { is_missed: true, is_removed, changed, lasted, ..beginning };
         }
         match self.take(Status::Resolved, &alert) {
             Some(earlier) if earlier.is_critical => Alert { was_warning: true, changed: alert.changed, ..earlier },

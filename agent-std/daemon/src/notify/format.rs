@@ -8,6 +8,7 @@ use std::{
 use agent_base::{
     model::{CRITICAL, WARNING},
     text::one_line,
+    time::span,
 };
 use agent_config::AlertFormat;
 use serde_json::{Value, json};
@@ -157,7 +158,7 @@ fn length(lines: &[String]) -> usize {
 
 /// Returns a line for each cause, the most severe first. Outputs are cut to `limit` bytes.
 fn lines(message: &Message, limit: usize) -> Vec<String> {
-    let mut causes: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut causes: BTreeMap<_, (Vec<&str>, Vec<u64>)> = BTreeMap::new();
     for alert in &message.alerts {
         let (word, output) = match (message.topic, alert.is_critical) {
             (Topic::Recovered, _) => ("RESOLVED", ""),
@@ -170,17 +171,23 @@ fn lines(message: &Message, limit: usize) -> Vec<String> {
             (_, false) => ("WARNING", alert.output.as_str()),
         };
         let output = if limit == 0 { String::new() } else { cut(output, limit) };
-        let nodes = causes.entry((word, alert.kind, subject(alert), output, alert.is_flapping)).or_default();
+        let (nodes, lasted) = causes.entry((word, alert.kind, subject(alert), output, alert.is_flapping)).or_default();
+        lasted.extend((alert.lasted > 0).then_some(alert.lasted));
         nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
     }
-    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping), nodes)| {
+    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping), (nodes, lasted))| {
         let place = match nodes.len() {
             0 => String::new(),
             1..=NAMED => format!(" on {}", nodes.join(", ")),
             count => format!(" on {} and {} more", nodes[..NAMED].join(", "), count - NAMED),
         };
+        let after = match [lasted.iter().min(), lasted.iter().max()].map(|it| Some(span(Duration::from_secs(*it?)))) {
+            [Some(least), Some(most)] if least == most => format!(" after {most}"),
+            [Some(least), Some(most)] => format!(" after {least} to {most}"),
+            _ => String::new(),
+        };
         let (note, colon) = (if is_flapping { " (flapping)" } else { "" }, if output.is_empty() { "" } else { ": " });
-        let mut line = one_line(&format!("{word} {subject}{place}{note}{colon}{output}"));
+        let mut line = one_line(&format!("{word} {subject}{place}{after}{note}{colon}{output}"));
         line.truncate(line.floor_char_boundary(MAX_TEXT - 1));
         line
     });
@@ -200,7 +207,7 @@ fn as_json(alert: &Alert) -> Value {
     json!({
         "kind": kind, "severity": severity(alert.is_critical), "node": node, "service": service, "check": check,
         "name": name, "output": output, "since": time(alert.since), "flapping": is_flapping, "removed": is_removed,
-        "missed": is_missed,
+        "missed": is_missed, "duration": (alert.lasted > 0).then_some(alert.lasted),
     })
 }
 
@@ -282,6 +289,21 @@ mod tests {
         assert!(text.len() < 2000, "{text}");
         assert!(text.contains("and 452 more causes"), "{text}");
         assert!(text.contains("were skipped: 4"), "{text}");
+    }
+
+    #[test]
+    fn an_end_says_how_long_the_problem_has_lasted() {
+        let ended = |node, lasted| Alert { lasted, ..check(node, "500") };
+        let text = |alerts| style(AlertFormat::Text).text(&Message::new(Topic::Recovered, alerts, 0));
+        assert_eq!(text(vec![ended("a", 750)]), "RESOLVED web: HTTP on a after 12 min");
+        assert_eq!(text(vec![ended("a", 750), ended("b", 45)]), "RESOLVED web: HTTP on a, b after 45 s to 12 min");
+        assert_eq!(as_json(&ended("a", 750))["duration"], 750);
+    }
+
+    #[test]
+    fn alertmanager_gets_the_end_of_a_silenced_alert() {
+        let body = body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { is_silenced: true, ..check("a", "") }]);
+        assert_eq!(serde_json::from_str::<Value>(&body.text).unwrap()[0]["endsAt"], time(60_000));
     }
 
     #[test]

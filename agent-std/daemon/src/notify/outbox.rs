@@ -109,6 +109,11 @@ impl Outbox {
         (self.repeat_at, self.retry_at) = (Duration::ZERO, Duration::ZERO);
     }
 
+    /// An open alert was silenced. The next leader must repeat it after the silence, and Alertmanager must end it now.
+    pub fn silence(&mut self) {
+        (self.backlog.is_changed, self.repeat_at) = (true, Duration::ZERO);
+    }
+
     /// Sends a reset, because the receiver may have other open alerts than this outbox.
     pub fn start_over(&mut self, now: Now) {
         self.backlog.reset = Some(now.unix_millis);
@@ -163,7 +168,8 @@ impl Outbox {
         self.backlog.is_changed = true;
         // A new time gives them a new ID. The receiver would drop a message whose ID it knows.
         let renewed = |alert: &Alert| Alert { changed: now.unix_millis, ..alert.clone() };
-        let open: BTreeMap<Key, &Alert> = self.tracker.open().map(|alert| (alert.key(), alert)).collect();
+        let open = self.tracker.open().filter(|alert| !alert.is_silenced);
+        let open: BTreeMap<Key, &Alert> = open.map(|alert| (alert.key(), alert)).collect();
         let mut stale: BTreeMap<Key, Alert> = BTreeMap::new();
         for alert in listed {
             if open.get(&alert.key()).is_none_or(|open| open.is_critical != alert.is_critical) {

@@ -100,10 +100,12 @@ pub(super) mod tests {
     pub const FIRST: &str = r#"{"format":1,"open":[{"kind":"failed","node":"oven","name":"no answer","is_critical":true,"since":5}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"check","node":"n","check":"c","service":"web","name":"HTTP","output":"500","is_critical":true,"since":7,"was_warning":true,"is_flapping":true,"is_removed":true}],"dropped":2}]}"#;
     /// Format 1 with all fields that were added to it. Never rewrite this text.
     const SECOND: &str = r#"{"format":1,"open":[{"kind":"alerts","node":"","name":"too many problems","is_critical":true,"since":5,"changed":6,"hidden":3}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"no-leader","node":"","name":"no leader","is_critical":true,"since":7,"is_missed":true,"changed":9,"outage":"x"}]}],"skipped":2,"reset":8,"restored":40}"#;
+    /// Format 1 with a silenced alert, and the duration of an end. Never rewrite this text.
+    const THIRD: &str = r#"{"format":1,"open":[{"kind":"restarts","node":"oven","name":"keeps restarting","is_critical":false,"since":5,"is_silenced":true}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"failed","node":"n","name":"no answer","is_critical":true,"since":7,"lasted":750,"changed":9}]}]}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND] {
+        for stored in [FIRST, SECOND, THIRD] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);

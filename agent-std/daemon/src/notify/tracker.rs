@@ -7,6 +7,8 @@
 //! - Its end is due after a third of `after`. That time grows if the symptom returns, see [`Entry::hold`].
 //! - A message waits while more symptoms of the same kind are about to be due, so that one outage is one message.
 //!
+//! A silenced symptom is not reported. If its alert is open already, that stays open, and is sent again after the silence.
+//!
 //! Alerts follow services: a failing check continues the entry of a removed one with the same node and service, and a
 //! service whose last instance was removed while it failed is still a symptom.
 
@@ -87,12 +89,16 @@ impl Entry {
             self.absence = (self.extinct_for > EXTINCT_FOR).then_some(Absence::Removed);
         }
         match self.absence {
+            None if self.alert.is_silenced => {
+                (self.critical_for, self.absent_for, self.is_due) = (Duration::ZERO, Duration::ZERO, false);
+            }
             None => {
                 self.lasted = (self.lasted + time).min(after);
                 self.critical_for = if self.alert.is_critical { self.critical_for + time } else { Duration::ZERO };
                 self.absent_for = Duration::ZERO;
                 self.is_due |= match &self.reported {
                     None => self.lasted >= after,
+                    Some(reported) if reported.is_silenced => true,
                     Some(reported) if self.alert.is_removed && !reported.is_removed => true,
                     Some(reported) => {
                         (!reported.is_critical || self.alert.hidden > reported.hidden) && self.critical_for >= after
@@ -127,17 +133,20 @@ impl Entry {
             let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
             if let Some(reported) = self.reported.take() {
                 // It was critical for long enough, even if it is a warning again by now.
-                alert.is_critical = true;
-                alert.was_warning = reported.was_warning || !reported.is_critical;
+                alert.is_critical |= reported.is_critical || !reported.is_silenced;
+                alert.was_warning = alert.is_critical && (reported.was_warning || !reported.is_critical);
                 (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
             }
             (self.is_due, self.critical_for) = (false, Duration::ZERO);
             self.reported = Some(alert);
             return self.reported.clone();
         }
+        let ended = changed.saturating_sub(self.absent_for.as_millis() as u64);
         (self.lasted, self.absent_for, self.ends) = (Duration::ZERO, Duration::ZERO, self.ends.saturating_add(1));
         let is_removed = self.absence == Some(Absence::Removed);
-        self.reported.take().map(|alert| Alert { is_removed, is_flapping: false, changed, ..alert })
+        let alert = self.reported.take()?;
+        let lasted = ended.saturating_sub(alert.since).div_ceil(1000);
+        Some(Alert { is_removed, is_flapping: false, is_silenced: false, lasted, changed, ..alert })
     }
 
     /// Its symptom is there.
@@ -146,6 +155,7 @@ impl Entry {
         let since = if goes_on { self.alert.since } else { alert.since };
         if let Some(reported) = &mut self.reported {
             reported.output.clone_from(&alert.output);
+            reported.is_silenced |= alert.is_silenced;
             reported.hidden = reported.hidden.min(alert.hidden);
         }
         if !alert.is_removed {
@@ -204,6 +214,13 @@ impl Tracker {
         let is_first = self.last_step.is_none();
         let mut present: BTreeMap<Key, Alert> = present.into_iter().map(|alert| (alert.key(), alert)).collect();
         self.follow_services(&mut present, &absence);
+        present.retain(|key, alert| {
+            let is_quiet = alert.is_silenced && self.entries.get(key).is_none_or(|entry| entry.reported.is_none());
+            if is_quiet {
+                self.entries.remove(key);
+            }
+            !is_quiet
+        });
         self.limit(&mut present, unix_millis);
         let failing: BTreeSet<&str> = present.values().map(|alert| alert.service.as_str()).collect();
         for (_, entry) in self.entries.iter_mut().filter(|(key, _)| !present.contains_key(key)) {

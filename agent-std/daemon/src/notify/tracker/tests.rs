@@ -181,3 +181,17 @@ fn a_service_that_loses_its_last_instance_has_not_recovered() {
     assert_eq!(shown(&of(35, u64::MAX, 3600)), [began[0], (44, Resolved, "shop-1", true)]);
     assert_eq!(shown(&of(5, u64::MAX, 3600)), []);
 }
+
+#[test]
+fn a_silence_holds_alerts_back_and_a_problem_that_outlasts_it_is_reported() {
+    let messages = |fails: std::ops::Range<u64>, silence: std::ops::Range<u64>| -> Vec<_> {
+        let one = |second| Alert { is_silenced: silence.contains(&second), since: 10_000, ..alert("a", false) };
+        let present = |second| fails.contains(&second).then(|| one(second)).into_iter().collect();
+        let all = run(Tracker::default(), present, |_| Absence::Recovered).into_iter();
+        all.map(|(second, status, alerts)| (second, status, alerts[0].is_critical, alerts[0].lasted)).collect()
+    };
+    assert_eq!(messages(10..200, 20..300), []);
+    assert_eq!(messages(10..400, 0..300), [(330, Firing, false, 0), (409, Resolved, false, 389)]);
+    assert_eq!(messages(10..200, 100..300), [(40, Firing, false, 0), (209, Resolved, false, 189)]);
+    assert_eq!(messages(10..400, 100..300)[..2], [(40, Firing, false, 0), (300, Firing, false, 0)]);
+}
