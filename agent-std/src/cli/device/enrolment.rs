@@ -10,7 +10,7 @@
 use std::path::Path;
 
 use agent_base::{
-    model::CRITICAL,
+    model::{CRITICAL, Map},
     text::{is_uuid, uuid},
 };
 use agent_embedded::update::StoreKey;
@@ -49,6 +49,8 @@ struct Plan {
     kept: Option<Value>,
     /// The accessor IDs of the tokens that the new one replaces. `None`: no board is replaced.
     replaces: Option<Vec<String>>,
+    /// The node metadata in its settings.
+    meta: Map<String>,
 }
 
 /// A step that reverts a change.
@@ -182,45 +184,58 @@ impl Enrolment {
         })
     }
 
-    /// Deletes the tokens and nodes of the boards that are replaced, and reports what was done.
+    /// Deletes the tokens of the boards that are replaced, registers the nodes that wait for a board, and reports what was
+    /// done.
     ///
     /// # Errors
     /// A request has failed. The new settings are valid.
     pub fn finish(self, context: &mut Context<'_>) -> Result<(), String> {
-        for Plan { name, kept, replaces, .. } in &self.plans {
+        for Plan { name, kept, replaces, meta, .. } in &self.plans {
             context.say(&match kept.is_none() {
                 true => format!("Created the token of {name}, with the policy {}", board_acls::policy_name(name)),
                 false => format!("{name} keeps its token, with the policy {}", board_acls::policy_name(name)),
             });
-            let Some(tokens) = replaces else { continue };
-            for accessor in tokens {
-                self.admin.delete(&token_path(accessor)).map_err(|error| {
+            let is_gone = replaces.as_ref().map_or(Ok(false), |tokens| self.lock_out(context, name, tokens))?;
+            if self.nodes.can_expect() && (is_gone || self.nodes.is_new(name)) {
+                self.nodes.expect(&self.admin, name, meta.clone()).map_err(|error| {
                     format!(
-                        "Error deleting the old token of {name}: {error}. The new settings are valid. Repeat the command, \
-                         or delete the token {accessor} yourself"
+                        "Error registering the node {name}: {error}. The new settings are valid. Repeat the command with a \
+                         token that has node:write and operator:write"
                     )
                 })?;
-                context.say(&format!("Deleted the old token of {name}"));
-            }
-            if tokens.is_empty() {
-                context.complain(&format!(
-                    "Warning: {name} has no old token that this command has created. If it has another one, delete that yourself"
-                ));
-            }
-            // Another board has another node ID, with which the old node would be in conflict. But a running board whose
-            // token is still valid may get these settings by `device configure`, which needs its node.
-            let is_alive =
-                self.nodes.is_alive(name) || remote::status(&self.admin, name).is_some_and(|it| it != CRITICAL);
-            if !is_alive || !tokens.is_empty() {
+            } else if is_gone {
                 self.nodes.remove(&self.admin, name)?;
             }
-            if is_alive {
-                context.complain(&format!(
-                    "Warning: {name} may still run. Switch it off before another board takes its name"
-                ));
-            }
+        }
+        if !self.nodes.can_expect() {
+            context.complain("Warning: until all servers run Lictor 0.2, a board is only listed after it has joined");
         }
         Ok(())
+    }
+
+    /// Deletes the old tokens of a board. Returns whether its node is free for another board.
+    fn lock_out(&self, context: &mut Context<'_>, name: &str, tokens: &[String]) -> Result<bool, String> {
+        let is_alive = self.nodes.is_alive(name) || remote::status(&self.admin, name).is_some_and(|it| it != CRITICAL);
+        for accessor in tokens {
+            self.admin.delete(&token_path(accessor)).map_err(|error| {
+                format!(
+                    "Error deleting the old token of {name}: {error}. The new settings are valid. Repeat the command, or \
+                     delete the token {accessor} yourself"
+                )
+            })?;
+            context.say(&format!("Deleted the old token of {name}"));
+        }
+        if tokens.is_empty() {
+            context.complain(&format!(
+                "Warning: {name} has no old token that this command has created. If it has another one, delete that yourself"
+            ));
+        }
+        if is_alive {
+            context
+                .complain(&format!("Warning: {name} may still run. Switch it off before another board takes its name"));
+        }
+        // A running board whose token is still valid may get these settings by `device configure`, which needs its node.
+        Ok(!is_alive || !tokens.is_empty())
     }
 
     fn plan_one(&self, board: &Board, existing: Existing) -> Result<Plan, String> {
@@ -234,7 +249,8 @@ impl Enrolment {
             );
         }
         let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
-        let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces };
+        let meta = &Map::new(); //META
+        let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces, meta: meta.clone() };
         match owner {
             Some(Owner::Machine) => return Err(format!("{name} is the name of a machine: choose another one")),
             Some(Owner::SleepingDevice) => {
@@ -254,7 +270,7 @@ impl Enrolment {
                 return Err(format!("the token of {name} cannot be read: that needs acl = \"write\""));
             }
             if existing == Existing::KeepToken || previous.as_ref().is_some_and(|previous| previous.token == secret) {
-                return Ok(Plan { name, secret: secret.to_owned(), kept: Some(token.clone()), replaces: None });
+                return Ok(Plan { secret: secret.to_owned(), kept: Some(token.clone()), ..new(None) });
             }
         }
         Err(match tokens.is_empty() {

@@ -1,9 +1,9 @@
-//! Finds out who has a node name, and removes the node of a board.
+//! Finds out who has a node name, and registers or removes the node of a board.
 
-use agent_base::url::escape_path;
+use agent_base::{feature::Feature, model::Map, url::escape_path};
 use agent_devices::{DEVICE, KEYS};
 use agent_embedded::report::BOARD;
-use agent_health::registration::UNREGISTERED;
+use agent_health::{Awaited, registration::UNREGISTERED};
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -71,6 +71,41 @@ impl Nodes {
     /// Whether a member with this name runs.
     pub fn is_alive(&self, name: &str) -> bool {
         self.member(name).is_some_and(Member::answers)
+    }
+
+    /// Registers a node that waits for a board with this metadata. It keeps its services, its history and an open alert.
+    /// A former board is removed from the member list, and its node ID from the node, or they would keep the new one out.
+    ///
+    /// # Errors
+    /// A request has failed.
+    pub fn expect(&self, admin: &Admin, name: &str, mut meta: Map<String>) -> Result<(), ClientError> {
+        let known = self.node(name);
+        // The leader writes the address when a board joins.
+        let address = known.map_or("", |node| text(node, "Address"));
+        let awaited = if address.is_empty() { Awaited::First } else { Awaited::Spare };
+        meta.insert(UNREGISTERED.to_owned(), "true".to_owned());
+        meta.extend(known.and_then(|node| Some((BOARD.to_owned(), node["Meta"][BOARD].as_str()?.to_owned()))));
+        // A node can only be registered without an address if it is new.
+        if known.is_some_and(|node| address.is_empty() && node["Meta"] != json!(meta)) {
+            admin.put("/v1/catalog/deregister", &json!({ "Node": name }))?;
+        }
+        let node = json!({
+            "Node": name, "Address": address, "SkipNodeUpdate": address.is_empty(), "NodeMeta": meta,
+            "Check": awaited.check(),
+        });
+        admin.put("/v1/catalog/register", &node)?;
+        self.member(name).map_or(Ok(()), |member| prune(admin, member))
+    }
+
+    /// Whether no board with this name is known to have joined.
+    pub fn is_new(&self, name: &str) -> bool {
+        self.member(name).is_none() && self.node(name).is_none_or(|node| text(node, "Address").is_empty())
+    }
+
+    /// Whether the servers keep the nodes of [`Nodes::expect`]. Older ones would send an alert, or remove them.
+    pub fn can_expect(&self) -> bool {
+        let mut servers = self.members.iter().filter(|member| member.is_server() && !member.has_left());
+        servers.all(|server| server.peer().supports(Feature::HISTORY))
     }
 
     /// Removes a node from the member list and from the catalog. A member that was just switched off still counts as
