@@ -6,6 +6,7 @@
 pub mod catalog;
 pub mod failover;
 pub mod gossip;
+pub mod history;
 pub mod idle;
 pub mod kv;
 pub mod lists;

@@ -9,6 +9,7 @@
 //! `truth.rs`.
 
 mod faults;
+mod history;
 mod observe;
 mod truth;
 
@@ -24,7 +25,7 @@ use agent_embedded::{provision::Settings, sleeping::Key};
 use serde_json::{Value, json};
 
 pub use self::faults::{Fault, Step, plan};
-use self::truth::Truth;
+use self::{history::Episodes, truth::Truth};
 use crate::{
     Result,
     devices::{Broker, Firmware, Kind, Sleeper, Thing},
@@ -73,6 +74,8 @@ pub struct Site {
     /// The servers that a fault has killed, by their index.
     killed: Vec<usize>,
     active: Vec<Fault>,
+    /// What has been wrong since the site was healthy for the first time.
+    episodes: Episodes,
     receiver: Receiver,
     broker: Broker,
     cluster: SecureCluster,
@@ -127,6 +130,7 @@ impl Site {
             addresses,
             killed: Vec::new(),
             active: Vec::new(),
+            episodes: Episodes::begin(),
             receiver,
             broker,
             cluster,
@@ -141,6 +145,7 @@ impl Site {
 
         site.send_alerts_to(json!({"url": site.receiver.url("/")}))?;
         site.settle(&Truth::of(&[], &[]))?;
+        site.episodes = Episodes::begin();
         Ok(site)
     }
 
@@ -168,9 +173,11 @@ impl Site {
             Step::Break(fault) => self.active.push(fault),
             Step::Repair(fault) => self.active.retain(|active| *active != fault),
         }
+        let began = history::now();
         self.apply(step)?;
         let truth = Truth::of(&self.active, &self.killed);
         self.settle(&truth)?;
+        self.episodes.note(step, began, &truth);
         observe::no_false_alarm(&self.receiver.messages()[seen..], [&before, &truth])?;
         Ok(start.elapsed())
     }

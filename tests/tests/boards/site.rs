@@ -23,19 +23,21 @@ const FAULTS: usize = 5;
 /// Number of sites that run at the same time. They mostly wait.
 const AT_ONCE: usize = 3;
 
-/// Returns how long the slowest step took.
+/// Takes the steps, and checks the history of them. Returns how long the slowest step took.
 fn run(seed: u64, steps: &[Step]) -> Result<Duration> {
     let mut site = Site::start(seed).map_err(|error| format!("seed {seed}, at the start: {error}"))?;
-    steps.iter().try_fold(Duration::ZERO, |slowest, step| {
+    let slowest = steps.iter().try_fold(Duration::ZERO, |slowest, step| {
         let time = site.take(*step).map_err(|error| format!("seed {seed}, {step:?} of {steps:?}: {error}"))?;
         println!("seed {seed}: {step:?} was shown everywhere after {time:.0?}");
-        Ok(slowest.max(time))
-    })
+        Result::Ok(slowest.max(time))
+    })?;
+    site.check_history().map_err(|error| format!("seed {seed}, the history of {steps:?}: {error}"))?;
+    Ok(slowest)
 }
 
 #[test]
 fn a_few_faults_are_shown_everywhere() {
-    let faults = [Fault::BoardHot(0), Fault::LampOff(0), Fault::ShopToken, Fault::RackDown];
+    let faults = [Fault::BoardHot(0), Fault::BoardOff(1), Fault::LampOff(0), Fault::ShopToken, Fault::RackDown];
     run(0, &[faults.map(Step::Break), faults.map(Step::Repair)].concat()).unwrap();
 }
 

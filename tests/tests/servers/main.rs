@@ -9,6 +9,7 @@ mod alerts;
 mod answers;
 mod current_client;
 mod current_consul;
+mod history;
 mod mixed_pools;
 mod serve_stale;
 mod server_kill;

@@ -79,6 +79,7 @@ pub const MODULES: &[Module] = &[
     module("current_consul", Servers, 30),
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
     module("fleet", Boards, 150),
+    module("history", Servers, 20),
     // Its peer has 800 MB, and is only downloaded with `--long`.
     Module { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
     module("interop_join", Peers, 100),

@@ -1,0 +1,142 @@
+//! The history, silences and boards that are awaited, through the commands in a secure cluster.
+
+use std::fs;
+
+use agent_embedded::provision::Settings;
+use agent_tests::{
+    Result,
+    cluster::SETTLE_TIMEOUT,
+    dns::{self, RecordType},
+    http::{list, text},
+    receiver::Receiver,
+    secure_cluster::SecureCluster,
+    wait,
+};
+use serde_json::{Value, json};
+
+fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> T {
+    wait::until(what, SETTLE_TIMEOUT, look).unwrap()
+}
+
+fn start(receiver: &Receiver) -> SecureCluster {
+    let mut cluster = SecureCluster::start(1).unwrap();
+    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "2s"}}});
+    fs::write(cluster.servers[0].path("notify.json"), notify.to_string()).unwrap();
+    cluster.restart().unwrap();
+    cluster
+}
+
+/// Returns the exit code and the output of `status -check`.
+fn status(cluster: &SecureCluster) -> (Option<i32>, String) {
+    let output = cluster.command(&["status", "-check"]).unwrap().env("CONSUL_HTTP_TOKEN", &cluster.token).output();
+    let output = output.unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+/// Writes the check of a node without an agent.
+fn set(cluster: &SecureCluster, node: &str, status: &str) {
+    let check = json!({"CheckID": "fuse", "Name": "fuse", "Status": status, "Output": "blown"});
+    let request = json!({"Node": node, "Address": "10.0.0.1", "Service": {"Service": node}, "Check": check});
+    until("a write", || cluster.request("PUT", "/v1/catalog/register", &request.to_string()));
+}
+
+/// Waits until the alerts about a node have had these statuses. Returns the last one.
+fn has_got(receiver: &Receiver, node: &str, statuses: &[&str]) -> Value {
+    until("the alerts", || {
+        let mut own = receiver.messages();
+        own.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == node));
+        wait::check(own.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{own:?}"))?;
+        Ok(own.pop().unwrap_or_default())
+    })
+}
+
+fn prints(cluster: &SecureCluster, args: &[&str], part: &str) -> String {
+    until(part, || {
+        cluster.manage(args).and_then(|shown| wait::check(shown.contains(part), || shown.clone()).map(|()| shown))
+    })
+}
+
+#[test]
+fn a_silence_needs_an_operator_survives_a_restart_and_ends_in_an_alert() {
+    let receiver = Receiver::start().unwrap();
+    let mut cluster = start(&receiver);
+    set(&cluster, "lamp", "critical");
+    has_got(&receiver, "lamp", &["firing"]);
+
+    let silence = ["silence", "lamp", "-until=3d", "-reason=waits for a fuse"];
+    let image = cluster.provision("oven", &[]).unwrap();
+    let board = format!("-token={}", Settings::decode(&image).unwrap().token);
+    for node in ["lamp", "oven"] {
+        let refused = cluster.run(&[&["silence", node, &board], &silence[2..]].concat()).unwrap_err().to_string();
+        assert!(refused.contains("Permission denied"), "{refused}");
+    }
+    let typo = cluster.manage(&["silence", "lanp", "-until=1h", "-reason=x"]).unwrap_err().to_string();
+    assert!(typo.contains("there is no node \"lanp\""), "{typo}");
+    assert!(cluster.manage(&silence).unwrap().starts_with("Silenced lamp until "));
+    cluster.manage(&["silence", "-problem=never-joined", "-until=1h", "-reason=in the drawer"]).unwrap();
+    let (code, shown) = status(&cluster);
+    assert!(code == Some(0) && shown.contains("2 silenced") && shown.contains("waits for a fuse"), "{shown}");
+    assert!(dns::ask(cluster.servers[0].dns, "lamp.service.consul", RecordType::A).unwrap().records.is_empty());
+    let token = cluster.request("PUT", "/v1/acl/token", "{}").unwrap();
+    let stranger = format!("-token={}", text(&token, "SecretID"));
+    assert!(
+        !cluster.run(&["silence", &stranger]).unwrap().contains("fuse"),
+        "a reason needs the right to read its node"
+    );
+
+    // The alert of another node shows that the leader has had the time for one.
+    cluster.restart().unwrap();
+    set(&cluster, "fan", "critical");
+    has_got(&receiver, "fan", &["firing"]);
+    has_got(&receiver, "lamp", &["firing"]);
+    cluster.manage(&["silence", "lamp", "-until=2s", "-reason=almost done"]).unwrap();
+    has_got(&receiver, "lamp", &["firing", "firing"]);
+    set(&cluster, "lamp", "passing");
+    let end = has_got(&receiver, "lamp", &["firing", "firing", "resolved"]);
+    assert!(text(&end, "text").starts_with("RESOLVED fuse on lamp after "), "{end}");
+    assert!(cluster.manage(&["silence", "lamp", "-end"]).unwrap_err().to_string().contains("no silence"));
+    cluster.manage(&["silence", "-problem=never-joined", "-end"]).unwrap();
+    assert_eq!(cluster.get("/v1/operator/silences").unwrap(), json!([]));
+
+    // The restart has left a gap, which is neither up nor down.
+    let history = until("the end in the history", || {
+        let history = cluster.get("/v1/health/history?node=lamp")?;
+        wait::check(list(&history["Entries"]).iter().all(|it| it["End"] != 0), || history.to_string()).map(|()| history)
+    });
+    let [gap, problem] = [0, 1].map(|at| &history["Entries"][at]);
+    assert_eq!([text(gap, "Type"), text(problem, "Cause")], ["unknown", "blown"], "{history}");
+    let lasted = |entry: &Value| entry["End"].as_u64().unwrap() - entry["Start"].as_u64().unwrap();
+    let down = history["Availability"][0]["Down"].as_u64().unwrap();
+    assert!(lasted(gap) > 0 && (1..lasted(problem)).contains(&down), "{history}");
+    assert!(prints(&cluster, &["history", "lamp", "-since=1h"], "blown").contains("30 days"));
+    assert!(cluster.run(&["history", "lamp", &stranger]).unwrap_err().to_string().contains("may not read it"));
+}
+
+#[test]
+fn a_board_is_awaited_without_an_alert_and_its_replacement_keeps_the_alert() {
+    let receiver = Receiver::start().unwrap();
+    let cluster = start(&receiver);
+    cluster.provision("drawer", &["-node-meta=room:attic"]).unwrap();
+    let (code, shown) = status(&cluster);
+    assert!(code == Some(1) && shown.contains("never joined on drawer"), "{shown}");
+    assert_eq!(cluster.get("/v1/catalog/node/drawer").unwrap()["Node"]["Meta"]["room"], "attic");
+    assert!(dns::ask(cluster.servers[0].dns, "drawer.node.consul", RecordType::A).unwrap().records.is_empty());
+
+    // This is how `keep_dead_boards` leaves a board.
+    cluster.provision("oven", &[]).unwrap();
+    let check = json!({"CheckID": "serfHealth", "Status": "critical", "Output": "Agent not live or unreachable"});
+    let dead = json!({"Node": "oven", "Address": "10.0.0.2", "NodeMeta": {"board": "pico-w"}, "Check": check});
+    cluster.request("PUT", "/v1/catalog/register", &dead.to_string()).unwrap();
+    has_got(&receiver, "oven", &["firing"]);
+    cluster.provision("oven", &["-replace"]).unwrap();
+    cluster.provision("drawer", &["-replace"]).unwrap();
+    set(&cluster, "fan", "critical");
+    has_got(&receiver, "fan", &["firing"]);
+    has_got(&receiver, "oven", &["firing"]);
+    has_got(&receiver, "drawer", &[]);
+    prints(&cluster, &["status"], "the spare has not joined yet");
+    prints(&cluster, &["history", "oven"], "ongoing");
+
+    cluster.manage(&["device", "remove", "drawer"]).unwrap();
+    assert!(!status(&cluster).1.contains("drawer"));
+}
