@@ -67,7 +67,7 @@ fn start(spawner: Spawner) {
 shared::tasks! { agent: LICTOR, network: Ethernet, serial: Uart0, flash: HostFile, controls: CONTROLS }
 
 #[panic_handler]
-fn panic(_: &PanicInfo<'_>) -> ! {
+fn panic(info: &PanicInfo<'_>) -> ! {
     riscv::interrupt::disable();
-    shared::log::panicked(trap::reset)
+    shared::log::panicked(info, trap::reset)
 }

@@ -48,9 +48,9 @@ macro_rules! vectors {
 }
 
 #[panic_handler]
-fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
+fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
-    crate::log::panicked(SCB::sys_reset)
+    crate::log::panicked(info, SCB::sys_reset)
 }
 
 /// Handles a fault of the core: logs where the program was, then ends like a panic.

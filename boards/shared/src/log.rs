@@ -44,17 +44,19 @@ defmt::timestamp!("{=u64:us}", embassy_time::Instant::now().as_micros());
 /// feature `semihosting`, it logs where the panic was. Unless `logs` keeps that line for the next start, it then ends QEMU
 /// with status 101 instead.
 ///
-/// The log has the address of the panic and those of its callers; `addr2line -e ELF` turns them into files and lines.
-/// It does not have the panic's own file, line and message: for all possible panics, these would take 35 KB of flash.
+/// With `logs`, the log has the file and the line. Otherwise it has the address of the panic and those of its callers, for
+/// `addr2line -e ELF`: files, lines and messages of all possible panics would take 35 KB of flash.
 ///
 /// Call it from the panic handler with interrupts off.
-pub fn panicked(reset: fn() -> !) -> ! {
-    #[cfg(feature = "semihosting")]
+pub fn panicked(_info: &core::panic::PanicInfo<'_>, reset: fn() -> !) -> ! {
+    #[cfg(feature = "logs")]
+    if let Some(place) = _info.location() {
+        log!(error, "panic at {=str}:{=u32}", place.file(), place.line());
+    }
+    #[cfg(all(feature = "semihosting", not(feature = "logs")))]
     {
         let [a, b, c, d, e, f] = calls();
         log!(error, "panic at {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x} {=u32:#x}", a, b, c, d, e, f);
-        #[cfg(feature = "logs")]
-        keep_backtrace(&[a, b, c, d, e, f].map(call_before));
     }
     end(reset)
 }
@@ -63,27 +65,16 @@ pub fn panicked(reset: fn() -> !) -> ! {
 pub fn faulted(at: u32, from: u32, reset: fn() -> !) -> ! {
     log!(error, "hard fault at {=u32:#x}, called from {=u32:#x}", at, from);
     #[cfg(feature = "logs")]
-    keep_backtrace(&[at, call_before(from)]);
+    {
+        // `lictor device logs` shows these addresses as files and lines. The second one is within the call.
+        let addresses = [at, (from & !1).saturating_sub(1)].map(u32::to_le_bytes);
+        log_ring().write(agent_core::log_ring::Kind::Backtrace, addresses.as_flattened());
+    }
     end(reset)
 }
 
-/// Adds addresses to the ring, which `lictor device logs` shows as files and lines.
-#[cfg(feature = "logs")]
-fn keep_backtrace(addresses: &[u32]) {
-    let ring = log_ring();
-    ring.begin(agent_core::log_ring::Kind::Backtrace);
-    addresses.iter().filter(|address| **address != 0).for_each(|address| ring.push(&address.to_le_bytes()));
-    ring.finish();
-}
-
-/// An address within the call that returns to `address`.
-#[cfg(feature = "logs")]
-fn call_before(address: u32) -> u32 {
-    (address & !1).saturating_sub(1)
-}
-
 /// Return addresses, the latest first: words on the stack that point into the program. Some of them may be stale.
-#[cfg(feature = "semihosting")]
+#[cfg(all(feature = "semihosting", not(feature = "logs")))]
 fn calls() -> [u32; 6] {
     unsafe extern "C" {
         // Addresses only, from the run-time crates' linker scripts.
