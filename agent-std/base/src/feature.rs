@@ -40,6 +40,8 @@ impl Feature {
     pub const REMOTE_BOARDS: Self = Feature::since("remote boards", V0_2);
     /// The history, silences, and boards that were provisioned and have not joined.
     pub const HISTORY: Self = Feature::since("the history and silences", V0_2);
+    /// `device restart`, `identify` and `logs`.
+    pub const BOARD_REQUESTS: Self = Feature::since("device restart, identify and logs", V0_2);
     /// The encrypted channel for boards.
     pub const BOARD_CHANNEL: Self =
         Feature::since("the encrypted channel", V0_2).marked(Marker::BoardChannel).enabled_by("lictor.board_channel");

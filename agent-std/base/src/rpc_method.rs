@@ -49,6 +49,7 @@ impl RpcMethod {
             | "ACL.TokenClone"
             | "ACL.TokenDelete"
             | "ACL.TokenSet"
+            | "Board.Request"
             | "ConfigEntry.Apply"
             | "ConfigEntry.Delete"
             | "ConnectCA.ConfigurationSet"

@@ -210,6 +210,14 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
                 Err(format!("error broadcasting event: {why}"))
             })
         }),
+        wake_board: {
+            let handle = handle.clone();
+            Arc::new(move |name| {
+                let (handle, name) = (handle.clone(), name.to_owned());
+                // If the agent has stopped, the request times out.
+                Box::pin(async move { _ = handle.with(move |agent, _| agent.wake_board(&name)).await })
+            })
+        },
         router,
         keyring: keys(handle.clone(), wan.clone(), config.datacenter.clone()),
         autopilot: config.autopilot.clone(),

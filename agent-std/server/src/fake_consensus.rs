@@ -161,6 +161,7 @@ pub fn server_of(datacenter: &str) -> (crate::server::Server, Arc<FakeConsensus>
             let sent = if name == "bad" { Err("too long".into()) } else { Ok(()) };
             Box::pin(std::future::ready(sent))
         }),
+        wake_board: Arc::new(|_| Box::pin(std::future::ready(()))),
         router: Router::new(datacenter),
         keyring: keyring(datacenter),
         autopilot: AutopilotConfig::default(),
@@ -225,6 +226,7 @@ pub fn beside(server: &crate::server::Server, tokens: Arc<dyn Tokens>) -> Server
         own_member: Arc::clone(&config.own_member),
         findings: Arc::clone(&config.findings),
         fire_event: Arc::clone(&config.fire_event),
+        wake_board: Arc::clone(&config.wake_board),
         router: Router::new(&config.datacenter),
         keyring: Arc::clone(&config.keyring),
         autopilot: AutopilotConfig::default(),

@@ -1,6 +1,7 @@
 //! The server's side of calls, and the leader's work.
 
 pub mod acl;
+mod board_requests;
 mod channel;
 pub mod client_limiter;
 pub mod endpoint;

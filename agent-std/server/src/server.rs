@@ -41,8 +41,8 @@ use tokio::sync::Semaphore;
 pub(crate) use self::outcome::{CallError, Freshness, Lock, Unanswered, outcome};
 use super::{endpoint, snapshot};
 use crate::{
-    acl::tokens::ServerTokens, leader::Members, remote::RemoteBoards, session_expiry::SessionExpiry, signing::Signing,
-    subscribe::view::FollowedServices,
+    acl::tokens::ServerTokens, board_requests::BoardRequests, leader::Members, remote::RemoteBoards,
+    session_expiry::SessionExpiry, signing::Signing, subscribe::view::FollowedServices,
 };
 
 /// Sends a user event to the LAN pool: its name, and its payload as encoded by the agent that fires it. The error says
@@ -52,6 +52,9 @@ pub type FireEvent = Arc<dyn Fn(&str, &[u8]) -> BoxFuture<'static, Result<(), St
 /// Makes the members of a gossip pool carry out an operation on their keys. The second argument selects the WAN pool
 /// instead of the LAN pool. Errors are part of the response.
 pub type Keyring = Arc<dyn Fn(KeyringRequest, bool) -> BoxFuture<'static, KeyringResponse> + Send + Sync>;
+
+/// Sends a wake-up to the gossiping board with this name.
+pub type WakeBoard = Arc<dyn Fn(&str) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Returns the problems that this server knows of, and that are not in the catalog.
 pub type Findings = Arc<dyn Fn() -> Vec<agent_health::Finding> + Send + Sync>;
@@ -79,6 +82,8 @@ pub struct ServerConfig {
     pub findings: Findings,
     /// Sends user events.
     pub fire_event: FireEvent,
+    /// Wakes boards for the requests of operators.
+    pub wake_board: WakeBoard,
     /// Routes to other datacenters.
     pub router: Router,
     /// Lists and changes the gossip keys.
@@ -117,6 +122,8 @@ pub(super) struct Shared {
     pub sessions: SessionExpiry,
     /// The heartbeats and deadlines of remote boards.
     pub remote: RemoteBoards,
+    /// The requests of operators that wait for boards.
+    pub board_requests: BoardRequests,
     /// Health of the servers. Used on the leader only.
     pub health: Mutex<ServerHealthReply>,
     /// Names of members that differ only in upper and lower case from the name of another member, which owns the node.
@@ -145,6 +152,7 @@ impl Server {
                 coordinates: Mutex::default(),
                 sessions: SessionExpiry::default(),
                 remote: RemoteBoards::default(),
+                board_requests: BoardRequests::default(),
                 health: Mutex::default(),
                 name_conflicts: Mutex::default(),
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),

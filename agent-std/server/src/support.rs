@@ -35,7 +35,8 @@ pub(crate) fn feature(config: &ServerConfig, feature: Feature) -> Result<(), Str
     known.try_for_each(|member| feature.require(&member.name, member.peer()))
 }
 
-fn others(config: &ServerConfig) -> Vec<raft::Server> {
+/// The servers other than the leader.
+pub(crate) fn others(config: &ServerConfig) -> Vec<raft::Server> {
     let (mut servers, leader) = (config.consensus.configuration().0, config.consensus.view().leader);
     servers.retain(|server| Some(server.address) != leader);
     servers

@@ -369,6 +369,7 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
         raft.bootstrap(vec![own]).await.unwrap();
         let server = Server::new(ServerConfig {
             own_member: Arc::new(|| None),
+            wake_board: Arc::new(|_| Box::pin(std::future::ready(()))),
             datacenter: "dc1".into(),
             store,
             consensus: Arc::new(raft.clone()),

@@ -22,7 +22,9 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 13] = [
+const OWN: [&str; 15] = [
+    "GET /v1/operator/board/",
+    "PUT /v1/operator/board/",
     "GET /v1/acl/check",
     "GET /v1/acl/templated-polic",
     "POST /v1/acl/templated-policy",

@@ -12,6 +12,7 @@
 mod acl;
 mod acl_legacy;
 mod acl_requests;
+mod board;
 mod catalog;
 mod certificate;
 mod check;
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 pub use acl::*;
 pub use acl_legacy::*;
 pub use acl_requests::*;
+pub use board::*;
 pub use catalog::*;
 pub use certificate::*;
 pub use check::*;

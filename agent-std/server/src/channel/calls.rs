@@ -28,12 +28,13 @@ use super::{
     slots::Slot,
 };
 use crate::{
+    board_requests::WakeUps,
     endpoint::board::{self, Caller},
     listener::{HALF_CLOSED_TIMEOUT, RemoteCaller},
     remote::{
         batch,
         deadlines::MARGIN,
-        messages::{Forwarded, HeartbeatReply},
+        messages::{Forwarded, HeartbeatReply, REQUEST_WAITS},
     },
     server::{CallError, Server},
 };
@@ -60,6 +61,8 @@ pub(super) struct Connection<'a> {
     deadline: Option<Instant>,
     /// The last heartbeat that the leader has accepted.
     last: Option<Arc<Forwarded>>,
+    /// From the first one on.
+    wake_ups: Option<WakeUps<'a>>,
 }
 
 impl<'a> Connection<'a> {
@@ -71,8 +74,8 @@ impl<'a> Connection<'a> {
     ) -> Self {
         let Admitted { keys, secret, records } = admitted;
         let (exchange, key) = (Exchange::with_caller(records, &server.shared.requests), Keys::of(&secret).id());
-        let (evicted, slot, deadline, last) = Default::default();
-        Connection { server, keys, exchange, secret, key, peer, rpc_caller, evicted, slot, deadline, last }
+        let (evicted, slot, deadline, last, wake_ups) = Default::default();
+        Connection { server, keys, exchange, secret, key, peer, rpc_caller, evicted, slot, deadline, last, wake_ups }
     }
 
     /// Serves calls until the connection ends, is evicted, or its token is no longer a key.
@@ -167,9 +170,13 @@ impl<'a> Connection<'a> {
         let receipt = batch::forward(self.server, Arc::clone(&forwarded)).await?;
         let due = arrived + Duration::from_secs(forwarded.heartbeat.interval.into());
         self.deadline = Some(due + MARGIN);
+        let requests = &self.server.shared.board_requests;
+        let wake_ups = self.wake_ups.get_or_insert_with(|| requests.connect(&forwarded.heartbeat.node));
         let hold = heartbeat::Hold { forwarded: self.last.insert(forwarded), receipt, restored_index, due };
         let changed = tokio::select! {
             biased;
+            // The next heartbeat finds the other news again.
+            () = wake_ups.next() => u8::from(hold.receipt.sync) | REQUEST_WAITS,
             changed = hold.changed(self.server) => changed,
             // The next read finds the nil, the end or the error again.
             _ = self.exchange.begins() => 0,

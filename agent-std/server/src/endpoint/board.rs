@@ -3,11 +3,14 @@
 //! The boards of a fleet share a service, and `service:write` holds on all nodes. So the token of a call is not enough:
 //! the channel's own token must be allowed to write the node.
 
-use agent_core::wire::rpc::Method;
+use agent_core::wire::rpc::{Method, control::POLL};
 use agent_health::device::{DEVICE, IDENTIFIER, MQTT};
 
 use super::{permissions::Change, *};
-use crate::remote::{is_remote, messages::Heartbeat};
+use crate::{
+    board_requests::Poll,
+    remote::{is_remote, messages::Heartbeat},
+};
 
 /// The board at the other end of a channel.
 #[derive(Clone, Copy)]
@@ -27,12 +30,14 @@ pub(crate) fn dispatch<'a>(
     method: &'a str,
     args: Args<'a>,
 ) -> BoxFuture<'a, CallResult> {
+    let call = Call { shared, method, args };
     let admitted = match Method::ALL.iter().find(|known| known.name() == method) {
-        Some(_) if caller.is_public && caller.heartbeat.is_none() => {
+        None if method != POLL => Err(CallError::Fatal(format!("rpc: can't find method {method}"))),
+        _ if caller.is_public && caller.heartbeat.is_none() => {
             Err(CallError::Fatal("this port is for remote boards: send a heartbeat first".into()))
         }
-        Some(known) => caller.admit(Call { shared, method, args }, *known),
-        None => Err(CallError::Fatal(format!("rpc: can't find method {method}"))),
+        Some(known) => caller.admit(call, *known),
+        None => call.decode().and_then(|poll: Poll| caller.admit_write(call, &poll, &poll.node, "")),
     };
     match admitted {
         Ok(()) => super::dispatch(shared, method, args),

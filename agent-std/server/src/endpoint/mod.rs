@@ -8,6 +8,7 @@ mod blocking_query;
 pub(crate) mod board;
 mod catalog;
 mod config_entry;
+mod control;
 mod coordinate;
 mod discovery_chain;
 mod health;
@@ -87,6 +88,9 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Status.TokenIndex" => Box::pin(status::token_index(call)),
         "Board.Heartbeats" => Box::pin(heartbeats::batch(call)),
         "Board.Late" => Box::pin(heartbeats::late(call)),
+        "Board.Poll" => Box::pin(control::poll(call)),
+        "Board.Request" => Box::pin(control::request(call)),
+        "Board.Wake" => Box::pin(control::wake(call)),
         "Catalog.Register" => Box::pin(catalog::register(call)),
         "Catalog.Deregister" => Box::pin(catalog::deregister(call)),
         "Catalog.ListDatacenters" => Box::pin(ready(catalog::list_datacenters(call))),

@@ -16,6 +16,9 @@ const MAX_WORD: usize = 32;
 /// A board watches the key of its application, and its order for OTA updates.
 const MAX_KEYS: usize = 2;
 
+/// The bit of [`HeartbeatReply::changed`] that makes a board fetch an operator's request.
+pub const REQUEST_WAITS: u8 = 8;
+
 /// The arguments of `Board.Heartbeat`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -51,7 +54,7 @@ pub struct WatchedKey {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HeartbeatReply {
-    /// Bit 0 asks for a full sync. The next bits stand for the keys.
+    /// Bit 0 asks for a full sync. The next two stand for the keys, and then comes [`REQUEST_WAITS`].
     #[serde(skip_serializing_if = "is_zero")]
     pub changed: u8,
 }

@@ -1,6 +1,7 @@
 //! The server's rules for the encrypted channel of boards. The boards of these tests use the crate `snow`, and derive their
 //! keys with `ring`, so they share no code with the server.
 
+mod control;
 mod liveness;
 mod remote;
 

@@ -121,6 +121,9 @@ const REFUSED: &[&str] = &[
 /// Methods that need other arguments. The tests below call them, or those of the mesh, the history and remote boards.
 const OTHERS: &[&str] = &[
     "Board.Heartbeats",
+    "Board.Poll",
+    "Board.Request",
+    "Board.Wake",
     "ConfigEntry.Apply",
     "ConfigEntry.Delete",
     "DiscoveryChain.Get",

@@ -2,6 +2,7 @@
 
 mod acl;
 mod agent;
+mod board;
 mod catalog;
 mod checks;
 mod config;
@@ -102,6 +103,9 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentServiceRegister => Box::pin(services::register(api, ask)),
         Endpoint::AgentServices => Box::pin(services::list(api, ask)),
         Endpoint::AgentToken => Box::pin(agent::token(api, ask)),
+        Endpoint::BoardIdentify => Box::pin(board::identify(api, ask)),
+        Endpoint::BoardLogs => Box::pin(board::logs(api, ask)),
+        Endpoint::BoardRestart => Box::pin(board::restart(api, ask)),
         Endpoint::CatalogConnect => Box::pin(catalog::service(api, ask, true)),
         Endpoint::CatalogDatacenters => Box::pin(catalog::datacenters(api, ask)),
         Endpoint::CatalogDeregister => Box::pin(catalog::deregister(api, ask)),

@@ -55,6 +55,7 @@ pub(in crate::http) fn needed<'a>(
     Some(match endpoint {
         Endpoint::Kv if ask.params.has("recurse") || ask.params.has("keys") => (access, Resource::KeyPrefix(&ask.rest)),
         Endpoint::Kv => (access, Resource::Key(&ask.rest)),
+        Endpoint::BoardIdentify | Endpoint::BoardLogs | Endpoint::BoardRestart => (access, Resource::Operator),
         Endpoint::Keyring => (access, Resource::Keyring),
         Endpoint::AutopilotConfiguration | Endpoint::AutopilotHealth | Endpoint::RaftConfiguration => {
             (access, Resource::Operator)
@@ -81,6 +82,8 @@ pub(in crate::http) fn is_privileged(endpoint: Endpoint, method: &Method) -> boo
         | Endpoint::AgentMaintenance
         | Endpoint::AgentReload
         | Endpoint::AgentToken
+        | Endpoint::BoardIdentify
+        | Endpoint::BoardRestart
         | Endpoint::Keyring
         | Endpoint::RaftPeer
         | Endpoint::RaftTransferLeader

@@ -1,0 +1,159 @@
+//! The methods behind `lictor device restart`, `identify` and `logs` (channel.md §9).
+
+use agent_core::{
+    agent::START_KEY,
+    wire::rpc::control::{DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED},
+};
+use agent_health::registration::is_board;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::{board_requests::Poll, remote::is_remote, server::Unanswered};
+
+/// How long a request waits for its board. A slow board needs several seconds for the handshake of a new connection.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Time between two wake-ups, because one may be lost.
+const WAKE_INTERVAL: Duration = Duration::from_secs(2);
+
+type Failure = (BoardFailure, String);
+
+/// The reply of `Board.Poll`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PollReply {
+    #[serde(skip_serializing_if = "is_zero")]
+    request: u64,
+}
+
+impl WriteArgs for Poll {
+    fn datacenter(&self) -> &str {
+        &self.datacenter
+    }
+
+    fn token(&self) -> &str {
+        &self.token
+    }
+}
+
+/// An operator's call. It returns when the board has answered.
+pub(super) async fn request(call: Call<'_>) -> CallResult {
+    let args: &BoardRequest = &call.decode()?;
+    let local = || async move {
+        call.require(&args.token, if args.action == LOGS { Access::Read } else { Access::Write }, Resource::Operator)?;
+        if ![RESTART, IDENTIFY, LOGS].contains(&args.action) {
+            return Err(CallError::refused("the leader does not know this action: upgrade it").into());
+        }
+        call.shared.may_read(Freshness::Default).await?;
+        let reply = match obstacle(&call.shared.config.store.state(), &args.node) {
+            None => ask(call.shared, args).await?,
+            Some(failure) => Err(failure),
+        };
+        Ok(Reply::new(reply.unwrap_or_else(|failure| BoardReply { failure: Some(failure), ..<_>::default() })))
+    };
+    call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+}
+
+/// The leader's call to the other servers, one of which has the connection of a remote board.
+pub(super) async fn wake(call: Call<'_>) -> CallResult {
+    let args: BoardRequest = call.decode()?;
+    call.shared.resolve(&args.token).await?.require(Access::Read, Resource::Operator)?;
+    call.shared.board_requests.wake(&args.node);
+    Ok(Reply::new(Empty {}))
+}
+
+/// A board's call.
+pub(super) async fn poll(call: Call<'_>) -> CallResult {
+    let args: &Poll = &call.decode()?;
+    let local = || async move {
+        call.require(&args.token, Access::Write, Resource::Node(&args.node))?;
+        if !args.is_valid() {
+            return Err(CallError::refused("the answer is too long").into());
+        }
+        Ok(Reply::new(PollReply { request: call.shared.board_requests.poll(args.clone()) }))
+    };
+    call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+}
+
+/// Returns why it is no use to wait for this node.
+fn obstacle(state: &State, name: &str) -> Option<Failure> {
+    let Some(entry) = state.node(name) else {
+        return Some((BoardFailure::NoBoard, format!("there is no node {name:?}")));
+    };
+    let meta = entry.node.meta.as_ref();
+    if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL) {
+        Some((BoardFailure::NoAnswer, format!("{name:?} does not answer: check its power and its network")))
+    } else if meta.is_some_and(|meta| meta.contains_key(START_KEY)) {
+        None
+    } else if is_board(meta) || is_remote(state, name) {
+        let Feature { name: feature, since, .. } = Feature::BOARD_REQUESTS;
+        let text = format!(
+            "the firmware of {name:?} does not support {feature}, or the board has not registered yet: it needs Lictor \
+             {since} or later"
+        );
+        Some((BoardFailure::Unsupported, text))
+    } else {
+        Some((BoardFailure::NoBoard, format!("{name:?} is not a board, or has not registered yet")))
+    }
+}
+
+/// Wakes the board until it has answered.
+async fn ask(shared: &Shared, args: &BoardRequest) -> Result<Result<BoardReply, Failure>, Unanswered> {
+    let (name, view) = (&args.node, shared.view());
+    let Some((waiting, answer)) = shared.board_requests.add(name, args.action, args.argument) else {
+        return Ok(Err((BoardFailure::Busy, format!("too many requests wait for {name:?}: try again later"))));
+    };
+    let is_leader = tokio::select! {
+        biased;
+        Ok((status, reply)) = answer => return Ok(if status == DONE { Ok(reply) } else { Err(refusal(args, status)) }),
+        () = shared.config.consensus.leadership_change(&view) => false,
+        _ = timeout(TIMEOUT, keep_waking(shared, args)) => true,
+    };
+    let text = if waiting.withdraw() && args.action == RESTART {
+        format!("{name:?} has not confirmed the request, but may have restarted. The request is not repeated")
+    } else if is_leader {
+        format!("{name:?} has not answered within {} s, so the request was dropped", TIMEOUT.as_secs())
+    } else {
+        return Err(Unanswered::Moved);
+    };
+    Ok(Err((BoardFailure::NoAnswer, text)))
+}
+
+async fn keep_waking(shared: &Shared, args: &BoardRequest) {
+    let config = &shared.config;
+    let (state, bytes) = (config.store.state(), Arc::new(msgpack::to_vec(args).unwrap_or_default()));
+    // Gossip compares names with their case.
+    let name = state.node(&args.node).map_or(args.node.clone(), |entry| entry.node.node.to_string());
+    let is_remote = is_remote(&state, &name);
+    drop(state);
+    // A server that hangs must not delay the others. The calls end with this future.
+    let mut calls = tokio::task::JoinSet::new();
+    loop {
+        if is_remote {
+            shared.board_requests.wake(&name);
+            for server in crate::support::others(config) {
+                let (pool, bytes) = (config.pool.clone(), Arc::clone(&bytes));
+                calls.spawn(async move { pool.call(server.address, "Board.Wake", &bytes).await });
+            }
+        } else {
+            (config.wake_board)(&name).await;
+        }
+        sleep(WAKE_INTERVAL).await;
+    }
+}
+
+/// Explains the status with which a board has refused a request.
+fn refusal(BoardRequest { node, action, .. }: &BoardRequest, status: u8) -> Failure {
+    let lacks = |what: &str, rust: &str, c: &str| {
+        format!("the firmware of {node:?} {what}: it does not call {rust} in Rust, or {c} in C")
+    };
+    let text = match *action {
+        _ if status == UNAUTHENTICATED => format!(
+            "{node:?} only obeys servers that it can authenticate, and has a plain connection: it needs TLS, or the \
+             encrypted channel (lictor.board_channel, and a token from `device provision -cluster`)"
+        ),
+        RESTART => lacks("cannot restart on request", "Link::restart_requested", "lictor_on_restart"),
+        IDENTIFY => lacks("has no LED to blink", "Link::identify_requested", "lictor_on_identify"),
+        _ => lacks("keeps no log lines", "Link::use_log_ring", "lictor_log_ring"),
+    };
+    (BoardFailure::Unsupported, text)
+}
