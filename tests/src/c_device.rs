@@ -329,6 +329,41 @@ impl<'a> Trial<'a> {
         self.is_listed(&[("/Status", "passing")])
     }
 
+    /// Makes the device blink and restart, and reads its log from before that. Its RAM must outlive its process.
+    ///
+    /// # Errors
+    /// What has not happened.
+    pub fn obeys_an_operator(&mut self) -> Result<()> {
+        let cluster = self.cluster;
+        wait::until("identify", TIMEOUT, || cluster.manage(&["device", "identify", "-duration=7s", NAME]))?;
+        self.device.says("blinking for 7 s")?;
+        let said = std::thread::scope(|scope| -> Result<String> {
+            let command = scope.spawn(|| cluster.manage(&["device", "restart", NAME]).map_err(|why| why.to_string()));
+            self.device.says("restarting\n")?;
+            self.reset()?;
+            Ok(command.join().map_err(|_| "the command's thread has panicked")??)
+        })?;
+        wait::check(said.contains("has restarted") && !said.contains("Warning"), || said)?;
+        let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", NAME]))?;
+        let found = ["INFO blinking for 7 s", "WARN last  [2Jwords", "-- reset --"].map(|text| log.rfind(text));
+        wait::check(found[0].is_some() && found.is_sorted(), || log)?;
+
+        self.order("crash")?;
+        self.device.says("value crash")?;
+        self.order("pass")?;
+        self.reset()?;
+        wait::until("the place of the crash", TIMEOUT, || {
+            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
+            wait::check(text(meta, "lictor-start").ends_with(" panic trial.c:7"), || meta.to_string())
+        })
+    }
+
+    fn reset(&mut self) -> Result<()> {
+        let saved = self.device.cut_power()?;
+        self.device = Device::start(self.launch, &self.page, &saved)?;
+        Ok(())
+    }
+
     /// Makes the device remove its service, and leave.
     ///
     /// # Errors

@@ -51,7 +51,7 @@ impl Log {
             let _ = std::io::copy(&mut stdout, &mut std::io::sink());
             return;
         }
-        let program = subject::built("agent-log", "agent-log").expect("the reader of boards' logs is built");
+        let program = subject::built("agent-log", "lictor-defmt").expect("the reader of boards' logs is built");
         let mut reader = Command::new(program);
         let mut reader = reader.arg(elf).stdin(stdout).stdout(Stdio::piped()).spawn().expect("it starts");
         let lines = BufReader::new(reader.stdout.take().expect("piped")).lines();

@@ -437,6 +437,16 @@ impl Board {
         size - (statics - start) - painted as u32 * 4
     }
 
+    /// Reads a word of the board's memory, or a register.
+    ///
+    /// # Panics
+    /// When QEMU does not answer.
+    pub fn word(&self, address: u32) -> u32 {
+        let dump = self.folder.path().join("word");
+        self.control("memsave", &format!(r#"{{"val":{address},"size":4,"filename":"{}"}}"#, dump.display()));
+        u32::from_le_bytes(std::fs::read(&dump).expect("QEMU wrote it").try_into().expect("four bytes"))
+    }
+
     /// Stores the largest stack of this firmware's tests for `cargo xtask size`.
     ///
     /// # Errors

@@ -51,7 +51,7 @@ fn lictor() -> Result<PathBuf> {
 /// # Errors
 ///
 /// When it cannot be built.
-pub(crate) fn built(package: &'static str, name: &'static str) -> Result<PathBuf> {
+pub fn built(package: &'static str, name: &'static str) -> Result<PathBuf> {
     static BUILT: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
     if let Some(folder) = std::env::var_os("LICTOR_PROGRAMS") {
         let file = Path::new(&folder).join(name);

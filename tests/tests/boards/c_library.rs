@@ -98,6 +98,7 @@ fn a_device_uses_every_function_and_survives_a_power_cut_after_a_rotation() {
         let mut trial = Trial::start(cluster, launch, address)?;
         trial.uses_everything("linux")?;
         trial.survives_a_rotation()?;
+        trial.obeys_an_operator()?;
         trial.leaves()?;
         let status = trial.device.process.wait(TIMEOUT)?;
         wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))
@@ -111,6 +112,7 @@ fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
         let mut trial = Trial::start_with(cluster, launch, address, &["-remote"])?;
         let _free = (UdpSocket::bind((address, 8301))?, UdpSocket::bind((address, 8600))?);
         trial.uses_everything("linux")?;
+        trial.obeys_an_operator()?;
         trial.order("leave")?;
         let status = trial.device.process.wait(TIMEOUT)?;
         wait::check(status.success(), || format!("{status}: {}", trial.device.process.log()))?;

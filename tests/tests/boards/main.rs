@@ -22,6 +22,7 @@ mod pico;
 mod pico_w;
 mod qemu_boot;
 mod qemu_cluster;
+mod qemu_control;
 mod qemu_crowd;
 mod qemu_device;
 mod qemu_dns;

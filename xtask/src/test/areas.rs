@@ -124,6 +124,7 @@ pub const MODULES: &[Module] = &[
     module("rollouts", Boards, 50),
     module("qemu_boot", Boards, 30),
     module("qemu_cluster", Boards, 60),
+    module("qemu_control", Boards, 30),
     module("qemu_crowd", Boards, 60),
     module("qemu_device", Boards, 60),
     module("qemu_dns", Boards, 60),

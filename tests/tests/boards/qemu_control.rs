@@ -1,0 +1,132 @@
+//! `device restart`, `identify` and `logs` with emulated boards, in the cluster of `cluster create`.
+
+use std::{fs, time::Duration};
+
+use agent_embedded::provision::Settings;
+use agent_tests::{
+    Result,
+    ether::Switch,
+    gateway::Gateway,
+    peers::root,
+    process::Process,
+    qemu::{Board, LM3S6965EVB, MPS2_AN386, Model, Network, RISCV32_VIRT, WITHOUT_GOSSIP},
+    secure_cluster::SecureCluster,
+    subject, wait,
+};
+
+/// After a failed call, a board waits up to half a minute. This allows for several such waits on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Waits until a board has registered a start that `is_it`, and returns that.
+fn start(cluster: &SecureCluster, name: &str, is_it: impl Fn(&str) -> bool) -> Result<String> {
+    wait::until(&format!("the start of {name}"), TIMEOUT, || {
+        cluster.shows_check(name, "serfHealth", "passing")?;
+        let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
+        let start = node["Node"]["Meta"]["lictor-start"].as_str().filter(|start| is_it(start));
+        Ok(start.ok_or_else(|| node.to_string())?.to_owned())
+    })
+}
+
+fn elf(model: &'static Model) -> Result<String> {
+    // The command finds the decoder beside its own program.
+    subject::built("agent-log", "lictor-defmt")?;
+    Ok(format!("-elf={}", model.firmware().display()))
+}
+
+fn refusal(cluster: &SecureCluster, args: &[&str], cause: &str) -> Result<()> {
+    let said = cluster.manage(args).map_or_else(|error| error.to_string(), |said| format!("it succeeded: {said}"));
+    wait::check(said.contains(cause) && !said.starts_with("it succeeded"), || format!("{args:?}: {said}"))
+}
+
+/// Makes a board in its first start panic, and reads what it has logged before.
+fn shows_a_panic(cluster: &SecureCluster, board: &Board, model: &'static Model, name: &str) -> Result<()> {
+    board.say("last-words");
+    board.say("panic");
+    start(cluster, name, |start| start == "2 panic")?;
+    let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", &elf(model)?, name]))?;
+    let source = fs::read_to_string(root().join("boards/shared/src/commands.rs"))?;
+    let line = source.lines().position(|line| line.contains("panic!(")).ok_or("it has no panic")? + 1;
+    let place = format!("shared/src/commands.rs:{line}\n");
+    let found =
+        ["up, start 1", "nor a command: last-words", &place, "-- reset --", "up, start 2"].map(|it| log.find(it));
+    wait::check(found[0].is_some() && found.is_sorted(), || log)
+}
+
+fn restarts_once(cluster: &SecureCluster, name: &str) -> Result<()> {
+    let before = start(cluster, name, |_| true)?;
+    let said = cluster.manage(&["device", "restart", name])?;
+    wait::check(said.contains("has restarted") && !said.contains("Warning"), || said)?;
+    let next = before.split(' ').next().and_then(|count| count.parse::<u64>().ok()).map(|count| count + 1);
+    // A board that saves nothing has a random number.
+    let is_next = |start: &str| next.is_none_or(|next| start == format!("{next} requested"));
+    start(cluster, name, |start| start != before && is_next(start)).map(drop)
+}
+
+#[test]
+fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let board = cluster.start_board(&MPS2_AN386, "oven", 2)?;
+    start(&cluster, "oven", |start| start == "1 unknown")?;
+
+    let page = fs::read(cluster.path("oven.img"))?;
+    let own_token = format!("-token={}", Settings::decode(&page)?.token);
+    for action in ["restart", "identify", "logs"] {
+        refusal(&cluster, &["device", action, &own_token, "oven"], "Permission denied")?;
+        refusal(&cluster, &["device", action, "server-1"], "is not a board")?;
+    }
+    refusal(&cluster, &["device", "logs", "oven"], "-elf=FILE")?;
+    refusal(&cluster, &["device", "logs", &elf(&LM3S6965EVB)?, "oven"], "does not match")?;
+
+    shows_a_panic(&cluster, &board, &MPS2_AN386, "oven")?;
+
+    let mut follow = cluster.command(&["device", "logs", "-cluster=cluster", "-follow", &elf(&MPS2_AN386)?, "oven"])?;
+    follow.env_remove("CONSUL_HTTP_TOKEN");
+    let follower = Process::start("the command", follow, &cluster.path("followed"))?;
+    let follows =
+        |text: &str| wait::until(text, TIMEOUT, || wait::check(follower.log().contains(text), || follower.log()));
+    cluster.manage(&["device", "identify", "-duration=1m", "oven"])?;
+    for is_lit in [true, false, true] {
+        // The register of the LEDs.
+        wait::until("the LED", TIMEOUT, || wait::check(board.word(0x4002_8000) == u32::from(is_lit), String::new))?;
+    }
+    follows("blinking for 60 s")?;
+    restarts_once(&cluster, "oven")?;
+    follows("up, start 3")?;
+    let log = fs::read_to_string(cluster.path("followed"))?;
+    wait::check(log.matches("blinking for").count() == 1, || log)
+}
+
+/// A board's server is often not the leader, nor the one that the command asks.
+#[test]
+#[ignore = "it starts three servers and six boards"]
+fn every_firmware_obeys_with_and_without_gossip_in_a_cluster_of_three() -> Result<()> {
+    let cluster = SecureCluster::start(3)?;
+    let switch = Switch::new(3);
+    let _gateway = Gateway::new(&switch, &cluster.network)?;
+    let remote = |model, name: &str, number| -> Result<Board> {
+        let image = cluster.provision(name, &["-remote", "-service=door", "-service=thermo"])?;
+        Ok(Board::start_with_page(model, number, Network::Cable(switch.plug()?.1), &image))
+    };
+    let boards = [
+        ("riscv", cluster.start_board(&RISCV32_VIRT, "riscv", 4)?),
+        ("small", cluster.start_board(&LM3S6965EVB, "small", 5)?),
+        ("remote-mps2", remote(&MPS2_AN386, "remote-mps2", 6)?),
+        ("remote-riscv", remote(&RISCV32_VIRT, "remote-riscv", 7)?),
+        ("remote-small", remote(&LM3S6965EVB, "remote-small", 8)?),
+        ("door", remote(&WITHOUT_GOSSIP, "door", 9)?),
+    ];
+    boards.iter().try_for_each(|(name, _)| start(&cluster, name, |_| true).map(drop))?;
+    for (at, model) in [(0, &RISCV32_VIRT), (2, &MPS2_AN386), (3, &RISCV32_VIRT)] {
+        shows_a_panic(&cluster, &boards[at].1, model, boards[at].0)?;
+    }
+    refusal(&cluster, &["device", "identify", "riscv"], "has no LED")?;
+    refusal(&cluster, &["device", "logs", "small"], "keeps no log lines")?;
+    for (name, board) in &boards {
+        if !name.ends_with("riscv") {
+            cluster.manage(&["device", "identify", name])?;
+        }
+        restarts_once(&cluster, name)?;
+        board.note_stack()?;
+    }
+    Ok(())
+}
