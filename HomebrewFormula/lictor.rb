@@ -9,6 +9,7 @@ class Lictor < Formula
 
   def install
     system "cargo", "install", *std_cargo_args(path: "agent-std")
+    system "cargo", "install", *std_cargo_args(path: "agent-std/defmt")
     generate_completions_from_executable(bin/"lictor", "completion")
     system bin/"lictor", "man", man1
 

@@ -87,6 +87,7 @@ fn the_package_replaces_consul_and_each_leaves_the_others_files() {
     fs::copy(pack(&[]).unwrap(), &package).unwrap();
     output(Command::new("lintian").args(["--allow-root", "--fail-on=error"]).arg(&package)).unwrap();
     output(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(folder.path())).unwrap();
+    assert!(folder.path().join("usr/bin/lictor-defmt").exists(), "`device logs` needs it");
     let program = folder.path().join("usr/bin/lictor").display().to_string();
     // Otherwise an idle agent has 65 MB. Its allocator prints its options to the standard error.
     let options = Command::new(&program).arg("version").env("MIMALLOC_VERBOSE", "1").output().unwrap().stderr;

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use super::{PROCESSORS, Processor, copy, gzip, licences, new_folder, remove_folder, write};
+use super::{PROCESSORS, Processor, copy, gzip, licences, new_folder, program::DECODER, remove_folder, write};
 use crate::shell::{self, Result, root, step_quietly};
 
 /// The folder for what systemd starts. Releases before Debian 12 and Ubuntu 22.04 do not look into `/usr/lib` for all
@@ -38,7 +38,10 @@ impl Common {
             write(&files.join(path), &(script + "\n"))?;
         }
         let licences = files.join("usr/share/doc/lictor/licences-of-dependencies");
-        write(&licences, &licences::texts(PROCESSORS[0].target)?)?;
+        let target = PROCESSORS[0].target;
+        let (own, decoder) =
+            (licences::texts(target)?, licences::texts_of(&root().join("Cargo.toml"), "agent-log", target)?);
+        write(&licences, &format!("{own}\n---- {DECODER} ----\n\n{decoder}"))?;
         gzip(&licences)?;
         let units = root().join("packaging");
         for name in [
@@ -58,15 +61,19 @@ impl Common {
         remove_folder(&self.0)
     }
 
-    /// Puts them and `program` into the folder `files`.
+    /// Puts them and `program` into the folder `files`, and the decoder if that is beside the program.
     pub fn with_program(&self, program: &Path, processor: Processor, files: &Path) -> Result<()> {
         step_quietly("files", Command::new("cp").args(["--archive", "--no-target-directory"]).arg(&self.0).arg(files))?;
-        let to = files.join("usr/bin/lictor");
-        let copied = fs::create_dir_all(files.join("usr/bin"))
-            .and_then(|()| fs::copy(program, &to))
-            .and_then(|_| fs::set_permissions(&to, Permissions::from_mode(0o755)));
-        copied.map_err(|error| format!("cannot copy {} to {}: {error}", program.display(), to.display()))?;
-        strip(&to, processor)
+        let decoder = program.with_file_name(DECODER);
+        for (from, name) in [(program, "lictor")].into_iter().chain(decoder.exists().then_some((&*decoder, DECODER))) {
+            let to = files.join("usr/bin").join(name);
+            let copied = fs::create_dir_all(files.join("usr/bin"))
+                .and_then(|()| fs::copy(from, &to))
+                .and_then(|_| fs::set_permissions(&to, Permissions::from_mode(0o755)));
+            copied.map_err(|error| format!("cannot copy {} to {}: {error}", from.display(), to.display()))?;
+            strip(&to, processor)?;
+        }
+        Ok(())
     }
 }
 

@@ -42,7 +42,7 @@ Usage: cargo xtask package [options] [PROCESSOR…]
   --windows         only the program for Windows, as a zip archive
   --client          only the client for small machines such as routers, which cannot be a server; also for
                     armel, mips and mipsel
-  --program FILE    pack this program instead of building one
+  --program FILE    pack this program instead of building one, and lictor-defmt if that is beside it
   --version VERSION the version of the packages, if it is not that of the program
 ";
 
@@ -194,7 +194,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     }
     let built = match program {
         Some(program) => program,
-        None => program::build(Program::Whole, own)?,
+        None => program::build_with_decoder(own)?,
     };
     // Only the program for this machine's processor can print its manual pages.
     let common = files::Common::print(&built, &folder)?;
@@ -203,7 +203,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         others = PROCESSORS.to_vec();
     }
     for processor in others.into_iter().filter(|processor| processor.debian != own.debian) {
-        pack(processor, &program::build(Program::Whole, processor)?, &common, &version, &folder)?;
+        pack(processor, &program::build_with_decoder(processor)?, &common, &version, &folder)?;
     }
     if all {
         for processor in PROCESSORS.into_iter().chain(CLIENT_ONLY) {

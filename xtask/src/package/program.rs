@@ -32,6 +32,20 @@ pub enum Program {
     Whole,
     /// The client for small machines, which cannot be a server.
     Client,
+    /// [`DECODER`]. It needs a run of cargo of its own, because its features would change the others.
+    Decoder,
+}
+
+/// The program that decodes the logs of boards for `lictor device logs`.
+pub const DECODER: &str = "lictor-defmt";
+
+/// Builds the whole program, and [`DECODER`] beside it. Returns the path of the former.
+///
+/// # Errors
+/// As for [`build`].
+pub fn build_with_decoder(processor: Processor) -> Result<PathBuf> {
+    build(Program::Decoder, processor)?;
+    build(Program::Whole, processor)
 }
 
 /// Builds it for a processor, and returns its path.
@@ -45,11 +59,12 @@ pub fn build(program: Program, processor: Processor) -> Result<PathBuf> {
         true => packages::ensure(&[Package { name: "gcc", ..compiler[0] }])?,
         false => packages::ensure(compiler)?,
     }
-    let profile = match program {
-        Program::Whole => "release",
-        Program::Client => "client",
+    let (profile, package, file) = match program {
+        Program::Whole => ("release", "agent-std", "lictor"),
+        Program::Client => ("client", "agent-std", "lictor"),
+        Program::Decoder => ("release", "agent-log", DECODER),
     };
-    let mut build = cargo(&["build", "--locked", "--package", "agent-std", "--bin", "lictor", "--target", target]);
+    let mut build = cargo(&["build", "--locked", "--package", package, "--bin", file, "--target", target]);
     build.args(["--profile", profile]).env_remove("RUSTFLAGS");
     let name = target.replace('-', "_");
     // `ring` and `mimalloc` are in C. They call nothing that differs between C libraries, unless the compiler adds its
@@ -93,6 +108,6 @@ pub fn build(program: Program, processor: Processor) -> Result<PathBuf> {
     if !options.is_empty() {
         build.args(["--config", &format!("target.{target}.rustflags={options:?}")]);
     }
-    step(&format!("program for {}", processor.debian), &mut build)?;
-    Ok(root().join("target").join(target).join(profile).join("lictor"))
+    step(&format!("{file} for {}", processor.debian), &mut build)?;
+    Ok(root().join("target").join(target).join(profile).join(file))
 }
