@@ -53,7 +53,7 @@ pub enum Kind {
     Info = 3,
     /// A frame of defmt, without its encoding for streams.
     Defmt = 4,
-    /// Where the firmware has panicked or faulted, and its callers: addresses of four bytes, little endian.
+    /// Where the firmware has faulted, and perhaps its callers: addresses of four bytes, little endian.
     Backtrace = 5,
     /// The board was reset. The content is the [`Code`] that has written the records before this one.
     Reset = 6,
@@ -68,10 +68,11 @@ impl Code {
     pub const NONE: Code = Code([0; 3]);
 
     /// The firmware that has `bytes` at `address`. They must be within one section of its ELF file, usually `.text`.
-    pub fn of(address: u32, bytes: &[u8]) -> Self {
+    pub fn of(address: u32, bytes: impl IntoIterator<Item = u8>) -> Self {
         // FNV-1a.
-        let hash = bytes.iter().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193));
-        Code([address, bytes.len() as u32, hash])
+        let add = |(len, hash): (u32, u32), byte| (len + 1, (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+        let (len, hash) = bytes.into_iter().fold((0, 0x811c_9dc5), add);
+        Code([address, len, hash])
     }
 
     /// The address of the bytes that identify the firmware, and their number.
@@ -274,12 +275,12 @@ mod tests {
 
     #[test]
     fn finished_records_survive_a_reset() {
-        let (ring, old): (&LogRing, _) = (&Memory::new(), Code::of(0x100, b"a"));
+        let (ring, old): (&LogRing, _) = (&Memory::new(), Code::of(0x100, *b"a"));
         ring.resume(old);
         ring.write(Kind::Info, b"one");
         ring.begin(Kind::Error);
         ring.push(b"the reset comes here");
-        ring.resume(Code::of(0x100, b"b"));
+        ring.resume(Code::of(0x100, *b"b"));
         ring.write(Kind::Defmt, b"2");
         // Commands of later releases must read this format.
         let expected = b"\x03\x03one\x0c\x06\x00\x01\0\0\x01\0\0\0\x2c\x29\x0c\xe4\x01\x042";

@@ -11,7 +11,9 @@ use heapless::Vec;
 ///
 /// - `bytes`: the size of the ring. A line takes 12 bytes with a timestamp, and those of its arguments.
 /// - `section`: RAM that neither a reset nor the start of the program overwrites.
-/// - `code`: the linker's symbols at both ends of the section `.text`. Its checksum identifies the ELF file.
+/// - `code`: the linker's symbols at both ends of the section `.text`, which must be aligned for words. Its checksum
+///   identifies the ELF file. For an ESP32, define them with the linker's options `--defsym=__stext=ADDR(.text)` and
+///   `--defsym=__etext=ADDR(.text)+SIZEOF(.text)`.
 /// - `output`: where the lines go besides the ring. `rtt` is for a debug probe, and needs the crate `rtt-target`. `espflash`
 ///   needs `esp-println`, without its feature `defmt-espflash`. Anything else is a `fn(&[u8])`, such as `|_| {}`, which
 ///   gets the encoded stream in a critical section.
@@ -119,9 +121,10 @@ macro_rules! log_ring {
             ::critical_section::with(|_| {
                 if !IS_RESUMED.load(Relaxed) {
                     IS_RESUMED.store(true, Relaxed);
-                    let (start, end) = (&raw const $start, &raw const $end);
-                    // SAFETY: these are the bounds of the program's code, which can be read and never changes.
-                    let code = unsafe { ::core::slice::from_raw_parts(start, end.addr() - start.addr()) };
+                    let (start, end) = ((&raw const $start).cast::<u32>(), (&raw const $end).addr());
+                    // SAFETY: these are words of the program's code. An ESP32 cannot read single bytes of it.
+                    let word = |nth| unsafe { start.wrapping_add(nth).read_volatile() }.to_ne_bytes();
+                    let code = (0..(end - start.addr()) / 4).flat_map(word);
                     <LogRing>::resume(&MEMORY, Code::of(start.addr() as u32, code));
                 }
             });

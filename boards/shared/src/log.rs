@@ -64,12 +64,9 @@ pub fn panicked(_info: &core::panic::PanicInfo<'_>, reset: fn() -> !) -> ! {
 /// Logs where the processor faulted, then ends like [`panicked`].
 pub fn faulted(at: u32, from: u32, reset: fn() -> !) -> ! {
     log!(error, "hard fault at {=u32:#x}, called from {=u32:#x}", at, from);
+    // `lictor device logs` shows this as a file and a line. `from` may be stale, and would mislead.
     #[cfg(feature = "logs")]
-    {
-        // `lictor device logs` shows these addresses as files and lines. The second one is within the call.
-        let addresses = [at, (from & !1).saturating_sub(1)].map(u32::to_le_bytes);
-        log_ring().write(agent_core::log_ring::Kind::Backtrace, addresses.as_flattened());
-    }
+    log_ring().write(agent_core::log_ring::Kind::Backtrace, &at.to_le_bytes());
     end(reset)
 }
 

@@ -44,7 +44,7 @@ impl Elf {
     pub fn has(&self, code: Code) -> bool {
         let (Ok(elf), (address, len)) = (object::File::parse(&*self.bytes), code.place()) else { return false };
         let mut found = elf.sections().filter_map(|section| section.data_range(address.into(), len.into()).ok()?);
-        len > 0 && found.any(|bytes| Code::of(address, bytes) == code)
+        len > 0 && found.any(|bytes| Code::of(address, bytes.iter().copied()) == code)
     }
 
     /// Returns one line for each item.

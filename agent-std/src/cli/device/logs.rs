@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn lines_before_an_update_belong_to_the_old_firmware() {
-        let (frame, new) = (|| Entry::Record(Kind::Defmt as u8, vec![1]), Code::of(0, b"new"));
+        let (frame, new) = (|| Entry::Record(Kind::Defmt as u8, vec![1]), Code::of(0, *b"new"));
         let entries = [frame(), frame(), Entry::Record(Kind::Reset as u8, vec![1; 12]), frame()];
         let runs = runs(&entries, new);
         assert_eq!(runs[..2], [(Code::parse(&[1; 12]).unwrap(), &entries[..3]), (new, &entries[3..])]);
