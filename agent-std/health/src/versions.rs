@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{Item, remote::Remote};
 
 /// The features that can only be used if all servers have them.
-const NEED_ALL_SERVERS: [Feature; 4] = [Feature::REMOTE_BOARDS, Feature::HISTORY, Feature::NEWER_CONSUL, Feature::MESH];
+const NEED_ALL_SERVERS: [Feature; 5] =
+    [Feature::REMOTE_BOARDS, Feature::HISTORY, Feature::BOARD_REQUESTS, Feature::NEWER_CONSUL, Feature::MESH];
 /// Maximum number of names for one version.
 const NAMES: usize = 5;
 
@@ -144,6 +145,7 @@ mod tests {
             "HeldBack": [
                 {"Feature": "remote boards", "Needs": "Lictor 0.2.0", "Servers": ["s2", "s3"]},
                 {"Feature": "the history and silences", "Needs": "Lictor 0.2.0", "Servers": ["s2", "s3"]},
+                {"Feature": "device restart, identify and logs", "Needs": "Lictor 0.2.0", "Servers": ["s2", "s3"]},
                 {"Feature": "the features of Consul after 1.8.7", "Needs": "Lictor 0.2.0", "Servers": ["s3"]},
                 {"Feature": "the service mesh", "Needs": "Lictor 0.2.0 with connect.enabled", "Servers": ["s3"]},
             ],
