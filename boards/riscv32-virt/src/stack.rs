@@ -11,10 +11,10 @@ const OWN: usize = 256;
 pub fn paint() {
     unsafe extern "C" {
         // An address only, from riscv-rt's linker script: the end of all statics.
-        static __euninit: u8;
+        static __estack: u8;
     }
     let here = 0u32;
-    let (end, start) = ((&raw const here).addr() - OWN, (&raw const __euninit).addr());
+    let (end, start) = ((&raw const here).addr() - OWN, (&raw const __estack).addr());
     for at in (start.next_multiple_of(4)..end).step_by(4) {
         // SAFETY: nothing uses the RAM between the statics and the current stack frames.
         unsafe { core::ptr::with_exposed_provenance_mut::<u32>(at).write_volatile(PAINT) };
