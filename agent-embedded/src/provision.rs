@@ -16,9 +16,10 @@
 //! |   | … | name of the Wi-Fi network and its password, each after a byte with its length |
 //! |   | … | [`MoreSettings`]: two letters of the country, or zeros; the number of update keys, and 32 bytes for each |
 //! |   | 1 | `require_channel` of [`MoreSettings`] |
+//! |   | … | [`NodeMeta`], if there is any |
 //! |   | … | what to register: [`Registration`](crate::registration::Registration)s, to the end |
 //!
-//! Pages of older format versions can still be read. Format 7 has no remote boards.
+//! Pages of older format versions can still be read. Format 7 has no remote boards and no node metadata.
 //! Format 6 has no `require_channel`, format 5 no [`MoreSettings`],
 //! format 4 no Wi-Fi network, and format 3 no `low_bandwidth`. Format 2 ends before the ports, and format 1 before
 //! `serf_only`. Settings are written in the oldest of the formats 5 to 8 that can hold them, so that older firmware can
@@ -28,6 +29,7 @@
 //! comes after all others except the registrations, and has a default for pages of older versions.
 
 mod body;
+mod meta;
 mod more;
 
 use core::net::Ipv4Addr;
@@ -37,6 +39,7 @@ use heapless::Vec;
 use serde::Serialize;
 
 use crate::flash_page::{self, Damage};
+pub use meta::NodeMeta;
 pub use more::{MoreSettings, UPDATE_KEYS};
 
 /// Bytes before the body.
@@ -70,7 +73,7 @@ const VERSION_WIFI: u8 = 5;
 const VERSION_MORE: u8 = 6;
 /// The first version that can require the encrypted channel.
 const VERSION_CHANNEL: u8 = 7;
-/// The first version with remote boards.
+/// The first version with remote boards and [`NodeMeta`].
 const VERSION_REMOTE: u8 = 8;
 const KIND_SETTINGS: u8 = 1;
 
@@ -110,7 +113,8 @@ pub struct Settings<'a> {
     #[serde(skip)]
     pub wifi: Wifi<'a>,
     /// Services and checks to register at the start, besides those of the firmware: encoded
-    /// [`Registration`](crate::registration::Registration)s. Exists since format 3; empty in older pages.
+    /// [`Registration`](crate::registration::Registration)s. Exists since format 3; empty in older pages. Since format 8,
+    /// it may begin with the [node metadata](Settings::node_meta).
     #[serde(skip)]
     pub registrations: &'a [u8],
 }
@@ -294,6 +298,11 @@ impl<'a> Settings<'a> {
         self.ports.heartbeat_secs().is_some()
     }
 
+    /// The node metadata, which the agent registers besides that of the firmware.
+    pub fn node_meta(&self) -> NodeMeta<'a> {
+        NodeMeta::split(self.registrations).0
+    }
+
     /// Writes the settings as an image for the page and returns its length.
     ///
     /// # Errors
@@ -319,12 +328,13 @@ impl<'a> Settings<'a> {
         }
         let more = MoreSettings { require_channel: more.require_channel || self.is_remote(), ..*more };
         let mut extra = [0; more::MOST];
-        let (version, extra) = match more.encode(&mut extra).ok_or(Error::TooLong)? {
-            [] => (VERSION_WIFI, &[][..]),
-            extra if self.is_remote() => (VERSION_REMOTE, extra),
-            extra if more.require_channel => (VERSION_CHANNEL, extra),
-            extra => (VERSION_MORE, extra),
+        let version = match more {
+            _ if self.is_remote() || self.node_meta() != NodeMeta::default() => VERSION_REMOTE,
+            MoreSettings { require_channel: true, .. } => VERSION_CHANNEL,
+            MoreSettings { country: None, update_keys: [], .. } => VERSION_WIFI,
+            _ => VERSION_MORE,
         };
+        let extra = more.encode(version, &mut extra).ok_or(Error::TooLong)?;
         let mut end = body;
         for bytes in [
             &[a, b, c, d, self.low_bandwidth.into(), name_len][..],
@@ -357,6 +367,9 @@ fn decode(page: &[u8]) -> Result<(Settings<'_>, MoreSettings<'_>), Error> {
     })?;
     let (settings, more) = body::read(page.version, body).ok_or(Error::Body)?;
     if settings.is_remote() && (page.version < VERSION_REMOTE || !more.require_channel) {
+        return Err(Error::Body);
+    }
+    if !settings.node_meta().is_valid() {
         return Err(Error::Body);
     }
     if settings.network.is_possible() { Ok((settings, more)) } else { Err(Error::Address) }
@@ -498,6 +511,32 @@ mod tests {
         let len = settings.encode(&mut written).unwrap();
         assert_eq!(written[..len], page[..]);
         assert_eq!(Settings::decode(&sealed(7, &page[HEADER..])).err(), Some(Error::Body));
+    }
+
+    #[test]
+    fn format_8_with_node_metadata_stays() {
+        let page = b"lctr\x165=\x18\x08\x01/\x00\x01a\x00\x03dc1\x00\x00\x00\x00\x00\x00\x85\x1c5\x00\x00\x00\x00\x00\x00\x00\x00\x02\x13\x05floor\x00\x04room\x06K\xc3\xbcche\x07\x08";
+        let settings = Settings::decode(page).ok().unwrap();
+        let pairs = [("floor", ""), ("room", "Küche")];
+        assert!(settings.node_meta().eq(pairs) && !MoreSettings::decode(page).unwrap().require_channel);
+        assert_eq!(NodeMeta::split(settings.registrations).1, [7, 8]);
+        let (mut record, mut written) = ([0; 23], [0; MAX_IMAGE]);
+        NodeMeta::encode(&pairs, &mut record).unwrap()[..2].copy_from_slice(&[7, 8]);
+        let len = Settings { registrations: &record, ..settings }.encode(&mut written).unwrap();
+        assert_eq!(written[..len], page[..]);
+    }
+
+    #[test]
+    fn node_metadata_has_limits() {
+        let (long, mut room) = ("x".repeat(NodeMeta::MAX_TEXT), [0; 128]);
+        assert!(NodeMeta::encode(&[("", &long)], &mut room).is_some());
+        assert!(NodeMeta::encode(&[("a", &long)], &mut room).is_none());
+        assert!(NodeMeta::encode(&[("a", "b"); NodeMeta::MAX_PAIRS + 1], &mut room).is_none());
+        assert!(NodeMeta::encode(&[("a", "b")], &mut room[..5]).is_none());
+        for registrations in [&b"\x02\x02\x01a"[..], b"\x02\x03\x01\xff\x00", b"\x02\x0a\0\0\0\0\0\0\0\0\0\0"] {
+            let len = Settings { registrations, ..Settings::default() }.encode(&mut room).unwrap();
+            assert_eq!(Settings::decode(&room[..len]).err(), Some(Error::Body));
+        }
     }
 
     #[test]

@@ -10,6 +10,8 @@ use agent_core::{
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
+use crate::provision::NodeMeta;
+
 /// Maximum number of tags, and of checks, that a service can have.
 pub const MOST: usize = 4;
 
@@ -71,8 +73,9 @@ impl<'a> Registration<'a> {
     }
 
     /// Reads the first one in `bytes`, and returns the bytes after it too; `None` if it is malformed.
+    /// [`NodeMeta`] before it is skipped.
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        postcard::take_from_bytes(bytes).ok()
+        postcard::take_from_bytes(NodeMeta::split(bytes).1).ok()
     }
 
     /// The name to show in messages.
@@ -108,10 +111,11 @@ impl<'a> Registration<'a> {
 /// Passes the commands that register all of `registrations` to `command`. For each refusal, calls `refuse` with the
 /// name and the reason. The others are registered all the same.
 pub fn register_all<T>(
-    mut registrations: &[u8],
+    registrations: &[u8],
     mut command: impl FnMut(Command<'_>) -> Result<T, CommandError>,
     mut refuse: impl FnMut(&str, &str),
 ) {
+    let (_, mut registrations) = NodeMeta::split(registrations);
     while !registrations.is_empty() {
         let Some((registration, rest)) = Registration::decode(registrations) else {
             return refuse("the rest", "written by a newer program: update this firmware");
@@ -215,7 +219,7 @@ mod tests {
     fn run(bytes: &[u8]) -> (usize, List<String>) {
         let mut page = [0; MAX_IMAGE];
         let len = Settings { registrations: bytes, ..Settings::default() }.encode(&mut page).unwrap();
-        let settings = Settings::decode(&page[..len]).ok().unwrap();
+        let Ok(settings) = Settings::decode(&page[..len]) else { return (0, ["the metadata".into()].into()) };
         let identity = Identity::new(&settings, [2; 6], [10, 0, 2, 15].into()).unwrap();
         let (tags, seeds) = (identity.tags(), identity.seeds());
         let (config, mut memory) = (identity.config(&tags, &seeds), std::boxed::Box::new(Memory::new()));
@@ -243,6 +247,8 @@ mod tests {
     #[test]
     fn a_refusal_does_not_affect_other_registrations() {
         assert_eq!(run(&several()), (5, List::new()));
+        let meta = b"\x02\x04\x01a\x01b";
+        assert_eq!([run(meta), run(&[meta, &several()[..]].concat())], [(0, List::new()), (5, List::new())]);
         let nameless = Registration::Service(Service::default());
         let mut out = [0; 8];
         let free = nameless.encode(&mut out).unwrap().len();
@@ -268,7 +274,7 @@ mod tests {
             bytes.truncate(1 + end.index(bytes.len()));
             for bytes in [&bytes, &[&bytes[..], &noise].concat(), &noise] {
                 let (kept, refused) = run(bytes);
-                prop_assert!(bytes.is_empty() || kept + refused.len() > 0);
+                prop_assert!(NodeMeta::split(bytes).1.is_empty() || kept + refused.len() > 0);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Settings that came after [`Settings`](super::Settings), which must keep its fields.
 
-use super::{Error, decode};
+use super::{Error, VERSION_CHANNEL, VERSION_MORE, decode};
 
 /// The most keys that can sign a board's updates.
 pub const UPDATE_KEYS: usize = 2;
@@ -31,9 +31,9 @@ impl<'a> MoreSettings<'a> {
         decode(page).map(|(_, more)| more)
     }
 
-    /// Writes them to `out` and returns what was written: nothing if all have their defaults. `None`: too many keys.
-    pub(super) fn encode<'o>(&self, out: &'o mut [u8; MOST]) -> Option<&'o [u8]> {
-        if *self == MoreSettings::default() {
+    /// Writes them to `out` as the format `version` has them, and returns what was written. `None`: too many keys.
+    pub(super) fn encode<'o>(&self, version: u8, out: &'o mut [u8; MOST]) -> Option<&'o [u8]> {
+        if version < VERSION_MORE {
             return Some(&[]);
         }
         let keys = self.update_keys.as_flattened();
@@ -41,7 +41,7 @@ impl<'a> MoreSettings<'a> {
         let [a, b] = self.country.unwrap_or_default();
         *start = [a, b, self.update_keys.len() as u8];
         rest.get_mut(..keys.len())?.copy_from_slice(keys);
-        *rest.get_mut(keys.len())? = 1;
-        out.get(..3 + keys.len() + usize::from(self.require_channel))
+        *rest.get_mut(keys.len())? = self.require_channel.into();
+        out.get(..3 + keys.len() + usize::from(version >= VERSION_CHANNEL))
     }
 }

@@ -1,6 +1,9 @@
 //! Converts settings for a board, as users write them, into the image that the board reads.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
+};
 
 use agent_embedded::{
     identity,
@@ -12,7 +15,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{registrations::registrations, remote, rules};
+use super::{node_meta, registrations::registrations, remote, rules};
 
 /// The settings that a user writes. Flags and the cluster may change the public fields.
 #[derive(Deserialize)]
@@ -32,6 +35,8 @@ pub struct Input {
     pub wifi: String,
     country: Option<String>,
     pub update_keys: Vec<String>,
+    #[serde(alias = "meta", deserialize_with = "node_meta::deserialize")]
+    pub node_meta: BTreeMap<String, String>,
     ports: Option<InputPorts>,
     services: Value,
     checks: Value,
@@ -54,6 +59,7 @@ impl Default for Input {
             wifi: String::new(),
             country: None,
             update_keys: Vec::new(),
+            node_meta: BTreeMap::new(),
             ports: None,
             services: json!([]),
             checks: json!([]),
@@ -125,7 +131,11 @@ impl Input {
         // The decoder's error would show a part of the key.
         let keys = keys.collect::<Result<Vec<_>, _>>().map_err(|_| "a gossip key is not base64")?;
         let mut room = [0; MAX_IMAGE];
-        let registrations = registrations(self.services.clone(), self.checks.clone(), &mut room)?;
+        if self.serf_only && !self.node_meta.is_empty() {
+            return Err("node_meta is stored in the catalog, which serf_only does not use: remove one".to_owned());
+        }
+        let mut records = node_meta::encode(&self.node_meta)?;
+        records.extend(registrations(self.services.clone(), self.checks.clone(), &mut room)?);
         let datacenter = agent_config::datacenter_name(self.datacenter.as_deref().unwrap_or("dc1"))?;
         let node_id = self.node_id.to_ascii_lowercase();
         let mut settings = Settings {
@@ -139,7 +149,7 @@ impl Input {
             low_bandwidth: self.low_bandwidth,
             wifi: wifi(&self.wifi, secrets.wifi)?,
             ports: self.ports()?,
-            registrations,
+            registrations: &records,
             ..Settings::default()
         };
         for seed in rules::seeds(&self.seeds)? {
@@ -451,6 +461,13 @@ mod tests {
             (r#"{"require_channel": true}"#, "", "needs a token"),
             (r#"{"checks": [{"name": "a", "ttl": "9s", "service_id": "thermo"}]}"#, "", "service_id"),
             (r#"{"services": [{"name": "a", "port": 1}, {"name": "a", "port": 2}]}"#, "", "two services have the ID"),
+            (r#"{"node_meta": {"board": "x"}}"#, "", "the key \"board\" is reserved"),
+            (r#"{"meta": {"lictor-start": "7"}}"#, "", "the key \"lictor-start\" is reserved"),
+            (r#"{"node_meta": {"consul-x": ""}}"#, "", "'consul-' is reserved"),
+            (r#"{"node_meta": {"my room": "x"}}"#, "", "('my room', 'x'): Key contains invalid characters"),
+            (r#"{"node_meta": {"a": 1, "b": 2, "c": 3, "d": 4, "e": 5}}"#, "", "4 keys, and 80 bytes"),
+            (r#"{"node_meta": ["room"]}"#, "", "node_meta must be an object"),
+            (r#"{"node_meta": {"room": "x"}, "serf_only": true}"#, "", "serf_only does not use"),
             (r#"{"node_id": "7"}"#, "", "not a UUID"),
             (r#"{"seeds": ["a", "b", "c", "d", "e"]}"#, "", "more than 4 seeds"),
             (r#"{"country": "Germany"}"#, "", "two letters"),

@@ -1,10 +1,10 @@
 //! `device show`: prints the settings in an image without its secrets.
 
-use std::{io::Read, net::Ipv4Addr};
+use std::{collections::BTreeMap, io::Read, net::Ipv4Addr};
 
 use agent_embedded::{
     credentials::{self, Credentials},
-    provision::{MoreSettings, Network, Settings},
+    provision::{MoreSettings, Network, NodeMeta, Settings},
     registration::{Check, Kind as CheckKind, Registration},
     serial,
 };
@@ -77,7 +77,8 @@ fn shown(settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Value, &'st
             "dns": dns.map(Ipv4Addr::from),
         }),
     };
-    let (mut services, mut checks, mut rest) = (Vec::new(), Vec::new(), settings.registrations);
+    let (meta, mut rest) = NodeMeta::split(settings.registrations);
+    let (mut services, mut checks) = (Vec::new(), Vec::new());
     while !rest.is_empty() {
         let (registration, behind) = Registration::decode(rest)
             .ok_or("services or checks of a kind that this program does not know: update it")?;
@@ -113,6 +114,7 @@ fn shown(settings: &Settings<'_>, more: &MoreSettings<'_>) -> Result<Value, &'st
         "country": more.country.map(|letters| String::from_utf8_lossy(&letters).into_owned()),
         "update_keys": more.update_keys.iter().map(|key| STANDARD.encode(key)).collect::<Vec<_>>(),
         "ports": (!settings.is_remote()).then(|| json!({ "gossip": settings.ports.gossip, "dns": settings.ports.dns })),
+        "node_meta": meta.collect::<BTreeMap<_, _>>(),
         "services": services,
         "checks": checks,
     }))

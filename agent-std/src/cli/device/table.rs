@@ -11,11 +11,13 @@ pub const MOST: u64 = 1 << 20;
 
 /// What a column sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Column {
+enum Column<'a> {
     /// A field of the settings with a text.
     Text(&'static str),
     /// A part of `network`.
     Network(&'static str),
+    /// The node metadata with this key.
+    Meta(&'a str),
     /// `seeds`, separated by spaces.
     Seeds,
     /// The ACL token.
@@ -27,7 +29,7 @@ enum Column {
 }
 
 /// Names of columns, without spaces, hyphens and underscores, and in small letters.
-const COLUMNS: [(&str, Column); 16] = [
+const COLUMNS: [(&str, Column<'_>); 16] = [
     ("name", Column::Text("name")),
     ("nodename", Column::Text("name")),
     ("nodeid", Column::Text("node_id")),
@@ -90,7 +92,7 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
     let wrong = |error: csv::Error| format!("the table cannot be read: {error}");
     let names = reader.headers().map_err(wrong)?.clone();
     let columns = columns(&names)?;
-    let is_ignored = |(name, column): &(&str, &Option<Column>)| column.is_none() && !name.is_empty();
+    let is_ignored = |(name, column): &(&str, &Option<Column<'_>>)| column.is_none() && !name.is_empty();
     let ignored = names.iter().zip(&columns).filter(is_ignored).map(|(name, _)| name.to_owned()).collect();
     let (mut boards, mut trimmed) = (Vec::new(), Vec::new());
     let (mut line, mut counted) = (1 + usize::from(declared.is_some()), 0);
@@ -119,7 +121,7 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
 
 /// Removes the blanks around cells. They may belong to a Wi-Fi name or password, so they stay there if the cell is quoted in
 /// `raw`, the text of the record. Also returns whether such a cell has lost blanks.
-fn trim(record: &StringRecord, columns: &[Option<Column>], raw: &str) -> (StringRecord, bool) {
+fn trim(record: &StringRecord, columns: &[Option<Column<'_>>], raw: &str) -> (StringRecord, bool) {
     let (mut cells, mut is_trimmed) = (StringRecord::new(), false);
     for (number, cell) in record.iter().enumerate() {
         let is_wifi = matches!(columns.get(number), Some(Some(Column::Text("wifi") | Column::WifiPassword)));
@@ -139,10 +141,17 @@ fn most_frequent_separator(text: &str) -> u8 {
 }
 
 /// What each column sets.
-fn columns(names: &StringRecord) -> Result<Vec<Option<Column>>, String> {
+fn columns(names: &StringRecord) -> Result<Vec<Option<Column<'_>>>, String> {
     let plain = |name: &str| name.to_lowercase().replace([' ', '-', '_'], "");
     let find = |name: &str| COLUMNS.iter().find(|known| known.0 == plain(name)).map(|known| known.1);
-    let columns: Vec<_> = names.iter().map(find).collect();
+    let columns: Vec<_> = (names.iter())
+        .map(|name| match name.split_once(['.', ':']) {
+            Some((field, key)) if ["meta", "nodemeta"].contains(&plain(field).as_str()) => {
+                Some(Column::Meta(key.trim()))
+            }
+            _ => find(name),
+        })
+        .collect();
     let mut seen = HashMap::new();
     for (name, column) in names.iter().zip(&columns) {
         if let Some(other) = column.and_then(|column| seen.insert(column, name)) {
@@ -157,10 +166,14 @@ fn columns(names: &StringRecord) -> Result<Vec<Option<Column>>, String> {
 }
 
 /// One line of the table.
-fn board(record: &StringRecord, columns: &[Option<Column>], mut settings: Map<String, Value>) -> Result<Board, String> {
+fn board(
+    record: &StringRecord,
+    columns: &[Option<Column<'_>>],
+    mut settings: Map<String, Value>,
+) -> Result<Board, String> {
     if let Some(cell) = record.iter().skip(columns.len()).find(|cell| !cell.is_empty()) {
         // It may be the rest of a password with a separator.
-        let is_secret = |column: &Column| matches!(column, Column::Token | Column::WifiPassword | Column::Key);
+        let is_secret = |column: &Column<'_>| matches!(column, Column::Token | Column::WifiPassword | Column::Key);
         let cell = if columns.iter().flatten().any(is_secret) { "a cell".to_owned() } else { format!("{cell:?}") };
         return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
@@ -172,6 +185,13 @@ fn board(record: &StringRecord, columns: &[Option<Column>], mut settings: Map<St
                 settings.insert((*field).to_owned(), json!(cell));
             }
             Some(Column::Network(part)) => set_network(&mut settings, part, cell)?,
+            Some(Column::Meta(key)) => {
+                let field = if settings.contains_key("meta") { "meta" } else { "node_meta" };
+                // `Input::parse` refuses a value that is no object.
+                if let Value::Object(meta) = settings.entry(field).or_insert_with(|| json!({})) {
+                    meta.insert((*key).to_owned(), json!(cell));
+                }
+            }
             Some(Column::Seeds) => {
                 let seeds: Vec<_> = cell.split([' ', ',', ';']).filter(|seed| !seed.is_empty()).collect();
                 settings.insert("seeds".to_owned(), json!(seeds));
@@ -182,7 +202,8 @@ fn board(record: &StringRecord, columns: &[Option<Column>], mut settings: Map<St
         }
     }
     // A name for all boards would be no name for one of them.
-    let has_name = |(cell, column): (&str, &Option<Column>)| *column == Some(Column::Text("name")) && !cell.is_empty();
+    let has_name =
+        |(cell, column): (&str, &Option<Column<'_>>)| *column == Some(Column::Text("name")) && !cell.is_empty();
     let name = settings.get("name").and_then(Value::as_str).filter(|_| record.iter().zip(columns).any(has_name));
     let name = name.ok_or("there is no name")?.to_owned();
     if name.contains(['/', '\\']) || name.starts_with('.') {

@@ -50,6 +50,28 @@ fn a_device_that_sleeps_has_a_key_of_its_own() {
 }
 
 #[test]
+fn node_metadata_comes_from_the_file_the_table_and_flags() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    std::fs::write(path("boards.csv"), "name,Meta.room,node_meta:floor\nnorth,Küche,\nsouth,,2\n").unwrap();
+    let (each, out) = (format!("-each={}", path("boards.csv")), format!("-out={}", path("images")));
+    let common = r#"{"meta": {"floor": 1, "site": "old"}, "services": [{"name": "door", "port": 80}]}"#;
+    let provision = |flag| run_with(Product::Lictor, &["device", "provision", &each, &out, flag, "-"], &[], common);
+    let ran = provision("-node-meta=site:farm:2");
+    assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{ran:?}");
+    for (image, meta) in [
+        ("images/north.img", serde_json::json!({"floor": "1", "room": "Küche", "site": "farm:2"})),
+        ("images/south.img", serde_json::json!({"floor": "2", "site": "farm:2"})),
+    ] {
+        let shown = run_with(Product::Lictor, &["device", "show", "-format=json", &path(image)], &[], "");
+        let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
+        assert_eq!((&shown["node_meta"], &shown["services"][0]["name"]), (&meta, &"door".into()));
+    }
+    assert!(provision("-node-meta=room=attic").err.contains("write key:value"));
+    assert!(provision("-node-meta=release:7").err.contains("line 2: node_meta: the key \"release\" is reserved"));
+}
+
+#[test]
 fn each_board_of_a_table_gets_an_image() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
@@ -60,7 +82,8 @@ fn each_board_of_a_table_gets_an_image() {
     .unwrap();
     let (each, out) = (format!("-each={}", path("boards.csv")), format!("-out={}", path("images")));
     let ran = run_with(Product::Lictor, &["device", "provision", &each, &out, "-"], &[], r#"{"wifi": "barn"}"#);
-    assert_eq!((ran.code, ran.err.as_str()), (0, "Warning: these columns are ignored: Room\n"), "{ran:?}");
+    let warning = "Warning: these columns are ignored: Room. For node metadata, name a column like meta.room\n";
+    assert_eq!((ran.code, ran.err.as_str()), (0, warning), "{ran:?}");
     let shown = run_with(Product::Lictor, &["device", "show", &path("images/north.img")], &[], "");
     assert!(shown.out.contains("north") && shown.out.contains("barn"), "{shown:?}");
 
