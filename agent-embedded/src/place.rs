@@ -14,6 +14,7 @@ use agent_core::{
     config::{Config, ConfigError},
 };
 use embassy_net::Stack;
+use heapless::Vec;
 
 #[cfg(feature = "services")]
 use crate::registration::register_all;
@@ -25,13 +26,16 @@ use crate::{
     fmt::log,
     identity::{self, Identity, SavedState, Seeds, Tags},
     link::{Handle, Link},
-    provision::Settings,
+    provision::{NodeMeta, Settings},
     sizes::NEIGHBOURS,
 };
 
 /// Number of connections that use the encrypted channel: one for calls, and one for a watch.
 #[cfg(feature = "channel")]
 const CHANNELS: usize = if cfg!(feature = "watch") { 2 } else { 1 };
+
+/// The node metadata of the settings, after up to four pairs of the firmware.
+type Meta = Vec<(&'static str, &'static str), { 4 + NodeMeta::MAX_PAIRS }>;
 
 /// Memory for one agent and its driver. `M` sets the sizes of its tables. It is all zero bits, so that a static is in
 /// .bss:
@@ -54,6 +58,7 @@ pub struct Place<M, B = Buffers> {
     tags: MaybeUninit<Tags<'static>>,
     seeds: MaybeUninit<Seeds<'static>>,
     config: MaybeUninit<Config<'static>>,
+    meta: MaybeUninit<Meta>,
     agent: MaybeUninit<Agent<'static>>,
     link: MaybeUninit<Link<'static>>,
     #[cfg(feature = "channel")]
@@ -89,6 +94,7 @@ impl<M, B> Place<M, B> {
             tags: MaybeUninit::zeroed(),
             seeds: MaybeUninit::zeroed(),
             config: MaybeUninit::zeroed(),
+            meta: MaybeUninit::zeroed(),
             agent: MaybeUninit::zeroed(),
             link: MaybeUninit::zeroed(),
             #[cfg(feature = "channel")]
@@ -125,7 +131,8 @@ pub struct Board {
     /// Fresh entropy from the chip at every start. `None` if the chip has no source of it; encryption is then
     /// impossible.
     pub seed: Option<[u8; 32]>,
-    /// Node metadata for the catalog, such as the firmware's version; see [`report`](crate::report).
+    /// Node metadata for the catalog, such as the firmware's version; see [`report`](crate::report). With more than
+    /// four pairs, [those of the settings](Settings::node_meta) may not fit, which the log then says.
     pub meta: &'static [(&'static str, &'static str)],
 }
 
@@ -241,9 +248,30 @@ fn launch<M: Memory, B>(
     let guards = guards.write(Guards::set([before, behind]));
     let parts = Parts { identity, tags, seeds, config, agent, link, guards };
     let link = make(parts, memory.lend(), stack, settings, board, saved, create)?;
+    add_meta(link, &mut place.meta, board, settings);
     #[cfg(feature = "channel")]
     lend_channel(link, &mut place.channel);
     Ok((link, Runner { stack, link, buffers }))
+}
+
+/// Adds the node metadata of the settings. In the configuration, it would take room from the records of services and checks.
+#[inline(never)] // keeps this frame off the caller's stack
+fn add_meta(link: Handle, place: &'static mut MaybeUninit<Meta>, board: &Board, settings: &Settings<'static>) {
+    let all = place.write(Meta::new());
+    let mut fits = all.extend_from_slice(board.meta).is_ok();
+    for pair in settings.node_meta() {
+        if fits && board.meta.iter().all(|(key, _)| *key != pair.0) {
+            fits = all.push(pair).is_ok();
+        }
+        if all.last() != Some(&pair) {
+            log!(error, "settings: the node metadata {} does not fit, or is the firmware's", pair.0);
+            link.mark_incomplete();
+        }
+    }
+    let all: &'static Meta = all;
+    if all.len() > board.meta.len() {
+        link.input(|agent, now| agent.set_meta(now, all));
+    }
 }
 
 /// Lends the memory for the encrypted channel. The agent then requires it, so that firmware that forgets
@@ -316,7 +344,7 @@ fn register(link: Handle, registrations: &'static [u8]) {
 
 #[cfg(not(feature = "services"))]
 fn register(link: Handle, registrations: &'static [u8]) {
-    if !registrations.is_empty() {
+    if !NodeMeta::split(registrations).1.is_empty() {
         log!(error, "settings: this firmware was built without services of the settings; none is registered");
         link.mark_incomplete();
     }

@@ -67,6 +67,7 @@ const SERVICE: usize = size_of::<ServiceSlot>() + SERVICE_TEXT;
 const CHECK: usize = size_of::<CheckSlot>() + size_of::<Option<Callback<CheckFn>>>() + CHECK_TEXT;
 /// The index has up to four entries for each member.
 const MEMBER: usize = size_of::<MemberSlot>() + 4 * size_of::<u16>() + MEMBER_TEXT;
+const PAIR: usize = size_of::<(&str, &str)>();
 /// Bytes that aligning the block and five tables can waste.
 const PADDING: usize = 6 * 8;
 /// The device, and three servers.
@@ -97,7 +98,10 @@ impl Lent {
         let Settings { node_name, node_id, datacenter, token, seeds, keys, .. } = &plan.settings;
         let texts = [node_name, node_id, datacenter, token, &plan.board, &plan.firmware].into_iter().chain(seeds);
         let texts = texts.map(|text| text.len()).chain(keys.iter().map(|key| key.len())).sum();
-        let needed = needed(texts, plan.services, plan.checks);
+        let meta: usize = plan.settings.node_meta().map(|(key, value)| key.len() + value.len() + PAIR).sum();
+        // Its table also has the two pairs of the firmware, and needs alignment.
+        let meta = if meta > 0 { meta + 3 * PAIR } else { 0 };
+        let needed = needed(texts, plan.services, plan.checks) + meta;
         match (needed + FEWEST_MEMBERS * MEMBER).saturating_sub(memory.len()) {
             0 => Ok(Lent { members: ((memory.len() - needed) / MEMBER).min(MOST_MEMBERS), rest: memory }),
             missing => {

@@ -76,6 +76,7 @@ pub unsafe fn start(config: &Config, memory: &'static mut [MaybeUninit<u8>]) -> 
     plan.warn();
     use_channel(agent, channels, &secret, plan.require_channel);
     register(agent, &plan.settings);
+    add_meta(agent, config.meta, &plan.settings, &mut lent);
     if plan.save.is_some() {
         agent.hold_keys();
     }
@@ -107,6 +108,19 @@ fn configure(
         places.meta.write([(report::BOARD, lent.text(plan.board)), (report::FIRMWARE, lent.text(plan.firmware))]);
     config.meta = if plan.firmware.is_empty() { &meta[..1] } else { meta };
     Ok(config)
+}
+
+/// Adds the node metadata of the settings to the firmware's `own`. In the configuration, it would take room from the records
+/// of services and checks.
+#[inline(never)]
+fn add_meta(agent: &mut Agent<'static>, own: &[(&'static str, &'static str)], settings: &Settings<'_>, lent: &mut Lent) {
+    let count = settings.node_meta().count();
+    if count > 0 {
+        let all = lent.table(own.len() + count, || ("", ""));
+        let given = settings.node_meta().map(|(key, value)| (&*lent.text(key), &*lent.text(value)));
+        all.iter_mut().zip(given.chain(own.iter().copied())).for_each(|(place, pair)| *place = pair);
+        agent.set_meta(Instant::ZERO, all);
+    }
 }
 
 /// Copies those settings that a running agent needs. [`Lent::new`] counts the same texts.

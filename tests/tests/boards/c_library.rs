@@ -174,7 +174,7 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
     with_trial(|cluster, launch, address| {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let target = format!("localhost:{}", listener.local_addr()?.port());
-        let settings = json!({ "name": NAME, "checks": [
+        let settings = json!({ "name": NAME, "node_meta": { "room": "Küche" }, "checks": [
             { "id": "door", "name": "door", "tcp": target, "interval": "1s" },
             { "id": "probe", "name": "probe", "args": ["0"], "interval": "1s" },
             { "id": "board", "name": "board", "ttl": "1s" },
@@ -186,6 +186,8 @@ fn a_device_runs_the_checks_of_its_page_and_survives_junk() {
         device.says("settings: web was refused")?;
         device.says("settings: board was refused: the check ID board is reserved")?;
         wait::until("the open port", TIMEOUT, || cluster.shows_check(NAME, "door", "passing"))?;
+        let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
+        wait::check(meta["room"] == "Küche" && meta["board"].is_string(), || meta.to_string())?;
         wait::until("the probe", TIMEOUT, || {
             let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
             wait::check(checks.contains("no lictor_check with this ID"), || checks)

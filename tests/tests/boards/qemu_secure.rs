@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings};
+use agent_embedded::provision::{MAX_IMAGE, MoreSettings, NodeMeta, Settings};
 use agent_tests::{
     Result,
     cluster::{SETTLE_TIMEOUT, Status},
@@ -84,13 +84,18 @@ fn older(image: &[u8], token: &str) -> Result<Vec<u8>> {
 
 fn registers() -> Result<()> {
     let site = Site::new(SecureCluster::start(1)?)?;
-    let mut boards = Vec::new();
+    let note = "x".repeat(NodeMeta::MAX_TEXT - "roomKüchenote".len());
+    let (mut boards, longest) = (Vec::new(), format!("-node-meta=note:{note}"));
     for (number, model) in (1..).zip(MODELS) {
-        let image = site.cluster.provision(model.name, &[])?;
+        let image = site.cluster.provision(model.name, &["-node-meta=room:Küche", &longest])?;
         boards.push((site.start(model, number, &image)?, image));
     }
     for model in MODELS {
         site.shows_check(model.name, "passing")?;
+        let meta = &site.cluster.get(&format!("/v1/catalog/node/{}", model.name))?["Node"]["Meta"];
+        wait::check(meta["room"] == "Küche" && meta["note"] == *note && meta["board"] == model.name, || {
+            meta.to_string()
+        })?;
     }
     // The smallest board finds the others, through the channel, and so do the servers.
     for dns in [site.cluster.servers[0].dns, (site.gateway.address_of(1), 8600).into()] {

@@ -77,19 +77,14 @@ pub fn encode(meta: &BTreeMap<String, String>) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
-    use agent_embedded::{
-        report::Reset,
-        update::{ImageId, KeyId, Metadata, Protection},
-    };
+    use agent_embedded::update::Metadata;
 
     use super::*;
 
     #[test]
     fn all_keys_of_ota_updates_are_reserved() {
-        let mut all = Metadata::default();
-        (all.settings_format, all.protection, all.reset) = (Some(8), Some(Protection::Remote), Some(Reset::Pin));
-        (all.attempt, all.settings_attempt, all.crash_loop, all.crashes) = (Some(1), Some(1), Some(1), 1);
-        (all.image, all.everyday_key, all.lacks_seed) = (Some(ImageId(1)), KeyId::of(&[1; 32]), true);
+        let all = Metadata::parse(|key| Some(if key == "update_keys" { "AAECAwQF" } else { "1" })).unwrap();
+        assert!(all.pairs().len() > 10);
         for (key, _) in all.pairs() {
             let error = encode(&[(key.to_owned(), String::new())].into()).unwrap_err();
             assert!(error.contains("reserved"), "{error}");
