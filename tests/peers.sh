@@ -57,6 +57,7 @@ install() {
       exit 1
     }
   fi
+  [ "$name" != prometheus ] || mv "$state/files/usr/bin/promtool" "$folder/bin/"
   # Keep only the program. Moving it means that it is there completely or not at all.
   mv "$state/files/usr/bin/$package" "$folder/bin/$name"
   rm -rf "$state"
@@ -68,7 +69,11 @@ case ${2:-} in
     install serf bookworm serf
     install serf-0.10 trixie serf
     ;;
-  prometheus) install prometheus bullseye prometheus 7dfad7f49eaf24b6c89ccd94917559c2d59750c8a0947786b9f4a9b0072908f7 ;;
+  prometheus)
+    # The same package has promtool.
+    [ -x "$folder/bin/promtool" ] || rm -f "$folder/bin/prometheus"
+    install prometheus bullseye prometheus 7dfad7f49eaf24b6c89ccd94917559c2d59750c8a0947786b9f4a9b0072908f7
+    ;;
   rabbitmq)
     # Installed as usual, it would start at once, and listen on all addresses.
     if [ ! -d "$folder/rabbitmq" ]; then

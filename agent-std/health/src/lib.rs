@@ -21,6 +21,7 @@ mod findings;
 mod kinds;
 mod leader;
 mod map;
+pub mod metrics;
 mod node;
 mod overview;
 mod problem_kinds;

@@ -8,7 +8,7 @@ use super::*;
 mod cost;
 
 /// A node with services, and with checks as `(ID, service, status, output)`.
-fn node(name: &str, meta: Value, services: &[&str], checks: &[(&str, &str, &str, &str)]) -> NodeInfo {
+pub(crate) fn node(name: &str, meta: Value, services: &[&str], checks: &[(&str, &str, &str, &str)]) -> NodeInfo {
     let check = |(id, service, status, output): &(&str, &str, &str, &str)| json!({"Node": name, "CheckID": id, "ServiceID": service, "ServiceName": service, "Status": status, "Output": output});
     let services: Value = services.iter().map(|name| json!({"ID": name, "Service": name})).collect();
     let checks: Value = checks.iter().map(check).collect();

@@ -6,6 +6,7 @@
 
 mod clients;
 mod consul_command;
+mod metrics;
 #[cfg(feature = "long")]
 mod nomad;
 #[cfg(feature = "long")]

@@ -105,6 +105,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
     module("mdns", Peers, 20),
     module("mesh_proxy", Peers, 20),
+    module("metrics", Cli, 20),
     module("mixed_pools", Servers, 100),
     // It is only downloaded with `--long`.
     Module { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },

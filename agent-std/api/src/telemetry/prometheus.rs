@@ -6,6 +6,7 @@ use std::{
 };
 
 use agent_base::{metrics::Number, number::Total};
+use agent_health::metrics::escaped;
 
 use super::{
     gauges::{self, Gauge},
@@ -129,11 +130,6 @@ fn without_humps(name: &str) -> String {
         before = c;
     }
     out
-}
-
-/// Escapes the text of a label, which is between quotes.
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use agent_base::{
 };
 use agent_health::{
     CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
+    metrics,
 };
 
 use super::{transitions::newest, *};
@@ -29,6 +30,8 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let since = |check: CheckView<'_>| since(context.state, check);
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
+        } else if args.list == metrics::LIST {
+            Ok(metrics::of_leader(&Health::new(&nodes, findings, is_partial)))
         } else if args.list == OVERVIEW {
             let mut silences = context.state.history().silences(unix_millis());
             silences.retain(|silence| super::silences::sees(context.may, silence));

@@ -8,7 +8,7 @@ use crate::{
     telemetry::{self, Spelling},
 };
 
-const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(super) async fn get(api: &Api, ask: &ApiRequest) -> Result {
     let settings = api.options.current().telemetry.clone();

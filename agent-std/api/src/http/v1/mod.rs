@@ -14,6 +14,7 @@ mod force_leave;
 mod gossip_query;
 mod health;
 mod history;
+mod health_metrics;
 mod host;
 mod intentions;
 mod internal;
@@ -136,6 +137,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::HealthConnect => Box::pin(health::service(api, ask, Way::Connect)),
         Endpoint::HealthHistory => Box::pin(history::history(api, ask)),
         Endpoint::HealthIngress => Box::pin(health::service(api, ask, Way::Ingress)),
+        Endpoint::HealthMetrics => Box::pin(health_metrics::get(api, ask)),
         Endpoint::HealthNode => Box::pin(health::node(api, ask)),
         Endpoint::HealthService => Box::pin(health::service(api, ask, Way::Direct)),
         Endpoint::HealthTransitions => Box::pin(internal::transitions(api, ask)),

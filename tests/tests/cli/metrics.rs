@@ -1,0 +1,101 @@
+//! The real Prometheus scrapes a secure cluster with the config of `docs/metrics.md`, and `promtool` checks the output.
+
+use std::{fs, io::Write, net::SocketAddr, path::Path, process::Command};
+
+use agent_tests::{
+    Result, clients,
+    cluster::SETTLE_TIMEOUT,
+    http::{Client, list, text},
+    pages::blocks,
+    ports::Network,
+    process::Process,
+    secure_cluster::{SecureCluster, Server},
+    wait,
+};
+use serde_json::{Value, json};
+
+/// A node name that would end its label.
+const ODD: &str = "a\"} 1 b\\";
+
+fn scrape(server: &Server, token: &str) -> Result<String> {
+    let mut answer = server.http.send("GET", "/v1/health/metrics", token, "")?;
+    let page = answer.body_mut().read_to_string()?;
+    wait::check(answer.status() == 200, || page.clone())?;
+    Ok(page)
+}
+
+fn promtool(programs: &Path, args: &[&str], input: &str) -> Result<()> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    file.write_all(input.as_bytes())?;
+    let output = Command::new(programs.join("promtool")).args(args).stdin(file.reopen()?).output()?;
+    wait::check(output.status.success(), || format!("{args:?}: {output:?}"))
+}
+
+fn token(cluster: &SecureCluster, name: &str, rules: &str) -> Result<String> {
+    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": name, "Rules": rules}).to_string())?;
+    let token = cluster.request("PUT", "/v1/acl/token", &json!({"Policies": [{"Name": name}]}).to_string())?;
+    Ok(text(&token, "SecretID").to_owned())
+}
+
+fn scrapes() -> Result<()> {
+    let programs = clients::get("prometheus")?;
+    let page = blocks(include_str!("../../../docs/metrics.md"));
+    let [config, policy, rules, _] = &page[..] else { return Err("the page has other blocks".into()) };
+    let mut cluster = SecureCluster::start(3)?;
+    for (node, status, start) in [("oven", "passing", "8 brown-out"), ("pump", "critical", "1"), (ODD, "passing", "r7")]
+    {
+        let check = json!({"CheckID": "board", "Status": status, "Output": "uptime=3h rssi=-61 battery=83"});
+        let meta = json!({"board": "pico-w", "firmware": format!("{ODD}\n"), "lictor-start": start});
+        let body = json!({"Node": node, "Address": "10.0.2.7", "NodeMeta": meta, "Check": check});
+        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+    }
+    let secret = token(&cluster, "metrics", &policy.text)?;
+    let partial = token(&cluster, "oven", r#"node "oven" { policy = "read" }"#)?;
+    let scrape_all =
+        |token: &str| -> Result<Vec<String>> { cluster.servers.iter().map(|it| scrape(it, token)).collect() };
+    for page in scrape_all(&secret)? {
+        promtool(&programs, &["check", "metrics"], &page)?;
+    }
+    let all = scrape_all(&partial)?.concat();
+    let is_hidden = ["pump", "lictor_problems{", "\nlictor_health_complete 1"].iter().all(|it| !all.contains(it));
+    wait::check(is_hidden && all.contains("oven"), || all.clone())?;
+
+    let path = |name: &str| cluster.path(name).display().to_string();
+    let mut config = config.text.replace("/etc/prometheus/lictor-token", &path("token")).replace("30s", "1s");
+    for (number, server) in (1..).zip(&cluster.servers) {
+        config = config.replace(&format!("\"10.0.0.{number}:8500"), &format!("\"{}", server.http.address()));
+    }
+    fs::write(path("token"), secret + "\n")?;
+    fs::write(path("rules.yml"), &rules.text)?;
+    fs::write(path("prometheus.yml"), config + "rule_files: [rules.yml]\n")?;
+    promtool(&programs, &["check", "config", &path("prometheus.yml")], "")?;
+    let network = Network::free(1)?;
+    let address = SocketAddr::new(network.address(1), network.ports.http);
+    let mut command = Command::new(programs.join("prometheus"));
+    command.arg(format!("--config.file={}", path("prometheus.yml"))).arg(format!("--web.listen-address={address}"));
+    command.arg(format!("--storage.tsdb.path={}", path("series")));
+    let _running = Process::start("prometheus", command, &cluster.path("prometheus.log"))?;
+    let finds = |query: &str, expected: Value| {
+        wait::until(query, SETTLE_TIMEOUT, || {
+            let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+            let answer = Client::new(address).get(&format!("/api/v1/query?query={encoded}"))?;
+            let values: Value = list(&answer["data"]["result"]).iter().map(|it| it["value"][1].clone()).collect();
+            wait::check(values == expected, || answer.to_string())
+        })
+    };
+    finds("count(lictor_health_complete)", json!(["3"]))?;
+    finds("sum(lictor_health_complete)", json!(["1"]))?;
+    finds(r#"sum(lictor_problems{severity="critical"})"#, json!(["1"]))?;
+    finds(r#"lictor_board_restarts_total{node="oven"}"#, json!(["7"]))?;
+    finds(&format!("lictor_board_wifi_signal_dbm{{node={ODD:?}}}"), json!(["-61"]))?;
+
+    // Without a leader, the state is unknown, and no server says that there are no problems.
+    cluster.servers.truncate(1);
+    finds("absent(lictor_health_complete == 1)", json!(["1"]))?;
+    finds("lictor_problems", json!([]))
+}
+
+#[test]
+fn prometheus_counts_everything_once_and_nothing_that_is_unknown() {
+    scrapes().unwrap();
+}
