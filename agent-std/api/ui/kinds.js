@@ -77,6 +77,9 @@ export function reports(row, view) {
   return within ? [`less than ${within} ago`, `within ${within}`] : [];
 }
 
+/** How often a board has restarted, if it counts that. @param {string} [start] its node metadata `lictor-start` */
+export const restarts = (start = '') => parseInt(start) > 1 && counted(parseInt(start) - 1, 'restart');
+
 /** The release of a board. @param {string | undefined} text */
 export const release = (text) => text && (text === '0' ? say.byCable : ['release ', short(text)]);
 

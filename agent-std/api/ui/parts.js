@@ -239,10 +239,9 @@ function joined(all) {
 /** Says how often a check has changed, if it is unstable. @param {Change[]} some */
 const restless = (some) => some.length >= OFTEN && say.unstable(some.length, span(some[0].UnixMillis - some[some.length - 1].UnixMillis));
 
-/** Says so if a check is unstable now. @param {Change[]} changes of this check, the newest first @param {number} now */
+/** Says so if a check is unstable now. @param {Change[]} changes the newest first @param {number} now */
 export function instability(changes, now) {
-  const [last] = joined(changes);
-  const text = last && now - last[0].UnixMillis < RESTLESS && restless(last);
+  const text = joined(changes).filter(([last]) => now - last.UnixMillis < RESTLESS).map(restless).find(Boolean);
   return text && status('warning', text);
 }
 

@@ -6,7 +6,7 @@ import { copied, look, short, status, table } from './parts.js';
 import { say } from './text.js';
 
 /** @type {Record<string, [string, string]>} */
-const MEMBERS = { 1: ['passing', 'alive'], 2: ['warning', 'leaving'], 3: ['warning', 'left'], 4: ['critical', 'failed'] };
+const MEMBERS = { 1: ['passing', 'alive'], 2: ['warning', 'leaving'], 3: ['warning', 'left'], 4: ['critical', say.nodeFailed] };
 
 /**
  * @param {import('./api.js').Failure} failure

@@ -35,7 +35,7 @@ impl fmt::Display for FoundServers {
             write!(f, "{count} {} found: {names}", if count == 1 { "server" } else { "servers" })?;
         }
         if !failed.is_empty() {
-            return write!(f, ". Failed: {}. Start them again, or check the network to them", failed.join(", "));
+            return write!(f, ". No answer: {}. Start them again, or check the network to them", failed.join(", "));
         }
         if count > 1 && count >= *expected {
             return write!(f, ". If they elect no leader soon, check that they reach each other at port 8300");
@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(found(3, &["s1"], &[]), format!("1 of 3 expected servers found: s1. {hint}"));
         assert_eq!(found(0, &["s1"], &[]), format!("1 server found: s1. {hint}"));
         assert!(
-            found(3, &["s1"], &["s2", "s3"]).starts_with("1 of 3 expected servers found: s1. Failed: s2, s3. Start")
+            found(3, &["s1"], &["s2", "s3"]).starts_with("1 of 3 expected servers found: s1. No answer: s2, s3. Start")
         );
         assert!(found(3, &["s1", "s2", "s3"], &[]).contains("found: s1, s2, s3. If they elect no leader soon"));
         assert!(found(0, &[], &[]).starts_with("no server is alive. Check retry_join"));

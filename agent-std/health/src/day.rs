@@ -2,7 +2,7 @@
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{SERF_HEALTH, is_maintenance},
+    model::{CRITICAL, SERF_HEALTH, is_maintenance},
 };
 use serde::Serialize;
 
@@ -12,6 +12,8 @@ use super::{Node, Severity};
 const SLICE: u64 = 15 * 60 * 1000;
 /// Number of slices in 24 hours. A node has one bit for each of them.
 const SLICES: u32 = 96;
+/// A new check is critical until its first result. If that ends within this many milliseconds, it is no problem.
+const FIRST_RESULT: u64 = 2 * 60 * 1000;
 
 /// Numbers of nodes for each slice of the last 24 hours, the oldest first. A node counts once: with its worst status.
 #[derive(Debug, Serialize)]
@@ -48,12 +50,15 @@ impl Day {
         for check in node.checks.iter().filter(|check| !is_maintenance(check.id())) {
             let is_excused =
                 check.id() != SERF_HEALTH && (node.maintenance.is_some() || node.is_maintained(check.service_id()));
-            let mut periods = past(*check).into_iter().peekable();
-            while let Some((from, status)) = periods.next() {
+            let mut periods = past(*check).into_iter().enumerate().peekable();
+            while let Some((number, (from, status))) = periods.next() {
                 self.begin = self.begin.min(from);
-                let Some((until, _)) = periods.peek().copied().or((!is_excused).then_some((self.end, None))) else {
+                let ended = periods.peek().map(|(_, (next, _))| *next);
+                let Some(until) = ended.or((!is_excused).then_some(self.end)) else { continue };
+                let is_brief = ended.is_some_and(|ended| ended.saturating_sub(from) < FIRST_RESULT);
+                if number == 0 && status == Some(CRITICAL) && is_brief {
                     continue;
-                };
+                }
                 let slices = self.slices(from, until);
                 match status.map(Severity::parse) {
                     None => unknown |= slices,
@@ -118,8 +123,10 @@ mod tests {
             [(END - 30 * HOUR, Some("passing")), (END - 2 * HOUR, Some("warning")), (END - HOUR, Some("critical"))];
         assert_eq!(counted(&web, &past), [Some((92, 95)), Some((88, 91)), None]);
         // A minute within a slice counts as the whole slice.
-        let short = [(END - 2 * HOUR + 1, Some("critical")), (END - 2 * HOUR + 2, Some("passing"))];
+        let short =
+            [(0, Some("passing")), (END - 2 * HOUR + 1, Some("critical")), (END - 2 * HOUR + 2, Some("passing"))];
         assert_eq!(counted(&web, &short), [Some((88, 88)), None, None]);
+        assert_eq!(counted(&web, &short[1..]), [None; 3], "a new check has waited for its first result");
         assert_eq!(counted(&web, &[(0, None), (END - HOUR, Some("passing"))]), [None, None, Some((0, 91))]);
         assert_eq!(counted(&web, &[(0, Some("critical")), (END - 24 * HOUR, Some("passing"))]), [None; 3]);
     }

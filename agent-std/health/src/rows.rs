@@ -18,6 +18,7 @@ use serde::Serialize;
 use super::{
     Counts, Finding, Health, Node, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
+    metrics::START,
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
     remote::Remote,
@@ -56,6 +57,8 @@ enum Order {
     Name,
     Status,
     Size,
+    /// The weakest Wi-Fi signal comes first.
+    Signal,
     /// What is called like the first word of the search comes first.
     Fit,
 }
@@ -96,7 +99,8 @@ impl<'a> ListingQuery<'a> {
             "" if !asked.search.is_empty() => Order::Fit,
             "" | "Status" => Order::Status,
             "Size" => Order::Size,
-            _ => return Err("Invalid sort: only Name, Status and Size are known".to_owned()),
+            "Signal" => Order::Signal,
+            _ => return Err("Invalid sort: only Name, Status, Size and Signal are known".to_owned()),
         };
         let named = |name: &str| Severity::ALL.into_iter().find(|status| status.as_str() == name);
         let statuses: Option<_> = asked.status.split(',').filter(|name| !name.is_empty()).map(named).collect();
@@ -381,6 +385,9 @@ enum More<'a> {
         /// What an update is doing, such as `17 loading`.
         #[serde(skip_serializing_if = "str::is_empty")]
         update: &'a str,
+        /// The number of its starts, and the reason for the last one.
+        #[serde(skip_serializing_if = "str::is_empty")]
+        start: &'a str,
         report: BTreeMap<&'a str, &'a str>,
         #[serde(skip_serializing_if = "Option::is_none")]
         remote: Option<Remote>,
@@ -452,6 +459,10 @@ impl<'a> Page<'a> {
             // Ascending means the worst first, as in Consul's pages.
             Order::Status => items.sort_by_key(Item::rank),
             Order::Fit => items.sort_by_key(|item| (wish.search.distance(item.name), item.rank())),
+            Order::Signal => items.sort_by_cached_key(|item| {
+                let rssi = reported(item.node.map_or("", |node| report(node))).find(|(name, _)| *name == "rssi");
+                rssi.filter(|_| !item.failed).and_then(|(_, dbm)| dbm.parse().ok()).unwrap_or(i32::MAX)
+            }),
             Order::Size => items.sort_by_key(|item| item.instances.len()),
         }
         if wish.descending {
@@ -499,6 +510,7 @@ impl<'a> Item<'a> {
                     firmware: meta(FIRMWARE),
                     release: meta(RELEASE),
                     update: meta(UPDATE),
+                    start: meta(START),
                     report,
                     remote: Remote::of_node(node),
                 }

@@ -139,7 +139,7 @@ const BACKUPS: Part = Part {
         ("export", Runs(ONE)),
         ("lictor acl enable", Runs(ONE)),
         ("lictor status", Shows("server-1", "oven")),
-        ("", ShowsInstead("server-1", "lictor device list", "missing")),
+        ("", ShowsInstead("server-1", "lictor device list", "no answer")),
         ("", ShowsInstead("server-1", "lictor kv get app/port", "81")),
         ("", Instead(ONE, "curl -s 127.0.0.1:8500/v1/connect/ca/roots | grep -F $(cut -d'\"' -f4 cluster/roots)")),
         // A client that has missed the outage rejoins at its next push/pull, which can be a minute away.

@@ -160,7 +160,7 @@ fn a_day_is_seen_at_a_glance() {
             "40 nodes",
             "2 critical",
             "1 warning",
-            "2 degraded",
+            "2 warning",
             "10 min",
             "2 h",
             "1 h",

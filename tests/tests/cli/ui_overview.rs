@@ -211,6 +211,17 @@ fn a_site_shows_its_boards_and_devices() {
     assert_eq!(browser.run("return getSelection().toString()").unwrap(), json!("pump.node.consul"));
     is_accessible();
 
+    // A board is removed with its token, and its row says that it keeps changing.
+    assert_eq!(texts("#remove code"), json!(["lictor device remove -cluster=cluster pump"]));
+    assert!(!browser.text().unwrap().contains("Deregister"));
+    for status in ["critical", "passing", "critical", "passing"] {
+        let meta = json!({"board": "pico-w", "release": "16", "lictor-start": "21 brown-out"});
+        register(&cluster, "attic", &meta, "board", status, "uptime=0m rssi=-91");
+    }
+    open("boards?sort=Signal:asc");
+    browser.sees(&["unstable: 4 changes", "20 restarts"]).unwrap();
+    assert_eq!(texts(".boards .name a")[0], "attic");
+
     open("nodes/lamp");
     browser.sees(&["MQTT device", "Desk Lamp", "IKEA", "TRADFRI E27", MARKUP, "lamp.node.consul"]).unwrap();
     assert_eq!(texts("main h2"), json!(["Checks 1", "Metadata", "Remove this device"]));
@@ -226,7 +237,7 @@ fn a_site_shows_its_boards_and_devices() {
     browser.resize(390, 844).unwrap();
     for (path, shown) in [
         ("boards", &["3 of 5 boards updated", "up 3 h", "release 17 rolled back"][..]),
-        ("devices", &["missed its deadline", "battery 83 %", MARKUP]),
+        ("devices", &["no report since", "battery 83 %", MARKUP]),
         ("devices?filter=ikea", &["1 of 3 devices"]),
     ] {
         open(path);

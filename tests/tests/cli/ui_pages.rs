@@ -46,7 +46,7 @@ fn each_address_has_its_page() {
         ("dc1/overview/catalog-health", &["Overview"]),
         ("dc1", &["Overview"]),
         ("#/dc1/nodes/n1", &["n1", "HTTP check"]),
-        ("dc1/services", &["web", "1 down", "0 of 1 healthy", MARKUP]),
+        ("dc1/services", &["web", "1 critical", "0 of 1 healthy", MARKUP]),
         ("dc1/services/web", &["web-1", "n1", "10.0.0.1:80", "web.service.consul", "passing → ", "Deregister"]),
         ("dc1/services/web/instances", &["0 of 1 healthy"]),
         ("dc1/services/web/topology", &["0 of 1 healthy"]),

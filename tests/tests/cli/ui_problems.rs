@@ -49,9 +49,9 @@ fn causes_are_shown_at_once() {
 
     agents[6].kill().unwrap();
     browser.sees(&["3 services affected, 1 of them down", "jobs-7 0 of 1 healthy", "api 6 of 7 healthy"]).unwrap();
-    browser.sees(&["1 down", "2 degraded", "1 critical"]).unwrap();
+    browser.sees(&["2 warning", "1 critical", "The other members do not reach it."]).unwrap();
     browser.open(&http, "/ui/dc1/nodes/app-7").unwrap();
-    browser.sees(&["not responding", "passing, last known"]).unwrap();
+    browser.sees(&["no answer", "passing, last known"]).unwrap();
 
     // Every page says this, also one without data of the cluster.
     browser.open(&http, "/ui/settings").unwrap();
@@ -60,7 +60,7 @@ fn causes_are_shown_at_once() {
     let killed = Instant::now();
     browser.sees(&["No leader since"]).unwrap();
     let noticed = killed.elapsed();
-    browser.sees(&["Failed: server-2, server-3."]).unwrap();
+    browser.sees(&["No answer: server-2, server-3."]).unwrap();
     let named = killed.elapsed();
     keep_figures(
         "ui-leader",

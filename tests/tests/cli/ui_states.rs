@@ -101,7 +101,7 @@ fn without_a_leader_pages_only_show() {
     {
         browser.open(&http, &format!("/ui/dc1/{path}")).unwrap();
         browser
-            .sees(&["No leader since", "Failed: lictor-2, lictor-3.", "How to recover", "Last updated"])
+            .sees(&["No leader since", "No answer: lictor-2, lictor-3.", "How to recover", "Last updated"])
             .unwrap_or_else(|error| panic!("{path}: {error}"));
         browser.sees(texts).unwrap_or_else(|error| panic!("{path}: {error}"));
         let disabled = format!(
@@ -111,7 +111,7 @@ fn without_a_leader_pages_only_show() {
     }
     assert_eq!(browser.accessibility_problems().unwrap(), NOTHING);
     browser.open(&http, "/ui/dc1/overview").unwrap();
-    browser.sees(&["No leader since", "what it last said", "not responding"]).unwrap();
+    browser.sees(&["No leader since", "what it last said", "no answer"]).unwrap();
     agents[1..].iter_mut().for_each(|agent| agent.restart().unwrap());
     agents[0].ready().unwrap();
     browser.open(&http, "/ui/dc1/nodes").unwrap();

@@ -1,8 +1,8 @@
 // The list of boards with Lictor's firmware, and their last reports.
 
 import { h } from '../dom.js';
-import { kindOf, named, readings, release, update } from '../kinds.js';
-import { labelled, nodeStatus, none, short, since } from '../parts.js';
+import { kindOf, named, readings, release, restarts, update } from '../kinds.js';
+import { instability, labelled, nodeStatus, none, short, since } from '../parts.js';
 import { empty } from '../states.js';
 import { number, say } from '../text.js';
 import { listing, searchChip } from '../page/lists.js';
@@ -20,24 +20,25 @@ export default function boards(view) {
       return all.length > 0 && h('div', { class: 'chips', role: 'group', 'aria-label': label, key: name }, h('span', { class: 'dim' }, label), all.slice(0, MOST).map(([value, count]) =>
         searchChip(view, search, /\s/.test(value) ? `${name}:"${value}"` : `${name}:${value}`, [short(value), h('span', { class: 'dim' }, ` (${number(count)})`)])));
     }));
-  const heads = /** @type {[string, string?][]} */ ([['Board', 'Name'], ['Status', 'Status'], ['Since'], ['Firmware'], ['Uptime'], ['Last restart'], ['Signal'], ['Traffic per hour']]);
-  return listing(
+  const heads = /** @type {[string, string?][]} */ ([['Board', 'Name'], ['Status', 'Status'], ['Since'], ['Firmware'], ['Uptime'], ['Last restart'], ['Signal', 'Signal'], ['Traffic per hour']]);
+  const page = listing(
     view,
     'boards',
     heads,
     (row, data) => {
       const { uptime, reset, signal } = readings(row.Report);
       const { sent, received } = row.Report;
+      const changed = view.local.changes?.get(row.Name);
       // An update that is about the running release names it.
       const state = !row.Failed && row.Update;
       const ota = [!(state && state.startsWith(`${row.Release} `)) && release(row.Release), state && update(state)].filter(Boolean);
       return [
         named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, row.Remote ? [row.Board && [short(row.Board), ', '], say.remoteFrom(row.Remote.Source)] : short(row.Board)),
-        [nodeStatus(row), row.Reason && !row.Problem && !row.Failed && h('span', { class: 'help' }, row.Reason)],
+        [nodeStatus(row), changed && h('span', { class: 'help' }, instability(changed, view.now())), row.Reason && !row.Problem && !row.Failed && h('span', { class: 'help' }, row.Reason)],
         since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
         labelled('firmware', (row.Firmware || ota.length) && [short(row.Firmware), ' ', h('span', { class: 'help' }, ota.map((part, at) => [at > 0 && ', ', part]))]),
         // A board that does not respond is not up, and has no signal.
-        labelled('up', !row.Failed && uptime),
+        labelled('up', !row.Failed && uptime && [uptime, ' ', h('span', { class: 'help' }, restarts(row.Start))]),
         labelled('restart:', reset !== 'unknown' && reset),
         labelled('signal', !row.Failed && signal),
         sent && !row.Failed ? h('span', { class: 'dim' }, short(`${sent}B out, ${received}B in`)) : none(),
@@ -46,4 +47,12 @@ export default function boards(view) {
     empty(view, say.noBoards, 'lictor device provision -help'),
     above,
   );
+  // The latest changes show which boards are unstable.
+  const more = async (/** @type {any} */ data) => {
+    const node = data.Rows.map((/** @type {any} */ row) => row.Name);
+    const all = data.History && node.length ? await view.read('health/transitions', { node, stale: '1' }) : [];
+    view.local.changes = new Map();
+    for (const one of all) view.local.changes.set(one.Node, [...(view.local.changes.get(one.Node) ?? []), one]);
+  };
+  return { ...page, more, early: true };
 }

@@ -4,7 +4,6 @@ import { h } from '../dom.js';
 import { KINDS, icon, kindOf } from '../kinds.js';
 import { announce, short, status } from '../parts.js';
 import { counted, say, titles } from '../text.js';
-import { WORDS } from '../page/services.js';
 import { distance, keyAddress, read } from './search.js';
 
 /** Milliseconds without typing after which a search starts. */
@@ -44,8 +43,8 @@ export default function suggest(field, view, show) {
     // The user may have typed more in the meantime.
     if (field.value.trim() !== text) return;
     const item = (/** @type {any} */ row, /** @type {string | undefined} */ kind) => {
-      const [page, label, words] = kind === 'service' ? ['services', kind, WORDS] : ['nodes', KINDS[kind ?? '']?.[0] ?? 'node', titles];
-      return { name: row.Name, kind: row.Status === 'passing' ? label : `${label}, ${/** @type {any} */ (words)[row.Status] ?? row.Status}`, href: link([dc, page, row.Name]), icon: icon(kind, true), status: status(row.Status, ' ') };
+      const [page, label] = kind === 'service' ? ['services', kind] : ['nodes', KINDS[kind ?? '']?.[0] ?? 'node'];
+      return { name: row.Name, kind: row.Status === 'passing' ? label : `${label}, ${titles[row.Status] ?? row.Status}`, href: link([dc, page, row.Name]), icon: icon(kind, true), status: status(row.Status, ' ') };
     };
     found = [
       ...(nodes?.Rows ?? []).map((/** @type {any} */ row) => item(row, kindOf(nodes, row.Name))),

@@ -58,12 +58,11 @@ export function pager(view, page, rows) {
  * @param {(row: any, data: any) => any[]} cells
  * @param {any} none shown instead of an empty list
  * @param {(data: any, search: (text: string) => void) => any} [above] further elements above the table
- * @param {Record<string, string>} [words] other words for statuses
  * @returns {import('../main.js').Page}
  */
-export function listing(view, kind, heads, cells, none, above, words = {}) {
+export function listing(view, kind, heads, cells, none, above) {
   const asked = view.query.get('sort') ?? '';
-  const [column, direction] = /^(Name|Status|Size)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
+  const [column, direction] = /^(Name|Status|Size|Signal)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
   const page = Math.max(1, Math.floor(Number(view.query.get('page'))) || 1);
   const chosen = (view.query.get('status') ?? '').split(',').filter((name) => STATUSES.includes(name));
   const search = view.query.get('filter') ?? '';
@@ -96,7 +95,7 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
       'div',
       { class: 'chips', role: 'group', 'aria-label': 'Status' },
       chip('', `All (${number(all)})`, chosen.length === 0),
-      STATUSES.filter((name) => data.Counts[name] || (name in data.Counts && chosen.includes(name))).map((name) => chip(name, status(name, `${number(data.Counts[name])} ${words[name] ?? titles[name] ?? name}`), chosen.includes(name))),
+      STATUSES.filter((name) => data.Counts[name] || (name in data.Counts && chosen.includes(name))).map((name) => chip(name, status(name, `${number(data.Counts[name])} ${titles[name] ?? name}`), chosen.includes(name))),
     );
   };
 
@@ -114,7 +113,7 @@ export function listing(view, kind, heads, cells, none, above, words = {}) {
         view.local.free = true;
         view.draw();
       };
-      announce(STATUSES.filter((name) => name in data.Counts).map((name) => `${data.Counts[name]} ${words[name] ?? titles[name] ?? name}`).join(', '), true);
+      announce(STATUSES.filter((name) => name in data.Counts).map((name) => `${data.Counts[name]} ${titles[name] ?? name}`).join(', '), true);
       return [
         rollouts(data.Rollouts, view),
         h('div', { class: 'tools' }, searchField(view, search, `Search ${kind}`, { placeholder: say.example }), filter(data), search && !saved.includes(search) && h('button', { type: 'button', onclick: saveSearch, key: 'keep' }, 'Save search'), moved > 0 && h('button', { type: 'button', onclick: release, key: 'moved' }, say.changed(moved))),

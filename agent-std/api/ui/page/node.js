@@ -2,7 +2,7 @@
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { KINDS, icon, kindOf, readings, release, reported, reports, update } from '../kinds.js';
+import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, update } from '../kinds.js';
 import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { leader } from './nodes.js';
@@ -99,11 +99,11 @@ export default function node(view, name, tab) {
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: h('code', null, short(data.Address)) };
       const isOld = isDead || problem || device?.Last;
       return [
-        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && buttons(data, members, view)),
+        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && kind !== 'board' && buttons(data, members, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
-        section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true }),
+        section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
           status(level(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID))),
@@ -117,10 +117,15 @@ export default function node(view, name, tab) {
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),
         // Its gateway would register a device again.
         isDevice && !agent.readOnly && section('remove', 'Remove this device', [h('p', null, kind === 'mqtt' ? say.removeMqtt : say.removeSleeping), dns && copied(`lictor device remove ${data.Node}`)]),
+        // Removing only its node would leave its token valid.
+        kind === 'board' && !agent.readOnly && section('remove', 'Remove this board', [h('p', null, say.removeBoard), copied(`lictor device remove ${agent.hasAcls ? '-cluster=cluster ' : ''}${quoted(data.Node)}`)], { open: isDead }),
       ];
     },
   };
 }
+
+/** A name as one argument of a shell. A board may have chosen it. @param {string} name */
+const quoted = (name) => (/^\w[\w.-]*$/.test(name) ? name : `-- '${name.replaceAll("'", "'\\''")}'`);
 
 const badge = (/** @type {number} */ count) => h('span', { class: 'badge' }, number(count));
 
@@ -132,7 +137,7 @@ function boardFacts(data) {
   const meta = data.Meta ?? {};
   const { uptime, reset, signal, battery } = readings(report(data, 'board'));
   const unknown = h('span', { class: 'dim' }, 'unknown');
-  return { Model: meta.board ?? unknown, Firmware: [meta.firmware ? short(meta.firmware) : unknown, h('span', { class: 'help' }, release(meta.release))], Uptime: uptime ?? unknown, 'Last restart': reset ?? unknown, Signal: signal, Battery: battery, 'OTA update': update(meta.update) };
+  return { Model: meta.board ?? unknown, Firmware: [meta.firmware ? short(meta.firmware) : unknown, h('span', { class: 'help' }, release(meta.release))], Uptime: [uptime ?? unknown, h('span', { class: 'help' }, restarts(meta['lictor-start']))], 'Last restart': reset ?? unknown, Signal: signal, Battery: battery, 'OTA update': update(meta.update) };
 }
 
 /** The profile of a device. @param {any} data @param {any} row in the list of devices @param {import('../main.js').View} view */

@@ -9,7 +9,6 @@ import { counted, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
 import { BY_KIND, grouping, map } from './map.js';
 import { leader } from './nodes.js';
-import { WORDS } from './services.js';
 
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
 const LATE = /[1-9][\d.]*s/;
@@ -23,7 +22,7 @@ const MOST = 500;
 
 /** @param {View} view @returns {import('../main.js').Page} */
 export default function overview(view) {
-  const numbers = (/** @type {'services' | 'nodes'} */ kind, /** @type {any} */ data, /** @type {Record<string, string>} */ words = {}) => {
+  const numbers = (/** @type {'services' | 'nodes'} */ kind, /** @type {any} */ data) => {
     const counts = data[titles[kind]];
     const all = STATUSES.reduce((sum, name) => sum + (counts[name] ?? 0), 0);
     const bad = STATUSES.filter((name) => name !== 'passing' && counts[name]);
@@ -31,8 +30,8 @@ export default function overview(view) {
       'li',
       { class: 'card', key: kind },
       h('a', { href: view.link([view.dc, kind]), class: 'big' }, counted(all, kind.slice(0, -1))),
-      bad.map((name) => h('a', { key: name, href: view.link([view.dc, kind], { status: name }) }, status(name, `${number(counts[name])} ${words[name] ?? titles[name] ?? name}`))),
-      all > 0 && !bad.length && (data.Hidden || view.frozen ? h('span', { class: 'dim' }, say.noneKnown) : status('passing', `all ${words.passing ?? 'passing'}`)),
+      bad.map((name) => h('a', { key: name, href: view.link([view.dc, kind], { status: name }) }, status(name, `${number(counts[name])} ${titles[name] ?? name}`))),
+      all > 0 && !bad.length && (data.Hidden || view.frozen ? h('span', { class: 'dim' }, say.noneKnown) : status('passing', 'all passing')),
       // A map by kind has these numbers itself.
       kind === 'nodes' && data.Map?.By !== BY_KIND && h('span', { class: 'legend' }, census(data).map(([name, text]) => h('a', { key: name, href: view.link([view.dc, kind], { filter: `kind:${name}` }) }, icon(name, true), text))),
     );
@@ -70,7 +69,7 @@ export default function overview(view) {
           data.ProblemCount > data.Problems.length && h('p', { class: 'dim' }, say.latest(data.Problems.length, data.ProblemCount), ' ', data.Problems.length < MOST && h('a', { href: view.link([view.dc, 'overview'], { problems: 'all' }) }, say.allProblems)),
         ),
         rollouts(data.Rollouts, view),
-        h('ul', { class: 'numbers', key: 'numbers' }, numbers('services', data, WORDS), numbers('nodes', data)),
+        h('ul', { class: 'numbers', key: 'numbers' }, numbers('services', data), numbers('nodes', data)),
         data.Map && map(data, view),
         past,
         more && servers(more, data.RemoteBoardsByVersion, view),
@@ -112,7 +111,7 @@ function problem(one, data, view) {
   const nodes = joined(one.Nodes.map(node), one.NodeCount);
   const [own] = one.Services;
   const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
-  const silent = one.Kind === 'check' && silence(one);
+  const silent = one.Kind === 'check' ? silence(one) : one.Kind === 'failed' && !one.Output && say.failedCause;
   return [
     h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),

@@ -7,9 +7,6 @@ import { empty } from '../states.js';
 import { number, say, titles } from '../text.js';
 import { listing } from './lists.js';
 
-/** Statuses of services. One with some healthy instances still works. */
-export const WORDS = { critical: 'down', warning: 'degraded', passing: 'healthy' };
-
 /** @param {import('../main.js').View} view */
 export default function services(view) {
   const heads = /** @type {[string, string?][]} */ ([['Service', 'Name'], ['Instances', 'Status'], ['Since'], ['Nodes', 'Size'], ['Checks'], ['Tags']]);
@@ -27,6 +24,5 @@ export default function services(view) {
     ],
     empty(view, say.noServices, 'lictor services register -name=web -port=80'),
     () => h('p', { key: 'more' }, h('a', { href: view.link([view.dc, 'queries']) }, titles.queries)),
-    WORDS,
   );
 }

@@ -26,7 +26,7 @@ use super::{orders::Pair, unusable};
 use crate::cli::{
     CommandKind, Spec,
     client::Client,
-    context::{Context, Outcome, none},
+    context::{Context, Failure, Outcome, none},
     flags,
     health::{Member, Snapshot},
     members::trouble_lines,
@@ -39,16 +39,18 @@ pub(crate) const SPEC: Spec = Spec {
     usage: "[options]",
     about: "Lists the boards of a datacenter with their model, their firmware and their last report: the reason for \
             the last restart, the uptime, and other details such as the release and the progress of an OTA update. A \
-            board that does not answer is missing, and its last known values are shown. Otherwise its status is \
+            board with no answer (missing, in JSON) is shown with its last known values. Otherwise its status is \
             the worst of all its checks, as in `{cmd} status` and the web UI, and the causes are below the table.\n\n\
             Sleeping devices follow, with the gateway that received their last report, and the deadline for the next \
             one. MQTT devices are listed with their broker. Announcements on a broker that cannot be used come last, \
             each with the reason.\n\n\
-            $ {cmd} device list",
+            $ {cmd} device list\n\
+            $ {cmd} device list -sort=signal",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
                 flags::format(),
+                flags::text("sort", "order", "name (the default), or signal: the weakest Wi-Fi signal first."),
                 flags::switch("unusable", "List only the announcements on MQTT brokers that cannot be used."),
             ])
         },
@@ -67,7 +69,7 @@ struct Transition {
 
 /// The check by which servers say whether a member is alive.
 const ALIVE: &str = "serfHealth";
-/// The status of a board that is not alive.
+/// The status in JSON of a board that is not alive.
 const MISSING: &str = "missing";
 
 /// A row of the table.
@@ -116,6 +118,12 @@ struct Device {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let wants_json = flags::wants_json(matches)?;
+    let by_signal = match flags::value(matches, "sort") {
+        Some(_) if flags::is_on(matches, "unusable") => return Err(Failure::Usage("-unusable has no -sort.".into())),
+        None | Some("name") => false,
+        Some("signal" | "rssi") => true,
+        Some(other) => return Err(Failure::Usage(format!("Invalid -sort {other:?}: use name or signal."))),
+    };
     let client = Client::connect(context, matches)?;
     let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
     let mut snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
@@ -139,6 +147,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         let changes: Vec<Transition> =
             client.get("/v1/health/transitions", &[("check", ALIVE), ("stale", "")]).unwrap_or_default();
         date(&mut devices, &changes);
+    }
+    if by_signal {
+        sort_by_signal(&mut devices);
     }
     if wants_json {
         context.say(&serde_json::to_string_pretty(&devices).map_err(|error| error.to_string())?);
@@ -168,6 +179,11 @@ fn add_versions(devices: &mut [Device], members: &[Member]) {
     for device in devices.iter_mut().filter(|device| device.lictor_version.is_none()) {
         device.lictor_version = versions.get(device.node.as_str()).map(Version::to_string);
     }
+}
+
+/// Puts the weakest signal first, and those without one last.
+fn sort_by_signal(devices: &mut [Device]) {
+    devices.sort_by_key(|device| device.report.get("rssi").and_then(|dbm| dbm.parse().ok()).unwrap_or(i32::MAX));
 }
 
 /// Adds since when boards are missing. The newest change of a node comes first.
@@ -237,10 +253,14 @@ fn tables(devices: &[Device]) -> String {
 
 fn table_of_sleeping(devices: &[&Device]) -> String {
     let mut rows = vec![row(["Node", "Address", "Gateway", "Status", "Within", "Battery"])];
+    let has_signal = devices.iter().any(|device| device.report.contains_key("rssi"));
+    rows[0].extend(has_signal.then(|| "RSSI".to_owned()));
     for Device { node, address, gateway, status, within, report, .. } in devices {
         let within = within.map_or("-".to_owned(), |seconds| format!("{seconds}s"));
-        let battery = report.get("battery").map_or("-", String::as_str);
-        rows.push(row([node, address, gateway.as_deref().unwrap_or("-"), status, &within, battery]));
+        let told = |name: &str| report.get(name).map_or("-", String::as_str);
+        let mut cells = row([node, address, gateway.as_deref().unwrap_or("-"), status, &within, told("battery")]);
+        cells.extend(has_signal.then(|| told("rssi").to_owned()));
+        rows.push(cells);
     }
     columns(&rows)
 }
@@ -258,7 +278,7 @@ fn table(devices: &[&Device]) -> String {
         "Sent/h",
         "Received/h",
         "Lictor",
-        "Missing since",
+        "No answer since",
     ])];
     let has_releases = devices.iter().any(|device| device.release.is_some());
     if has_releases {
@@ -271,12 +291,16 @@ fn table(devices: &[&Device]) -> String {
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
+        let status = if status == MISSING { ProblemKind::Failed.title() } else { status };
         let mut cells = row([node, address, board, firmware, status]);
         cells.extend(["uptime", "reset", "rssi", "sent", "received"].map(|name| told(name).to_owned()));
         cells.push(device.lictor_version.clone().unwrap_or("unknown".to_owned()));
         cells.push(device.missing_since.clone().unwrap_or("-".to_owned()));
         if has_releases {
-            cells.extend([&device.release, &device.update].map(|text| text.clone().unwrap_or("-".to_owned())));
+            cells.extend(
+                [device.release.clone(), device.update.as_deref().map(update_in_words)]
+                    .map(|text| text.unwrap_or("-".to_owned())),
+            );
         }
         cells.extend(
             has_keys.then(|| if device.update_keys.is_empty() { "-".to_owned() } else { device.update_keys.join(" ") }),
@@ -286,6 +310,16 @@ fn table(devices: &[&Device]) -> String {
         rows.push(cells);
     }
     columns(&rows)
+}
+
+/// Returns the state of an OTA update with the words of the web UI. Boards send shorter ones.
+fn update_in_words(state: &str) -> String {
+    match state.split_once(' ') {
+        Some((what, "loading")) => format!("{what} downloading"),
+        Some((what, "trial")) => format!("{what} on trial"),
+        Some((what, "returned")) => format!("{what} rolled back"),
+        _ => state.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -333,10 +367,10 @@ mod tests {
         date(&mut devices, &serde_json::from_value::<Vec<_>>(changes).unwrap());
         assert_eq!(
             tables(&devices),
-            "Node  Address   Board        Firmware  Status    Uptime  Reset     RSSI  Sent/h  Received/h  Lictor   Missing since\n\
-             a     10.0.0.1  lm3s6965evb  0.1.0     critical  3d      watchdog  -     500k    700k        0.2.0    -\n\
-             b     10.0.0.2  esp32-c3               passing   -       -         -     -       -           unknown  -\n\
-             c     10.0.0.6  pico-w       0.1.0     missing   9d      power-on  -     -       -           unknown  2026-12-23T04:26:40Z\n\n\
+            "Node  Address   Board        Firmware  Status     Uptime  Reset     RSSI  Sent/h  Received/h  Lictor   No answer since\n\
+             a     10.0.0.1  lm3s6965evb  0.1.0     critical   3d      watchdog  -     500k    700k        0.2.0    -\n\
+             b     10.0.0.2  esp32-c3               passing    -       -         -     -       -           unknown  -\n\
+             c     10.0.0.6  pico-w       0.1.0     no answer  9d      power-on  -     -       -           unknown  2026-12-23T04:26:40Z\n\n\
              a: other: uptime=9d\n\n\
              Node     Address   Gateway  Status    Within  Battery\n\
              kitchen  10.0.0.4  server   passing   300s    83\n\
@@ -344,6 +378,16 @@ mod tests {
              lamp: lamp/status: offline"
         );
         assert_eq!(devices[0].report["writes"], "2");
+    }
+
+    #[test]
+    fn the_weakest_signal_comes_first() {
+        let reports = [("a", "uptime=1d"), ("b", "rssi=-9"), ("c", "rssi=-100"), ("d", "rssi=-61")];
+        let nodes = reports.map(|(node, _)| json!({"Node": node, "Meta": {"board": "pico-w"}}));
+        let checks = reports.map(|(node, output)| json!({"Node": node, "CheckID": "board", "Output": output}));
+        let mut devices = listed(json!(nodes), json!(checks), Vec::new());
+        sort_by_signal(&mut devices);
+        assert_eq!(devices.iter().map(|device| device.node.as_str()).collect::<String>(), "cdba");
     }
 
     #[test]
@@ -390,7 +434,7 @@ mod tests {
         let check = json!({"Node": "b", "CheckID": ALIVE, "Status": "passing", "Type": "remote", "Notes": notes});
         let shown = tables(&listed(nodes, json!([check]), Vec::new()));
         assert!(shown.contains("  Connection\n") && shown.contains("  gossip\n"), "{shown}");
-        assert!(shown.ends_with("0.3.0    -              remote from 203.0.113.7"), "{shown}");
+        assert!(shown.ends_with("0.3.0    -                remote from 203.0.113.7"), "{shown}");
     }
 
     #[test]
@@ -398,8 +442,9 @@ mod tests {
         let meta = json!({"board": "pico-w", "firmware": "0.1.0", "release": "16", "update": "17 refused: not newer"});
         let nodes = json!([{"Node": "a", "Address": "10.0.0.1", "Meta": meta}]);
         let shown = tables(&listed(nodes, json!([]), Vec::new()));
-        assert!(shown.lines().next().unwrap().ends_with("Missing since  Release  Update"), "{shown}");
+        assert!(shown.lines().next().unwrap().ends_with("No answer since  Release  Update"), "{shown}");
         assert!(shown.ends_with("16       17 refused: not newer"), "{shown}");
+        assert_eq!(update_in_words("17 returned"), "17 rolled back");
         let meta = json!({"board": "pico-w", "release": "16", "update_keys": "AAECAwQF ////////", "crash_loop": "17"});
         let shown = tables(&listed(json!([{"Node": "a", "Address": "10.0.0.1", "Meta": meta}]), json!([]), Vec::new()));
         assert!(

@@ -118,6 +118,6 @@ fn servers_are_counted_by_what_gossip_says() {
     assert!(text.starts_with("1 of 3 expected servers found: s1. Check retry_join"), "{text}");
     let old = |name, status| server(name, status, serde_json::json!({ "role": "consul" }));
     let text = found(serde_json::json!([old("s1", 1), old("s2", 4), old("s3", 4)])).unwrap().to_string();
-    assert!(text.starts_with("1 of 3 expected servers found: s1. Failed: s2, s3."), "{text}");
+    assert!(text.starts_with("1 of 3 expected servers found: s1. No answer: s2, s3."), "{text}");
     assert_eq!(found(serde_json::json!([client])), None);
 }
