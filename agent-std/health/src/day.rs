@@ -47,6 +47,9 @@ impl Day {
     {
         let (mut critical, mut warning, mut unknown) = (0, 0, 0);
         let node = Node::new(node);
+        if node.has_never_joined {
+            return;
+        }
         for check in node.checks.iter().filter(|check| !is_maintenance(check.id())) {
             let is_excused =
                 check.id() != SERF_HEALTH && (node.maintenance.is_some() || node.is_maintained(check.service_id()));
@@ -55,8 +58,10 @@ impl Day {
                 self.begin = self.begin.min(from);
                 let ended = periods.peek().map(|(_, (next, _))| *next);
                 let Some(until) = ended.or((!is_excused).then_some(self.end)) else { continue };
-                let is_brief = ended.is_some_and(|ended| ended.saturating_sub(from) < FIRST_RESULT);
-                if number == 0 && status == Some(CRITICAL) && is_brief {
+                // A provisioned board may wait in a drawer for weeks.
+                let longest = if check.id() == SERF_HEALTH { u64::MAX } else { FIRST_RESULT };
+                let has_waited = ended.is_some_and(|ended| ended.saturating_sub(from) < longest);
+                if number == 0 && status == Some(CRITICAL) && has_waited {
                     continue;
                 }
                 let slices = self.slices(from, until);
@@ -127,6 +132,8 @@ mod tests {
             [(0, Some("passing")), (END - 2 * HOUR + 1, Some("critical")), (END - 2 * HOUR + 2, Some("passing"))];
         assert_eq!(counted(&web, &short), [Some((88, 88)), None, None]);
         assert_eq!(counted(&web, &short[1..]), [None; 3], "a new check has waited for its first result");
+        let joined = [(0, Some("critical")), (END - HOUR, Some("passing"))];
+        assert_eq!(counted(&[(SERF_HEALTH, "passing")], &joined), [None; 3], "a provisioned board has joined");
         assert_eq!(counted(&web, &[(0, None), (END - HOUR, Some("passing"))]), [None, None, Some((0, 91))]);
         assert_eq!(counted(&web, &[(0, Some("critical")), (END - 24 * HOUR, Some("passing"))]), [None; 3]);
     }

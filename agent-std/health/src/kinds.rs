@@ -6,7 +6,7 @@ use agent_base::model::SERF_HEALTH;
 use agent_embedded::report::BOARD;
 use serde::Serialize;
 
-use crate::{Counts, Item, device, registration::UNREGISTERED, remote::Remote};
+use crate::{Awaited, Counts, Item, device, registration::UNREGISTERED, remote::Remote};
 
 /// What a node is, as far as the catalog shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -29,7 +29,7 @@ impl NodeKind {
         let has = |key| item.meta(key).is_some();
         Some(match item.meta(device::DEVICE) {
             _ if node.services.iter().any(|service| service.name() == "consul") => NodeKind::Server,
-            _ if Remote::of_node(node).is_some() => NodeKind::Board,
+            _ if Remote::of_node(node).is_some() || Awaited::of_node(node).is_some() => NodeKind::Board,
             // The agent of a computer always has this key, and its owner may add any of the others.
             _ if has("consul-network-segment") => NodeKind::Client,
             _ if has(BOARD) || has(UNREGISTERED) || item.findings.iter().any(|it| it.is_board) => NodeKind::Board,

@@ -108,7 +108,11 @@ fn keys<'a>(nodes: &[Item<'a>]) -> Vec<&'a str> {
     let divides = |(count, values): &(usize, BTreeSet<&str>)| {
         2 * count >= nodes.len() && (2..=MOST_GROUPS).contains(&values.len()) && values.len() < *count
     };
-    values.into_iter().filter(|(key, values)| *key != BY_NAME && divides(values)).map(|(key, _)| key).collect()
+    values
+        .into_iter()
+        .filter(|(key, values)| *key != BY_NAME && !key.starts_with("lictor-") && divides(values))
+        .map(|(key, _)| key)
+        .collect()
 }
 
 #[cfg(test)]

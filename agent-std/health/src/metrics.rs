@@ -10,13 +10,12 @@ use crate::{
     device::{self, DeviceOutput},
     kinds::NodeKind,
     reported,
+    restarts::Start,
 };
 
 /// The name by which a request for a list asks for these metrics instead.
 pub const LIST: &str = "metrics";
 
-/// Node metadata that begins with the number of a board's starts.
-pub(crate) const START: &str = "lictor-start";
 /// Maximum length in bytes of a label that a board chooses.
 const MAX_LABEL: usize = 128;
 
@@ -82,21 +81,20 @@ fn complete(is_complete: bool) -> String {
 }
 
 fn problems(page: &mut String, health: &Health<'_>) {
-    let mut counts: BTreeMap<(ProblemKind, Severity), usize> = BTreeMap::new();
+    let mut counts: BTreeMap<(ProblemKind, &str), usize> = BTreeMap::new();
     // Zero would be a guess while ACLs hide something. Only a leader reports, so it never counts a missing one.
     for kind in all_kinds()
         .filter(|kind| !health.is_partial && !matches!(kind, ProblemKind::NoLeader | ProblemKind::Maintenance))
     {
-        counts.extend([((kind, Severity::Warning), 0), ((kind, Severity::Critical), 0)]);
+        counts.extend([Severity::Warning, Severity::Critical].map(|severity| ((kind, severity.as_str()), 0)));
     }
     for symptom in health.symptoms() {
-        *counts.entry((symptom.kind, symptom.status)).or_default() += 1;
+        let severity = if symptom.silenced_until > 0 { "silenced" } else { symptom.status.as_str() };
+        *counts.entry((symptom.kind, severity)).or_default() += 1;
     }
     header(page, "lictor_problems", "gauge", "Problems now. Each node, and each failing check, counts by itself.");
     for ((kind, severity), count) in counts {
-        // JSON has the name of the kind between quotes.
-        let kind = serde_json::to_string(&kind).unwrap_or_default();
-        let _ = writeln!(page, r#"lictor_problems{{kind={kind},severity="{}"}} {count}"#, severity.as_str());
+        let _ = writeln!(page, r#"lictor_problems{{kind="{}",severity="{severity}"}} {count}"#, kind.name());
     }
 }
 
@@ -108,7 +106,7 @@ fn all_kinds() -> impl Iterator<Item = ProblemKind> {
 
 fn up(item: &Item<'_>) -> Option<f64> {
     let Some(check) = item.node?.checks.iter().find(|check| check.id() == device::CHECK) else {
-        return Some(f64::from(u8::from(!item.failed)));
+        return Some(f64::from(u8::from(!item.failed && !item.has_never_joined())));
     };
     if item.findings.iter().any(|finding| finding.kind == ProblemKind::Unheard) {
         return None;
@@ -143,7 +141,7 @@ fn uptime(item: &Item<'_>) -> Option<f64> {
 
 /// A board that saves nothing sends a random word instead of a number.
 fn restarts(item: &Item<'_>) -> Option<f64> {
-    let starts: u32 = item.meta(START)?.split(' ').next()?.parse().ok()?;
+    let starts: u32 = Start::of(item.node?)?.id.parse().ok()?;
     Some(starts.checked_sub(1)?.into())
 }
 
@@ -166,7 +164,7 @@ mod tests {
     }
 
     fn board(name: &str, start: &str, status: &str, report: &str) -> NodeInfo {
-        let meta = json!({"board": "pico-w", "firmware": "1.2", START: start});
+        let meta = json!({"board": "pico-w", "firmware": "1.2", "lictor-start": start});
         node(name, meta, &[], &[("serfHealth", "", status, ""), ("board", "", "passing", report)])
     }
 

@@ -7,7 +7,8 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{ListingRequest, SERF_HEALTH, is_maintenance, is_zero},
+    model::{ListingRequest, SERF_HEALTH, Silence, is_maintenance, is_zero},
+    name_case::fold,
 };
 use agent_embedded::{
     report::{BOARD, CHECK, FIRMWARE},
@@ -16,12 +17,12 @@ use agent_embedded::{
 use serde::Serialize;
 
 use super::{
-    Counts, Finding, Health, Node, ProblemKind, Severity, device,
+    Awaited, Counts, Finding, Health, Node, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
-    metrics::START,
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
     remote::Remote,
+    restarts::Start,
     search::{Field, Search, Searched},
 };
 use crate::reported;
@@ -173,6 +174,11 @@ impl<'a> Item<'a> {
         found.map(|finding| finding.text.as_str())
     }
 
+    /// Whether it is a board that was provisioned, and has never joined.
+    pub fn has_never_joined(&self) -> bool {
+        self.node.is_some_and(|node| node.has_never_joined)
+    }
+
     /// Whether it is a service without any instance that may be healthy.
     pub(crate) fn is_down(&self) -> bool {
         self.healthy + self.unknown == 0
@@ -278,6 +284,7 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
                 let is_marked = has(node, UNREGISTERED);
                 let is_refused = |it: &Finding| it.kind == ProblemKind::Registration && (is_marked || it.is_board);
                 has(node, BOARD)
+                    || Awaited::of_node(node).is_some()
                     || (!is_marked && Remote::of_node(node).is_some())
                     || (is_marked && node.has_failed)
                     || health.of(node.name).iter().any(is_refused)
@@ -348,6 +355,11 @@ struct Row<'a> {
     /// Whether it is a node that the others do not reach.
     #[serde(skip_serializing_if = "is_zero")]
     failed: bool,
+    #[serde(skip_serializing_if = "is_zero")]
+    never_joined: bool,
+    /// Whether it is a board that keeps restarting.
+    #[serde(skip_serializing_if = "is_zero")]
+    restarting: bool,
     /// Why the node cannot register, and what to do.
     #[serde(skip_serializing_if = "str::is_empty")]
     problem: &'a str,
@@ -385,7 +397,7 @@ enum More<'a> {
         /// What an update is doing, such as `17 loading`.
         #[serde(skip_serializing_if = "str::is_empty")]
         update: &'a str,
-        /// The number of its starts, and the reason for the last one.
+        /// The number of its starts, or a random text if it saves nothing.
         #[serde(skip_serializing_if = "str::is_empty")]
         start: &'a str,
         report: BTreeMap<&'a str, &'a str>,
@@ -429,6 +441,9 @@ pub struct Page<'a> {
     /// The unfinished rollouts, in the list of boards. The search does not change them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rollouts: Vec<Progress<'a>>,
+    /// The silences that name one of the rows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    silences: Vec<&'a Silence>,
     rows: Vec<Row<'a>>,
 }
 
@@ -470,8 +485,23 @@ impl<'a> Page<'a> {
         }
         let matched = items.len();
         let rows = items.into_iter().skip(wish.offset).take(wish.limit).inspect(|item| kinds.name(item));
-        let rows = rows.map(|item| item.into_row(kind, wish.leader)).collect();
-        Page { total, matched, counts, history: false, hidden: health.is_partial, groups, kinds, rollouts, rows }
+        let rows: Vec<_> = rows.map(|item| item.into_row(kind, wish.leader)).collect();
+        let names: HashSet<_> = rows.iter().map(|row| fold(row.name)).collect();
+        let is_shown =
+            |it: &&Silence| names.contains(&*fold(if kind == ListingKind::Services { &it.service } else { &it.node }));
+        let silences = health.silences.iter().filter(is_shown).collect();
+        Page {
+            total,
+            matched,
+            counts,
+            history: false,
+            hidden: health.is_partial,
+            groups,
+            kinds,
+            rollouts,
+            silences,
+            rows,
+        }
     }
 
     /// Returns the nodes whose history [`Page::date`] needs.
@@ -510,7 +540,7 @@ impl<'a> Item<'a> {
                     firmware: meta(FIRMWARE),
                     release: meta(RELEASE),
                     update: meta(UPDATE),
-                    start: meta(START),
+                    start: Start::of(node).map_or("", |start| start.id),
                     report,
                     remote: Remote::of_node(node),
                 }
@@ -552,6 +582,8 @@ impl<'a> Item<'a> {
             registered: false,
             checks: self.counts,
             failed: self.failed,
+            never_joined: self.has_never_joined(),
+            restarting: self.findings.iter().any(|finding| finding.kind == ProblemKind::Restarts),
             problem: self.registration_problem().unwrap_or_default(),
             findings: self.findings.iter().map(|finding| finding.text.as_str()).collect(),
             reason: &reason[..reason.floor_char_boundary(REASON)],

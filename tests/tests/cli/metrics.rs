@@ -89,6 +89,10 @@ fn scrapes() -> Result<()> {
     finds(r#"lictor_board_restarts_total{node="oven"}"#, json!(["7"]))?;
     finds(&format!("lictor_board_wifi_signal_dbm{{node={ODD:?}}}"), json!(["-61"]))?;
 
+    cluster.manage(&["silence", "pump", "-until=1h", "-reason=repair"])?;
+    finds(r#"sum(lictor_problems{severity="critical"})"#, json!(["0"]))?;
+    finds(r#"lictor_problems{severity="silenced"}"#, json!(["1"]))?;
+
     // Without a leader, the state is unknown, and no server says that there are no problems.
     cluster.servers.truncate(1);
     finds("absent(lictor_health_complete == 1)", json!(["1"]))?;

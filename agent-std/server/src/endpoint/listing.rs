@@ -28,14 +28,17 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         findings.extend(context.shared.late_boards(context.state));
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
         let since = |check: CheckView<'_>| since(context.state, check);
+        let health = |findings| {
+            let mut silences = context.state.history().silences(unix_millis());
+            silences.retain(|silence| super::silences::sees(context.may, silence));
+            Health::new(&nodes, findings, is_partial).with_silences(silences)
+        };
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
         } else if args.list == metrics::LIST {
-            Ok(metrics::of_leader(&Health::new(&nodes, findings, is_partial)))
+            Ok(metrics::of_leader(&health(findings)))
         } else if args.list == OVERVIEW {
-            let mut silences = context.state.history().silences(unix_millis());
-            silences.retain(|silence| super::silences::sees(context.may, silence));
-            let health = Health::new(&nodes, findings, is_partial).with_silences(silences);
+            let health = health(findings);
             let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
             if args.by.is_some() {
@@ -44,7 +47,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
             serde_json::to_string(&overview)
         } else {
             let wish = ListingQuery::new(args).map_err(CallError::refused)?;
-            let health = Health::new(&nodes, findings, is_partial);
+            let health = health(findings);
             let mut page = Page::new(&health, &wish);
             page.date(since);
             serde_json::to_string(&page)

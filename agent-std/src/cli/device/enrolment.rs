@@ -249,7 +249,7 @@ impl Enrolment {
             );
         }
         let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
-        let meta = &Map::new(); //META
+        let meta = &board.input.node_meta;
         let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces, meta: meta.clone() };
         match owner {
             Some(Owner::Machine) => return Err(format!("{name} is the name of a machine: choose another one")),

@@ -71,6 +71,8 @@ struct Transition {
 const ALIVE: &str = "serfHealth";
 /// The status in JSON of a board that is not alive.
 const MISSING: &str = "missing";
+/// The same for one that was provisioned, and has never joined.
+const NEVER_JOINED: &str = "never-joined";
 
 /// A row of the table.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -86,7 +88,7 @@ struct Device {
     /// Its heartbeat interval and source address, if it is a remote board.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote: Option<Remote>,
-    /// The status of the node, or `missing` for a board that is critical because it does not answer.
+    /// The status of the node, `never-joined`, or `missing` for a board that does not answer.
     status: String,
     /// Why it is not passing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -225,7 +227,12 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         firmware: meta(FIRMWARE).unwrap_or_default(),
         lictor_version: remote.as_ref().and_then(|it| Version::parse(&it.version)).map(|it| it.to_string()),
         remote,
-        status: if item.failed { MISSING } else { item.status().as_str() }.to_owned(),
+        status: match item.status() {
+            _ if item.failed => MISSING,
+            _ if item.has_never_joined() => NEVER_JOINED,
+            status => status.as_str(),
+        }
+        .to_owned(),
         causes,
         missing_since: None,
         problem: item.registration_problem().map(str::to_owned),
@@ -291,7 +298,11 @@ fn table(devices: &[&Device]) -> String {
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
-        let status = if status == MISSING { ProblemKind::Failed.title() } else { status };
+        let status = match status.as_str() {
+            MISSING => ProblemKind::Failed.title(),
+            NEVER_JOINED => ProblemKind::NeverJoined.title(),
+            status => status,
+        };
         let mut cells = row([node, address, board, firmware, status]);
         cells.extend(["uptime", "reset", "rssi", "sent", "received"].map(|name| told(name).to_owned()));
         cells.push(device.lictor_version.clone().unwrap_or("unknown".to_owned()));
@@ -378,6 +389,14 @@ mod tests {
              lamp: lamp/status: offline"
         );
         assert_eq!(devices[0].report["writes"], "2");
+    }
+
+    #[test]
+    fn a_provisioned_board_has_never_joined() {
+        let check = HealthCheck { node: "spare".into(), ..agent_health::Awaited::First.check() };
+        let devices = listed(json!([{"Node": "spare"}]), json!([check]), Vec::new());
+        assert_eq!(devices[0].status, "never-joined");
+        assert!(tables(&devices).contains("  never joined  "), "{}", tables(&devices));
     }
 
     #[test]
