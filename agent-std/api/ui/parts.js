@@ -23,13 +23,16 @@ export const MAINTENANCE = '_node_maintenance';
 /** 1 for passing, 2 for maintenance, 3 for warning, 4 for critical and unknown statuses. @param {string} status */
 export const severity = (status) => ['passing', 'maintenance', 'warning'].indexOf(status) + 1 || 4;
 
-/** @typedef {{CheckID: string, Status: string}} Check */
+/** @typedef {{CheckID: string, Status: string, Type?: string}} Check */
+
+/** Whether a check says that its board was provisioned, and has never joined. @param {Check} check */
+export const isExpected = ({ CheckID, Status, Type }) => CheckID === ALIVE && Status === 'critical' && Type === 'expected';
 
 /** The status of a check. Some checks only say that something is in maintenance. @param {Check} check */
-export const statusOf = ({ CheckID, Status }) => (Status !== 'passing' && /^_(node|service)_maintenance/.test(CheckID) ? 'maintenance' : Status);
+export const statusOf = (check) => (isExpected(check) ? 'warning' : check.Status !== 'passing' && /^_(node|service)_maintenance/.test(check.CheckID) ? 'maintenance' : check.Status);
 
 /** Whether a node does not answer, so that its other checks only have their last status. @param {Check[]} checks */
-export const hasFailed = (checks) => checks.some(({ CheckID, Status }) => CheckID === ALIVE && severity(Status) === 4);
+export const hasFailed = (checks) => checks.some((check) => check.CheckID === ALIVE && severity(statusOf(check)) === 4);
 
 /** Why a live node cannot register, if the leader has found that. @param {any[]} checks @returns {string | undefined} */
 export const registrationProblem = (checks) => checks.find(({ CheckID, Status }) => CheckID === ALIVE && Status === 'warning')?.Output;
@@ -47,7 +50,7 @@ export const labelled = (label, value) => (value ? [h('span', { class: 'unit' },
 export const dnsName = (view, kind, name) => ((kind === 'node' ? /^[\w-]{1,63}(\.[\w-]{1,63})*$/ : /^[\w-]{1,63}$/).test(name) ? `${name}.${kind}.${view.dc === agent.dc ? '' : `${view.dc}.`}${agent.domain.replace(/\.$/, '')}` : undefined);
 
 /** The status of a node in a list. @param {any} row */
-export const nodeStatus = (row) => status(row.Status, row.Failed ? say.nodeFailed : row.Problem && say.cannotRegister);
+export const nodeStatus = (row) => status(row.Status, row.Failed ? say.nodeFailed : row.NeverJoined ? say.neverJoined : row.Problem ? say.cannotRegister : row.Restarting && row.Status === 'warning' && say.keepsRestarting);
 
 /** The status of a node or of one instance. @param {Check[]} checks @param {string} [instance] its ID */
 export function worst(checks, instance) {
@@ -350,7 +353,7 @@ export const historyNote = (kept) => h('p', { class: 'dim note' }, kept ? say.ke
 
 /** Buttons that take something away, and those that finish a form. They look different from all others. */
 const DANGER = /^(Delete|Deregister|End$|Force leave)/;
-const MAIN = /^(Create|Import$|Log in|Save$)/;
+const MAIN = /^(Create|Import$|Log in|Save$|Silence$)/;
 /** The class of a button with this label. @param {string} label */
 export const look = (label) => (DANGER.test(label) ? 'danger' : MAIN.test(label) ? 'main' : undefined);
 

@@ -205,7 +205,30 @@ export const say = {
   liveness: 'Agent liveness',
   noDns: 'none: this name is not valid in DNS',
 
+  // History and silences.
+  noHistoryYet: 'Nothing is recorded yet. The leader records a new node or service within seconds.',
+  historyFailed: 'The history cannot be read:',
+  noEvents: 'No problem, restart or OTA update is recorded.',
+  completeSince: (/** @type {string} */ time) => `This history is complete since ${time}.`,
+  moreHistory: (/** @type {number} */ count) => `These are the latest ${number(count)} entries. “lictor history” shows more.`,
+  period: (/** @type {number} */ days) => `Availability, ${days === 1 ? '24 hours' : `${days} days`}`,
+  ofKnown: 'of the known time',
+  parts: /** @type {Record<string, string>} */ ({ Up: 'up', Down: 'down', Planned: 'in maintenance', Unknown: 'unknown' }),
+  soFar: (/** @type {string} */ time) => `${time} so far`,
+  silenced: 'silenced',
+  partlySilenced: 'partly silenced',
+  silencedUntil: (/** @type {string} */ time) => `No alerts until ${time}.`,
+  aboutSilence: 'A silence stops alerts. Statuses and DNS do not change, and a problem that outlasts it causes an alert.',
+  endSilence: (/** @type {string} */ what) => `Send alerts for ${what} again?`,
+  /** The titles of problems whose kinds are spelled otherwise, as in `ProblemKind::title`. */
+  kinds: new Map([['failed', 'no answer'], ['never-joined', 'never joined'], ['restarts', 'keeps restarting'], ['crash-loop', 'crash loop'], ['late', 'late heartbeat'], ['unheard', 'no gateway'], ['refused', 'token refused'], ['update', 'OTA update']]),
+
   // Boards and devices.
+  neverJoined: 'never joined',
+  keepsRestarting: 'keeps restarting',
+  restart: 'Restart it:',
+  identify: 'Blink its LED, to find it:',
+  logs: 'Print its latest log lines, also those before its last restart. This needs the ELF file of its firmware:',
   oldValues: 'The values below are the last known ones.',
   byCable: 'flashed by cable',
   missed: (/** @type {string} */ time) => `no report since ${time}`,

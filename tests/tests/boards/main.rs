@@ -47,5 +47,6 @@ mod site;
 #[cfg(feature = "long")]
 mod templates;
 mod tutorial;
+mod ui_boards;
 #[cfg(feature = "long")]
 mod windows;

@@ -22,6 +22,7 @@ mod status;
 mod systemd_unit;
 mod ui_access;
 mod ui_acls;
+mod ui_history;
 mod ui_keys;
 #[cfg(feature = "long")]
 mod ui_large;

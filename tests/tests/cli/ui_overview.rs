@@ -1,5 +1,5 @@
 //! The overview of the web UI with a realistic cluster of 300 nodes, and with a site that has boards and devices: problems,
-//! the map of all nodes, rollouts and the search. This test also takes screenshots for `docs/ui.md`.
+//! the map of all nodes, rollouts and the search.
 
 use agent_tests::{
     browser::{Browser, DOWN, ENTER, server},
@@ -194,7 +194,6 @@ fn a_site_shows_its_boards_and_devices() {
     browser
         .sees(&["pico-w → release 17", "2 of 5 boards updated", "1 on trial", "1 downloading", "1 pending"])
         .unwrap();
-    browser.keep_picture("overview").unwrap();
     is_accessible();
     board(&cluster, "pump", "16", "17 returned");
     board(&cluster, "workshop", "17", "");
@@ -224,7 +223,7 @@ fn a_site_shows_its_boards_and_devices() {
 
     open("nodes/lamp");
     browser.sees(&["MQTT device", "Desk Lamp", "IKEA", "TRADFRI E27", MARKUP, "lamp.node.consul"]).unwrap();
-    assert_eq!(texts("main h2"), json!(["Checks 1", "Metadata", "Remove this device"]));
+    assert_eq!(texts("main h2"), json!(["Checks 1", "History", "Metadata", "Remove this device"]));
     assert!(!browser.text().unwrap().contains("Deregister"));
     open("nodes/door");
     browser.sees(&["sleeping device", "▲ 7 %", "overdue", "last known"]).unwrap();

@@ -150,9 +150,11 @@ pub const MODULES: &[Module] = &[
     module("tutorial", Boards, 90),
     module("ui_access", Cli, 30),
     module("ui_acls", Cli, 30),
+    Module { name: "ui_boards", area: Boards, seconds: 150, alone: false, long: true },
     // It measures times.
     Module { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },
     Module { name: "ui_keys", area: Cli, seconds: 20, alone: true, long: false },
+    module("ui_history", Cli, 40),
     module("ui_live", Cli, 30),
     module("ui_overview", Cli, 40),
     module("ui_pages", Cli, 40),

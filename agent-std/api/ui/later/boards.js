@@ -34,7 +34,7 @@ export default function boards(view) {
       const ota = [!(state && state.startsWith(`${row.Release} `)) && release(row.Release), state && update(state)].filter(Boolean);
       return [
         named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, row.Remote ? [row.Board && [short(row.Board), ', '], say.remoteFrom(row.Remote.Source)] : short(row.Board)),
-        [nodeStatus(row), changed && h('span', { class: 'help' }, instability(changed, view.now())), row.Reason && !row.Problem && !row.Failed && h('span', { class: 'help' }, row.Reason)],
+        [nodeStatus(row), changed && h('span', { class: 'help' }, instability(changed, view.now())), row.Reason && !row.Problem && !row.Failed && !row.NeverJoined && h('span', { class: 'help' }, row.Reason)],
         since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
         labelled('firmware', (row.Firmware || ota.length) && [short(row.Firmware), ' ', h('span', { class: 'help' }, ota.map((part, at) => [at > 0 && ', ', part]))]),
         // A board that does not respond is not up, and has no signal.

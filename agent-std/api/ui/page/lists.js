@@ -6,9 +6,12 @@ import { census, icon, rollouts } from '../kinds.js';
 import { ROWS, STATUSES, announce, historyNote, short, status, table, troubles } from '../parts.js';
 import { partial } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
+import { silenceMark } from './silences.js';
 
 /** Milliseconds without typing after which a search starts. */
 const TYPING = 150;
+/** The column with the status, in all lists. */
+const STATUS = 1;
 
 /** Searches that the user has saved in this browser. @param {string} kind @returns {string[]} */
 export function searches(kind) {
@@ -123,7 +126,7 @@ export function listing(view, kind, heads, cells, none, above) {
         troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
-          : table(titles[kind], heads.map(head), rows, (row) => row.Name, (row) => cells(row, data), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
+          : table(titles[kind], heads.map(head), rows, (row) => row.Name, (row) => cells(row, data).map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row.Name, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
         h('p', { class: 'dim count', key: 'count' }, data.Matched === data.Total ? counted(data.Total, kind.slice(0, -1)) : `${number(data.Matched)} of ${counted(data.Total, kind.slice(0, -1))}`),
         pager(view, page, data.Matched),
         !data.History && historyNote(false),

@@ -3,10 +3,12 @@
 import { agent } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, update } from '../kinds.js';
-import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
+import { historySection, isKept, readHistory } from './history.js';
 import { leader } from './nodes.js';
 import { checkStatus, historyOrNull } from './service.js';
+import { readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Sections of this page by their names in the URLs of Consul's UI. @type {Record<string, string>} */
 const SECTIONS = { 'service-instances': 'services', services: 'services', 'lock-sessions': 'sessions', sessions: 'sessions', 'round-trip-time': 'trips', rtt: 'trips', metadata: 'metadata' };
@@ -14,6 +16,8 @@ const SECTIONS = { 'service-instances': 'services', services: 'services', 'lock-
 const FAILED = 4;
 /** Number of nearest nodes in the list. */
 const NEAREST = 20;
+/** Milliseconds until the history and the silences are read again. The leader writes them apart from the node. */
+const REFRESH = 10_000;
 
 /**
  * @param {import('../main.js').View} view
@@ -59,6 +63,7 @@ export default function node(view, name, tab) {
     menu: 'nodes',
     up: [[view.link([view.dc, 'nodes']), titles.nodes]],
     path: `internal/ui/node/${own}`,
+    every: REFRESH,
     async more(data) {
       const health = data.Checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth');
       // A remote board may still be a failed member from the time when it gossiped.
@@ -67,7 +72,7 @@ export default function node(view, name, tab) {
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
       const isOther = lives && !isRemote && data.Node !== agent.node && view.dc === agent.dc;
-      const [history, leads, members, [there], [here], member, unapplied, row, device, board] = await Promise.all([
+      const [history, leads, members, [there], [here], member, unapplied, row, device, board, past, quiet] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
@@ -80,11 +85,14 @@ export default function node(view, name, tab) {
         listed(view, 'nodes', data.Node),
         data.Meta?.device && listed(view, 'devices', data.Node),
         isRemote && listed(view, 'boards', data.Node),
+        readHistory(view, { node: data.Node }),
+        readSilences(view),
       ]);
-      return { history, leads, members, member, unapplied, row, device, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { history, leads, members, member, unapplied, row, device, past, quiet, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { history, leads, members, member, unapplied, row, device, remote, away }) {
+    draw(data, { history, leads, members, member, unapplied, row, device, past, quiet, remote, away }) {
       const isDead = hasFailed(data.Checks);
+      const isNew = data.Checks.some(isExpected);
       // Consul's servers do not write this into the catalog, so gossip counts too.
       const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
       const level = (/** @type {string} */ name) => (problem && name === 'passing' ? 'warning' : name);
@@ -93,17 +101,20 @@ export default function node(view, name, tab) {
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
       const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
       const isDevice = kind === 'mqtt' || kind === 'sleeping';
-      const isMember = !remote && data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
+      const isMember = !remote && !isNew && data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
       const begin = beginning(history ?? [], view.now());
       const dns = dnsName(view, 'node', data.Node);
-      const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: h('code', null, short(data.Address)) };
+      const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: data.Address && h('code', null, short(data.Address)) };
       const isOld = isDead || problem || device?.Last;
       return [
-        h('p', { class: 'lead' }, status(row?.Findings && !isDead ? row.Status : level(worst(checks)), isDead ? say.nodeFailed : problem && say.cannotRegister), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), !isDevice && kind !== 'board' && buttons(data, members, view)),
+        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past), view), !isDevice && kind !== 'board' && buttons(data, members, view))),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        profile(kind === 'board' ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
+        silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
+        profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
+        historySection(past, view),
+        kind === 'board' && !isNew && section('commands', 'Restart, identify, logs', [[say.restart, 'restart'], [say.identify, 'identify'], [say.logs, 'logs -elf=firmware.elf']].map(([text, command]) => [h('p', null, text), copied(`lictor device ${command} ${quoted(data.Node)}`)]), { open: true }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
           status(level(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID))),
@@ -122,6 +133,13 @@ export default function node(view, name, tab) {
       ];
     },
   };
+}
+
+/** What can be silenced: the node, a problem that its history has, or one of its checks. @param {any} data @param {any} past its history */
+function targets(data, past) {
+  const kinds = (past?.Entries ?? []).filter((/** @type {any} */ one) => one.Node && one.Type === 'problem').map((/** @type {any} */ one) => one.Kind);
+  const checks = data.Checks.map((/** @type {any} */ one) => (one.CheckID === 'serfHealth' ? 'failed' : statusOf(one) === 'maintenance' ? '' : one.Name || one.CheckID));
+  return [...new Set(['', ...kinds, ...checks])].filter((name) => !['check', 'maintenance', 'more'].includes(name)).map((Problem) => ({ Node: data.Node, Problem }));
 }
 
 /** A name as one argument of a shell. A board may have chosen it. @param {string} name */
@@ -181,7 +199,7 @@ function buttons(data, members, view) {
     const on = data.Checks.some((/** @type {any} */ one) => one.CheckID === MAINTENANCE);
     buttons.push(action(on ? 'End maintenance' : 'Start maintenance', on ? say.endMaintenance : say.startMaintenance, (reason) => view.read('agent/maintenance', { enable: `${!on}`, reason }, { method: 'PUT' }), view, on ? undefined : say.reason));
   }
-  return h('span', { class: 'actions' }, buttons);
+  return buttons;
 }
 
 /** @param {any[]} found @param {import('../main.js').View} view @param {boolean} [all] whether they are those of all nodes */

@@ -5,10 +5,11 @@ import { h } from '../dom.js';
 import { census, icon, kindOf, rollouts } from '../kinds.js';
 import { STATUSES, announce, brief, changes, checkName, historyNote, logIn, none, short, silence, since, status, table } from '../parts.js';
 import { partial, unseen } from '../states.js';
-import { counted, number, say, span, titles } from '../text.js';
+import { counted, exact, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
 import { BY_KIND, grouping, map } from './map.js';
 import { leader } from './nodes.js';
+import { silenceButton, silences } from './silences.js';
 
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
 const LATE = /[1-9][\d.]*s/;
@@ -65,9 +66,10 @@ export default function overview(view) {
           h('h2', { id: 'problems' }, 'Problems', data.ProblemCount > 0 && [' ', h('span', { class: 'badge' }, number(data.ProblemCount))]),
           data.ProblemCount === 0
             ? data.Hidden || view.frozen ? h('p', { class: 'card dim' }, say.noneSeen) : h('p', { class: 'card' }, status('passing', say.allPass))
-            : h('div', { class: 'card flush' }, table('Problems', ['Affected', 'Status', 'Since', 'Cause'], data.Problems, keyOf, (one) => problem(one, data, view), { class: 'rows problems' })),
+            : h('div', { class: 'card flush' }, table('Problems', ['Affected', 'Status', 'Since', 'Cause', h('span', { class: 'hidden' }, 'Action')], data.Problems, keyOf, (one) => problem(one, data, view), { class: 'rows problems' })),
           data.ProblemCount > data.Problems.length && h('p', { class: 'dim' }, say.latest(data.Problems.length, data.ProblemCount), ' ', data.Problems.length < MOST && h('a', { href: view.link([view.dc, 'overview'], { problems: 'all' }) }, say.allProblems)),
         ),
+        silences(data.Silences, view),
         rollouts(data.Rollouts, view),
         h('ul', { class: 'numbers', key: 'numbers' }, numbers('services', data), numbers('nodes', data)),
         data.Map && map(data, view),
@@ -101,7 +103,7 @@ async function autopilot(view) {
   }
 }
 
-const keyOf = (/** @type {any} */ one) => [one.Kind, one.ServiceName, one.Name, one.Status, one.Kind === 'check' && one.ServiceName ? '' : one.Nodes[0], one.Output].join(' ');
+const keyOf = (/** @type {any} */ one) => [one.Kind, one.ServiceName, one.Name, one.Status, one.Silenced, one.Kind === 'check' && one.ServiceName ? '' : one.Nodes[0], one.Output].join(' ');
 
 /** The cells of a problem. @param {any} one @param {any} data the overview @param {View} view */
 function problem(one, data, view) {
@@ -110,17 +112,23 @@ function problem(one, data, view) {
   const joined = (/** @type {any[]} */ parts, /** @type {number} */ all) => [parts.map((part, at) => [at > 0 && ', ', part]), all > parts.length && say.others(all - parts.length)];
   const nodes = joined(one.Nodes.map(node), one.NodeCount);
   const [own] = one.Services;
-  const word = one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
+  const word = one.Silenced ? say.silenced : one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' ? silence(one) : one.Kind === 'failed' && !one.Output && say.failedCause;
+  // Checks with different names have no common silence.
+  const target = { Node: one.NodeCount === 1 ? one.Nodes[0] : '', Service: one.ServiceName, Problem: one.Kind === 'check' ? one.Name : one.Kind };
+  const canSilence = data.Day && target.Problem && one.Status !== 'maintenance' && one.Kind !== 'no-leader';
   return [
     h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),
     since(one.Since, view.now(), one.Registered),
     [
+      one.Silenced && !one.Name && say.kinds.has(one.Kind) && h('p', null, h('strong', null, say.kinds.get(one.Kind))),
       (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes], one.Kind === 'check' && one.ServiceName && own?.Healthy < own?.Instances && h('span', { class: 'dim' }, ' · ', say.healthy(own.Healthy, own.Instances))),
       silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output)),
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
+      one.Silenced && h('p', { class: 'dim' }, say.silencedUntil(exact(one.Silenced))),
     ],
+    canSilence && silenceButton([target], view, 'quiet'),
   ];
 }
 

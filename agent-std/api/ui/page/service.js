@@ -5,6 +5,8 @@ import { h } from '../dom.js';
 import { action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
+import { historySection, isKept, readHistory } from './history.js';
+import { readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Serf's status of a member that is alive. */
 const ALIVE = 1;
@@ -44,18 +46,20 @@ export default function service(view, name, only, opened) {
       const lives = (/** @type {any} */ one) => one.Checks.some((/** @type {any} */ check) => check.CheckID === 'serfHealth' && check.Status !== 'critical');
       // Instances also fail with the checks of their nodes.
       const failing = all.filter((/** @type {any} */ one) => here(one) && (only || one.Checks.some((/** @type {any} */ check) => check.Status !== 'passing')));
-      const [own, ofNodes, members, findings, rules, row] = await Promise.all([
+      const [own, ofNodes, members, findings, rules, row, past, quiet] = await Promise.all([
         historyOrNull(view.read('health/transitions', { service: name, registrations: 1, stale: '1' })),
         failing.length ? historyOrNull(view.read('health/transitions', { node: failing.slice(0, DATED).map((/** @type {any} */ one) => one.Node.Node), registrations: 1, stale: '1' })) : [],
         view.dc !== agent.dc || all.filter(here).every(lives) ? null : view.read('agent/members').catch(() => null),
         view.read('internal/ui/list/findings', { registrations: 1, stale: '1' }).then(({ Findings }) => Findings, () => []),
         only ? null : concerning(view, name),
         only ? null : listed(view, 'services', name),
+        only ? null : readHistory(view, { service: name }),
+        readSilences(view),
       ]);
       const history = own && [...own, ...(ofNodes ?? []).filter((/** @type {any} */ one) => !one.ServiceID)].sort((a, b) => b.UnixMillis - a.UnixMillis);
-      return { history, members, findings, rules, row };
+      return { history, members, findings, rules, row, past, quiet };
     },
-    draw(all, { history, members, findings, rules, row }) {
+    draw(all, { history, members, findings, rules, row, past, quiet }) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
@@ -68,12 +72,16 @@ export default function service(view, name, only, opened) {
       const most = instances[0].status;
       const refused = instances.map((/** @type {any} */ one) => refusal(one, findings)).filter(Boolean);
       const level = (healthy && healthy < instances.length) || (refused.length && most === 'passing') ? 'warning' : most;
+      const checks = instances.flatMap((/** @type {any} */ one) => one.Checks).filter((/** @type {any} */ check) => check.ServiceID && statusOf(check) !== 'maintenance');
+      const targets = [...new Set(['', ...checks.map((/** @type {any} */ check) => check.Name || check.CheckID)])].map((Problem) => ({ Node: only?.node, Service: name, Problem }));
       return [
-        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc)),
+        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc), quiet && h('span', { class: 'actions' }, silenceButton(targets, view))),
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
+        silences(quiet?.filter((/** @type {any} */ one) => same(one.Service, name) && (!only || !one.Node || same(one.Node, only.node))), view),
         profile(null, { 'DNS name': dns ? copied(dns) : say.noDns, 'Look it up': dig && copied(dig) }),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
-        section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, checkName(one)), ' on ', short(one.Node)], CHANGES) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),
+        !only && historySection(past, view),
+        section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, checkName(one)), ' on ', short(one.Node)], CHANGES) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: Boolean(only) || !isKept(past) }),
         rules && (rules.length > 0 || opened === 'intentions') && section('intentions', titles.intentions, rules.length ? intentionTable(view, rules) : h('p', { class: 'dim' }, say.noIntentionsHere), { open: true }),
       ];
     },

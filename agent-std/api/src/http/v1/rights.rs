@@ -63,6 +63,7 @@ pub(in crate::http) fn needed<'a>(
         Endpoint::RaftPeer | Endpoint::RaftTransferLeader | Endpoint::ConnectConfiguration => {
             (Access::Write, Resource::Operator)
         }
+        Endpoint::Silences if access == Access::Write => (access, Resource::Operator),
         Endpoint::AgentConnectLeaf => (Access::Write, Resource::Service(&ask.rest)),
         Endpoint::SessionCreate => (Access::Write, Resource::Session(node)),
         Endpoint::EventFire => (Access::Write, Resource::Event(&ask.rest)),
@@ -97,7 +98,8 @@ pub(in crate::http) fn is_privileged(endpoint: Endpoint, method: &Method) -> boo
         | Endpoint::ConnectConfiguration
         | Endpoint::ConnectIntention
         | Endpoint::ConnectIntentionExact
-        | Endpoint::ConnectIntentions => method != Method::GET,
+        | Endpoint::ConnectIntentions
+        | Endpoint::Silences => method != Method::GET,
         _ => endpoint.is_acl() && method != Method::GET,
     }
 }

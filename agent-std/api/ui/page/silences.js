@@ -1,0 +1,80 @@
+// Silences: the button that creates one, and how pages show them.
+
+import { Failure, agent } from '../api.js';
+import { h } from '../dom.js';
+import { action, attempt, dialog, firstRows, short, status, table } from '../parts.js';
+import { exact, say } from '../text.js';
+
+/**
+ * @typedef {import('../main.js').View} View
+ * @typedef {{Node?: string, Service?: string, Problem?: string}} Target what is empty stands for all
+ * @typedef {Target & {Until: number, Reason: string}} Silence
+ */
+
+const PATH = 'operator/silences';
+/** Milliseconds that the form suggests. */
+const SUGGESTED = 86_400_000;
+/** The servers' limit for a reason. */
+const REASON = 200;
+
+/** Reads all silences. Null if they cannot be read, as from older servers. @param {View} view @returns {Promise<Silence[] | null>} */
+export const readSilences = (view) =>
+  view.read(PATH).catch((error) => {
+    if (error instanceof Failure) return null;
+    throw error;
+  });
+
+/** Whether two names are equal for the servers. @param {string | undefined} a @param {string} b */
+export const same = (a, b) => a?.toLowerCase() === b.toLowerCase();
+
+/** What a silence covers, in words. @param {Target} target */
+const covered = ({ Node: node, Service: service, Problem: problem }) =>
+  `${problem ? `“${say.kinds.get(problem) ?? problem}”` : 'all problems'}${service ? ` of ${service}` : ''}${node ? `${service ? ' on' : ' of'} ${node}` : service ? '' : ' on all nodes'}`;
+
+/** A time as a field of the type `datetime-local` has it. @param {number} at Unix milliseconds */
+const local = (at) => new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+
+/**
+ * The button that silences alerts. There is none in read-only pages.
+ * @param {Target[]} targets among which the user chooses @param {View} view @param {string} [look] its class
+ */
+export function silenceButton(targets, view, look) {
+  if (agent.readOnly) return null;
+  const click = async () => {
+    const values = { target: '0', until: local(view.now() + SUGGESTED), reason: '' };
+    const field = (/** @type {keyof values} */ name) => ({ name, oninput: (/** @type {any} */ event) => (values[name] = event.target.value) });
+    const content = [
+      h('p', null, say.aboutSilence),
+      h('p', null, h('label', null, 'Silence ', h('select', { ...field('target'), class: 'wide' }, targets.map((target, at) => h('option', { value: at }, covered(target)))))),
+      h('p', null, h('label', null, 'Until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: local(view.now()) }))),
+      h('p', null, h('label', null, 'Reason ', h('input', { ...field('reason'), class: 'wide', required: true, maxlength: REASON, autocomplete: 'off' }))),
+    ];
+    if ((await dialog('Silence alerts', content, ['Silence', 'Cancel'])) !== 'Silence') return;
+    const body = { ...targets[Number(values.target)], Until: new Date(values.until).getTime(), Reason: values.reason };
+    await attempt('Silence', () => view.read(PATH, {}, { method: 'PUT', body }), view);
+  };
+  return h('button', { type: 'button', key: 'silence', class: look, onclick: click, disabled: view.frozen, 'aria-label': `Silence ${covered(targets[0])}` }, 'Silence');
+}
+
+/** The silences that have not ended, each with a button that ends it. @param {Silence[] | null | undefined} all @param {View} view */
+export function silences(all, view) {
+  const active = all?.filter((one) => one.Until > view.now()) ?? [];
+  return active.length > 0 && h(
+    'section',
+    { 'aria-labelledby': 'silences', key: 'silences' },
+    h('h2', { id: 'silences' }, 'Silences'),
+    h('div', { class: 'card flush' }, firstRows(active, 'silences', view, (rows) => table('Silences', ['No alerts for', 'Until', 'Reason', h('span', { class: 'hidden' }, 'Action')], rows, (one) => JSON.stringify([one.Node, one.Service, one.Problem]), (one) => [
+      short(covered(one)),
+      [h('span', { class: 'unit' }, 'until '), h('time', { datetime: new Date(one.Until).toISOString() }, exact(one.Until))],
+      short(one.Reason),
+      action('End silence', say.endSilence(covered(one)), () => view.read(PATH, { node: one.Node, service: one.Service, problem: one.Problem }, { method: 'DELETE' }), view),
+    ], { class: 'rows silences' }))),
+  );
+}
+
+/** Says in a list that a row has a silence. @param {Silence[] | undefined} all @param {'Node' | 'Service'} field @param {string} name @param {View} view */
+export function silenceMark(all, field, name, view) {
+  const own = all?.filter((one) => same(one[field], name) && one.Until > view.now()) ?? [];
+  const whole = own.find((one) => !one.Problem && !(one.Node && one.Service));
+  return own.length > 0 && h('span', { class: 'help', title: own.map((one) => `${covered(one)}: ${one.Reason}`).join('\n') }, status('maintenance', whole ? say.silenced : say.partlySilenced));
+}

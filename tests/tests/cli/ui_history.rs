@@ -1,0 +1,128 @@
+//! History, availability and silences in the web UI.
+
+use agent_tests::{Result, browser::Browser, http::list, secure_cluster::SecureCluster, wait};
+use serde_json::{Value, json};
+
+/// Text that would add an element if it were interpreted as markup.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+/// Registers the board `oven` after a start, with a service whose check has this status.
+fn register(cluster: &SecureCluster, start: &str, release: &str, status: &str) -> Result<()> {
+    let meta = json!({"board": "pico-w", "release": release, "lictor-start": start});
+    let check = json!({"CheckID": "heat", "Name": "Heat", "ServiceID": "thermo", "Status": status, "Output": MARKUP});
+    let body = json!({
+        "Node": "oven", "Address": "10.0.2.7", "NodeMeta": meta, "Service": {"Service": "thermo"}, "Check": check,
+    });
+    cluster.request("PUT", "/v1/catalog/register", &body.to_string()).map(drop)
+}
+
+/// Waits until a row of the table with this class has all these texts.
+fn has_row(browser: &Browser, table: &str, texts: &[&str]) -> Result<()> {
+    let rows = format!("[...document.querySelectorAll('.{table} tbody tr')]");
+    let script = format!("return {rows}.some((row) => {}.every((it) => row.textContent.includes(it)))", json!(texts));
+    browser.wait(&script).map(drop).map_err(|_| format!("no row with {texts:?}: {:?}", browser.text()).into())
+}
+
+/// Checks the page as it is now on small and large screens.
+fn is_usable(browser: &Browser, name: &str) -> Result<()> {
+    let problems = browser.accessibility_problems()?;
+    wait::check(problems.is_empty(), || format!("{name}: {problems:?}"))?;
+    for width in [390, 1280] {
+        browser.resize(width, 1500)?;
+        let fits =
+            browser.run("return document.documentElement.scrollWidth <= innerWidth && !document.images.length")?;
+        wait::check(fits == true, || format!("{name} is wider than {width} pixels, or has an image"))?;
+        browser.keep_picture(&format!("{name}-{width}"))?;
+    }
+    Ok(())
+}
+
+fn morning_after() -> Result<()> {
+    let mut cluster = SecureCluster::create(1, &[], &json!({"ui": true}))?;
+    cluster.enable_acls()?;
+    cluster.provision("spare", &["-node-meta=room:attic"])?;
+    register(&cluster, "1 power-on", "16", "passing")?;
+    let (http, browser) = (&cluster.servers[0].http, Browser::start()?);
+    let open = |path: &str| browser.open(http, &format!("/ui/dc1/{path}"));
+    let silences = || -> Result<Value> {
+        let all = cluster.get("/v1/operator/silences")?;
+        Ok(list(&all).iter().map(|it| json!([it["Node"], it["Service"], it["Problem"], it["Reason"]])).collect())
+    };
+    let submit = |reason: &str| {
+        browser.fill("dialog input[name=reason]", reason)?;
+        browser.click("Silence")
+    };
+
+    // The page follows what happens. Nothing is known about most of the last 30 days.
+    open("nodes/oven")?;
+    browser.sees(&[
+        "Availability, 24 hours",
+        "Availability, 30 days",
+        "unknown 29 d 23 h",
+        "lictor device identify oven",
+    ])?;
+    register(&cluster, "2 brown-out", "16", "critical")?;
+    has_row(&browser, "history", &["restart", "brown-out"])?;
+    has_row(&browser, "history", &["Heat", "of thermo", "so far", MARKUP])?;
+    register(&cluster, "3 update", "17", "passing")?;
+    has_row(&browser, "history", &["OTA update", "17"])?;
+    browser.wait("return !document.querySelector('.history').textContent.includes('so far')")?;
+
+    // Anonymous users may read, but not silence.
+    browser.click("Silence")?;
+    submit("no right")?;
+    browser.sees(&["operator:write"])?;
+    browser.click("Log in")?;
+    browser.fill("dialog input[type=password]", &cluster.token)?;
+    browser.click("Log in")?;
+    browser.wait("return document.querySelector('header nav').textContent.includes('ACLs')")?;
+
+    // One problem, from the overview.
+    register(&cluster, "3 update", "17", "critical")?;
+    open("overview")?;
+    has_row(&browser, "problems", &["spare", "never joined"])?;
+    browser
+        .wait("const button = document.querySelector('[aria-label*=Heat]'); button?.click(); return Boolean(button)")?;
+    is_usable(&browser, "dialog")?;
+    submit(MARKUP)?;
+    has_row(&browser, "problems", &["thermo", "silenced", "No alerts until"])?;
+    has_row(&browser, "silences", &["“Heat” of thermo on oven", MARKUP])?;
+    assert_eq!(silences()?, json!([["oven", "thermo", "Heat", MARKUP]]));
+    is_usable(&browser, "silenced")?;
+    open("boards")?;
+    has_row(&browser, "boards", &["oven", "critical", "partly silenced"])?;
+    has_row(&browser, "boards", &["spare", "never joined"])?;
+
+    // A service, until the time that the user has entered.
+    open("services/thermo")?;
+    has_row(&browser, "history", &["Heat", "on oven"])?;
+    browser.confirm("End silence")?;
+    browser.wait("return !document.querySelector('.silences')")?;
+    browser.click("Silence")?;
+    let until = browser.run("return new Date(Date.now() + 5 * 86_400_000).toISOString().slice(0, 10) + 'T08:30'")?;
+    browser.fill("dialog input[name=until]", until.as_str().ok_or("no time")?)?;
+    submit("new fuse")?;
+    has_row(&browser, "silences", &["all problems of thermo", "08:30:00", "new fuse"])?;
+    assert_eq!(silences()?, json!([["", "thermo", "", "new fuse"]]));
+    is_usable(&browser, "service")?;
+    open("nodes/oven")?;
+    has_row(&browser, "silences", &["all problems of thermo"])?;
+    is_usable(&browser, "board")?;
+
+    // A node, which has never joined.
+    open("nodes/spare")?;
+    browser.sees(&["▲ never joined", "Remove this board"])?;
+    assert!(!browser.text()?.contains("no answer"));
+    browser.click("Silence")?;
+    submit("in a drawer")?;
+    has_row(&browser, "silences", &["all problems of spare", "in a drawer"])?;
+    is_usable(&browser, "spare")?;
+    open("nodes")?;
+    has_row(&browser, "nodes", &["spare", "never joined◆ silenced"])?;
+    browser.ends_well(http, &["Failed to load resource"])
+}
+
+#[test]
+fn pages_show_the_history_and_silence_problems() {
+    morning_after().unwrap();
+}
