@@ -47,6 +47,7 @@ mod site;
 #[cfg(feature = "long")]
 mod templates;
 mod tutorial;
+#[cfg(feature = "long")]
 mod ui_boards;
 #[cfg(feature = "long")]
 mod windows;
