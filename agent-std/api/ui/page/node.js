@@ -112,7 +112,7 @@ export default function node(view, name, tab) {
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
         profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
-        section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
+        !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         historySection(past, view),
         kind === 'board' && !isNew && section('commands', 'Restart, identify, logs', [[say.restart, 'restart'], [say.identify, 'identify'], [say.logs, 'logs -elf=firmware.elf']].map(([text, command]) => [h('p', null, text), copied(`lictor device ${command} ${quoted(data.Node)}`)]), { open: true }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
@@ -122,7 +122,7 @@ export default function node(view, name, tab) {
           h('span', { class: 'fixed' }, one.Port || '–'),
           tags(one.Tags),
         ], { class: 'rows instances' })), { open: true }),
-        (!isDevice || opened === 'sessions') && section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
+        ((!isDevice && !isNew) || opened === 'sessions') && section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
         (isMember || opened === 'trips') && section('trips', 'Round-trip times', loaded('trips', (found) => trips(found, data.Node, view)), when('trips', () => view.read('coordinate/nodes', { stale: '1' }))),
         data.Node !== agent.node && !agent.readOnly && isMember && kind !== 'board' && section('maintenance', 'Maintenance', [h('p', null, say.maintenance), h('p', null, copied('lictor maint -enable -reason="…"')), h('p', null, copied('lictor maint -disable'))]),
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),
