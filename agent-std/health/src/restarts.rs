@@ -1,7 +1,7 @@
 //! The starts of boards, and when their restarts are a problem.
 
 use agent_base::{listed::NodeView, time::span};
-use agent_embedded::report::CHECK;
+use agent_embedded::{core::agent::START_KEY, report::CHECK};
 
 use crate::{Finding, ProblemKind, reported};
 
@@ -11,8 +11,6 @@ pub const COUNT: usize = 3;
 const WITHIN: u64 = 24 * 3600 * 1000;
 /// The problem lasts at least this long after the last restart, in milliseconds.
 const QUIET: u64 = 15 * 60 * 1000;
-/// The node metadata in which a board reports its start: what tells it from others, and the reason.
-const START: &str = "lictor-start";
 
 /// A start of a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +24,7 @@ pub struct Start<'a> {
 impl<'a> Start<'a> {
     /// Returns the latest start of a node. Firmware before 0.2 reports none.
     pub fn of(node: &NodeView<'a>) -> Option<Self> {
-        let value = node.meta?.get(START)?;
+        let value = node.meta?.get(START_KEY)?;
         let (id, reason) = value.split_once(' ').unwrap_or((value, "unknown"));
         (!id.is_empty()).then_some(Start { id, reason })
     }

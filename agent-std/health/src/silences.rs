@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use agent_base::{
-    model::Silence,
+    model::{SERF_HEALTH, Silence},
     name_case::{fold, same},
     text::is_unprintable,
 };
@@ -81,23 +81,24 @@ impl Health<'_> {
         let has_service = |name: &str| nodes().flat_map(|it| &it.services).any(|it| same(it.name(), name));
         if !node.is_empty() && nodes().next().is_none() {
             let is_service = self.nodes.iter().flat_map(|it| &it.services).any(|it| same(it.name(), node));
-            let hint = if is_service { ", but a service with this name" } else { "" };
+            let hint = if is_service { ", but a service with this name: see -service" } else { "" };
             return Err(format!("there is no node {node:?}{hidden}{hint}"));
         }
         if !service.is_empty() && !has_service(service) {
             let place = if node.is_empty() { String::new() } else { format!(" on {node:?}") };
             return Err(format!("there is no service {service:?}{place}{hidden}"));
         }
-        let mut checks = nodes().flat_map(|it| &it.checks).filter(|it| matches(service, it.service_name()));
+        let checks = || nodes().flat_map(|it| &it.checks).filter(|it| matches(service, it.service_name()));
         // Only checks and maintenance belong to a service.
         let is_kind = kind.is_some_and(|kind| service.is_empty() || kind == ProblemKind::Check);
-        if problem.is_empty() || is_kind || checks.any(|it| same(it.id(), problem) || same(it.name(), problem)) {
+        if problem.is_empty() || is_kind || checks().any(|it| same(it.id(), problem) || same(it.name(), problem)) {
             return Ok(());
         }
         let own = symptoms.iter().filter(|it| matches(node, it.node) && matches(service, it.service));
-        let names: BTreeSet<&str> = own.map(|it| it.name).collect();
+        let mut names: BTreeSet<&str> = own.map(|it| it.name).collect();
+        names.extend(checks().filter(|it| it.id() != SERF_HEALTH).map(|it| it.id()).take(SUGGESTED));
         let names = Vec::from_iter(names.into_iter().take(SUGGESTED));
-        let known = if names.is_empty() { String::new() } else { format!(". The problems there are {names:?}") };
+        let known = if names.is_empty() { String::new() } else { format!(". Try one of {names:?}") };
         Err(format!("{problem:?} is no kind of problem there, and no check has this ID or name{known}"))
     }
 }
@@ -160,7 +161,7 @@ mod tests {
                 (silence(["", "", ""]), "name a node"),
                 (silence(["web", "", ""]), "no node \"web\", but a service"),
                 (silence(["pi", "db", ""]), "no service \"db\" on \"pi\""),
-                (silence(["pi", "", "dsk"]), "are [\"Front page\", \"disk\"]"),
+                (silence(["pi", "", "dsk"]), "of [\"Front page\", \"disk\", \"http\", \"load\"]"),
                 (silence(["", "web", "failed"]), "no kind of problem there"),
                 (silence(["", "", "no-leader"]), "cannot be silenced"),
                 (Silence { reason: " ".into(), ..pi() }, "needs a reason"),

@@ -129,6 +129,8 @@ fn a_board_is_awaited_without_an_alert_and_its_replacement_keeps_the_alert() {
     cluster.request("PUT", "/v1/catalog/register", &dead.to_string()).unwrap();
     has_got(&receiver, "oven", &["firing"]);
     cluster.provision("oven", &["-replace"]).unwrap();
+    // The command does this if the former board is still a member.
+    cluster.request("PUT", "/v1/agent/force-leave/oven?prune", "").unwrap_err();
     cluster.provision("drawer", &["-replace"]).unwrap();
     set(&cluster, "fan", "critical");
     has_got(&receiver, "fan", &["firing"]);

@@ -41,8 +41,8 @@ pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mu
     let mut add = |what, name, status, cause: &str| {
         update.ended.push(HistoryEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());
     };
-    if Awaited::of_node(&node) == Some(Awaited::Spare) {
-        *marks = BoardMarks { is_replaced: true, ..BoardMarks::default() };
+    if let Some(awaited) = Awaited::of_node(&node) {
+        *marks = BoardMarks { is_replaced: awaited == Awaited::Spare, ..BoardMarks::default() };
     } else if std::mem::take(&mut marks.is_replaced) {
         add(EntryType::Replaced, "replaced", Severity::Passing, "a board has joined with the new settings");
     }

@@ -12,7 +12,7 @@ use agent_base::{
     },
     url,
 };
-use agent_health::registration::is_board;
+use agent_health::{Awaited, registration::is_board};
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 
@@ -55,5 +55,7 @@ async fn is_dead_board(api: &Api, ask: &ApiRequest, node: &str) -> std::result::
         return Ok(false);
     }
     let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
-    Ok(found.health_checks.iter().flatten().any(|check| check.check_id == SERF_HEALTH && check.status == CRITICAL))
+    let mut checks = found.health_checks.iter().flatten();
+    // `device provision -replace` makes the former board leave, and its node must stay.
+    Ok(checks.any(|it| it.check_id == SERF_HEALTH && it.status == CRITICAL && Awaited::of(it) != Some(Awaited::Spare)))
 }
