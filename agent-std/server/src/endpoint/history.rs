@@ -1,6 +1,6 @@
 //! `Internal.History`: the problems, restarts and updates of a node, a service or the cluster.
 
-use std::{cmp::Reverse, collections::HashSet};
+use std::{cmp::Reverse, collections::HashSet, sync::atomic::Ordering};
 
 use agent_base::time::unix_millis;
 use agent_store::state::history::{MAX_AGE, Record, Scope};
@@ -9,6 +9,8 @@ use super::*;
 
 /// Maximum number of entries in one answer.
 const MOST: usize = 5000;
+/// If no leader is known to have recorded for longer than this, in milliseconds, the present is unknown.
+const LONGEST_PAUSE: u64 = 15_000;
 /// The numbers of days for which the availability is returned.
 const DAYS: [u64; 3] = [1, 7, 30];
 
@@ -19,14 +21,24 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
         false => vec![topic(Topic::History)],
     };
     call.read(interests, |context, args| {
-        let history = select(context.state, context.may, args, unix_millis());
+        let (now, view) = (unix_millis(), context.shared.view());
+        let gap = context.state.history().open_gap(context.shared.recorded_until.load(Ordering::Relaxed));
+        let has_leader = view.is_leader || view.leader.is_some();
+        let gap = Some(gap).filter(|gap| !has_leader || now.saturating_sub(gap.start) > LONGEST_PAUSE);
+        let history = select(context.state, context.may, args, now, gap);
         Ok((context.state.history().index(), HistoryReply { history, ..<_>::default() }))
     })
     .await
 }
 
-/// Returns what a token may read of the history that a request names.
-pub(crate) fn select(state: &State, may: &dyn Authorizer, args: &HistoryRequest, now: u64) -> Option<History> {
+/// Returns what a token may read of the history that a request names. `gap` goes on if nobody records now.
+pub(crate) fn select(
+    state: &State,
+    may: &dyn Authorizer,
+    args: &HistoryRequest,
+    now: u64,
+    gap: Option<HistoryEntry<&str>>,
+) -> Option<History> {
     let table = state.history();
     let is_readable = |record: &&Record| match record.scope {
         Scope::Cluster => true,
@@ -58,7 +70,7 @@ pub(crate) fn select(state: &State, may: &dyn Authorizer, args: &HistoryRequest,
     let most = usize::try_from(args.limit).ok().filter(|limit| *limit > 0).map_or(MOST, |limit| limit.min(MOST));
     let since = now.saturating_sub(if args.within == 0 { MAX_AGE } else { args.within.min(MAX_AGE) });
     let mut history = History { now, complete_since: now.saturating_sub(MAX_AGE), ..History::default() };
-    let (mut found, mut oldest) = (Vec::<HistoryEntry<&str>>::new(), 0);
+    let (mut found, mut oldest) = (Vec::from_iter(gap), 0);
     for record in records {
         let (is_shown, node) = (is_readable(&record), if record.scope == Scope::Node { &*record.name } else { "" });
         // A node that was added later makes no history incomplete, but one that has lost entries does.
@@ -87,7 +99,8 @@ pub(crate) fn select(state: &State, may: &dyn Authorizer, args: &HistoryRequest,
         Scope::Node => history.node = name.to_owned(),
         Scope::Service => history.service = name.to_owned(),
     }
-    let gaps = table.gaps();
+    let mut gaps = table.gaps();
+    gaps.extend(gap.map(|gap| gap.start..now));
     history.availability = DAYS.map(|days| subject.availability(days, now, &gaps)).into();
     Some(history)
 }

@@ -1,6 +1,9 @@
-use agent_base::model::{DeregisterRequest, History, HistoryRequest, RegisterRequest};
+use agent_base::model::{DeregisterRequest, History, HistoryReply, HistoryRequest, RegisterRequest};
 use agent_health::Awaited;
-use agent_rpc::authorizer::{Access, AllowAll, Authorizer, Resource};
+use agent_rpc::{
+    Rpc,
+    authorizer::{Access, AllowAll, Authorizer, Resource},
+};
 use agent_store::state::Store;
 use serde_json::{Value, json};
 
@@ -56,7 +59,7 @@ impl Site {
 
     fn read(&self, name: &str, may: &dyn Authorizer) -> Option<History> {
         let request = HistoryRequest { node: name.into(), service_name: name.into(), ..<_>::default() };
-        crate::endpoint::history::select(&self.store.state(), may, &request, self.second * 1000)
+        crate::endpoint::history::select(&self.store.state(), may, &request, self.second * 1000, None)
     }
 
     /// The entries, the oldest first.
@@ -195,4 +198,10 @@ async fn a_new_term_and_a_jump_of_the_clock_are_gaps() {
     at(120).await;
     at(500).await;
     assert_eq!(gaps(), [110_000..115_000, 120_000..500_000, 0..100_000]);
+
+    // By the real clock, nobody has recorded for decades.
+    let request = HistoryRequest { datacenter: "dc1".into(), ..<_>::default() };
+    let reply: HistoryReply = Rpc::new(server.clone()).call("Internal.History", &request).await.unwrap();
+    let entries = reply.history.unwrap().entries;
+    assert_eq!(entries.iter().map(|it| (&*it.name, it.start, it.end)).collect::<Vec<_>>(), [("no data", 500_000, 0)]);
 }

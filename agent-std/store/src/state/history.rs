@@ -114,6 +114,13 @@ impl HistoryTable {
         self.head.term
     }
 
+    /// Returns the gap that goes on if nobody has recorded after this time, in Unix milliseconds.
+    pub fn open_gap(&self, since: u64) -> HistoryEntry<&'static str> {
+        let (what, status, effect) = (EntryType::Unknown, Severity::Warning, Effect::Unknown);
+        let (name, cause) = ("no data", "the cluster had no leader, or one that did not record");
+        HistoryEntry { what, status, effect, name, cause, start: since.max(self.head.until), ..<_>::default() }
+    }
+
     /// The record of a node or service. That of the cluster has an empty name.
     pub fn record(&self, scope: Scope, name: &str) -> Option<&Record> {
         self.records.get(&(scope, fold(name))).map(|record| &**record)
@@ -154,16 +161,13 @@ impl HistoryTable {
 
     /// Continues the history of an archive in place of `former`. What has happened since the backup is unknown.
     pub(super) fn resume(&mut self, former: &HistoryTable, now: u64) {
-        self.add_gap(0, now, "a backup of the earlier state was restored");
+        self.add_gap(HistoryEntry { cause: "a backup of the earlier state was restored", ..self.open_gap(0) }, now);
         Arc::make_mut(&mut self.head).term = former.term();
     }
 
-    fn add_gap(&mut self, since: u64, now: u64, cause: &str) {
-        let start = since.max(self.head.until);
-        if self.head.until > 0 && start < now {
-            let (what, status, effect) = (EntryType::Unknown, Severity::Warning, Effect::Unknown);
-            let gap = HistoryEntry { what, status, effect, name: "no data", cause, start, end: now, ..<_>::default() };
-            self.record_mut(Scope::Cluster, "", start).append([gap]);
+    fn add_gap(&mut self, gap: HistoryEntry<&str>, now: u64) {
+        if self.head.until > 0 && gap.start < now {
+            self.record_mut(Scope::Cluster, "", gap.start).append([HistoryEntry { end: now, ..gap }]);
             Arc::make_mut(&mut self.head).until = now;
         }
     }
@@ -227,7 +231,7 @@ impl Change {
             Arc::make_mut(&mut table.head).silences = all;
         } else if change.restored == self.state.indexes.restored {
             if let Some(since) = change.gap_since {
-                table.add_gap(since, now, "the cluster had no leader, or one that did not record");
+                table.add_gap(table.open_gap(since), now);
             }
             table.record_mut(Scope::Cluster, "", now);
             for Update { scope, name, open, ended, board } in change.updates {
