@@ -71,8 +71,8 @@ pub fn finding(times: &[u64], reason: &str, now: u64) -> Option<Finding> {
     (apart <= WITHIN && now.abs_diff(last) < (2 * apart).clamp(QUIET, WITHIN)).then(|| {
         let apart = span(std::time::Duration::from_millis(apart));
         let text = format!(
-            "{COUNT} restarts within {apart}, the last one with the reason {reason}. `lictor history NAME` lists all, and \
-             `lictor device logs NAME` shows what came before"
+            "{COUNT} restarts within {apart} (last reason: {reason}). `lictor history` lists all, and `lictor device \
+             logs` shows what came before"
         );
         Finding::new(ProblemKind::Restarts, "", text)
     })

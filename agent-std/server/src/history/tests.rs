@@ -141,7 +141,7 @@ fn restarts_updates_and_a_replacement_are_recorded_and_only_unplanned_restarts_a
             "150-150 oven passing restart: requested",
             "160-160 oven warning restart: brown-out (the last of 4 restarts)",
             "170-170 oven warning restart: unknown",
-            "171-181 oven warning keeps restarting: 3 restarts within 30 s, the last one with the reason unknown",
+            "171-181 oven warning keeps restarting: 3 restarts within 30 s (last reason: unknown)",
             "180-190 oven critical no answer: it was replaced, and the spare has not joined yet",
             "190-190 oven passing replaced: a board has joined with the new settings",
         ]
