@@ -1,4 +1,4 @@
-//! Watching a key of the key-value store by blocking reads (rpc.md §5 "Blocking queries"), or two in turn.
+//! Watching a key of the key-value store by blocking reads (rpc.md §5 "Blocking queries"), or several in turn.
 //!
 //! ```text
 //! idle ──due──► KVS.Get with the last index ──► server waits ──► answer ──► event, if the value is new ──► idle
@@ -8,8 +8,9 @@
 //! there before the next call is written.
 //!
 //! A watch has a connection of its own, because a server answers the calls on one connection in order. A registration
-//! on the same connection would have to wait until the key changes. A second key shares the connection and the memory of the
-//! first one: each read waits half as long, and the next one is for the other key.
+//! on the same connection would have to wait until the key changes. Further keys share the connection and the memory of the
+//! first one: each read waits for a shorter time, and the next one is for another key. Two keys belong to the application, and
+//! the third one to OTA updates.
 //!
 //! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others. A
 //! remote agent does the same, but only reads a key again when the reply to a heartbeat says that it has changed.
@@ -23,10 +24,11 @@ use super::{
 use crate::{
     net::SocketAddr,
     rpc::{ANSWER, Arrival, Session, Task},
+    rpc_error::ErrorKind,
     time::{Duration, Instant},
     wire::{
         msgpack::Writer,
-        rpc::{Item, Method, request},
+        rpc::{Item, Method, Text, request},
     },
 };
 
@@ -45,6 +47,9 @@ const POLL: Duration = Duration::from_secs(10);
 /// 15 s, plus a random time of up to 15 s: the wait after a failure, as in anti-entropy.
 const RETRY: Duration = Duration::from_secs(15);
 const LONG_KEY: &str = "a watched key has at most 128 bytes";
+/// The number of keys, and the index of the one for OTA updates.
+const KEYS: usize = 3;
+const UPDATES: usize = 2;
 
 /// The state of the key in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,9 +91,13 @@ pub(super) struct Watch<'m> {
     key_len: usize,
     /// The second key; empty: none.
     second: &'m str,
+    /// The key for OTA updates; empty: none.
+    updates: Text<WATCH_KEY>,
+    /// A server has refused the token for the last read of that key.
+    is_denied: bool,
     /// What is known about each key.
-    known: [Known; 2],
-    /// The key that was read last, or is being read: 0 or 1.
+    known: [Known; KEYS],
+    /// The index of the key that was read last, or is being read.
     turn: usize,
     way: Way,
     /// Its memory also holds the value if the agent polls.
@@ -109,7 +118,9 @@ impl<'m> Watch<'m> {
             key,
             key_len: 0,
             second: "",
-            known: [Known::default(); 2],
+            updates: Text::EMPTY,
+            is_denied: false,
+            known: [Known::default(); KEYS],
             turn: 0,
             way: Way::Waits,
             session: Session::new(call, PATIENCE),
@@ -142,22 +153,29 @@ impl<'m> Watch<'m> {
 
     /// When a key has to be read.
     pub(super) fn poll_due(&self) -> Instant {
-        if self.wants(0) || self.wants(1) { self.due } else { Instant::END }
+        if (0..KEYS).any(|key| self.wants(key)) { self.due } else { Instant::END }
+    }
+
+    /// The indices of the two keys for which a heartbeat has room.
+    fn in_heartbeat(&self) -> [usize; 2] {
+        if self.updates.is_empty() { [0, 1] } else { [UPDATES, usize::from(self.key_len == 0)] }
     }
 
     /// The keys whose changes a heartbeat has to report, with their last known `ModifyIndex`.
     pub(super) fn current_keys(&self) -> [(&str, u64); 2] {
-        core::array::from_fn(|key| match self.known[key] {
+        self.in_heartbeat().map(|key| match self.known[key] {
             Known { is_current: true, told: Some(state), .. } => (self.name_of(key), state.modified),
             _ => ("", 0),
         })
     }
 
-    /// A heartbeat has reported which keys have changed.
+    /// A heartbeat has reported which keys have changed. A third key is read after each heartbeat.
     pub(super) fn on_changed(&mut self, now: Instant, changed: [bool; 2]) {
-        for (known, has_changed) in self.known.iter_mut().zip(changed) {
-            if has_changed {
-                known.is_current = false;
+        let asked = self.in_heartbeat();
+        for key in 0..KEYS {
+            let place = asked.iter().position(|asked| *asked == key);
+            if place.map_or(self.known[key].is_current, |place| changed[place]) {
+                self.known[key].is_current = false;
                 self.due = now;
             }
         }
@@ -185,21 +203,23 @@ impl<'m> Watch<'m> {
     }
 
     fn name_of(&self, key: usize) -> &str {
-        // The first key was a `&str` when it was stored.
-        let first = || self.key.get(..self.key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
-        if key == 0 { first() } else { self.second }
+        [stored(self.key, self.key_len), self.second, self.updates.as_str()][key]
     }
 
     /// Whether a key is watched, and has to be read for that.
     fn wants(&self, key: usize) -> bool {
-        let is_watched = if key == 0 { self.key_len > 0 } else { !self.second.is_empty() };
+        let is_watched = [self.key_len > 0, !self.second.is_empty(), !self.updates.is_empty()][key];
         is_watched && !self.known[key].is_current
     }
 
     /// Lets the next read be that of `key`, about which nothing is known.
     fn begin(&mut self, now: Instant, key: usize) {
         self.known[key] = Known::default();
-        (self.turn, self.news, self.due) = (1 - key, false, now);
+        if self.news {
+            // That value is never reported, so it must be read again.
+            self.known[self.turn] = Known::default();
+        }
+        (self.turn, self.news, self.due) = ((key + KEYS - 1) % KEYS, false, now);
         if self.way == Way::HasPolled {
             self.way = Way::Polls;
         }
@@ -207,6 +227,7 @@ impl<'m> Watch<'m> {
 
     /// Handles the end of an answer. The next read waits for a change after `index`.
     fn on_answer(&mut self, now: Instant, index: u64) {
+        self.is_denied &= self.turn != UPDATES;
         let known = &mut self.known[self.turn];
         // The index is lower than before if another server answers and has older data, or if the servers were restored
         // from a snapshot. A wait for a change after the higher index could then last forever.
@@ -215,6 +236,11 @@ impl<'m> Watch<'m> {
         known.told = Some(self.arriving);
         self.due = self.due.max(if self.news { now + REACTION } else { now });
     }
+}
+
+/// The first key, which was a `&str` when it was stored.
+fn stored(memory: &[u8], len: usize) -> &str {
+    memory.get(..len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("")
 }
 
 /// Handles a part of the answer.
@@ -257,13 +283,35 @@ impl<'m> Agent<'m> {
         Ok(())
     }
 
+    /// Watches the key that OTA updates need next, in place of their last one. The two keys of the application are not
+    /// affected. All keys are read in turn, into the same memory. An empty `key` ends this watch.
+    ///
+    /// # Errors
+    /// The agent has no memory to watch keys, or the key has more than 128 bytes. Nothing was changed.
+    pub fn watch_for_updates(&mut self, now: Instant, key: &str) -> Result<(), CommandError> {
+        if self.watch.key.is_empty() {
+            return Err(CommandError::Full("watch"));
+        }
+        if key.len() > WATCH_KEY {
+            return Err(CommandError::invalid(LONG_KEY));
+        }
+        self.watch.updates = Text::new(key);
+        self.begin_watch(now, UPDATES);
+        self.settle(now);
+        Ok(())
+    }
+
+    /// Whether a server has refused the token for the last read of [`Agent::watch_for_updates`] that was answered.
+    pub fn are_updates_denied(&self) -> bool {
+        self.watch.is_denied
+    }
+
     /// From now on, reads watched keys on the connection of all other calls to servers, one of them every ten seconds. This is for
     /// drivers that can have only one such connection, for example because of the memory that TLS takes.
     pub fn poll_watched_keys(&mut self, now: Instant) {
         self.watch.way = Way::Polls;
         // The first key has the next turn.
-        self.begin_watch(now, 1);
-        self.begin_watch(now, 0);
+        (0..KEYS).rev().for_each(|key| self.begin_watch(now, key));
         self.settle(now);
     }
 }
@@ -317,18 +365,21 @@ impl Agent<'_> {
         let upgrades = self.may_upgrade(now);
         let is_remote = self.is_remote();
         let watch = &mut self.watch;
-        let (has, polls) = ([watch.wants(0), watch.wants(1)], watch.way != Way::Waits);
-        let wait = if has == [true; 2] { WAIT / 2 } else { WAIT };
-        watch.turn = if has[1 - watch.turn] { 1 - watch.turn } else { watch.turn };
+        let polls = watch.way != Way::Waits;
+        let mut wanted = (1..=KEYS).map(|step| (watch.turn + step) % KEYS).filter(|key| watch.wants(*key));
+        let turn = wanted.next().unwrap_or(watch.turn);
+        // A key waits for all others, and that takes half of `WAIT` at most.
+        let wait = WAIT / (1 << wanted.count());
+        watch.turn = turn;
         (watch.due, watch.arriving) = (now + if polls && !is_remote { POLL } else { PAUSE }, ABSENT);
-        let Watch { key, key_len, second, known, turn, way, session, .. } = watch;
+        let Watch { key, key_len, second, updates, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
-        let first = key.get(..*key_len).and_then(|key| core::str::from_utf8(key).ok()).unwrap_or("");
+        let name = [stored(key, *key_len), *second, updates.as_str()][*turn];
         let us = identity(self.config, &self.node, "", self.pool.own_address().ip());
         let (seq, buffer) = session.request_buffer();
         let mut w = Writer::new(buffer);
         request::header(&mut w, seq, Method::KeyValue);
-        request::key_value(&mut w, &us.scope(""), if *turn == 0 { first } else { second }, known[*turn].index, wait);
+        request::key_value(&mut w, &us.scope(""), name, known[*turn].index, wait);
         // The call does not fit into the lent memory, because the ACL token is too long. Only other settings help.
         let Some(len) = w.finish() else { return self.pause_watch(now) };
         session.begin(now, Task::Watch, len);
@@ -359,7 +410,7 @@ impl Agent<'_> {
             }
             error => {
                 warn!("watch of {}: {}", self.watch.name(), error);
-                self.pause_watch(now);
+                self.on_watch_error(now, ErrorKind::of(error));
             }
         }
     }
@@ -398,7 +449,7 @@ impl Agent<'_> {
             }
             Arrival::Answered(_) => {
                 warn!("watch of {}: {}", self.watch.name(), self.watch.session.error());
-                self.pause_watch(now);
+                self.on_watch_error(now, ErrorKind::of(self.watch.session.error()));
             }
             Arrival::Refused(refusal) if self.channel.on_refusal(refusal, now + self.config.sync_interval) => {
                 self.connect_watch(now);
@@ -410,6 +461,13 @@ impl Agent<'_> {
                 self.pause_watch(now);
             }
         }
+    }
+
+    fn on_watch_error(&mut self, now: Instant, error: ErrorKind) {
+        if self.watch.turn == UPDATES {
+            self.watch.is_denied = error.is_denied();
+        }
+        self.pause_watch(now);
     }
 
     fn pause_watch(&mut self, now: Instant) {

@@ -268,6 +268,22 @@ fn keys_are_only_read_after_a_change() {
 }
 
 #[test]
+fn a_third_key_is_read_after_each_heartbeat() {
+    let mut site = Site::idle();
+    site.command(Command::Watch { key: "a" });
+    site.agent.watch_second(site.now, "b").unwrap();
+    site.agent.watch_for_updates(site.now, "order").unwrap();
+    site.run(300);
+    let reads = site.catalog.take_methods().len();
+    assert!((10..=14).contains(&reads), "{reads}");
+    site.events.clear();
+    site.catalog.entry = Some(("new".into(), 9));
+    site.run(5);
+    site.events.sort();
+    assert_eq!(site.events, ["a=new", "b=new", "order=new"]);
+}
+
+#[test]
 fn a_busy_board_still_sends_heartbeats() {
     let mut site = Site::idle();
     for chunk in 0..1000 {

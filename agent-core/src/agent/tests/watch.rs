@@ -103,6 +103,33 @@ fn two_keys_are_watched_in_turn() {
 }
 
 #[test]
+fn the_application_cannot_replace_the_watch_for_updates() {
+    let mut world = World::new(true);
+    world.server.index = 5;
+    world.meet_server();
+    world.agent.watch_for_updates(world.now, "d").unwrap();
+    world.agent.watch_second(world.now, "c").unwrap();
+    world.agent.command(world.now, Command::Watch { key: "a/b" }).unwrap();
+    world.run(secs(5));
+    let reads = world.server.calls.iter().filter(|(method, _)| method == "KVS.Get");
+    let keys: Vec<_> = reads.map(|(_, args)| args["Key"].as_str().unwrap()).collect();
+    assert_eq!(keys[..3], ["a/b", "c", "d"]);
+    assert_eq!(std::mem::take(&mut world.watched).len(), 3);
+    world.agent.command(world.now, Command::Watch { key: "" }).unwrap();
+    world.store(Some("hello"), 7);
+    world.run(secs(5));
+    assert_eq!(world.watched.len(), 2);
+    for (error, is_denied) in [("No cluster leader", false), ("Permission denied", true)] {
+        world.server.errors.insert("KVS.Get", error.into());
+        world.run(secs(120));
+        assert_eq!(world.agent.are_updates_denied(), is_denied, "{error}");
+    }
+    world.server.errors.clear();
+    world.run(secs(60));
+    assert!(!world.agent.are_updates_denied());
+}
+
+#[test]
 fn an_agent_with_one_connection_polls() {
     let mut world = World::new(true);
     world.agent.poll_watched_keys(world.now);
