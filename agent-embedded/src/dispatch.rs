@@ -103,6 +103,8 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
     /// Does the agent's work until there is none, or some that only a gossiping board has.
     #[inline(never)] // keeps this frame off the caller's stack
     pub fn drain(&mut self, packet: &mut [u8], answer: &mut Answer) -> Drained {
+        #[cfg(feature = "update")]
+        crate::update::end_overdue_trial();
         let mut text = Text::new();
         loop {
             match self.next(packet, &mut text, answer) {
@@ -144,6 +146,8 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
                     text.clear();
                     return Step::Checked(id, host.check(check, text));
                 }
+                #[cfg(feature = "update")]
+                Output::Event(event) if link.inbox.get().is_some_and(|inbox| inbox.take(&event)) => {}
                 Output::Event(event) => {
                     #[cfg(feature = "persist")]
                     link.state_changed.signal(());

@@ -62,6 +62,8 @@ mod flash_model;
 mod flash_page;
 #[cfg(feature = "net")]
 mod fmt;
+#[cfg(feature = "net")]
+mod guard;
 pub mod identity;
 #[cfg(feature = "net")]
 mod link;
@@ -127,6 +129,8 @@ pub use clock::now;
 pub use driver::{Answer, Buffers, Host, NetworkEvent, OUTPUT, SOCKETS, Text, run};
 #[cfg(feature = "net")]
 pub use event_queue::{EventKind, EventQueue, Listen, QueuedEvent};
+#[cfg(feature = "net")]
+pub use guard::{Guard, Watchdog};
 #[cfg(feature = "net")]
 pub use link::{Counters, Handle, Link};
 #[cfg(feature = "defmt")]

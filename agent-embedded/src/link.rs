@@ -52,6 +52,9 @@ pub struct Link<'m> {
     #[cfg(feature = "usage")]
     pub(crate) meter: crate::usage::Meter<'m>,
     guards: Option<&'m Guards>,
+    /// Receives the values that are read for OTA updates.
+    #[cfg(feature = "update")]
+    pub(crate) inbox: Cell<Option<&'m crate::update::Inbox>>,
     /// If set, RPC uses TLS.
     #[cfg(feature = "tls")]
     pub(crate) secure: Cell<Option<&'m crate::Secure>>,
@@ -138,6 +141,8 @@ impl<'m> Link<'m> {
             ports: Cell::default(),
             returns: Cell::new(Some(now())),
             guards,
+            #[cfg(feature = "update")]
+            inbox: Cell::new(None),
             #[cfg(feature = "tls")]
             secure: Cell::new(None),
         }

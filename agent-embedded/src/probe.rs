@@ -155,10 +155,13 @@ impl<E, F: FnMut() -> Result<i32, E>> Probe for Range<F> {
 /// means that there is no answer.
 pub type Answering<'a> = &'a mut dyn FnMut(&str, &[u8], &mut Answer) -> bool;
 
+/// The most listeners of [`Probes`].
+const LISTENERS: usize = 3;
+
 /// A [`Host`] made of probes.
 pub struct Probes<'a> {
     probes: &'a mut [&'a mut dyn Probe],
-    listener: Option<&'a dyn Listen>,
+    listeners: [Option<&'a dyn Listen>; LISTENERS],
     answering: Option<Answering<'a>>,
     network: Option<fn(NetworkEvent)>,
 }
@@ -166,12 +169,19 @@ pub struct Probes<'a> {
 impl<'a> Probes<'a> {
     /// The check with the key `n` is run by the probe number `n`, from 0.
     pub fn new(probes: &'a mut [&'a mut dyn Probe]) -> Self {
-        Probes { probes, listener: None, answering: None, network: None }
+        Probes { probes, listeners: [None; LISTENERS], answering: None, network: None }
     }
 
-    /// Passes all events to `listener`, e.g. to an [`EventQueue`](crate::EventQueue) for a task of the firmware.
+    /// Passes all events to `listener`, e.g. to an [`EventQueue`](crate::EventQueue) for a task of the firmware. Each call
+    /// adds a listener.
+    ///
+    /// # Panics
+    /// At the fourth call. A closure can pass events on to any number of listeners.
+    #[inline(always)] // so that the check costs no flash
     pub fn tell(self, listener: &'a dyn Listen) -> Self {
-        Probes { listener: Some(listener), ..self }
+        let [first, second, third] = self.listeners;
+        assert!(third.is_none(), "probes have at most three listeners");
+        Probes { listeners: [Some(listener), first, second], ..self }
     }
 
     /// Passes changes in the network to `hear`.
@@ -198,7 +208,7 @@ impl Host for Probes<'_> {
     }
 
     fn event(&mut self, event: &Event<'_>) {
-        if let Some(listener) = self.listener {
+        for listener in self.listeners.iter().flatten() {
             listener.hear(event);
         }
     }
@@ -367,6 +377,13 @@ mod tests {
             says(&link, Health::Passing, "warm").await;
         };
         block_on(select(report_every(&link, "c", Duration::from_millis(1), probe), test));
+    }
+
+    #[test]
+    fn a_second_listener_is_added() {
+        let (first, second) = (crate::EventQueue::<1, 1>::new(), crate::EventQueue::<1, 1>::new());
+        Probes::new(&mut []).tell(&first).tell(&second).event(&Event::Keys);
+        assert!(first.try_next().is_some() && second.try_next().is_some());
     }
 
     #[test]

@@ -4,7 +4,9 @@ use core::fmt::{self, Write as _};
 
 use heapless::{String, Vec};
 
-use super::{RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SECURED_BY_TOKEN, SETTINGS_FORMAT, Status, Ticket, UPDATE};
+use super::{
+    Panic, RELEASE, SECURED_BY, SECURED_BY_CHANNEL, SECURED_BY_TOKEN, SETTINGS_FORMAT, Status, Ticket, UPDATE,
+};
 use crate::report::Reset;
 
 const SECURED_BY_REMOTE: &str = "remote";
@@ -15,6 +17,9 @@ const UPDATE_KEYS: &str = "update_keys";
 const RESET: &str = "reset";
 const CRASHES: &str = "crashes";
 const CRASH_LOOP: &str = "crash_loop";
+const LOST_SERVERS: &str = "lost_servers";
+const PANIC: &str = "panic";
+const DENIED: (&str, &str) = ("reads", "denied");
 const SEEDS: (&str, &str) = ("seeds", "no answer");
 
 /// What a board with OTA updates says about itself. `None` also stands for what older firmware does not say.
@@ -41,10 +46,17 @@ pub struct Metadata {
     pub emergency_key: Option<KeyId>,
     /// Why it started last.
     pub reset: Option<Reset>,
-    /// Crashes of the confirmed release in a row. It is 0 again after ten minutes without one.
+    /// Where it has panicked just before this start. Without [`crashes`](Self::crashes), that was the release that it has
+    /// rolled back from.
+    pub panic: Option<Panic>,
+    /// Crashes of the confirmed release. It is 0 again after a day without one, or with older firmware after ten minutes.
     pub crashes: u8,
     /// The release that it has rolled back from because of a crash loop, until it loads the next one.
     pub crash_loop: Option<u32>,
+    /// The same for a release that had lost all servers soon after its confirmation.
+    pub lost_servers: Option<u32>,
+    /// A server has refused its token for the last read of its order, or of a chunk.
+    pub is_denied: bool,
     /// It is trying settings, and none of their seeds has answered.
     pub lacks_seed: bool,
 }
@@ -104,7 +116,7 @@ impl fmt::Display for KeyId {
 }
 
 /// Keys and values of [`Metadata`].
-pub type Pairs = Vec<(&'static str, String<48>), 12>;
+pub type Pairs = Vec<(&'static str, String<48>), 15>;
 
 impl Metadata {
     /// Reads the metadata of a node. `get` returns the value of a key. `None`: the node takes no updates.
@@ -129,8 +141,16 @@ impl Metadata {
             reset: get(RESET).map(|text| resets.into_iter().find(|it| it.as_str() == text).unwrap_or(Reset::Unknown)),
             crashes: number(CRASHES).map_or(0, |count| count.try_into().unwrap_or(u8::MAX)),
             crash_loop: number(CRASH_LOOP),
+            panic: get(PANIC).and_then(Panic::parse),
+            lost_servers: number(LOST_SERVERS),
+            is_denied: get(DENIED.0).is_some(),
             lacks_seed: get(SEEDS.0).is_some(),
         })
+    }
+
+    /// The release that it had confirmed, and has then rolled back from.
+    pub fn abandoned(&self) -> Option<u32> {
+        self.crash_loop.or(self.lost_servers)
     }
 
     /// Returns the keys and values, the most important ones first.
@@ -151,6 +171,7 @@ impl Metadata {
         });
         let (crashes, reset) = ((self.crashes > 0).then_some(self.crashes), self.reset.map(Reset::as_str));
         let seeds = self.lacks_seed.then_some(SEEDS.1);
+        let denied = self.is_denied.then_some(DENIED.1);
         let all = [
             (RELEASE, Some(&self.release as _)),
             (UPDATE, Some(&self.status as _)),
@@ -158,9 +179,12 @@ impl Metadata {
             (SECURED_BY, shown(&protection)),
             (CRASHES, shown(&crashes)),
             (CRASH_LOOP, shown(&self.crash_loop)),
+            (LOST_SERVERS, shown(&self.lost_servers)),
             (SEEDS.0, shown(&seeds)),
             (ATTEMPT, shown(&self.attempt)),
             (RESET, shown(&reset)),
+            (PANIC, shown(&self.panic)),
+            (DENIED.0, shown(&denied)),
             (UPDATE_KEYS, shown(&keys)),
             (IMAGE, shown(&self.image)),
             (SETTINGS_ATTEMPT, shown(&self.settings_attempt)),
@@ -200,6 +224,7 @@ mod tests {
             crashes: 2,
             crash_loop: Some(17),
             lacks_seed: true,
+            ..Metadata::default()
         };
         let pairs = [
             ("release", "16"),
@@ -215,6 +240,16 @@ mod tests {
             ("image", "00000bad"),
             ("settings_attempt", "4"),
         ];
+        assert!(metadata.pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
+        assert_eq!(parse(&pairs), Some(metadata));
+    }
+
+    /// The same for the reasons of failures.
+    #[test]
+    fn reasons_have_their_keys() {
+        let panic = Some(Panic::new("src/main.rs", 83));
+        let metadata = Metadata { panic, lost_servers: Some(17), is_denied: true, ..Metadata::default() };
+        let pairs = [("release", "0"), ("lost_servers", "17"), ("panic", "main.rs:83"), ("reads", "denied")];
         assert!(metadata.pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
         assert_eq!(parse(&pairs), Some(metadata));
     }

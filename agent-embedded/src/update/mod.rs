@@ -26,6 +26,7 @@ mod order;
 mod ota;
 #[cfg(feature = "update")]
 mod otadata;
+mod panic;
 #[cfg(test)]
 #[cfg(feature = "update")]
 mod power_cuts;
@@ -54,9 +55,12 @@ pub use keys::{CHUNK, StoreKey};
 pub use metadata::{ImageId, KeyId, Metadata, Pairs, Protection};
 pub use order::Order;
 #[cfg(feature = "update")]
-pub use ota::{Chip, Ota, OtaMemory, Register, SettingsArea, restart};
+pub(crate) use ota::end_overdue_trial;
+#[cfg(feature = "update")]
+pub use ota::{Chip, Ota, OtaMemory, Register, SettingsArea, restart, restart_after_panic};
 #[cfg(feature = "update")]
 pub use otadata::{OTADATA, end_otadata_trial};
+pub use panic::Panic;
 pub use product::Product;
 pub use record::{Layout, Record, TRIAL};
 pub use settings::{

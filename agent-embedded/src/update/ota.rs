@@ -1,10 +1,14 @@
 //! OTA updates for firmware: the short way.
 
+use core::{cell::Cell, panic::PanicInfo, time::Duration};
+
 use embassy_futures::select::{Either, select};
+use embassy_sync::blocking_mutex::CriticalSectionMutex;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
-    Inbox, Layout, Product, SettingsPages, crashes,
+    Inbox, Layout, Panic, Product, SettingsPages,
+    crashes::{self, Crashes},
     task::{drive, until, uptime},
     updater::{Boot, Step, Updater, read_settings},
 };
@@ -12,9 +16,15 @@ use crate::{
     Handle,
     fmt::log,
     provision::{MAX_IMAGE, MoreSettings, Settings},
-    report::Reset,
+    report::{Reset, StartReason},
     serial,
 };
+
+/// The uptime at which this start's trial is overdue, and the function that rolls it back.
+type TrialEnd = (Duration, fn() -> !);
+
+/// It is a static, so that the timeout does not depend on what the release on trial does with its [`Ota`].
+static TRIAL_END: CriticalSectionMutex<Cell<Option<TrialEnd>>> = CriticalSectionMutex::new(Cell::new(None));
 
 /// What OTA updates need from a chip. The crates `agent-rp2040` and `agent-esp32` implement it.
 pub trait Chip {
@@ -39,6 +49,15 @@ pub trait Chip {
     fn read(register: Register) -> u32;
     /// Writes such a word.
     fn write(register: Register, value: u32);
+    /// Reads five more words that a reset leaves as they are, for the place of a panic. All releases must have them at the same
+    /// address. After a power cut, they may have any value. By default, a chip keeps no panic.
+    fn read_panic() -> [u32; 5] {
+        [0; 5]
+    }
+    /// Writes these words.
+    fn write_panic(words: [u32; 5]) {
+        let _ = words;
+    }
     /// Resets the chip.
     fn reset() -> !;
 }
@@ -86,7 +105,8 @@ impl OtaMemory {
 ///
 /// A new release or new settings start once, on trial, and stay only if `lictor device update` or `configure` confirms them.
 /// The board then restarts once more. After five crashes in a row, each within ten minutes of its start, a confirmed release is
-/// rolled back as well, if the other slot still has the previous one.
+/// rolled back as well, if the other slot still has the previous one. So is one that loses all servers within its first hour,
+/// if the previous one reaches them.
 ///
 /// The agent needs `connections: 3` and `watch: 128 + 4096` in its memory. Writing the flash blocks the executor.
 ///
@@ -103,7 +123,7 @@ impl OtaMemory {
 /// // Start the network with them.
 /// ota.supervise(stack.wait_config_up()).await;
 /// // Start the agent.
-/// let mut host = agent_embedded::Probes::new(&mut []).tell(ota.inbox());
+/// let mut host = agent_embedded::Probes::new(&mut []);
 /// embassy_futures::join::join(runner.run(&mut host), ota.run(lictor)).await;
 /// # }
 /// ```
@@ -116,6 +136,9 @@ pub struct Ota<C: Chip> {
     inbox: &'static Inbox,
     settings: &'static [u8],
     reset: Reset,
+    panic: Option<Panic>,
+    /// The reason of this start, unless that is the panic.
+    reason: StartReason<'static>,
 }
 
 impl<C: Chip> Ota<C> {
@@ -125,20 +148,36 @@ impl<C: Chip> Ota<C> {
         let (product, reset) = (product.name(), chip.reset_cause());
         let [trial_register, crash_register] = [Register::Trial, Register::Crashes].map(C::read);
         C::write(Register::Trial, 0);
-        C::write(Register::Crashes, crashes::armed(crashes::count(crash_register, reset)));
+        C::write(Register::Crashes, Crashes::at_start(crash_register, reset).word());
+        let kept = Panic::decode(C::read_panic());
+        let panic = kept.filter(|_| matches!(reset, Reset::Software | Reset::Watchdog));
         let (mut flash, OtaMemory { inbox, settings }) = (chip.flash(), memory);
-        let Some(slot) = chip.running_slot() else {
+        let updater = if let Some(slot) = chip.running_slot() {
+            let (layout, area, has_otadata) = (C::LAYOUT, C::SETTINGS, C::HAS_OTADATA);
+            let boot =
+                Boot { board: product, layout, area, has_otadata, slot, reset, panic, trial_register, crash_register };
+            let (mut updater, step) = Updater::boot(flash, boot, settings);
+            let release = updater.metadata().release;
+            log!(info, "{} starts release {} in slot {}, reset: {}", product, release, slot, reset.as_str());
+            Self::follow(&updater, step);
+            Some(updater)
+        } else {
             log!(info, "{} starts without slots, reset: {}", product, reset.as_str());
             read_settings(&mut flash, C::SETTINGS, 0, settings);
-            return Ota { chip, product, updater: None, inbox, settings, reset };
+            None
         };
-        let (layout, area, has_otadata) = (C::LAYOUT, C::SETTINGS, C::HAS_OTADATA);
-        let boot = Boot { board: product, layout, area, has_otadata, slot, reset, trial_register, crash_register };
-        let (mut updater, step) = Updater::boot(flash, boot, settings);
-        let release = updater.metadata().release;
-        log!(info, "{} starts release {} in slot {}, reset: {}", product, release, slot, reset.as_str());
-        Self::follow(&updater, step);
-        Ota { chip, product, updater: Some(updater), inbox, settings, reset }
+        // Only now, because the previous release reports the panic if the board has rolled back above.
+        if kept.is_some() {
+            C::write_panic([0; 5]);
+        }
+        let trial_end = updater.as_ref().and_then(Updater::trial_end);
+        TRIAL_END.lock(|end| end.set(trial_end.map(|at| (at, restart_for_update::<C> as _))));
+        let reason = match (reset, crash_register) {
+            (Reset::Software, crashes::REQUESTED) => StartReason::Requested,
+            (Reset::Software, word) if word == crashes::UPDATE || trial_end.is_some() => StartReason::Update,
+            _ => StartReason::Reset(reset),
+        };
+        Ota { chip, product, updater, inbox, settings, reset, panic, reason }
     }
 
     /// The settings for this start.
@@ -164,13 +203,19 @@ impl<C: Chip> Ota<C> {
         self.reset
     }
 
+    /// Where the firmware has panicked just before this start, if it has called [`restart_after_panic`]. After a rollback, that
+    /// was the other release.
+    pub fn last_panic(&self) -> Option<Panic> {
+        self.panic
+    }
+
     /// A driver for the flash, to save the agent's state or to write the first settings. `None`: new settings are on trial.
     /// What is saved belongs to the old ones, which may return, so it must neither be read nor written.
     pub fn flash(&mut self) -> Option<C::Flash> {
         (!self.updater.as_ref().is_some_and(Updater::tries_settings)).then(|| self.chip.flash())
     }
 
-    /// What must hear the events of the agent: see [`Probes::tell`](crate::Probes::tell).
+    /// Where the agent leaves what it reads for updates. Firmware does not need it, because [`run`](Self::run) connects it.
     pub fn inbox(&self) -> &'static Inbox {
         self.inbox
     }
@@ -184,7 +229,7 @@ impl<C: Chip> Ota<C> {
     /// does not work.
     pub fn reject_trial(&self) {
         if self.is_on_trial() {
-            restart::<C>();
+            restart_for_update::<C>();
         }
     }
 
@@ -204,10 +249,25 @@ impl<C: Chip> Ota<C> {
         }
     }
 
-    /// Obeys the orders for this board, for ever. Without an update key in its settings, it takes none. The firmware can watch
-    /// a key of its own by [`Link::watch_second`](crate::Link::watch_second).
+    /// Obeys the orders for this board, for ever. Without an update key in its settings, it takes none. Its watch and its
+    /// events are separate from those of the firmware. It also reports the reason of this start, and carries out
+    /// `lictor device restart`.
+    ///
+    /// A release that never calls this cannot be confirmed. It is rolled back after [`TRIAL_TIMEOUT`](super::TRIAL_TIMEOUT), by
+    /// its agent or its [`Guard`](crate::Guard).
     pub async fn run(mut self, lictor: Handle) -> ! {
+        match self.panic {
+            Some(place) => lictor.set_start_reason(StartReason::Panic(place.text().as_str())),
+            None => lictor.set_start_reason(self.reason),
+        }
+        select(self.obey(lictor), lictor.restart_requested()).await;
+        C::write(Register::Crashes, crashes::REQUESTED);
+        C::reset()
+    }
+
+    async fn obey(&mut self, lictor: Handle) -> ! {
         if let Some(updater) = self.updater.as_mut().filter(|updater| updater.has_keys()) {
+            lictor.inbox.set(Some(self.inbox));
             let trial =
                 drive(updater, self.product, lictor, self.inbox, |word| C::write(Register::Crashes, word)).await;
             Self::follow(updater, Step::Restart(trial));
@@ -218,7 +278,7 @@ impl<C: Chip> Ota<C> {
     fn follow(updater: &Updater<C::Flash>, step: Step) {
         if let Step::Restart(trial) = step {
             C::write(Register::Trial, trial.unwrap_or(0));
-            restart::<C>();
+            restart_for_update::<C>();
         }
         C::write(Register::Crashes, updater.crash_register());
     }
@@ -227,5 +287,28 @@ impl<C: Chip> Ota<C> {
 /// Restarts the board on purpose, so that this does not count as a crash.
 pub fn restart<C: Chip>() -> ! {
     C::write(Register::Crashes, 0);
+    C::reset()
+}
+
+/// Keeps the file and the line of a panic for [`Ota::last_panic`], and restarts the board. Call it in the panic handler.
+pub fn restart_after_panic<C: Chip>(info: &PanicInfo<'_>) -> ! {
+    if let Some(place) = info.location() {
+        C::write_panic(Panic::new(place.file(), place.line()).encode());
+    }
+    C::reset()
+}
+
+/// Rolls back if the board is on trial, and the time for that is over.
+pub(crate) fn end_overdue_trial() {
+    if let Some((end, roll_back)) = TRIAL_END.lock(Cell::get)
+        && uptime() >= end
+    {
+        log!(error, "this trial is overdue: rolling back");
+        roll_back()
+    }
+}
+
+fn restart_for_update<C: Chip>() -> ! {
+    C::write(Register::Crashes, crashes::UPDATE);
     C::reset()
 }

@@ -151,7 +151,7 @@ impl<const WORD: usize, const PAGE: usize, const LEN: usize> Board<WORD, PAGE, L
                 slots.write_chunk(at, chunk, &mut hash).then_some(())?;
             }
             assert_eq!(hash.finalize()[..32], describe(&image).hash);
-            self.token = slots.begin_trial(wanted.into(), self.attempt);
+            self.token = slots.begin_trial(wanted.into(), self.attempt, Default::default());
             return None;
         }
         Some(())

@@ -6,7 +6,7 @@ use embedded_storage::nor_flash::NorFlash;
 
 use super::{
     BASE_FORMAT, CHUNK, ImageId, Layout, Record, TRIAL,
-    annex::{Annex, Spare},
+    annex::{Annex, Probation, Spare},
     format, otadata,
 };
 use crate::fmt::log;
@@ -72,7 +72,8 @@ impl<F: NorFlash> Slots<F> {
             return true;
         }
         self.formats[other] = before.min(format);
-        let is_written = self.write_record(self.record, Annex { spare: Spare::Unknown, ..self.annex });
+        let annex = Annex { spare: Spare::Unknown, probation: Probation::Over, ..self.annex };
+        let is_written = self.write_record(self.record, annex);
         if !is_written {
             self.formats[other] = before;
         }
@@ -104,12 +105,24 @@ impl<F: NorFlash> Slots<F> {
     }
 
     /// Prepares the one start of the release in the other slot. Returns the value for the register that the boot loader reads.
-    pub fn begin_trial(&mut self, release: u32, attempt: u32) -> Option<u32> {
+    pub fn begin_trial(&mut self, release: u32, attempt: u32, probation: Probation) -> Option<u32> {
         let other = 1 - self.slot;
         let mut record = Record { attempt, ..self.record };
         record.releases[other] = release;
-        let mut annex = Annex { spare: Spare::Tried, ..self.annex };
+        let mut annex = Annex { spare: Spare::Tried, probation, ..self.annex };
         annex.images[other] = None;
+        self.try_other(record, annex)
+    }
+
+    /// Prepares one start of the previous release, as [`begin_trial`](Self::begin_trial) does. `None`: also if the board
+    /// could not [roll back](Self::roll_back) to it.
+    pub fn begin_comparison(&mut self, format: u8, has_lost: bool) -> Option<u32> {
+        let annex = Annex { probation: Probation::Comparing { has_lost }, ..self.annex };
+        if self.has_previous(format) { self.try_other(self.record, annex) } else { None }
+    }
+
+    fn try_other(&mut self, record: Record, annex: Annex) -> Option<u32> {
+        let other = 1 - self.slot;
         // The record comes first, so that a release never starts without its number.
         let is_ready = self.write_record(record, annex)
             && (!self.has_otadata || written(otadata::begin_trial(&mut self.flash, other).is_ok()));
@@ -122,19 +135,41 @@ impl<F: NorFlash> Slots<F> {
         // The other slot is still the confirmed one, so it is whole.
         let mut annex = Annex { spare: self.checksum_of_other().map_or(Spare::Unknown, Spare::Previous), ..self.annex };
         annex.images[self.slot] = image;
+        if annex.probation == Probation::Offered {
+            annex.probation = Probation::Running { has_lost: false };
+        }
         self.confirm(Record { slot: self.slot as u8, key, ..self.record }, annex)
     }
 
     /// Confirms the other slot again, if it still has the previous release, and that reads settings of this `format`. Returns
     /// whether the next start is that of the other slot.
     pub fn roll_back(&mut self, format: u8) -> bool {
-        let other = 1 - self.slot;
+        let annex = Annex { spare: Spare::CrashLoop, probation: Probation::Over, ..self.annex };
+        self.has_previous(format) && self.confirm(Record { slot: 1 - self.slot as u8, ..self.record }, annex)
+    }
+
+    /// Confirms the release that runs again, because it has won the comparison.
+    pub fn keep_previous(&mut self) {
+        let annex = Annex { spare: Spare::LostServers, probation: Probation::Over, ..self.annex };
+        self.confirm(Record { slot: self.slot as u8, ..self.record }, annex);
+    }
+
+    /// Sets the state of the probation. If the flash is worn out, that only holds until the next start.
+    pub fn set_probation(&mut self, probation: Probation) {
+        self.annex.probation = probation;
+        self.write_record(self.record, self.annex);
+    }
+
+    /// Whether the slot that runs is the confirmed one.
+    pub fn is_confirmed(&self) -> bool {
+        usize::from(self.record.slot) == self.slot
+    }
+
+    fn has_previous(&mut self, format: u8) -> bool {
         let Spare::Previous(checksum) = self.annex.spare else { return false };
-        let is_usable = usize::from(self.record.slot) == self.slot
-            && self.formats[other].max(BASE_FORMAT) >= format
-            && self.checksum_of_other() == Some(checksum);
-        let annex = Annex { spare: Spare::CrashLoop, ..self.annex };
-        is_usable && self.confirm(Record { slot: other as u8, ..self.record }, annex)
+        self.is_confirmed()
+            && self.formats[1 - self.slot].max(BASE_FORMAT) >= format
+            && self.checksum_of_other() == Some(checksum)
     }
 
     /// Sets the key that replaces the everyday key of the settings. Zeros stand for none.

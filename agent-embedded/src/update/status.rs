@@ -26,7 +26,8 @@ pub enum Status {
     SettingsRolledBack,
     /// The board does not try new settings.
     SettingsRefused(Refusal),
-    /// No server has answered the read of its order, most likely because its token lacks the right.
+    /// No server has answered the read of its order. [`Metadata::is_denied`](super::Metadata::is_denied) says whether
+    /// its token is the cause.
     Unreadable,
     /// A state of later firmware.
     Unknown,

@@ -1,6 +1,6 @@
 //! Connects the [`Updater`] with the agent and the clock.
 
-use core::{cell::RefCell, fmt::Write as _, time::Duration};
+use core::{fmt::Write as _, time::Duration};
 
 use agent_core::{
     agent::{Agent, Command, Event, SyncProblem},
@@ -8,7 +8,7 @@ use agent_core::{
     wire::crypt::Key,
 };
 use embassy_futures::select::{Either, select};
-use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
+use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, mutex::Mutex, signal::Signal};
 use embassy_time::{Instant, Timer};
 use embedded_storage::nor_flash::NorFlash;
 use heapless::{String, Vec};
@@ -23,33 +23,45 @@ use crate::{Handle, Listen, fmt::log, report::BOARD};
 pub const KEYS: &str = "lictor/";
 /// Time between two attempts to join through a seed of settings on trial. A connection has as long.
 const SEED_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two looks at the agent: whether it has a server, and whether that refuses its token.
+const LOOK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Where the agent leaves the values that it reads for updates. Pass it to [`Probes::tell`](crate::Probes::tell).
+/// Where the agent leaves the values that it reads for updates. With [`Updates`], pass it to
+/// [`Probes::tell`](crate::Probes::tell).
 pub struct Inbox {
-    value: RefCell<Vec<u8, CHUNK>>,
+    /// It is never locked across an await. Unlike a `RefCell`, it lets the [`Link`](crate::Link) refer to it from a static.
+    content: Mutex<CriticalSectionRawMutex, Content>,
     /// Whether the key exists.
-    found: Signal<NoopRawMutex, bool>,
+    found: Signal<CriticalSectionRawMutex, bool>,
+}
+
+struct Content {
+    /// The key that is watched for updates.
+    key: String<128>,
+    value: Vec<u8, CHUNK>,
 }
 
 impl Inbox {
     /// An empty one.
     #[allow(clippy::new_without_default, reason = "a default would be built on the stack")]
     pub const fn new() -> Self {
-        Inbox { value: RefCell::new(Vec::new()), found: Signal::new() }
+        Inbox { content: Mutex::new(Content { key: String::new(), value: Vec::new() }), found: Signal::new() }
+    }
+
+    /// Takes `event` if it has the value that updates wait for. Returns whether it has.
+    pub(crate) fn take(&self, event: &Event<'_>) -> bool {
+        let Event::Watched { key, value, octets } = *event else { return false };
+        let Some(mut content) = self.content.try_lock().ok().filter(|content| content.key == key) else { return false };
+        content.value.clear();
+        let whole = value.filter(|value| value.len() == octets as usize);
+        self.found.signal(whole.is_some_and(|value| content.value.extend_from_slice(value).is_ok()));
+        true
     }
 }
 
 impl Listen for Inbox {
     fn hear(&self, event: &Event<'_>) {
-        // Other keys are those of the firmware.
-        if let Event::Watched { key, value, octets } = *event
-            && key.starts_with(KEYS)
-        {
-            let mut place = self.value.borrow_mut();
-            place.clear();
-            let whole = value.filter(|value| value.len() == octets as usize);
-            self.found.signal(whole.is_some_and(|value| place.extend_from_slice(value).is_ok()));
-        }
+        self.take(event);
     }
 }
 
@@ -143,8 +155,7 @@ impl<F: NorFlash> Updates<F> {
         self.updater.has_keys()
     }
 
-    /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent. The firmware can
-    /// watch a key of its own by [`Link::watch_second`](crate::Link::watch_second).
+    /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent.
     pub async fn run(mut self, link: Handle, inbox: &Inbox) -> ! {
         let Firmware { board, meta, restart, .. } = self.firmware;
         link.input(|agent, now| agent.set_meta(now, &meta[..meta.len().min(6)]));
@@ -184,19 +195,23 @@ pub(super) async fn drive<F: NorFlash>(
     loop {
         match step {
             Step::Wait => {}
-            Step::Watch => watch(link, inbox, updater.key(&name)),
+            Step::Watch => {
+                inbox.found.reset();
+                watch(link, &mut inbox.content.lock().await.key, updater.key(&name));
+            }
             Step::Restart(trial) => return trial,
         }
         arm(updater.crash_register());
         let lacks_seed = updater.tries_settings() && seeds.fails(link);
+        updater.is_denied = link.look(Agent::are_updates_denied);
         publish(link, board, updater, lacks_seed);
-        let look_again = lacks_seed.then(|| uptime() + Duration::from_secs(1));
-        let deadline = updater.deadline().into_iter().chain(look_again).min();
+        let look_again = uptime() + if lacks_seed { Duration::from_secs(1) } else { LOOK_INTERVAL };
+        let deadline = updater.deadline().into_iter().chain([look_again]).min();
         step = match select(inbox.found.wait(), until(deadline)).await {
             Either::First(exists) => {
+                let value = &inbox.content.lock().await.value;
                 let keys: Vec<Key, 4> = link.look(|agent| agent.pool().keys().iter().copied().take(4).collect());
-                let value = inbox.value.borrow();
-                updater.on_value(uptime(), exists.then_some(&value), Node { name: &name, gossip_keys: &keys })
+                updater.on_value(uptime(), exists.then_some(value), Node { name: &name, gossip_keys: &keys })
             }
             Either::Second(()) => updater.on_time(uptime(), link.look(has_server)),
         };
@@ -211,10 +226,9 @@ fn has_server(agent: &Agent<'_>) -> bool {
         && agent.members().any(|member| member.is_server() && member.status == MemberStatus::Alive)
 }
 
-fn watch(link: Handle, inbox: &Inbox, key: impl core::fmt::Display) {
-    inbox.found.reset();
-    let mut text = String::<128>::new();
-    if write!(text, "{key}").is_err() || link.command(Command::Watch { key: &text }).is_err() {
+fn watch(link: Handle, text: &mut String<128>, key: impl core::fmt::Display) {
+    text.clear();
+    if write!(text, "{key}").is_err() || link.input(|agent, now| agent.watch_for_updates(now, text)).is_err() {
         log!(error, "no updates: the agent has no memory to watch {}", text.as_str());
     }
 }
@@ -226,7 +240,7 @@ fn publish<F: NorFlash>(link: Handle, board: &str, updater: &mut Updater<F>, lac
     metadata.lacks_seed = lacks_seed;
     let pairs = metadata.pairs();
     let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
-    let mut pairs: Vec<(&str, &str), 13> = [(BOARD, board)].into_iter().chain(pairs).collect();
+    let mut pairs: Vec<(&str, &str), 16> = [(BOARD, board)].into_iter().chain(pairs).collect();
     while link.input(|agent, now| agent.set_extra_meta(now, &pairs)).is_err()
         && let Some((key, _)) = pairs.pop()
     {

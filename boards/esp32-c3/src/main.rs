@@ -30,9 +30,7 @@ use esp_hal::{
 use esp_println as _; // carries the log lines
 use esp_radio::wifi::{self, Interface};
 use shared::{
-    entropy,
-    last_words::LastWords,
-    radio, serial, settings,
+    entropy, radio, serial, settings,
     store::Store,
     thermometer::{self, Start},
     watchdog,
@@ -59,10 +57,6 @@ agent_core::lictor_memory! {
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
 static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
-
-/// Where the firmware panicked. This memory keeps its content unless the power is off.
-#[unsafe(link_section = ".rtc_fast.persistent")]
-static LAST_WORDS: LastWords = LastWords::new();
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
@@ -121,8 +115,8 @@ async fn main(spawner: Spawner) {
     };
     spawner.spawn(join(station).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
-    let (panic, inbox) = (LAST_WORDS.take(), ota.inbox());
-    let start = Start { settings, board, entropy: Some(secret), reset: ota.reset_cause(), panic, store, inbox };
+    let (reset, panic) = (ota.reset_cause(), ota.last_panic());
+    let start = Start { settings, board, entropy: Some(secret), reset, panic, store };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
@@ -174,8 +168,6 @@ async fn guard(mut watchdog: Rwdt) -> ! {
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    LAST_WORDS.keep(info);
     defmt::error!("{}", defmt::Display2Format(info));
-    agent_esp32::reset_radio();
-    system::software_reset()
+    update::restart_after_panic::<Esp32>(info)
 }

@@ -32,9 +32,7 @@ use embassy_stm32::{
     wdg::IndependentWatchdog,
 };
 use shared::{
-    entropy,
-    last_words::LastWords,
-    log, reg, serial, settings,
+    entropy, log, reg, serial, settings,
     store::Store,
     thermometer::{self, SIGN, Start, Tls},
     watchdog,
@@ -69,10 +67,6 @@ agent_core::lictor_memory! {
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
 static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
-
-/// Where the firmware panicked.
-#[unsafe(link_section = ".uninit.last_words")]
-static LAST_WORDS: LastWords = LastWords::new();
 
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
@@ -157,9 +151,8 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
     );
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
-    let inbox = ota.inbox();
-    let panic = LAST_WORDS.take();
-    let start = Start { settings, board, entropy: Some(entropy), reset: ota.reset_cause(), panic, store, inbox, tls };
+    let panic = ota.last_panic();
+    let start = Start { settings, board, entropy: Some(entropy), reset: ota.reset_cause(), panic, store, tls };
     // The green LED.
     spawner.spawn(show(Output::new(chip.PB0, Level::Low, Speed::Low)).expect("started once"));
     let pin = ExtiInput::new(chip.PC13, chip.EXTI13, Pull::None, Irqs);
@@ -234,9 +227,8 @@ fn clocks() -> Config {
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
-    LAST_WORDS.keep(info);
     defmt::error!("{}", defmt::Display2Format(info));
-    SCB::sys_reset()
+    update::restart_after_panic::<Stm32>(info)
 }
 
 /// Does the same for a fault of the processor.

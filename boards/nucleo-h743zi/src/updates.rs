@@ -21,6 +21,12 @@ shared::reg! {
     RCC_RSR = 0x5802_44D0;
     /// The second backup register of the real-time clock.
     RTC_BKP1R = 0x5800_4054;
+    /// The next five have the place of a panic.
+    RTC_BKP2R = 0x5800_4058;
+    RTC_BKP3R = 0x5800_405C;
+    RTC_BKP4R = 0x5800_4060;
+    RTC_BKP5R = 0x5800_4064;
+    RTC_BKP6R = 0x5800_4068;
 }
 
 /// The chip. It owns the flash.
@@ -30,6 +36,12 @@ fn backup(register: Register) -> Reg {
     // This also makes the second one writable.
     let first = token();
     if register == Register::Trial { first } else { RTC_BKP1R }
+}
+
+fn panic_registers() -> [Reg; 5] {
+    // This makes them writable.
+    token();
+    [RTC_BKP2R, RTC_BKP3R, RTC_BKP4R, RTC_BKP5R, RTC_BKP6R]
 }
 
 impl Chip for Stm32 {
@@ -73,6 +85,17 @@ impl Chip for Stm32 {
         register.write(value);
         // The write has reached the register when a read of it returns.
         register.read();
+    }
+
+    fn read_panic() -> [u32; 5] {
+        panic_registers().map(Reg::read)
+    }
+
+    fn write_panic(words: [u32; 5]) {
+        for (register, word) in panic_registers().into_iter().zip(words) {
+            register.write(word);
+            register.read();
+        }
     }
 
     fn reset() -> ! {

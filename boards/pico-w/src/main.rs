@@ -11,7 +11,7 @@ use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place,
     report::{BOARD, FIRMWARE},
-    update::{self, Chip as _, Ota, OtaMemory, Product},
+    update::{self, Ota, OtaMemory, Product},
 };
 use agent_rp2040::{Flash, Rp2040, random};
 use cyw43::{NetDriver, PowerManagementMode, SpiBus, State};
@@ -29,7 +29,6 @@ use embassy_rp::{
 };
 use embassy_time::{Duration, Timer, with_timeout};
 use shared::{
-    last_words::LastWords,
     radio, serial, settings,
     store::Store,
     thermometer::{self, Start},
@@ -63,10 +62,6 @@ static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(
 static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
 static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 
-/// Where the firmware panicked.
-#[unsafe(link_section = ".uninit.last_words")]
-static LAST_WORDS: LastWords = LastWords::new();
-
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 
@@ -87,7 +82,7 @@ async fn main(spawner: Spawner) {
     watchdog.start(LONGEST);
     spawner.spawn(guard(watchdog).expect("started once"));
     let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
-    let (reset, panic) = (ota.reset_cause(), LAST_WORDS.take());
+    let (reset, panic) = (ota.reset_cause(), ota.last_panic());
 
     // The connections between RP2040 and CYW43439 on this board.
     let (power, select) = (Output::new(chip.PIN_23, Level::Low), Output::new(chip.PIN_25, Level::High));
@@ -128,7 +123,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
     let entropy = Some(random());
-    let start = Start { settings, board, entropy, reset, panic, store, inbox: ota.inbox() };
+    let start = Start { settings, board, entropy, reset, panic, store };
     let pin = Input::new(chip.PIN_2, Pull::Up);
     spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));
@@ -203,7 +198,6 @@ fn tenths(reading: u16) -> i32 {
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
-    LAST_WORDS.keep(info);
     defmt::error!("{}", defmt::Display2Format(info));
-    Rp2040::reset()
+    update::restart_after_panic::<Rp2040>(info)
 }

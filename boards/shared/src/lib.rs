@@ -2,8 +2,8 @@
 //!
 //! - [`thermometer`]: the application, a service and its checks; `commands` for it
 //! - [`settings`], [`serial`], [`entropy`], [`store`]: its settings, its sensor's values, its seed and its saved state
-//! - [`updates`]: new firmware and settings over the network
-//! - [`log`](mod@log), [`events`]: log lines; [`last_words`]: where the firmware panicked; [`watchdog`]: when it is fed; `radio`: Wi-Fi
+//! - `updates`: new firmware and settings over the network
+//! - [`log`](mod@log), [`events`]: log lines; [`watchdog`]: when it is fed; `radio`: Wi-Fi
 //! - for chips without a HAL: `tasks!`; `control`, restart and identify; `idle`, the executor's loop; `time`, the clock; `eth`, the network card;
 //!   `port`, the serial port; `irq`, interrupts and faults of Cortex-M; [`reg`](mod@reg), registers
 #![no_std]
@@ -22,7 +22,6 @@ mod faults;
 pub mod idle;
 #[cfg(all(feature = "bare", target_arch = "arm"))]
 pub mod irq;
-pub mod last_words;
 pub mod log;
 #[cfg_attr(not(feature = "usage"), path = "metered_disabled.rs")]
 pub mod metered;
@@ -39,6 +38,6 @@ mod tasks;
 pub mod thermometer;
 #[cfg(feature = "bare")]
 pub mod time;
-#[cfg_attr(not(feature = "update"), path = "updates_disabled.rs")]
+#[cfg(feature = "update")]
 pub mod updates;
 pub mod watchdog;

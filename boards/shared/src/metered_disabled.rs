@@ -1,14 +1,12 @@
 //! Replaces `metered` without the feature `usage`: the board's own check then only says that the board runs.
 
 use agent_core::checks::Health;
-use agent_embedded::{Handle, Paced, Text, report::Reset};
-
-use crate::last_words::Words;
+use agent_embedded::{Handle, Paced, Text, report::Reset, update::Panic};
 
 /// Why the board started, which this firmware does not report.
 pub(crate) struct Why {
     pub reset: Reset,
-    pub panic: Option<&'static Words>,
+    pub panic: Option<Panic>,
 }
 
 /// A network card whose traffic is not counted.

@@ -14,6 +14,7 @@ use agent_embedded::{
     Answer, Board, Handle, Limits, Place, Probe, Probes, Pulse, SOCKETS, Sign, Text,
     provision::Settings,
     report::{self, Reset, StartReason},
+    update::Panic,
 };
 use embassy_executor::Spawner;
 use embassy_net::{StackResources, driver::Driver};
@@ -22,13 +23,10 @@ use embedded_storage::nor_flash::NorFlash;
 use static_cell::StaticCell;
 
 use crate::{
-    entropy, events,
-    last_words::Words,
-    log,
+    entropy, events, log,
     metered::{self, Metered},
     serial,
     store::{StateKeeper, Store},
-    updates::{self, Ears},
     watchdog,
 };
 
@@ -86,12 +84,9 @@ pub struct Start<F> {
     /// Why it started.
     pub reset: Reset,
     /// Where it panicked before that, if it did.
-    pub panic: Option<&'static Words>,
+    pub panic: Option<Panic>,
     /// Where it saves its state.
     pub store: Store<F>,
-    /// Where the task that updates the board finds what the agent reads for it.
-    #[cfg(feature = "update")]
-    pub inbox: &'static agent_embedded::update::Inbox,
     /// TLS for its RPC, if it has credentials.
     #[cfg(feature = "tls")]
     pub tls: Option<Tls>,
@@ -184,7 +179,8 @@ fn begin<M: Memory, F: NorFlash>(
         let name = agent.pool().local().name;
         log!(info, "agent {=str} up, start {=u64}, incarnation {=u32}", name, saved.epoch, incarnation);
     });
-    lictor.set_start_reason(panic.map_or(StartReason::Reset(reset), |place| StartReason::Panic(place.as_str())));
+    // With OTA updates, a more exact reason replaces it.
+    lictor.set_start_reason(StartReason::Reset(reset));
     metered::begin(lictor);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         log!(error, "the service was refused");
@@ -203,8 +199,8 @@ fn begin<M: Memory, F: NorFlash>(
         spawner.spawn(keep_company(stack, lictor).expect("started once"));
     }
     // Boards without memory for it or without the feature `watch` refuse this command.
-    let _ = updates::watch(lictor, KEY);
-    spawner.spawn(agent(runner, Ears::of(start)).expect("started once"));
+    let _ = lictor.command(Command::Watch { key: KEY });
+    spawner.spawn(agent(runner).expect("started once"));
     #[cfg(feature = "words")]
     spawner.spawn(crate::commands::obey(lictor).expect("started once"));
     let why = metered::Why { reset, panic };
@@ -225,7 +221,7 @@ async fn keep_company(stack: Stack, lictor: Handle) -> ! {
 }
 
 #[embassy_executor::task]
-async fn agent(runner: agent_embedded::Runner, ears: Ears) {
+async fn agent(runner: agent_embedded::Runner) {
     let mut health = Health::Passing;
     let mut temperature = |output: &mut Text| {
         let tenths = serial::tenths();
@@ -238,12 +234,9 @@ async fn agent(runner: agent_embedded::Runner, ears: Ears) {
         name == "temperature" && answer.extend_from_slice(celsius(serial::tenths()).as_str().as_bytes()).is_ok()
     };
     let mut probes: [&mut dyn Probe; _] = [&mut temperature];
-    // A closure would take memory on boards that need none.
-    #[cfg(not(feature = "update"))]
-    let (hear, Ears) = (&events::log, ears);
-    #[cfg(feature = "update")]
-    let hear = &|event: &agent_core::agent::Event<'_>| ears.hear(event);
-    let host = Probes::new(&mut probes).tell(hear).network(events::network);
+    let host = Probes::new(&mut probes).tell(&events::log).network(events::network);
+    #[cfg(feature = "faulty")]
+    let host = host.tell(&crate::faults::hear);
     // If the feature for user events and queries is off, this condition keeps the code for answers out of the firmware.
     let mut host = if EVENTS { host.answer(&mut answer) } else { host };
     let mut driver = pin!(None);

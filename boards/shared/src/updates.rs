@@ -1,18 +1,15 @@
 //! Runs OTA updates beside the application.
 
-use agent_core::agent::{CommandError, Event, Memory};
+use agent_core::agent::Memory;
 use agent_embedded::{
-    Handle, Listen as _, Place,
-    update::{Chip, Inbox, KEYS, Ota},
+    Handle, Place,
+    update::{Chip, Ota},
 };
 use embassy_executor::Spawner;
 use embassy_futures::join::join;
 use embassy_sync::{blocking_mutex::raw::NoopRawMutex, signal::Signal};
 
-use crate::{
-    events,
-    thermometer::{self, Stack, Start},
-};
+use crate::thermometer::{self, Stack, Start};
 
 /// Does what [`thermometer::run`] does, and obeys the orders for this board.
 pub async fn run<M: Memory, C: Chip>(
@@ -36,31 +33,8 @@ pub async fn run<M: Memory, C: Chip>(
     });
     let orders = async {
         let lictor = ota.supervise(started.wait()).await;
-        ota.run(lictor).await
+        // All boards with OTA updates have an LED.
+        join(ota.run(lictor), thermometer::SIGN.identify(lictor)).await
     };
     join(application, orders).await;
-}
-
-/// Hears the events of the agent.
-#[derive(Clone, Copy)]
-pub(crate) struct Ears(&'static Inbox);
-
-impl Ears {
-    pub fn of<F>(start: &Start<F>) -> Self {
-        Ears(start.inbox)
-    }
-
-    pub fn hear(self, event: &Event<'_>) {
-        #[cfg(feature = "faulty")]
-        crate::faults::hear(event);
-        match event {
-            Event::Watched { key, .. } if key.starts_with(KEYS) => self.0.hear(event),
-            _ => events::log(event),
-        }
-    }
-}
-
-/// Watches the application's key besides the orders.
-pub(crate) fn watch(lictor: Handle, key: &'static str) -> Result<(), CommandError> {
-    lictor.watch_second(key)
 }

@@ -9,21 +9,23 @@
 // Lictor
 use agent_core::{
     agent::{Command, REQUEST_MIN},
-    checks::Health,
     local::{CheckDef, ServiceDef},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use agent_embedded::{
-    Board, Handle, Paced, Place, Probes, Pulse, SOCKETS, Sign, Text,
+    Board, Guard, Handle, Paced, Place, Probes, SOCKETS, Sign,
     identity::SavedState,
     persist::StateStore,
-    report::{self, BOARD, FIRMWARE, Report, Reset},
+    report::{self, BOARD, FIRMWARE, Reset},
 };
-use agent_rp2040::{Flash, PolledPin, Rp2040, random};
+use agent_rp2040::{
+    Flash, PolledPin, Rp2040, RunningWatchdog, random,
+    w5500::{BusMemory, SharedBus},
+};
 use static_cell::ConstStaticCell;
 // end
 // Updates
-use agent_embedded::update::{self, Chip as _, Ota, OtaMemory, Product};
+use agent_embedded::update::{self, Chip as _, Ota, OtaMemory, Panic, Product};
 // end
 // Thermometer, and settings
 use agent_embedded::{
@@ -40,7 +42,6 @@ use embassy_rp::{
 
 use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
-use embassy_futures::select::select;
 use embassy_net::StackResources;
 use embassy_net_wiznet::{Device, State, chip::W5500};
 use embassy_rp::{
@@ -48,19 +49,14 @@ use embassy_rp::{
     gpio::{Input, Level, Output, Pull},
     peripherals::{DMA_CH0, DMA_CH1, SPI0},
     spi::{self, Async, Spi},
-    watchdog::Watchdog,
 };
-use embassy_sync::{blocking_mutex::raw::NoopRawMutex, mutex::Mutex};
-use embassy_time::{Delay, Duration as Time, Timer};
+use embassy_time::{Delay, Timer};
 use embedded_hal_bus::spi::ExclusiveDevice;
 use static_cell::StaticCell;
 
-mod again;
 #[cfg(feature = "faulty")]
 #[path = "../../shared/src/faults.rs"]
 mod faults;
-
-use again::Shared;
 
 bind_interrupts!(struct Irqs {
     DMA_IRQ_0 => dma::InterruptHandler<DMA_CH0>, dma::InterruptHandler<DMA_CH1>;
@@ -70,7 +66,7 @@ bind_interrupts!(struct Irqs {
 });
 
 type Bus = ExclusiveDevice<Spi<'static, SPI0, Async>, Output<'static>, Delay>;
-type Chip = embassy_net_wiznet::Runner<'static, W5500, Shared<Bus>, PolledPin, Output<'static>>;
+type Chip = embassy_net_wiznet::Runner<'static, W5500, SharedBus<Bus>, PolledPin, Output<'static>>;
 
 // Lictor: memory for the agent, and the board's service. Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -94,8 +90,6 @@ const THERMOMETER: ServiceDef<'static> = ServiceDef {
 // Thermometer: in tenths of a degree.
 const LIMITS: Limits = Limits { passing: (i32::MIN, 299), warning: (i32::MIN, 399), hysteresis: 5 };
 // end
-/// The longest time for which the chip's watchdog can wait.
-const LONGEST: Time = Time::from_secs(8);
 // Updates
 static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));
 static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
@@ -105,14 +99,13 @@ static OTA: ConstStaticCell<OtaMemory> = ConstStaticCell::new(OtaMemory::new());
 async fn main(spawner: Spawner) {
     static STATE: StaticCell<State<8, 8>> = StaticCell::new();
     // Lictor: a bus that two drivers can use, and room for the agent's sockets.
-    static BUS: StaticCell<Mutex<NoopRawMutex, Bus>> = StaticCell::new();
+    static BUS: StaticCell<BusMemory<Bus>> = StaticCell::new();
     static RESOURCES: StaticCell<StackResources<{ SOCKETS + 2 }>> = StaticCell::new();
     // end
 
     let chip = embassy_rp::init(Default::default());
     // Lictor: resets the board if anything below hangs.
-    let mut watchdog = Watchdog::new(chip.WATCHDOG);
-    watchdog.start(LONGEST);
+    let mut guard = Guard::new(RunningWatchdog::start(chip.WATCHDOG));
     spawner.spawn(show(Output::new(chip.PIN_25, Level::Low)).expect("started once"));
     // end
     let mut rp2040 = Rp2040::new(chip.FLASH);
@@ -139,7 +132,7 @@ async fn main(spawner: Spawner) {
             config.baudrate = 9600;
             let mut port = BufferedUart::new(chip.UART0, chip.PIN_0, chip.PIN_1, Irqs, sent, heard, config);
             let hello = Hello { board: env!("CARGO_PKG_NAME"), firmware: env!("CARGO_PKG_VERSION"), mac, why };
-            select(serial::serve(&mut port, ota.flash(), agent_rp2040::SETTINGS, &hello), feed(&mut watchdog)).await;
+            guard.feed_during(serial::serve(&mut port, ota.flash(), agent_rp2040::SETTINGS, &hello)).await;
             // The end of the last answer is still in the UART, and a reset would lose it.
             while port.busy() {}
             update::restart::<Rp2040>()
@@ -155,10 +148,10 @@ async fn main(spawner: Spawner) {
     let (interrupt, reset) = (PolledPin(Input::new(chip.PIN_21, Pull::Up)), Output::new(chip.PIN_20, Level::High));
     let Ok(bus) = ExclusiveDevice::new(bus, chosen, Delay);
     // Lictor: the chip can be started anew while its driver runs.
-    let bus = &*BUS.init(Mutex::new(bus));
+    let bus = SharedBus::new(BUS.init(BusMemory::new(bus)));
     // end
     let state = STATE.init_with(State::new);
-    let Ok((card, runner)) = embassy_net_wiznet::new(mac, state, Shared(bus), interrupt, reset).await else {
+    let Ok((card, runner)) = embassy_net_wiznet::new(mac, state, bus.clone(), interrupt, reset).await else {
         // It may only have started too slowly.
         defmt::error!("no agent: the W5500 does not answer; starting again");
         Timer::after_secs(5).await;
@@ -174,7 +167,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(network(runner).expect("started once"));
     defmt::info!("waiting for a cable and an address");
     // Updates: this release may be the reason why there is no address.
-    ota.supervise(select(stack.wait_config_up(), feed(&mut watchdog))).await;
+    ota.supervise(guard.feed_during(stack.wait_config_up())).await;
     // end
 
     // Lictor: the agent and its service.
@@ -199,15 +192,11 @@ async fn main(spawner: Spawner) {
     if let Some(store) = store {
         spawner.spawn(save(store, lictor).expect("started once"));
     }
-    spawner.spawn(guard(lictor, stack, watchdog, mac, bus, ota.reset_cause()).expect("started once"));
+    spawner.spawn(watch(guard, lictor, stack, mac, bus, ota.reset_cause(), ota.last_panic()).expect("started once"));
+    spawner.spawn(identify(lictor).expect("started once"));
+    spawner.spawn(look(lictor, stack).expect("started once"));
     // end
     // Updates
-    let inbox = ota.inbox();
-    #[cfg(feature = "faulty")]
-    let inbox = &|event: &agent_core::agent::Event<'_>| {
-        faults::hear(event);
-        agent_embedded::Listen::hear(inbox, event);
-    };
     spawner.spawn(updates(ota, lictor).expect("started once"));
     // end
     // Thermometer: the sensor in the chip.
@@ -217,7 +206,11 @@ async fn main(spawner: Spawner) {
     // end
     // Lictor: the agent runs forever.
     defmt::info!("the agent runs");
-    runner.run(&mut Probes::new(&mut [&mut temperature as _]).tell(inbox)).await
+    let mut probes = [&mut temperature as _];
+    let host = Probes::new(&mut probes);
+    #[cfg(feature = "faulty")]
+    let host = host.tell(&faults::hear);
+    runner.run(&mut { host }).await
     // end
 }
 
@@ -235,32 +228,38 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Device<'static>>
 // Lictor: resets the board when the agent or the network has stopped. Starts the W5500 anew if it seems to hang, and
 // reports why the board has started.
 #[embassy_executor::task]
-async fn guard(
+async fn watch(
+    guard: Guard<RunningWatchdog>,
     lictor: Handle,
     stack: embassy_net::Stack<'static>,
-    mut watchdog: Watchdog,
     mac: [u8; 6],
-    bus: &'static Mutex<NoopRawMutex, Bus>,
+    bus: SharedBus<Bus>,
     reset: Reset,
-) {
-    let mut pulse = Pulse::default();
-    while pulse.beats(lictor, stack.is_link_up()) {
-        watchdog.feed(LONGEST);
+    panic: Option<Panic>,
+) -> ! {
+    let restart_network = async || {
+        if !bus.restart(mac).await {
+            defmt::error!("the W5500 does not answer");
+        }
+    };
+    guard.run(lictor, stack, reset, panic, restart_network).await
+}
+
+/// Tells the LED whether the board is a member.
+#[embassy_executor::task]
+async fn look(lictor: Handle, stack: embassy_net::Stack<'static>) -> ! {
+    loop {
         #[cfg(feature = "faulty")]
         faults::obey();
         SIGN.look(lictor, stack.is_config_up());
-        let (uptime, mut output) = (agent_embedded::now().saturating_since(Instant::ZERO), Text::new());
-        let report = Report { reset, uptime, writes: Some(lictor.counters().kept), rssi: None, hour: None };
-        if report.write(&mut output).is_err() || lictor.report(report::CHECK, Health::Passing, &output).is_err() {
-            defmt::warn!("the board's check is not registered");
-        }
-        if pulse.is_deaf(lictor) {
-            defmt::warn!("nothing arrives: starting the W5500 again");
-            again::start(mac, Shared(bus)).await;
-        }
         Timer::after_secs(2).await;
     }
-    defmt::error!("the agent or the network has stopped: starting again");
+}
+
+/// Lets the LED flash after `lictor device identify`.
+#[embassy_executor::task]
+async fn identify(lictor: Handle) -> ! {
+    SIGN.identify(lictor).await
 }
 
 /// Saves what must survive a restart, whenever it changes.
@@ -273,14 +272,6 @@ async fn save(mut store: StateStore<Flash>, lictor: Handle) -> ! {
 #[embassy_executor::task]
 async fn show(mut led: Output<'static>) -> ! {
     SIGN.show(|is_lit| led.set_level(is_lit.into())).await
-}
-
-/// Feeds the watchdog while the board waits for something from outside.
-async fn feed(watchdog: &mut Watchdog) {
-    loop {
-        watchdog.feed(LONGEST);
-        Timer::after_secs(2).await;
-    }
 }
 // end
 
@@ -305,5 +296,5 @@ fn tenths(reading: u16) -> i32 {
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     cortex_m::interrupt::disable();
     defmt::error!("{}", defmt::Display2Format(info));
-    Rp2040::reset()
+    update::restart_after_panic::<Rp2040>(info)
 }

@@ -214,8 +214,7 @@ fn panic(run: &mut Run<'_>) -> Result<Outcome> {
     run.cluster.manage(&["event", "-name=test-panic"])?;
     run.says("crashes", &(before + 1).to_string())?;
     // The w5500-evb-pico does not keep the place of a panic.
-    run.is_healthy(if run.bench.kind() == crate::pico::NAME { "reset=software" } else { "reset=panic faults.rs:" })
-        .map(Outcome::Passed)
+    run.is_healthy("reset=panic faults.rs:").map(Outcome::Passed)
 }
 
 fn hang(run: &mut Run<'_>) -> Result<Outcome> {

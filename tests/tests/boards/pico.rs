@@ -352,7 +352,7 @@ fn recovers() -> Result<()> {
     board.hang_card()?;
     site.is(NUMBER, Status::Failed)?;
     board.skip(Duration::from_secs(11 * 60))?;
-    board.log.wait_for("starting the W5500 again", START_TIMEOUT);
+    board.log.wait_for("starting the network chip again", START_TIMEOUT);
     site.is_well(NUMBER)?;
     wait::check(board.log.count("the agent runs") == 1, || "the whole board has started again".to_owned())
 }

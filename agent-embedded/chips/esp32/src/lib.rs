@@ -39,15 +39,19 @@ pub const SETTINGS: Range<u32> = SettingsPages::ESP32.usual..0x40_0000;
 #[unsafe(link_section = ".rtc_fast.persistent")]
 static REGISTERS: Registers = Registers(UnsafeCell::new(MaybeUninit::uninit()));
 
-/// Words that the start of the program does not overwrite.
-struct Registers(UnsafeCell<MaybeUninit<[u32; 2]>>);
+/// Words that the start of the program does not overwrite: those of [`Register`], and the place of a panic.
+struct Registers(UnsafeCell<MaybeUninit<[u32; 7]>>);
 
-// SAFETY: these chips have one core, and each access is a single aligned word.
+// SAFETY: these chips have one core, and any content is a valid value.
 unsafe impl Sync for Registers {}
 
 impl Registers {
     fn word(&self, register: Register) -> *mut u32 {
         self.0.get().cast::<u32>().wrapping_add(register as usize % 2)
+    }
+
+    fn panic(&self) -> *mut [u32; 5] {
+        self.0.get().cast::<u32>().wrapping_add(2).cast()
     }
 }
 
@@ -149,6 +153,16 @@ impl Chip for Esp32 {
     fn write(register: Register, value: u32) {
         // SAFETY: the word is in the static.
         unsafe { REGISTERS.word(register).write_volatile(value) }
+    }
+
+    fn read_panic() -> [u32; 5] {
+        // SAFETY: the words are in the static, and any content of the memory is a valid value.
+        unsafe { REGISTERS.panic().read_volatile() }
+    }
+
+    fn write_panic(words: [u32; 5]) {
+        // SAFETY: the words are in the static.
+        unsafe { REGISTERS.panic().write_volatile(words) }
     }
 
     fn reset() -> ! {

@@ -5,10 +5,12 @@
 //! let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
 //! ```
 //!
-//! It uses the watchdog's scratch registers 0 to 2. The flash must only be used by the first core.
+//! It uses the watchdog's scratch registers 0 to 2, and after a panic all others. The flash must only be used by the first core.
 #![no_std]
 
 mod polled_pin;
+#[cfg(feature = "w5500")]
+pub mod w5500;
 
 use core::ops::Range;
 
@@ -24,6 +26,7 @@ use embassy_rp::{
     peripherals::{FLASH, WATCHDOG},
     watchdog::{ResetReason, Watchdog},
 };
+use embassy_time::Duration;
 
 pub use polled_pin::PolledPin;
 
@@ -43,6 +46,9 @@ const HAD_POR: u32 = 1 << 8;
 const HAD_RUN: u32 = 1 << 16;
 /// The scratch register that shows whether firmware has run since then, and its value.
 const STARTED: (usize, u32) = (2, u32::from_le_bytes(*b"lict"));
+/// The first of the five scratch registers with the place of a panic. The boot ROM only uses them if register 4 has a magic
+/// number, which is not ASCII.
+const PANIC: usize = 3;
 
 /// The chip.
 pub struct Rp2040(());
@@ -70,6 +76,26 @@ impl Rp2040 {
 /// the one before. The chip has no generator that is specified as secure: test this source before a product relies on it.
 pub fn random<const N: usize>() -> [u8; N] {
     core::array::from_fn(|_| (0..16).fold(0, |byte, _| byte ^ RoscRng::next_u8()))
+}
+
+/// The chip's watchdog for a [`Guard`](agent_embedded::Guard). It runs, with its longest timeout of 8 s.
+pub struct RunningWatchdog(Watchdog);
+
+impl RunningWatchdog {
+    const TIMEOUT: Duration = Duration::from_secs(8);
+
+    /// Starts it.
+    pub fn start(watchdog: Peri<'static, WATCHDOG>) -> Self {
+        let mut watchdog = Watchdog::new(watchdog);
+        watchdog.start(Self::TIMEOUT);
+        RunningWatchdog(watchdog)
+    }
+}
+
+impl agent_embedded::Watchdog for RunningWatchdog {
+    fn feed(&mut self) {
+        self.0.feed(Self::TIMEOUT);
+    }
 }
 
 fn watchdog() -> Watchdog {
@@ -117,6 +143,14 @@ impl Chip for Rp2040 {
 
     fn write(register: Register, value: u32) {
         watchdog().set_scratch(register as usize, value);
+    }
+
+    fn read_panic() -> [u32; 5] {
+        core::array::from_fn(|at| watchdog().get_scratch(PANIC + at))
+    }
+
+    fn write_panic(words: [u32; 5]) {
+        (PANIC..).zip(words).for_each(|(register, word)| watchdog().set_scratch(register, word));
     }
 
     /// Resets the whole chip. A reset of the processor alone would leave the bus to a radio as it is.

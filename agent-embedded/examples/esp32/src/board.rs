@@ -1,16 +1,16 @@
 //! The hardware: an ESP32-C3 or ESP32-C6 with at least 4 MB of flash, on Wi-Fi.
 
-use agent_core::{agent::Command, checks::Health, local::CheckDef, time};
 use agent_embedded::{
-    Handle, Paced, Pulse, SOCKETS, Text,
+    Guard, Handle, Paced, SOCKETS,
     provision::Settings,
-    report::{self, Report, Reset},
-    update::Chip as _,
+    report::Reset,
+    update::{self, Panic},
 };
 pub use agent_esp32::{Esp32 as Chip, Flash, STATE};
 use embassy_executor::Spawner;
 use embassy_futures::select::{Either, select};
 use embassy_net::{Stack, StackResources};
+use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
 use embassy_time::{Duration, Timer, with_timeout};
 use esp_hal::{
     gpio::{Input, InputConfig, Pull},
@@ -27,10 +27,13 @@ use static_cell::StaticCell;
 
 esp_bootloader_esp_idf::esp_app_desc!();
 
+/// Nothing arrives, although the radio has a link.
+static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
+
 /// What the firmware uses of the board.
 pub struct Parts {
     pub chip: Chip,
-    pub watchdog: Watchdog,
+    pub guard: Guard<Watchdog>,
     pub network: Network,
     /// GPIO3. Do not take GPIO9: if that is low at a reset, the chip waits for a download and does not start.
     pub door: Input<'static>,
@@ -41,6 +44,11 @@ pub struct Watchdog(Rwdt);
 
 /// The radio, before it has started.
 pub struct Network(WIFI<'static>);
+
+/// The radio, while it runs.
+pub struct Card {
+    pub mac: [u8; 6],
+}
 
 /// Starts the chip and its watchdog.
 pub fn start() -> Parts {
@@ -53,7 +61,7 @@ pub fn start() -> Parts {
     let mut watchdog = Rtc::new(p.LPWR).rwdt;
     agent_esp32::start_watchdog(&mut watchdog, 30);
     let door = Input::new(p.GPIO3, InputConfig::default().with_pull(Pull::Up));
-    Parts { chip, watchdog: Watchdog(watchdog), network: Network(p.WIFI), door }
+    Parts { chip, guard: Guard::of_radio(Watchdog(watchdog)), network: Network(p.WIFI), door }
 }
 
 /// Returns random bytes. They are only random while the radio is on.
@@ -64,8 +72,8 @@ pub fn random<const N: usize>() -> [u8; N] {
 }
 
 impl Network {
-    /// Joins the Wi-Fi network of the settings, and waits for an address. Returns the stack and the MAC address.
-    pub async fn connect(self, spawner: Spawner, settings: &Settings<'_>) -> (Stack<'static>, [u8; 6]) {
+    /// Joins the Wi-Fi network of the settings, and waits for an address.
+    pub async fn connect(self, spawner: Spawner, settings: &Settings<'_>) -> (Stack<'static>, Card) {
         // Add one for each socket of your own.
         static RESOURCES: StaticCell<StackResources<{ SOCKETS + 4 }>> = StaticCell::new();
         agent_esp32::reset_radio();
@@ -83,16 +91,20 @@ impl Network {
             embassy_net::new(Paced::new(interfaces.station), settings.network.into(), resources, seed);
         spawner.spawn(network(runner).expect("started once"));
         stack.wait_config_up().await;
-        (stack, mac)
+        (stack, Card { mac })
     }
 }
 
-/// Joins the network again whenever the connection is lost. `agent_embedded::wifi` also copes with radios that hang.
+/// Joins the network again whenever the connection is lost, or nothing arrives. `agent_embedded::wifi` also tries other
+/// transmit powers.
 #[embassy_executor::task]
 async fn join(mut radio: WifiController<'static>) -> ! {
     loop {
         if let Ok(Ok(_)) = with_timeout(Duration::from_secs(30), radio.connect_async()).await {
-            let _ = radio.wait_for_disconnect_async().await;
+            DEAF.reset();
+            if let Either::Second(()) = select(radio.wait_for_disconnect_async(), DEAF.wait()).await {
+                let _ = with_timeout(Duration::from_secs(30), radio.disconnect_async()).await;
+            }
         }
         Timer::after_secs(5).await;
     }
@@ -103,45 +115,29 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Interface<'stati
     runner.run().await
 }
 
-impl Watchdog {
-    /// Runs `future`, and feeds the watchdog meanwhile.
-    pub async fn feed_during<R>(&mut self, future: impl Future<Output = R>) -> R {
-        let feeding = async {
-            loop {
-                self.feed();
-                Timer::after_secs(2).await;
-            }
-        };
-        match select(future, feeding).await {
-            Either::First(result) | Either::Second(result) => result,
-        }
-    }
-
+impl agent_embedded::Watchdog for Watchdog {
     fn feed(&mut self) {
         self.0.feed();
     }
 }
 
-/// Feeds the watchdog while the agent and the network work. Reports the uptime and the last reset to `lictor device list`.
+/// Feeds the watchdog while the agent and the network work, and recovers the radio if it hangs. Reports the uptime and the last
+/// reset to `lictor device list`.
 #[embassy_executor::task]
-pub async fn guard(mut watchdog: Watchdog, lictor: Handle, stack: Stack<'static>, reset: Reset) {
-    const CHECK: CheckDef<'static> = CheckDef::ttl(report::CHECK, time::Duration::from_secs(30));
-    lictor.command(Command::RegisterCheck(&CHECK)).expect("there is room for eight");
-    let mut pulse = Pulse::of_radio();
-    while pulse.beats(lictor, stack.is_link_up()) {
-        watchdog.feed();
-        let (uptime, mut output) = (agent_embedded::now().saturating_since(time::Instant::ZERO), Text::new());
-        if (Report { reset, uptime, writes: None, rssi: None, hour: None }).write(&mut output).is_ok() {
-            lictor.report(CHECK.id, Health::Passing, &output).expect("it was registered");
-        }
-        Timer::after_secs(2).await;
-    }
-    defmt::error!("the agent or the network has stopped: starting again");
+pub async fn watch(
+    guard: Guard<Watchdog>,
+    lictor: Handle,
+    stack: Stack<'static>,
+    _card: Card,
+    reset: Reset,
+    panic: Option<Panic>,
+) -> ! {
+    guard.run(lictor, stack, reset, panic, async || DEAF.signal(())).await
 }
 
-/// Restarts the board. If that happens again and again, the previous release returns.
+/// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
     defmt::error!("{}", defmt::Display2Format(info));
-    Chip::reset()
+    update::restart_after_panic::<Chip>(info)
 }

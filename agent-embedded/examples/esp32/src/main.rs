@@ -41,34 +41,33 @@ static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
 #[esp_rtos::main]
 async fn main(spawner: Spawner) {
     // This must stay the first line: if a new release crashes before it, the old one never returns.
-    let board::Parts { chip, mut watchdog, network, door } = board::start();
+    let board::Parts { chip, mut guard, network, door } = board::start();
     let mut ota = Ota::start(chip, &PRODUCT, OTA.take());
     let settings = match ota.settings() {
         Ok(settings) => &*SETTINGS.init(settings),
         Err(why) => {
             defmt::error!("{=str}: write settings with `lictor device flash -settings`", why);
-            return watchdog.feed_during(core::future::pending()).await;
+            return guard.feed_during(core::future::pending()).await;
         }
     };
     // A release on trial that finds no network is rolled back.
-    let (stack, mac) = ota.supervise(watchdog.feed_during(network.connect(spawner, settings))).await;
+    let (stack, card) = ota.supervise(guard.feed_during(network.connect(spawner, settings))).await;
 
     // Counters, and gossip keys that the cluster has changed: without them, the board might not join again after a restart.
     let opened = ota.flash().map(|flash| StateStore::open(flash, board::STATE, settings));
     let (store, saved) = opened.and_then(|it| it.inspect_err(|why| defmt::error!("{=str}", why.as_str())).ok()).unzip();
-    let board = Board { mac, seed: Some(board::random()), meta: META };
+    let board = Board { mac: card.mac, seed: Some(board::random()), meta: META };
     let (lictor, runner) = agent_embedded::resume(LICTOR.take(), stack, settings, &board, &saved.unwrap_or_default())
         .expect("the settings were checked");
     lictor.use_channel(Some(&board::random()), ota.more_settings().require_channel);
     lictor.command(Command::Register(&SERVICE)).expect("there is room for four");
-    let inbox = ota.inbox();
-    spawner.spawn(board::guard(watchdog, lictor, stack, ota.reset_cause()).expect("started once"));
+    spawner.spawn(board::watch(guard, lictor, stack, card, ota.reset_cause(), ota.last_panic()).expect("started once"));
     spawner.spawn(save(store, lictor).expect("started once"));
     spawner.spawn(updates(ota, lictor).expect("started once"));
 
     // Connect the pin with ground, and its check becomes critical. Any closure that returns a `Health` is a probe too.
     let mut door = Level::high(door);
-    runner.run(&mut Probes::new(&mut [&mut door]).tell(inbox)).await
+    runner.run(&mut Probes::new(&mut [&mut door])).await
 }
 
 #[embassy_executor::task]

@@ -42,9 +42,10 @@ fn run(updates: Updates<&mut Flash>, values: &[&[u8]], more: usize) -> Result<()
         poll();
         for (number, &value) in values.iter().enumerate() {
             let octets = (value.len() + if number == 1 { more } else { 0 }) as u32;
-            inbox.hear(&Event::Watched { key: "of/the/firmware", value: None, octets: 0 });
+            inbox.hear(&Event::Watched { key: "lictor/of/the/firmware", value: None, octets: 0 });
             poll();
-            inbox.hear(&Event::Watched { key: KEYS, value: Some(value), octets });
+            let key = inbox.content.try_lock().unwrap().key.clone();
+            inbox.hear(&Event::Watched { key: &key, value: Some(value), octets });
             poll();
         }
     }));

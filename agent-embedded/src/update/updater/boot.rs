@@ -9,7 +9,8 @@ use crate::{
     report::Reset,
     serial,
     update::{
-        Layout, NewSettings, SettingsArea, choose_settings, crashes, key_log::KeyLog, settings_trial::update_keys,
+        Layout, NewSettings, Panic, SettingsArea, choose_settings, crashes::Crashes, key_log::KeyLog,
+        settings_trial::update_keys,
     },
 };
 
@@ -25,6 +26,8 @@ pub struct Boot {
     /// The slot that runs.
     pub slot: usize,
     pub reset: Reset,
+    /// Where this release or the other one has panicked just before.
+    pub panic: Option<Panic>,
     /// The register for trials, as the boot loader has left it. The driver must have cleared it.
     pub trial_register: u32,
     /// The register for crashes, as it was before this start.
@@ -62,9 +65,13 @@ impl<F: NorFlash> Updater<F> {
         let mut updater = Updater::new(flash, boot.board, boot.layout, boot.slot, [[0; 32]; 2]);
         updater.slots.has_otadata = boot.has_otadata;
         updater.reset = Some(boot.reset);
-        updater.crashes = if updater.is_on_trial() { 0 } else { crashes::count(boot.crash_register, boot.reset) };
+        updater.panic = boot.panic;
+        if !updater.is_on_trial() {
+            updater.crashes = Crashes::at_start(boot.crash_register, boot.reset);
+        }
+        updater.end_comparison(boot.reset);
         // This comes before the settings are decoded, which may be what crashes.
-        if updater.crashes >= crashes::LOOP {
+        if updater.crashes.is_loop() {
             if updater.slots.roll_back(crate::provision::format_of(page).unwrap_or_default()) {
                 log!(error, "crash loop: rolling back to the previous release");
                 return (updater, Step::Restart(None));

@@ -2,6 +2,7 @@
 //! that it names, and passes in the value and the uptime.
 
 mod boot;
+mod probation;
 mod release;
 mod settings;
 
@@ -14,8 +15,8 @@ use ed25519_compact::sha512;
 use embedded_storage::nor_flash::NorFlash;
 
 use super::{
-    CHUNK, KeyId, Layout, Metadata, Order, Protection, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT, annex::Spare,
-    crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, verdict::Situation,
+    CHUNK, KeyId, Layout, Metadata, Order, Panic, Protection, SettingsOrder, Status, StoreKey, TRIAL_TIMEOUT,
+    annex::Spare, crashes::Crashes, key_log::KeyLog, settings_trial::SettingsTrial, slots::Slots, verdict::Situation,
 };
 use crate::{fmt::log, provision::FORMAT, report::Reset};
 
@@ -81,7 +82,16 @@ pub struct Updater<F> {
     /// While the order has not been read: when that is checked next, and how often it was with a server in reach.
     unread: Option<(Duration, u8)>,
     reset: Option<Reset>,
-    crashes: u8,
+    panic: Option<Panic>,
+    crashes: Crashes,
+    /// The time of the last call of [`on_time`](Self::on_time).
+    now: Duration,
+    /// When the board last reached a server, or zero.
+    had_server: Duration,
+    /// Whether a server has refused the token for the last read. The driver sets it.
+    pub is_denied: bool,
+    /// The same when the last download failed.
+    was_denied: bool,
 }
 
 impl<F: NorFlash> Updater<F> {
@@ -103,11 +113,16 @@ impl<F: NorFlash> Updater<F> {
             attempt: slots.record.attempt,
             unread: None,
             reset: None,
-            crashes: 0,
+            panic: None,
+            crashes: Crashes::default(),
+            now: Duration::ZERO,
+            had_server: Duration::ZERO,
+            is_denied: false,
+            was_denied: false,
             slots,
         };
         let releases = updater.slots.record.releases;
-        if updater.situation().is_on_trial() {
+        if updater.is_on_trial() {
             updater.status = Status::Trial(releases[slot]);
         } else if updater.slots.annex.spare == Spare::Tried {
             updater.status = Status::RolledBack(releases[1 - slot]);
@@ -117,7 +132,12 @@ impl<F: NorFlash> Updater<F> {
 
     /// Whether the release that runs, or its settings, are still to be confirmed.
     pub fn is_on_trial(&self) -> bool {
-        self.situation().is_on_trial() || self.tries_settings()
+        self.situation().is_on_trial() || self.tries_settings() || self.is_comparing()
+    }
+
+    /// When the board rolls back. `None`: it is not on trial.
+    pub fn trial_end(&self) -> Option<Duration> {
+        self.is_on_trial().then(|| if self.is_comparing() { probation::COMPARISON } else { TRIAL_TIMEOUT })
     }
 
     /// Whether the settings are still to be confirmed.
@@ -132,7 +152,7 @@ impl<F: NorFlash> Updater<F> {
 
     /// What the register for crashes must have now. Before a planned restart, the driver clears it.
     pub fn crash_register(&self) -> u32 {
-        if self.is_on_trial() { 0 } else { crashes::armed(self.crashes) }
+        if self.is_on_trial() { 0 } else { self.crashes.word() }
     }
 
     /// What the board says about itself.
@@ -141,6 +161,7 @@ impl<F: NorFlash> Updater<F> {
         let (situation, annex) = (self.situation(), self.slots.annex);
         let [everyday_key, emergency_key] = situation.current_keys().map(KeyId::of);
         let is_unreadable = !self.is_on_trial() && self.unread.is_some_and(|(_, checks)| checks >= READ_CHECKS);
+        let other_if = |spare| (annex.spare == spare).then_some(situation.record.releases[1 - self.slot]);
         Metadata {
             release: situation.release(),
             status: if is_unreadable { Status::Unreadable } else { self.status },
@@ -152,8 +173,11 @@ impl<F: NorFlash> Updater<F> {
             everyday_key,
             emergency_key,
             reset: self.reset,
-            crashes: self.crashes,
-            crash_loop: (annex.spare == Spare::CrashLoop).then_some(situation.record.releases[1 - self.slot]),
+            panic: self.panic,
+            crashes: self.crashes.count,
+            crash_loop: other_if(Spare::CrashLoop),
+            lost_servers: other_if(Spare::LostServers),
+            is_denied: self.is_denied || self.was_denied && matches!(self.phase, Phase::Backoff { .. }),
             lacks_seed: false,
         }
     }
@@ -174,9 +198,8 @@ impl<F: NorFlash> Updater<F> {
             Phase::Listening | Phase::Loaded { .. } => None,
         };
         let unread = self.unread.filter(|(_, checks)| *checks < READ_CHECKS).map(|(due, _)| due);
-        let (trial, stable) =
-            (self.is_on_trial().then_some(TRIAL_TIMEOUT), (self.crashes > 0).then_some(crashes::STABLE));
-        [of_phase, unread, trial, stable].into_iter().flatten().min()
+        let others = [self.trial_end(), self.crashes.deadline(self.now), self.probation_deadline()];
+        [of_phase, unread].into_iter().chain(others).flatten().min()
     }
 
     /// Begins to watch the order. Call it when the agent runs.
@@ -187,12 +210,20 @@ impl<F: NorFlash> Updater<F> {
 
     /// Does what is due. `has_server`: the agent reaches a server.
     pub fn on_time(&mut self, now: Duration, has_server: bool) -> Step {
-        if self.is_on_trial() && now >= TRIAL_TIMEOUT {
+        if self.trial_end().is_some_and(|end| now >= end) {
             log!(error, "nobody has confirmed this release, or these settings: rolling back");
             return Step::Restart(None);
         }
-        if now >= crashes::STABLE {
-            self.crashes = 0;
+        self.now = now;
+        if has_server {
+            self.had_server = now;
+        }
+        let had_crashed = self.crashes.count > 0;
+        self.crashes.on_time(now, has_server);
+        // Without a crash, the panic would seem to be that of a release that was rolled back.
+        self.panic.take_if(|_| had_crashed && self.crashes.count == 0);
+        if let Some(step) = self.check_probation(now) {
+            return step;
         }
         if let Some((due, checks)) = self.unread.as_mut().filter(|(due, _)| now >= *due) {
             *due = now + READ_CHECK;
@@ -207,6 +238,10 @@ impl<F: NorFlash> Updater<F> {
 
     /// Handles the value of [`key`](Self::key). `None`: there is no such key.
     pub fn on_value(&mut self, now: Duration, value: Option<&[u8]>, node: Node<'_>) -> Step {
+        self.had_server = now;
+        if self.is_comparing() {
+            return self.win_comparison();
+        }
         if matches!(self.phase, Phase::Loading { .. }) {
             return self.on_chunk(now, value);
         }

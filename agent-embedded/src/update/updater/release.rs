@@ -8,7 +8,7 @@ use embedded_storage::nor_flash::NorFlash;
 use super::{OrderBytes, Phase, Step, Updater};
 use crate::{
     fmt::log,
-    update::{CHUNK, ImageId, Order, Refusal, Status, verdict::Verdict},
+    update::{CHUNK, ImageId, Order, Refusal, Status, annex::Probation, verdict::Verdict},
 };
 
 /// Timeout of one chunk. The agent repeats a read that fails every 15 to 30 s, also one that ACLs forbid.
@@ -45,7 +45,8 @@ impl<F: NorFlash> Updater<F> {
             }
             (Verdict::Try, Phase::Loaded { order: loaded }) if *loaded == bytes => {
                 self.slots.end_loading(format);
-                match self.slots.begin_trial(release, order.attempt) {
+                let probation = if self.reset.is_some() { Probation::Offered } else { Probation::Over };
+                match self.slots.begin_trial(release, order.attempt, probation) {
                     Some(register) => {
                         log!(info, "trying release {}", release);
                         Step::Restart(Some(register))
@@ -99,6 +100,7 @@ impl<F: NorFlash> Updater<F> {
 
     fn back_off(&mut self, now: Duration, order: OrderBytes, release: u32, failures: usize) -> Step {
         self.status = Status::Damaged(release);
+        self.was_denied = self.is_denied;
         self.phase =
             Phase::Backoff { order, failures: failures + 1, retry: BACKOFF.get(failures).map(|wait| now + *wait) };
         self.listen(now)

@@ -54,9 +54,23 @@ fn new_board() -> Flash {
 }
 
 fn boot(flash: &mut Flash, slot: usize, trial_register: u32, crash_register: u32) -> (Updater<&mut Flash>, Step) {
-    let (area, reset) = (SettingsArea::TwoPages(PAGES), Reset::Watchdog);
-    let boot =
-        Boot { board: "b", layout: LAYOUT, area, has_otadata: false, slot, reset, trial_register, crash_register };
+    boot_after(Reset::Watchdog, flash, slot, [trial_register, crash_register])
+}
+
+fn boot_after(reset: Reset, flash: &mut Flash, slot: usize, registers: [u32; 2]) -> (Updater<&mut Flash>, Step) {
+    let (area, [trial_register, crash_register]) = (SettingsArea::TwoPages(PAGES), registers);
+    let panic = Some(Panic::new("main.rs", 9));
+    let boot = Boot {
+        board: "b",
+        layout: LAYOUT,
+        area,
+        has_otadata: false,
+        slot,
+        reset,
+        panic,
+        trial_register,
+        crash_register,
+    };
     Updater::boot(flash, boot, &mut [0; MAX_IMAGE])
 }
 
@@ -180,9 +194,11 @@ fn an_order_that_is_withdrawn_during_a_second_download_is_not_tried() {
     let mut board = start(&mut flash, 0);
     assert_eq!(read(&mut board, &order(17)), Step::Watch);
     // The first chunk never arrives.
+    board.is_denied = true;
     assert_eq!(board.on_time(board.deadline().unwrap(), true), Step::Watch);
     assert_eq!(read(&mut board, &order(17)), Step::Wait);
-    assert_eq!(says(&mut board), "17 damaged");
+    board.is_denied = false;
+    assert_eq!((says(&mut board).as_str(), board.metadata().is_denied), ("17 damaged", true));
     assert_eq!(board.on_time(board.deadline().unwrap(), true), Step::Watch);
     download(&mut board);
     assert_eq!(read(&mut board, &[]), Step::Wait);
@@ -233,16 +249,72 @@ fn a_crash_loop_is_rolled_back_once() {
 }
 
 #[test]
-fn rare_crashes_are_no_loop() {
+fn slow_crashes_are_no_loop_and_count_for_a_day() {
     let mut flash = new_board();
     update(&mut flash, 0, orders(DAILY, 17, 7, [0; 32]));
-    let mut register = crashes::armed(0);
-    for _ in 0..20 {
+    let mut register = Crashes::default().word();
+    for count in 1..20 {
         let (mut board, step) = boot(&mut flash, 1, 0, register);
-        assert_eq!((step, board.metadata().crashes), (Step::Wait, 1));
-        assert_eq!(board.on_time(board.deadline().unwrap(), true), Step::Wait);
+        assert_eq!([step, board.on_time(Duration::from_secs(660), true)], [Step::Wait; 2]);
+        assert_eq!(board.metadata().crashes, count);
         register = board.crash_register();
     }
+    let (mut board, _) = boot(&mut flash, 1, 0, register);
+    while let Some(deadline) = board.deadline() {
+        assert!(board.metadata().crashes == 20 && board.metadata().panic.is_some());
+        assert_eq!(board.on_time(deadline, true), Step::Wait);
+    }
+    assert_eq!((board.now.as_secs(), board.metadata().crashes, board.metadata().panic), (24 * 3600, 0, None));
+}
+
+/// Runs a board that has a server for so many seconds. Returns when and how it restarts.
+fn lose_servers(mut board: Updater<&mut Flash>, seconds: u64) -> Option<(u64, Option<u32>)> {
+    while let Some(now) = board.deadline() {
+        if let Step::Restart(trial) = board.on_time(now, now.as_secs() <= seconds) {
+            return Some((now.as_secs(), trial));
+        }
+    }
+    None
+}
+
+#[test]
+fn a_release_that_loses_its_servers_is_rolled_back_after_two_comparisons() {
+    let mut flash = new_board();
+    update(&mut flash, 0, orders(DAILY, 17, 7, [0; 32]));
+    for confirmed in [1, 0] {
+        assert_eq!(lose_servers(start(&mut flash, 1), 90), Some((390, Some(TRIAL))));
+        // A power cut only delays it.
+        let (board, _) = boot_after(Reset::PowerOn, &mut flash, 1, [0; 2]);
+        assert_eq!(lose_servers(board, 90), Some((390, Some(TRIAL))));
+        let mut previous = start(&mut flash, 0);
+        assert_eq!(says(&mut previous), "0 trial");
+        assert_eq!(read(&mut previous, &order(18)), Step::Restart(None));
+        assert_eq!(previous.slots.record.slot, confirmed);
+    }
+    let mut board = start(&mut flash, 0);
+    assert_eq!((board.metadata().release, board.metadata().lost_servers, board.is_on_trial()), (0, Some(17), false));
+    assert_eq!(lose_servers(board, 0), None);
+}
+
+#[test]
+fn a_release_is_only_compared_once_and_soon_after_its_confirmation() {
+    let mut updated = new_board();
+    update(&mut updated, 0, orders(DAILY, 17, 7, [0; 32]));
+
+    let mut flash = updated.clone();
+    assert_eq!(lose_servers(start(&mut flash, 1), 0), Some((300, Some(TRIAL))));
+    assert_eq!(lose_servers(start(&mut flash, 0), 0), Some((180, None)));
+    assert_eq!(lose_servers(start(&mut flash, 1), 0), None, "the previous release was no better");
+
+    let mut flash = updated.clone();
+    assert_eq!([3600, 0].map(|seconds| lose_servers(start(&mut flash, 1), seconds)), [None; 2]);
+
+    // Older firmware has loaded this release. It would not end a comparison.
+    let mut flash = new_board();
+    let record = Record { count: 1, releases: [0, 17], attempt: 17, ..Record::default() };
+    flash.bytes[..Record::LEN].copy_from_slice(&record.encode());
+    assert_eq!(read(&mut start(&mut flash, 1), &orders(DAILY, 17, 7, [0; 32])[1]), Step::Restart(None));
+    assert_eq!(lose_servers(start(&mut flash, 1), 0), None);
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub struct Around<'a> {
     pub order: (Option<&'a [u8]>, u32),
     /// The servers' gossip keys, the primary one first.
     pub gossip: &'a [u8],
+    /// Whether no board reaches a server.
+    pub is_outage: bool,
     /// What is wrong with each release on this board.
     pub fault_of: &'a dyn Fn(u32) -> Fault,
 }
@@ -62,7 +64,7 @@ pub struct Device {
     /// How its check is with good firmware.
     pub severity: Severity,
     /// Whether release 0 says only what older firmware says.
-    is_old: bool,
+    pub is_old: bool,
     pub is_connected: bool,
     /// Whether the catalog may be out of date.
     pub is_dirty: bool,
@@ -121,8 +123,17 @@ impl Device {
         let release = image[8].into();
         assert!(image[..] == firmware::image(release, slot), "{} starts half an image", self.name);
         let (area, reset, mut page) = (SettingsArea::TwoPages(PAGES), self.start.1, [0; MAX_IMAGE]);
-        let boot =
-            Boot { board: KIND, layout: LAYOUT, area, has_otadata: false, slot, reset, trial_register, crash_register };
+        let boot = Boot {
+            board: KIND,
+            layout: LAYOUT,
+            area,
+            has_otadata: false,
+            slot,
+            reset,
+            panic: None,
+            trial_register,
+            crash_register,
+        };
         let (updater, step) = Updater::boot(self.flash.clone(), boot, &mut page);
         let (fault, _, settings_gossip) = firmware::read_settings(&page);
         let saved = self.saved_gossip.clone().filter(|[of, _]| *of == settings_gossip && !updater.tries_settings());
@@ -179,7 +190,8 @@ impl Device {
             return self.reset(now + 1, cause);
         }
         let has_keys = life.gossip.contains(&around.gossip[0]) && around.gossip.contains(&life.gossip[0]);
-        self.is_connected = seconds >= JOIN && has_keys && !life.faults.contains(&Fault::NeverJoins);
+        let is_lost = around.is_outage || matches!(life.faults[0], Fault::LosesServers(after) if seconds >= after);
+        self.is_connected = seconds >= JOIN && has_keys && !is_lost && !life.faults.contains(&Fault::NeverJoins);
         self.is_dirty |= seconds <= FIRST_CHECK + 2 || life.faults[0] == Fault::CheckFails(seconds);
         let uptime = Duration::from_secs(seconds.into());
         let step = if !std::mem::replace(&mut life.is_listening, true) {
@@ -228,8 +240,11 @@ impl Device {
         }
         let seconds = now - life.since;
         let is_bad = seconds < FIRST_CHECK || matches!(life.faults[0], Fault::CheckFails(after) if seconds >= after);
-        let check =
-            Check { severity: if is_bad { Severity::Critical } else { self.severity }, service: "thermo".into() };
+        let check = Check {
+            severity: if is_bad { Severity::Critical } else { self.severity },
+            service: "thermo".into(),
+            output: String::new(),
+        };
         entry.health =
             Health { services: ["thermo".to_owned()].into(), checks: [("temperature".to_owned(), check)].into() };
         match life.faults[0] {

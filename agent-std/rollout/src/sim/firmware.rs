@@ -29,6 +29,8 @@ pub enum Fault {
     /// It only panics once it is confirmed.
     PanicsAfterTrial,
     DeadSeed,
+    /// It reaches no server from then on, and does not crash.
+    LosesServers(u32),
 }
 
 pub const OF_RELEASES: [Fault; 11] = [
@@ -49,7 +51,14 @@ pub const OF_SETTINGS: [Fault; 4] = [Fault::None, Fault::NeverJoins, Fault::Cann
 impl Fault {
     /// Whether it shows within a minute on trial.
     pub fn shows_on_trial(self) -> bool {
-        !matches!(self, Fault::None | Fault::PanicsAfterTrial | Fault::CheckFails(60..) | Fault::Panics(60..))
+        !matches!(
+            self,
+            Fault::None
+                | Fault::PanicsAfterTrial
+                | Fault::CheckFails(60..)
+                | Fault::Panics(60..)
+                | Fault::LosesServers(60..)
+        )
     }
 }
 

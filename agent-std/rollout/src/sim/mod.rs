@@ -7,6 +7,7 @@ mod command;
 mod device;
 mod firmware;
 mod flash;
+mod lost_servers;
 mod world;
 
 use std::{
@@ -98,6 +99,7 @@ impl Operator {
             let metadata = life.updater.metadata();
             assert_eq!(metadata.emergency_key, KeyId::of(&firmware::key(EMERGENCY_KEY).pk), "{}", device.name);
             assert!(device.has_ever_crashed || metadata.crash_loop.is_none(), "{} only lost its power", device.name);
+            assert_eq!(metadata.lost_servers, None, "{} has no such release", device.name);
         }
         // Boards that have missed a key get it by a release that their own key has signed.
         let limits = Limits { canary: 20, most: Most::Boards(BOARDS), ..LIMITS };

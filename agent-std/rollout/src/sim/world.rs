@@ -62,6 +62,8 @@ pub struct World {
     pub gossip: Vec<u8>,
     /// Whether things go wrong.
     pub is_rough: bool,
+    /// Whether no board reaches a server.
+    pub is_outage: bool,
     /// When a snapshot was last restored.
     pub restored: Option<u32>,
     /// When the orders of a dead command are deleted.
@@ -94,6 +96,7 @@ impl World {
             flaws: vec![Flaw { fault: Fault::None, every: 1, rest: 0 }],
             gossip: vec![1],
             is_rough: false,
+            is_outage: false,
             restored: None,
             expiry: None,
             rotation: None,
@@ -148,7 +151,8 @@ impl World {
         let World { now, devices, servers, flaws, gossip, rng, .. } = self;
         for (number, (device, entry)) in devices.iter_mut().zip(servers.catalog.values_mut()).enumerate() {
             let order = (servers.orders[number].as_deref(), self.versions[number]);
-            device.tick(&Around { now: *now, order, gossip, fault_of: &|release| flaws[release as usize].on(number) });
+            let fault_of = &|release| flaws[release as usize].on(number);
+            device.tick(&Around { now: *now, order, gossip, is_outage: self.is_outage, fault_of });
             device.is_dirty |= self.full_sync[number].take_if(|at| at <= now).is_some();
             if device.is_connected {
                 self.heard[number] = *now;

@@ -13,25 +13,40 @@ use embedded_hal_async::{
     spi::{ErrorType, Operation, SpiDevice},
 };
 
-/// A device on the SPI bus that two drivers can use.
-pub struct Shared<D: 'static>(pub &'static Mutex<NoopRawMutex, D>);
+/// The memory of a [`SharedBus`]. Keep it in a static.
+pub type BusMemory<D> = Mutex<NoopRawMutex, D>;
 
-impl<D: SpiDevice> ErrorType for Shared<D> {
-    type Error = D::Error;
-}
+/// The W5500 on its SPI bus. Pass one clone to its driver, and keep another for [`restart`](Self::restart).
+pub struct SharedBus<D: 'static>(&'static BusMemory<D>);
 
-impl<D: SpiDevice> SpiDevice for Shared<D> {
-    async fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), D::Error> {
-        self.0.lock().await.transaction(operations).await
+impl<D: SpiDevice> SharedBus<D> {
+    /// Shares the device in `memory`.
+    pub fn new(memory: &'static BusMemory<D>) -> Self {
+        SharedBus(memory)
+    }
+
+    /// Initializes the chip with this MAC address, and returns whether it has answered. Its driver keeps nothing that the chip
+    /// forgets, and goes on.
+    pub async fn restart(&self, mac: [u8; 6]) -> bool {
+        // This second driver is only started, and never runs.
+        let mut state = State::<1, 1>::new();
+        embassy_net_wiznet::new::<1, 1, W5500, _, _, _>(mac, &mut state, self.clone(), Nowhere, Nowhere).await.is_ok()
     }
 }
 
-/// Starts the chip with this MAC address. Its driver keeps nothing that the chip forgets, and goes on.
-pub async fn start<D: SpiDevice>(mac: [u8; 6], chip: Shared<D>) {
-    // This second driver is only started, and never runs.
-    let mut state = State::<1, 1>::new();
-    if embassy_net_wiznet::new::<1, 1, W5500, _, _, _>(mac, &mut state, chip, Nowhere, Nowhere).await.is_err() {
-        defmt::error!("the W5500 does not answer");
+impl<D> Clone for SharedBus<D> {
+    fn clone(&self) -> Self {
+        SharedBus(self.0)
+    }
+}
+
+impl<D: SpiDevice> ErrorType for SharedBus<D> {
+    type Error = D::Error;
+}
+
+impl<D: SpiDevice> SpiDevice for SharedBus<D> {
+    async fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), D::Error> {
+        self.0.lock().await.transaction(operations).await
     }
 }
 

@@ -1,0 +1,119 @@
+//! Watches over a board: feeds its watchdog, recovers its network chip, and reports why it has started.
+
+use agent_core::{
+    agent::Command,
+    checks::Health,
+    local::CheckDef,
+    time::{Duration, Instant},
+};
+use embassy_futures::select::{Either, select};
+use embassy_net::Stack;
+use embassy_time::Timer;
+
+use crate::{
+    Link, Pulse, Text,
+    clock::now,
+    fmt::log,
+    report::{self, Report, Reset},
+    update::Panic,
+};
+
+/// Time between two feedings, in seconds.
+const INTERVAL_SECS: u64 = 2;
+const CHECK: CheckDef<'static> = CheckDef::ttl(report::CHECK, Duration::from_secs(30));
+
+/// A hardware watchdog that runs, with a timeout of at least 5 s.
+pub trait Watchdog {
+    /// Begins its timeout anew.
+    fn feed(&mut self);
+}
+
+/// Feeds a [`Watchdog`] while the board works, as its [`Pulse`] says.
+///
+/// ```no_run
+/// use agent_embedded::{Guard, Handle, Watchdog, report::Reset};
+///
+/// # async fn example(watchdog: impl Watchdog, lictor: Handle, stack: embassy_net::Stack<'static>) {
+/// let mut guard = Guard::new(watchdog);
+/// guard.feed_during(stack.wait_config_up()).await;
+/// // Start the agent.
+/// guard.run(lictor, stack, Reset::PowerOn, None, async || { /* reinitialize the network chip */ }).await
+/// # }
+/// ```
+pub struct Guard<W> {
+    watchdog: W,
+    pulse: Pulse,
+}
+
+impl<W: Watchdog> Guard<W> {
+    /// For a board with a cable.
+    pub fn new(watchdog: W) -> Self {
+        Guard { watchdog, pulse: Pulse::default() }
+    }
+
+    /// For a board with Wi-Fi: see [`Pulse::of_radio`].
+    pub fn of_radio(watchdog: W) -> Self {
+        Guard { watchdog, pulse: Pulse::of_radio() }
+    }
+
+    /// Runs `future`, and feeds the watchdog meanwhile. Use it for long waits before the agent runs.
+    pub async fn feed_during<R>(&mut self, future: impl Future<Output = R>) -> R {
+        let feeding = async {
+            loop {
+                self.feed().await;
+            }
+        };
+        match select(future, feeding).await {
+            Either::First(result) | Either::Second(result) => result,
+        }
+    }
+
+    /// Feeds the watchdog while the agent and the network work, and then lets it reset the board.
+    ///
+    /// It reports the uptime, `reset` and the `panic` before it in the TTL check [`report::CHECK`], which it registers unless the
+    /// firmware has done so. It calls `restart_network` when the network chip [seems to hang](Pulse::is_deaf). That must return
+    /// before the watchdog's timeout.
+    pub async fn run(
+        mut self,
+        lictor: &Link<'_>,
+        stack: Stack<'_>,
+        reset: Reset,
+        panic: Option<Panic>,
+        mut restart_network: impl AsyncFnMut(),
+    ) -> ! {
+        if !report(lictor, reset, panic) && lictor.command(Command::RegisterCheck(&CHECK)).is_err() {
+            log!(error, "the agent has no room for the check {}", CHECK.id);
+            lictor.mark_incomplete();
+        }
+        while self.pulse.beats(lictor, stack.is_link_up()) {
+            report(lictor, reset, panic);
+            if self.pulse.is_deaf(lictor) {
+                log!(warn, "nothing arrives: starting the network chip again");
+                restart_network().await;
+            }
+            self.feed().await;
+        }
+        log!(error, "the agent or the network has stopped: starting again");
+        core::future::pending().await
+    }
+
+    async fn feed(&mut self) {
+        #[cfg(feature = "update")]
+        crate::update::end_overdue_trial();
+        self.watchdog.feed();
+        Timer::after_secs(INTERVAL_SECS).await;
+    }
+}
+
+/// Updates the board's check. Returns whether there is one.
+fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
+    let writes = cfg!(feature = "persist").then(|| lictor.counters().kept);
+    let report = Report { reset, uptime: now().saturating_since(Instant::ZERO), writes, rssi: None, hour: None };
+    let mut output = Text::new();
+    // Without a signal and traffic, both fit.
+    let _ = match panic {
+        Some(panic) => report.write_after_panic(panic.text().as_str(), &mut output),
+        None => report.write(&mut output),
+    };
+    lictor.report(CHECK.id, Health::Passing, &output).is_ok()
+}
