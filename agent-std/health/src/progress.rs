@@ -43,7 +43,7 @@ pub(crate) fn rollouts<'a>(nodes: &[Item<'a>]) -> Vec<Progress<'a>> {
 }
 
 fn progress<'a>(model: &'a str, boards: &[(Metadata, bool)]) -> Progress<'a> {
-    let highest = |board: &Metadata| board.release.max(sent(board.status).max(board.crash_loop).unwrap_or(0));
+    let highest = |board: &Metadata| board.release.max(sent(board.status).max(board.abandoned()).unwrap_or(0));
     let release = boards.iter().map(|(board, _)| highest(board)).max().unwrap_or(0);
     let mut progress = Progress { board: model, release, ..Progress::default() };
     for (board, is_unreachable) in boards {
@@ -53,7 +53,9 @@ fn progress<'a>(model: &'a str, boards: &[(Metadata, bool)]) -> Progress<'a> {
             Status::Loading(own) if own == release => &mut progress.downloading,
             _ if board.release == release && board.crashes >= updates::CRASHES => &mut progress.failed,
             _ if board.release == release => &mut progress.updated,
-            status if status == Status::Unreadable || highest(board) == release => &mut progress.failed,
+            status if status == Status::Unreadable || board.is_denied || highest(board) == release => {
+                &mut progress.failed
+            }
             _ => &mut progress.pending,
         } += 1;
     }

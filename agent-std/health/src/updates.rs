@@ -7,11 +7,11 @@ use agent_embedded::{
     report::BOARD,
     update::{Metadata, Status},
 };
-use agent_rollout::Wanted;
+use agent_rollout::{DENIED, Wanted, abandoned, panic_note};
 
 use crate::{Finding, ProblemKind, node::has_failed};
 
-/// So many crashes in a row are a problem. A single one only shows in `device list`.
+/// So many crashes, with less than a day between them, are a problem. A single one only shows in `device list`.
 pub(crate) const CRASHES: u8 = 2;
 
 /// Returns what a board says about its updates. `None`: the node takes none.
@@ -23,16 +23,20 @@ pub fn metadata(node: &NodeView<'_>) -> Option<Metadata> {
 /// Returns the problems that a board reports itself.
 pub(crate) fn findings(node: &NodeView<'_>) -> Vec<Finding> {
     let Some(metadata) = metadata(node).filter(|_| !has_failed(node)) else { return Vec::new() };
-    let Metadata { release, crashes, crash_loop, status, .. } = metadata;
-    let crashing = (crashes >= CRASHES).then(|| format!("release {release} crashes again and again"));
-    let rolled_back =
-        crash_loop.map(|bad| format!("release {bad} went into a crash loop, and was rolled back to {release}"));
-    let crashes = [crashing, rolled_back].into_iter().flatten().map(|text| (ProblemKind::CrashLoop, text));
-    let unreadable = (status == Status::Unreadable).then(|| {
-        let text = "it cannot read its orders for updates. Give its token the rules of `lictor device policy -updates`";
-        (ProblemKind::Update, text.to_owned())
+    let Metadata { release, crashes, crash_loop, status, panic, is_denied, .. } = metadata;
+    let crashing = (crashes >= CRASHES)
+        .then(|| (ProblemKind::CrashLoop, format!("release {release} crashes again and again{}", panic_note(panic))));
+    let rolled_back = abandoned(&metadata).map(|(bad, why)| {
+        let kind = if crash_loop.is_some() { ProblemKind::CrashLoop } else { ProblemKind::Update };
+        (kind, format!("release {bad} {why}, and was rolled back to {release}"))
     });
-    crashes.chain(unreadable).map(|(kind, text)| Finding::new(kind, node.name, text)).collect()
+    let unreadable = match status {
+        _ if is_denied => Some(DENIED),
+        Status::Unreadable => Some("it cannot read its orders for updates, and does not report why"),
+        _ => None,
+    };
+    let all = [crashing, rolled_back, unreadable.map(|text| (ProblemKind::Update, text.to_owned()))];
+    all.into_iter().flatten().map(|(kind, text)| Finding::new(kind, node.name, text)).collect()
 }
 
 /// The release that each kind of board should run.
@@ -57,8 +61,8 @@ impl WantedReleases {
     pub fn lagging<'a>(&self, nodes: impl Iterator<Item = NodeView<'a>>) -> Vec<Finding> {
         let lags = |node: NodeView<'_>| {
             let (wanted, metadata) = (*self.0.get(node.meta?.get(BOARD)?)?, metadata(&node)?);
-            let has_reason =
-                has_failed(&node) || metadata.crash_loop == Some(wanted) || metadata.status == Status::Unreadable;
+            let cannot_read = metadata.status == Status::Unreadable || metadata.is_denied;
+            let has_reason = has_failed(&node) || metadata.abandoned() == Some(wanted) || cannot_read;
             let release = metadata.release;
             (release < wanted && !has_reason).then(|| {
                 let text =
@@ -86,19 +90,35 @@ mod tests {
         };
         let nodes = [
             node("current", json!({"release": "17", "crashes": "1"}), "passing"),
-            node("ahead", json!({"release": "18", "crashes": "2"}), "passing"),
+            node("ahead", json!({"release": "18", "crashes": "2", "panic": "main.rs:9"}), "passing"),
             node("old", json!({"release": "16"}), "passing"),
             node("off", json!({"release": "16", "crashes": "9"}), "critical"),
             node("other", json!({"release": "1"}), "passing"),
             node("looped", json!({"release": "16", "crash_loop": "17"}), "passing"),
-            node("denied", json!({"release": "16", "update": "cannot read its order"}), "passing"),
+            node("lost", json!({"release": "16", "lost_servers": "17"}), "passing"),
+            node("unread", json!({"release": "16", "update": "cannot read its order"}), "passing"),
+            node("denied", json!({"release": "16", "reads": "denied"}), "passing"),
         ];
         let record = br#"{"release": 17, "manifest": "", "ignored": []}"#;
         let wanted = WantedReleases::read([("lictor/updates/.wanted/pico-w", &record[..])].into_iter());
         let mut found = wanted.lagging(nodes.iter().map(Into::into));
         found.extend(nodes.iter().flat_map(|node| findings(&node.into())));
+        let texts: Vec<_> = found.iter().map(|finding| finding.text.as_str()).collect();
+        assert_eq!(texts[1], "release 18 crashes again and again (panic at main.rs:9)");
+        assert_eq!(texts[3], "release 17 lost all servers, and was rolled back to 16");
+        assert_eq!([4, 5].map(|at| texts[at].contains("token")), [false, true]);
         let found: Vec<_> = found.iter().map(|finding| (finding.node.as_str(), finding.kind)).collect();
         let (update, crash) = (ProblemKind::Update, ProblemKind::CrashLoop);
-        assert_eq!(found, [("old", update), ("ahead", crash), ("looped", crash), ("denied", update)]);
+        assert_eq!(
+            found,
+            [
+                ("old", update),
+                ("ahead", crash),
+                ("looped", crash),
+                ("lost", update),
+                ("unread", update),
+                ("denied", update)
+            ]
+        );
     }
 }

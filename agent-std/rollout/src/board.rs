@@ -3,8 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_base::severity::Severity;
-use agent_embedded::update::Metadata;
+use agent_embedded::update::{Metadata, Panic};
 use serde::{Deserialize, Serialize};
+
+/// What to do about a board that reports that a server denies its reads.
+pub const DENIED: &str =
+    "a server denies its reads of updates: its token needs the rules that `lictor device policy -updates` prints";
+/// The most characters of a check's output in a message.
+const OUTPUT: usize = 200;
 
 /// The boards of a rollout, by name.
 pub type Boards = BTreeMap<String, Board>;
@@ -35,6 +41,46 @@ pub struct Check {
     pub severity: Severity,
     /// The ID of its service. Empty for a check of the node.
     pub service: String,
+    /// It is only shown, and never stored.
+    #[serde(skip)]
+    pub output: String,
+}
+
+/// What is worse on a board than before.
+#[derive(Debug)]
+pub(crate) struct Regression<'a> {
+    /// It stays the same while the board does.
+    pub what: String,
+    /// The output of the check, if it is about one.
+    output: &'a str,
+}
+
+impl From<String> for Regression<'_> {
+    fn from(what: String) -> Self {
+        Regression { what, output: "" }
+    }
+}
+
+impl Regression<'_> {
+    /// The reason for a failure. A rollback overwrites the output, so it must be in there.
+    pub fn with_output(self) -> String {
+        let output = self.output.trim();
+        let (start, end) = output.char_indices().nth(OUTPUT).map_or((output, ""), |(at, _)| (&output[..at], "…"));
+        if output.is_empty() { self.what } else { format!("{} (output: {start:?}{end})", self.what) }
+    }
+}
+
+/// The place of a panic, to be appended to what it has caused. It is empty without one.
+pub fn panic_note(panic: Option<Panic>) -> String {
+    panic.map(|place| format!(" (panic at {place})")).unwrap_or_default()
+}
+
+/// Returns the confirmed release that a board has rolled back from, and what that has done.
+pub fn abandoned(metadata: &Metadata) -> Option<(u32, String)> {
+    // With crashes, the panic is that of the release that runs.
+    let note = panic_note(metadata.panic.filter(|_| metadata.crashes == 0));
+    let crash_loop = metadata.crash_loop.map(|release| (release, format!("went into a crash loop{note}")));
+    crash_loop.or(metadata.lost_servers.map(|release| (release, "lost all servers".to_owned())))
 }
 
 impl Board {
@@ -48,22 +94,23 @@ impl Board {
 impl Health {
     /// Returns the first thing that is missing or worse than it was `before`. Services and checks with an `ignored` ID do
     /// not count, nor do the checks of such services.
-    pub(crate) fn regression(&self, before: &Health, ignored: &BTreeSet<String>) -> Option<String> {
+    pub(crate) fn regression(&self, before: &Health, ignored: &BTreeSet<String>) -> Option<Regression<'_>> {
         let counts = |(id, check): &(&String, &Check)| !ignored.contains(*id) && !ignored.contains(&check.service);
         if let Some(id) = before.services.difference(&self.services).find(|id| !ignored.contains(*id)) {
-            return Some(format!("its service {id} is missing"));
+            return Some(format!("its service {id} is missing").into());
         }
         if let Some((id, _)) = before.checks.iter().filter(counts).find(|(id, _)| !self.checks.contains_key(*id)) {
-            return Some(format!("its check {id} is missing"));
+            return Some(format!("its check {id} is missing").into());
         }
         self.checks.iter().filter(counts).find_map(|(id, check)| {
             let status = check.severity.as_str();
-            match before.checks.get(id) {
+            let what = match before.checks.get(id) {
                 Some(old) => {
                     (check.severity > old.severity).then(|| format!("its check {id} is worse than before: {status}"))
                 }
                 None => (check.severity > Severity::Passing).then(|| format!("its new check {id} is {status}")),
-            }
+            };
+            Some(Regression { what: what?, output: &check.output })
         })
     }
 
@@ -83,8 +130,9 @@ pub(crate) mod tests {
 
     /// A service `thermo` with these checks.
     pub fn health(checks: &[(&str, Severity)]) -> Health {
-        let check =
-            |(id, severity): &(&str, Severity)| ((*id).into(), Check { severity: *severity, service: "thermo".into() });
+        let check = |(id, severity): &(&str, Severity)| {
+            ((*id).into(), Check { severity: *severity, service: "thermo".into(), output: String::new() })
+        };
         Health { services: ["thermo".to_owned()].into(), checks: checks.iter().map(check).collect() }
     }
 
@@ -102,7 +150,14 @@ pub(crate) mod tests {
             (Health::default(), "a", Some("its service thermo is missing")),
             (Health::default(), "thermo", None),
         ] {
-            assert_eq!(now.regression(&before, &[ignored.to_owned()].into()).as_deref(), why);
+            assert_eq!(now.regression(&before, &[ignored.to_owned()].into()).map(|it| it.what).as_deref(), why);
         }
+    }
+
+    #[test]
+    fn an_output_stays_text_and_short() {
+        let shown = |output: &str| Regression { what: "worse".to_owned(), output }.with_output();
+        assert_eq!([" \n", "3.1 V\x1b[2J\n"].map(shown), ["worse", r#"worse (output: "3.1 V\u{1b}[2J")"#]);
+        assert_eq!(shown(&"ä".repeat(999)), format!("worse (output: {:?}…)", "ä".repeat(200)));
     }
 }

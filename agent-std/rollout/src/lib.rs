@@ -13,7 +13,7 @@ mod trial;
 mod watch;
 
 pub use agent_base::severity::Severity;
-pub use board::{Board, Boards, Check, Health};
+pub use board::{Board, Boards, Check, DENIED, Health, abandoned, panic_note};
 pub use plan::{Goal, Limits, Most, Plan};
 pub use records::{Baseline, Wanted};
 pub use rollout::{Action, Rollout};

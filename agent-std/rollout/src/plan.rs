@@ -89,6 +89,6 @@ impl Plan {
     pub fn must_watch(&self, board: &Board, before: Option<&Baseline>) -> bool {
         let Some((metadata, release)) = board.metadata.zip(self.goal.release()) else { return false };
         let has_got_it = before.and_then(Baseline::release_part).is_some_and(|it| it.to == Some(release));
-        has_got_it && self.goal.is_reached(&metadata) || metadata.crash_loop == Some(release) && !self.is_by_name
+        has_got_it && self.goal.is_reached(&metadata) || metadata.abandoned() == Some(release) && !self.is_by_name
     }
 }

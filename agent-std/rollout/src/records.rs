@@ -6,7 +6,7 @@ use agent_embedded::update::{Manifest, StoreKey};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 
-use crate::{Board, Health};
+use crate::{Board, Health, board::Regression};
 
 /// How a board was before its order. It outlives the command, so that the next one does not take the harm of a bad release
 /// for the normal state. It is deleted when the board is as healthy again, or when a rollout ends without a stop.
@@ -40,10 +40,11 @@ impl Baseline {
     }
 
     /// Returns the first thing that is worse on `board`.
-    pub(crate) fn regression(&self, board: &Board, ignored: &BTreeSet<String>) -> Option<String> {
+    pub(crate) fn regression<'a>(&self, board: &'a Board, ignored: &BTreeSet<String>) -> Option<Regression<'a>> {
         let lacks_seed = board.metadata.is_some_and(|metadata| metadata.lacks_seed);
         self.new_problem(board)
             .or_else(|| lacks_seed.then(|| "no seed of its new settings answers".to_owned()))
+            .map(Regression::from)
             .or_else(|| board.health.regression(&self.health, ignored))
     }
 

@@ -12,7 +12,7 @@ use agent_embedded::update::{KeyId, Metadata, Status};
 
 use self::states::Note;
 pub(crate) use self::states::State;
-use crate::{Baseline, Board, Boards, Plan, trial::Trial, watch::Watch};
+use crate::{Baseline, Board, Boards, DENIED, Plan, abandoned, trial::Trial, watch::Watch};
 
 /// The most time that counts between two looks at the catalog. A board that nobody has seen was not watched.
 const MAX_GAP: Duration = Duration::from_secs(10);
@@ -107,10 +107,8 @@ impl Rollout {
     /// Returns the state in which an earlier command has left a board.
     fn resume(&mut self, name: &str, metadata: &Metadata) -> Option<State> {
         let release = self.plan.goal.release()?;
-        if metadata.crash_loop == Some(release) && !self.plan.is_by_name {
-            let why = format!(
-                "a crash loop of release {release} has rolled it back. To try that again, select it with -node"
-            );
+        if let Some((_, why)) = abandoned(metadata).filter(|(bad, _)| *bad == release && !self.plan.is_by_name) {
+            let why = format!("release {release} {why}, and was rolled back. To try that again, select it with -node");
             return Some(State::Failed(why));
         }
         let before = self.baselines.get(name).filter(|before| before.to == Some(release))?;
@@ -165,7 +163,7 @@ impl Rollout {
         let goal = self.plan.goal;
         let Some(metadata) = board.metadata else {
             let why = if board.is_member {
-                "it accepts no updates: its settings have no update key"
+                "it reports nothing about updates: its settings have no update key, or its firmware does not run them"
             } else {
                 "it is not a member now"
             };
@@ -182,9 +180,8 @@ impl Rollout {
             _ if is_newer && !self.plan.is_by_name => {
                 "it has a newer release: select it with -node if the emergency key has signed this one".to_owned()
             }
-            Status::Unreadable => {
-                "it cannot read its order: its token needs the rules that `device policy -updates` prints".to_owned()
-            }
+            _ if metadata.is_denied => DENIED.to_owned(),
+            Status::Unreadable => "it cannot read its order, and does not report why".to_owned(),
             _ if self.other_keys.contains(&keys_of(&metadata)) => {
                 let keys: Vec<String> = keys_of(&metadata).iter().flatten().map(|key| format!("{key}…")).collect();
                 format!("refused: not signed by its keys, which are {}. Sign with one of them", keys.join(" and "))

@@ -8,7 +8,7 @@ use agent_embedded::{
 };
 
 use crate::{
-    Baseline, Board, Goal, Plan,
+    Baseline, Board, DENIED, Goal, Plan, abandoned,
     watch::{ABSENCE, Harm, SETTLE},
 };
 
@@ -20,8 +20,6 @@ const READ: Duration = Duration::from_secs(180);
 const DOWNLOAD: Duration = Duration::from_secs(30 * 60);
 /// The most orders for one board, if its trials end for reasons that say nothing about the release.
 const ORDERS: u8 = 3;
-
-const NO_RIGHTS: &str = "its token may lack the rules that `device policy -updates` prints";
 
 /// How far a board has got with its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +72,8 @@ pub(crate) struct Trial {
     on_trial: Duration,
     absent: Duration,
     healthy: Option<Duration>,
+    /// How long it has been a member without the metadata of updates.
+    mute: Duration,
     /// Whether it was silent for as long as a trial lasts.
     has_timed_out: bool,
     harm: Harm,
@@ -93,28 +93,39 @@ impl Trial {
             on_trial: Duration::ZERO,
             absent: Duration::ZERO,
             healthy: None,
+            mute: Duration::ZERO,
             has_timed_out: false,
             harm: Harm::default(),
         }
     }
 
     pub fn judge(&mut self, elapsed: Duration, board: &Board, before: &mut Baseline, plan: &Plan) -> Verdict {
-        let Some(metadata) = board.metadata.filter(|_| board.is_member) else {
+        if !board.is_member {
             return self.on_absence(elapsed, plan.goal);
-        };
+        }
         self.absent = Duration::ZERO;
+        let Some(metadata) = board.metadata else { return self.on_muteness(elapsed) };
+        self.mute = Duration::ZERO;
         let progress = self.progress(&metadata, before.attempt, plan.goal);
         match progress {
             Progress::Unread | Progress::Loading => self.before_trial(elapsed, progress, board, before),
             Progress::Trial => self.on_trial(elapsed, board, before, plan),
             Progress::Kept => Verdict::Kept,
-            Progress::RolledBack if metadata.crash_loop.map(Goal::Release) == Some(plan.goal) => {
-                Verdict::Failed("it went into a crash loop after its trial".to_owned())
+            Progress::RolledBack => match (abandoned(&metadata), metadata.panic) {
+                (Some((release, why)), _) if plan.goal == Goal::Release(release) => {
+                    Verdict::Failed(format!("it {why} after its trial"))
+                }
+                (_, Some(place)) if metadata.crashes == 0 => {
+                    Verdict::Failed(format!("it has panicked on trial at {place}"))
+                }
+                _ => self.on_rollback(metadata.reset),
+            },
+            Progress::Damaged if metadata.is_denied => {
+                Verdict::Failed(format!("it reports: damaged, because {DENIED}"))
             }
-            Progress::RolledBack => self.on_rollback(metadata.reset),
-            Progress::Damaged => Verdict::Failed(format!(
-                "it reports: damaged. Its flash may be worn out, a chunk may be missing in the store, or {NO_RIGHTS}"
-            )),
+            Progress::Damaged => Verdict::Failed(
+                "it reports: damaged. It could not read a chunk from the store, or its flash is worn out".to_owned(),
+            ),
             Progress::Refused(Refusal::NotSigned) if metadata.everyday_key.is_some() => Verdict::OtherKeys,
             Progress::Refused(why) => Verdict::Failed(format!("it reports: refused: {}{}", why.as_str(), advice(why))),
         }
@@ -162,6 +173,19 @@ impl Trial {
         }
     }
 
+    fn on_muteness(&mut self, elapsed: Duration) -> Verdict {
+        self.mute += elapsed;
+        self.healthy = None;
+        match self.mute {
+            time if time > ABSENCE => Verdict::Failed(
+                "it is a member, but no longer reports the state of its updates, as if its firmware did not call `Ota::run`"
+                    .to_owned(),
+            ),
+            time if time > SETTLE => Verdict::Wait("it does not report the state of its updates: waiting 2 more minutes"),
+            _ => Verdict::Wait(""),
+        }
+    }
+
     fn before_trial(&mut self, elapsed: Duration, progress: Progress, board: &Board, before: &mut Baseline) -> Verdict {
         self.healthy = None;
         self.before_trial += elapsed;
@@ -184,7 +208,11 @@ impl Trial {
         }
         self.unread += elapsed;
         match self.unread {
-            time if time > READ => Verdict::Failed(format!("it has not read its order within 3 minutes: {NO_RIGHTS}")),
+            time if time > READ => {
+                let is_denied = board.metadata.is_some_and(|metadata| metadata.is_denied);
+                let cause = if is_denied { format!(", because {DENIED}") } else { String::new() };
+                Verdict::Failed(format!("it has not read its order within 3 minutes{cause}"))
+            }
             time if time > SETTLE => Verdict::Wait("it has not read its order yet: waiting 2 more minutes"),
             _ => Verdict::Wait(""),
         }
@@ -209,7 +237,7 @@ impl Trial {
         let is_too_long = self.harm.add(elapsed, regression.is_some());
         if let Some(why) = regression {
             self.healthy = None;
-            return if is_too_long { Verdict::Failed(why) } else { Verdict::Suspect(why) };
+            return if is_too_long { Verdict::Failed(why.with_output()) } else { Verdict::Suspect(why.what) };
         }
         let healthy = self.healthy.map_or(Duration::ZERO, |time| time + elapsed);
         self.healthy = Some(healthy);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Baseline, Board, Goal, Plan};
+use crate::{Baseline, Board, Goal, Plan, abandoned};
 
 /// How long a board may be worse than before. Checks begin as critical when a board starts.
 pub(crate) const SETTLE: Duration = Duration::from_secs(60);
@@ -44,22 +44,28 @@ impl Watch {
     pub fn judge(&mut self, elapsed: Duration, board: &Board, before: &Baseline, plan: &Plan) -> Condition {
         let Some(metadata) = board.metadata.filter(|_| board.is_member) else {
             self.absent += elapsed;
-            let why = if board.is_member { "it no longer accepts updates" } else { "it does not answer" }.to_owned();
+            let why =
+                if board.is_member { "it no longer reports the state of its updates" } else { "it does not answer" }
+                    .to_owned();
             return if self.absent > ABSENCE { Condition::Failed(why) } else { Condition::Suspect(why) };
         };
         self.absent = Duration::ZERO;
         let has_another = plan.goal.release().is_some_and(|release| release != metadata.release);
-        if metadata.crash_loop.map(Goal::Release) == Some(plan.goal) {
-            return Condition::Failed(format!("a crash loop has rolled it back to release {}", metadata.release));
+        if let Some((_, why)) = abandoned(&metadata).filter(|(release, _)| plan.goal == Goal::Release(*release)) {
+            return Condition::Failed(format!("that {why}, and was rolled back to release {}", metadata.release));
         }
         if before.has_crashed || metadata.crashes > 0 {
             return Condition::Crashed;
         }
         let why = match has_another {
-            true => Some(format!("it runs release {} now", metadata.release)),
+            true => Some(format!("it runs release {} now", metadata.release).into()),
             false => before.regression(board, &plan.ignored),
         };
         let is_too_long = self.harm.add(elapsed, why.is_some());
-        why.map_or(Condition::Healthy, if is_too_long { Condition::Failed } else { Condition::Suspect })
+        match why {
+            None => Condition::Healthy,
+            Some(why) if is_too_long => Condition::Failed(why.with_output()),
+            Some(why) => Condition::Suspect(why.what),
+        }
     }
 }

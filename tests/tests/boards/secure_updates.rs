@@ -94,7 +94,8 @@ fn lose_late_panic() -> Result<()> {
     let mut site = Site::start()?;
     site.update(1, Fault::None)?;
     let error = site.update(2, Fault::PanicsAfterTrial).err().ok_or("the release was kept")?.to_string();
-    wait::check(error.contains("crash loop after its trial. It has release 1 again"), || error.clone())?;
+    let parts = ["crash loop (panic at faults.rs:", ") after its trial. It has release 1 again"];
+    wait::check(parts.iter().all(|part| error.contains(part)), || error.clone())?;
     site.power_cycle()?;
     site.says("release", "1")?;
     let status = site.cluster.manage(&["status"])?;

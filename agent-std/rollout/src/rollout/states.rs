@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use agent_embedded::update::Status;
+
 use super::{Action, Rollout, keys_of};
 use crate::{
-    Baseline, Board, Goal,
+    Baseline, Board, Goal, panic_note,
     trial::{ROLLBACK, Trial, Verdict},
     watch::{Condition, SETTLE, Watch},
 };
@@ -20,6 +22,8 @@ pub(crate) enum State {
         failure: Option<String>,
         waited: Duration,
         back: Duration,
+        /// Whether it has reported a trial since then.
+        was_on_trial: bool,
     },
     /// It has kept what it got.
     Watched(Watch),
@@ -58,17 +62,21 @@ impl Rollout {
             }
             State::Busy(waited) => *waited += elapsed,
             State::Ordered(_) => return self.advance_trial(name, state, elapsed, board),
-            State::RollingBack { failure, waited, back } => {
+            State::RollingBack { failure, waited, back, was_on_trial } => {
+                *was_on_trial |= is_on_trial;
                 let before = self.baselines.get(name);
-                let is_back =
-                    board.is_member && !is_on_trial && before.is_none_or(|it| it.new_problem(board).is_none());
+                let is_back = board.is_member
+                    && board.metadata.is_some()
+                    && !is_on_trial
+                    && before.is_none_or(|it| it.new_problem(board).is_none());
                 let is_healthy = before.is_none_or(|it| it.regression(board, &self.plan.ignored).is_none());
                 *waited += elapsed;
                 *back = if is_back { *back + elapsed } else { Duration::ZERO };
                 if is_back && (is_healthy || *back > SETTLE) {
-                    *state = self.withdrawn(failure.take(), &format!(". It has {}", self.old(board)));
+                    *state = self.withdrawn(failure.take(), &self.what_it_has(board, *was_on_trial));
                 } else if *waited > ROLLBACK {
-                    *state = self.withdrawn(failure.take(), ". It has not rolled back in time: check it on site");
+                    *state =
+                        self.withdrawn(failure.take(), ". It has not reported a rollback in time: check it on site");
                 }
             }
             State::Watched(watch) => {
@@ -93,7 +101,7 @@ impl Rollout {
                     Condition::Crashed => {
                         before.has_crashed = true;
                         self.actions.push(Action::Remember(name.to_owned(), Some(before.clone())));
-                        "it has crashed".to_owned()
+                        format!("it has crashed{}", panic_note(board.metadata.and_then(|metadata| metadata.panic)))
                     }
                 };
                 let why = format!("it has kept {}, but {why}", self.plan.goal);
@@ -178,23 +186,20 @@ impl Rollout {
     /// Deletes the order of a board, because of its `failure` or of those of others.
     pub(super) fn withdraw(&mut self, name: &str, board: &Board, failure: Option<String>) -> State {
         self.actions.push(Action::Withdraw(name.to_owned()));
-        let metadata = board.metadata.unwrap_or_default();
         if !board.is_member {
             return self.withdrawn(failure, "");
         }
-        let may_be_on_trial = metadata.status.is_trial() || board.problem.is_some();
-        if metadata.attempt.is_none() {
-            let end = if may_be_on_trial {
-                ". It rolls back within 10 minutes"
-            } else {
-                &format!(". It has {}", self.old(board))
-            };
+        let was_on_trial = board.metadata.is_some_and(|metadata| metadata.status.is_trial());
+        let may_be_on_trial = was_on_trial || board.metadata.is_none() || board.problem.is_some();
+        if board.metadata.is_some_and(|metadata| metadata.attempt.is_none()) {
+            let end =
+                if may_be_on_trial { ". It rolls back within 10 minutes" } else { &self.what_it_has(board, false) };
             return self.withdrawn(failure, end);
         }
         if may_be_on_trial {
             self.say(name, "rolling back: waiting up to 13 minutes");
         }
-        State::RollingBack { failure, waited: Duration::ZERO, back: Duration::ZERO }
+        State::RollingBack { failure, waited: Duration::ZERO, back: Duration::ZERO, was_on_trial }
     }
 
     fn withdrawn(&self, failure: Option<String>, end: &str) -> State {
@@ -204,11 +209,18 @@ impl Rollout {
         }
     }
 
-    /// What a board has that has rolled back.
-    fn old(&self, board: &Board) -> String {
-        match self.plan.goal {
-            Goal::Release(_) => format!("release {} again", board.metadata.unwrap_or_default().release),
-            Goal::Settings => "its old settings again".to_owned(),
-        }
+    /// Says what a board has that is not on trial. It has that "again" only if it has reported a rollback, or the end of a trial.
+    fn what_it_has(&self, board: &Board, was_on_trial: bool) -> String {
+        let Some(metadata) = board.metadata else { return String::new() };
+        let (what, has_rolled_back) = match self.plan.goal {
+            Goal::Release(new) => (
+                format!("release {}", metadata.release),
+                metadata.release != new && (was_on_trial || metadata.status == Status::RolledBack(new)),
+            ),
+            Goal::Settings => {
+                ("its old settings".to_owned(), was_on_trial || metadata.status == Status::SettingsRolledBack)
+            }
+        };
+        format!(". It has {what}{}", if has_rolled_back { " again" } else { "" })
     }
 }

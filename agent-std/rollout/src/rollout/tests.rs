@@ -1,6 +1,6 @@
 //! Single cases, with boards that are only entries in the catalog. The simulator has the boards' own logic.
 
-use agent_embedded::report::Reset;
+use agent_embedded::{report::Reset, update::Panic};
 
 use super::*;
 use crate::{Goal, Limits, Most, Severity, Summary, board::tests::health};
@@ -211,6 +211,65 @@ fn every_wait_has_a_limit() {
         let summary = fleet.finish();
         assert!(summary.lines[0].starts_with(&format!("b0: {why}")), "{summary:?}");
         assert!(fleet.now < Duration::from_secs(31 * 60));
+    }
+}
+
+#[test]
+fn a_rollback_is_only_reported_when_the_board_reports_it() {
+    for (rolls_back, end) in [(true, ". It has release 16 again"), (false, "a rollback in time: check it on site")] {
+        let mut fleet = Fleet::new(1, LIMITS);
+        fleet.until_orders(1);
+        let mut metadata = fleet.board("b0").metadata.take().unwrap();
+        (0..300).for_each(|_| fleet.step());
+        assert!(!fleet.rollout.is_over());
+        (metadata.release, metadata.status) = (16, Status::RolledBack(17));
+        fleet.board("b0").metadata = rolls_back.then_some(metadata);
+        let line = fleet.finish().lines.remove(0);
+        assert!(line.starts_with("b0: it is a member, but no longer reports") && line.ends_with(end), "{line}");
+    }
+}
+
+#[test]
+fn a_token_is_only_blamed_after_a_refusal() {
+    for status in [Status::Idle, Status::Unreadable, Status::Damaged(17)] {
+        for is_denied in [false, true] {
+            let mut fleet = Fleet::new(1, LIMITS);
+            fleet.obeys = false;
+            if status != Status::Unreadable {
+                fleet.until_orders(1);
+            }
+            fleet.says("b0", 16, status);
+            fleet.metadata("b0").is_denied = is_denied;
+            let line = fleet.finish().lines.remove(0);
+            assert!(line.contains("token") == is_denied && !line.contains("again"), "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_failure_has_the_panic_or_the_output() {
+    let causes: [(Change, &str); 2] = [
+        (
+            |fleet| {
+                fleet.says("b0", 16, Status::RolledBack(17));
+                fleet.metadata("b0").panic = Some(Panic::new("src/main.rs", 83));
+            },
+            "it has panicked on trial at main.rs:83. It has release 16 again",
+        ),
+        (
+            |fleet| {
+                fleet.warm("b0", Severity::Critical);
+                fleet.board("b0").health.checks.get_mut("temperature").unwrap().output = "no sensor".to_owned();
+            },
+            r#"its check temperature is worse than before: critical (output: "no sensor")"#,
+        ),
+    ];
+    for (cause, why) in causes {
+        let mut fleet = Fleet::new(1, LIMITS);
+        fleet.until_orders(1);
+        cause(&mut fleet);
+        let line = fleet.finish().lines.remove(0);
+        assert!(line.starts_with(&format!("b0: {why}")), "{line}");
     }
 }
 

@@ -46,7 +46,8 @@ pub fn board(node: &NodeInfo, findings: &[Finding]) -> Board {
             board.problem = (severity == Severity::Warning).then(|| check.output.clone());
             continue;
         }
-        board.health.checks.insert(check.check_id.clone(), Check { severity, service: check.service_id.clone() });
+        let (service, output) = (check.service_id.clone(), check.output.clone());
+        board.health.checks.insert(check.check_id.clone(), Check { severity, service, output });
         // Firmware that does not count its crashes may still say why it has started.
         if let Some(metadata) = board.metadata.as_mut().filter(|it| it.reset.is_none() && check.check_id == CHECK) {
             let is_crash = |cause: &str| cause.starts_with("panic") || cause == Reset::Watchdog.as_str();
