@@ -10,6 +10,7 @@ mod bench;
 mod citations;
 mod demo;
 mod elf;
+mod emulate;
 mod firmware;
 mod fuzz;
 mod package;
@@ -37,6 +38,8 @@ Usage: cargo xtask <task>
                    the board's service is found
                    --program FILE: use this lictor, such as an installed one, instead of compiling it
                    --firmware DIR: use the firmware of a release, or of `firmware build --all`, instead of compiling it
+  emulate --settings IMAGE ELF
+                   run your firmware for an RP2040 in an emulator, as a board of your cluster; needs Node.js
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
   package [--all]  build a Debian package, an archive and a container image for this machine's processor
                    --all: also for the others, and everything else of a release
@@ -86,6 +89,7 @@ fn run() -> Result<()> {
         "test" => test::run(&mut args),
         "hardware-test" => firmware::test_hardware(&mut args),
         "demo" => demo::run(&mut args),
+        "emulate" => emulate::run(&mut args),
         "firmware" => firmware::run(&mut args),
         "size" => firmware::size(&mut args),
         "fuzz" => fuzz::run(&mut args),

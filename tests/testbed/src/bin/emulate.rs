@@ -1,0 +1,123 @@
+//! Runs firmware for an RP2040 in the emulator, as a board of the user's cluster: `emulate SETTINGS ELF`. Run it as
+//! `cargo xtask emulate`.
+
+use std::{
+    fs,
+    net::{Ipv4Addr, UdpSocket},
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
+
+use agent_embedded::provision::{MAX_IMAGE, Network, Ports, Settings};
+use agent_testbed::{Result, ether::Switch, gateway::Gateway, npm, pico::Pico, ports};
+
+const COMMANDS: &str = "Commands: pin NUMBER 0|1, celsius DEGREES, unplug, plug, hang, skip SECONDS, power-cycle, quit";
+/// The last byte of the board's MAC address.
+const NUMBER: u8 = 5;
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run() -> Result<()> {
+    let paths: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    let [image_path, elf] = &*paths.leak() else { return Err("Usage: emulate SETTINGS ELF".into()) };
+    let read = |path: &PathBuf| fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()));
+    let (image, name) = (&*read(image_path)?.leak(), image_path.display());
+    let settings = Settings::decode(image).ok().filter(|_| image.len() <= MAX_IMAGE.next_multiple_of(4096));
+    let settings = settings.ok_or_else(|| format!("{name} is not an image of `lictor device provision`"))?;
+    check_settings(&settings).map_err(|why| format!("{name} does not work in the emulator: {why}"))?;
+    check_firmware(&read(elf)?).map_err(|why| format!("{} {why}", elf.display()))?;
+    npm::package("rp2040js")?.ok_or("the emulator needs Node.js and npm: install them")?;
+
+    let switch = Switch::new(1);
+    let gateway = Gateway::new(&switch, &ports::Network::free(1)?)?;
+    let (cable, wifi) = (switch.plug()?.1, settings.wifi);
+    let mut board = match wifi.name {
+        "" => Pico::start_with_image(elf, NUMBER, cable, image)?,
+        _ => Pico::start_on_wifi(elf, (wifi.name, wifi.password), NUMBER, cable, image)?,
+    };
+    println!("The board has the address {}, and runs until Ctrl-C.\n{COMMANDS}", gateway.address_of(NUMBER));
+    for line in std::io::stdin().lines() {
+        match line?.trim() {
+            "" => {}
+            "quit" => return Ok(()),
+            line => obey(&mut board, line).unwrap_or_else(|error| eprintln!("{line}: {error}. {COMMANDS}")),
+        }
+    }
+    // It was started without input.
+    loop {
+        std::thread::park();
+    }
+}
+
+fn obey(board: &mut Pico, line: &str) -> Result<()> {
+    match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["pin", number, level @ ("0" | "1")] => {
+            board.set_pin(number.parse().ok().filter(|pin| *pin < 30).ok_or("the pins are 0 to 29")?, level == "1")
+        }
+        ["celsius", degrees] => board.set_celsius(degrees.parse()?),
+        [word @ ("plug" | "unplug")] => board.set_link(word == "plug"),
+        ["hang"] => board.hang_card(),
+        ["skip", seconds] => board.skip(Duration::from_secs(seconds.parse()?)),
+        ["power-cycle"] => board.power_off().and_then(|()| board.power_on()),
+        _ => Err("unknown command".into()),
+    }
+}
+
+/// The board has a loopback address from DHCP, which only agents on this machine reach.
+fn check_settings(settings: &Settings<'_>) -> std::result::Result<(), String> {
+    if settings.network != Network::Dhcp || settings.advertise.is_some() {
+        return Err("the board must get its address by DHCP, and advertise no other".to_owned());
+    }
+    if !settings.is_remote() && settings.ports != Ports::default() {
+        return Err("the board must have the default ports".to_owned());
+    }
+    if settings.seeds.is_empty() {
+        return Err("the board needs a seed".to_owned());
+    }
+    for seed in &settings.seeds {
+        let host = seed.split(':').next().unwrap_or_default();
+        let address: Ipv4Addr = host.parse().map_err(|_| format!("the seed {seed} must be an IPv4 address"))?;
+        if !settings.is_remote() && UdpSocket::bind((address, 0)).is_err() {
+            return Err(format!(
+                "the seed {seed} is on another machine, where gossip cannot reach the board. Provision it with -remote"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `elf` is a program for Arm with a part at the start of an RP2040's flash.
+fn check_firmware(elf: &[u8]) -> std::result::Result<(), &'static str> {
+    const ARM: u32 = 40;
+    const FLASH: u32 = 0x1000_0000;
+    let word = |at: usize| elf.get(at..)?.first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
+    if !elf.starts_with(b"\x7fELF\x01") || word(0x10).map(|word| word >> 16) != Some(ARM) {
+        return Err("is not an ELF file for an RP2040");
+    }
+    let (table, count) = (word(0x1c).unwrap_or(0) as usize, word(0x2c).unwrap_or(0) as usize & 0xffff);
+    let has_start = (0..count).any(|segment| word(table + 32 * segment + 12) == Some(FLASH));
+    has_start.then_some(()).ok_or("does not start an RP2040: use the program for the first slot, not the second")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_work_is_refused() {
+        let with_seed = |seed| Settings { seeds: [seed].into(), ..Settings::default() };
+        assert_eq!(check_settings(&with_seed("127.0.0.1:8301")), Ok(()));
+        assert!(check_settings(&with_seed("server.lan")).unwrap_err().contains("IPv4"));
+        assert!(check_settings(&Settings::default()).unwrap_err().contains("needs a seed"));
+        assert!(check_firmware(b"\x7fELF\x01").is_err());
+    }
+}
