@@ -57,14 +57,23 @@ pub fn spoil(firmware: &Path, fault: Fault, folder: &Path) -> Result<()> {
     for end in ["elf", "second.elf", "partitions.csv"].into_iter().filter(|end| firmware.with_extension(end).exists()) {
         let mut bytes = std::fs::read(firmware.with_extension(end))?;
         if end.ends_with("elf") {
-            let mut places = bytes.windows(FAULT.len()).enumerate().filter(|(_, part)| *part == FAULT);
-            let (Some((at, _)), None) = (places.next(), places.next()) else {
-                return Err(format!("{} has no place for a fault, or several", firmware.display()).into());
-            };
-            bytes[at + FAULT.len()] = fault as u8;
+            set_fault(&mut bytes, fault as u8).map_err(|why| format!("{}: {why}", firmware.display()))?;
         }
         std::fs::write(folder.join("default").with_extension(end), bytes)?;
     }
+    Ok(())
+}
+
+/// Sets the byte that selects a fault in an ELF file.
+///
+/// # Errors
+/// It has no place for a fault, or several.
+pub fn set_fault(elf: &mut [u8], fault: u8) -> Result<()> {
+    let mut places = elf.windows(FAULT.len()).enumerate().filter(|(_, part)| *part == FAULT);
+    let (Some((at, _)), None) = (places.next(), places.next()) else {
+        return Err("it has no place for a fault, or several".into());
+    };
+    elf[at + FAULT.len()] = fault;
     Ok(())
 }
 

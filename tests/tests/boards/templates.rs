@@ -1,5 +1,7 @@
 //! A project that is generated from a template is a product. It takes the crates from the last commit, by a local git URL.
 
+mod faults;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -24,6 +26,9 @@ use tempfile::TempDir;
 
 const PRODUCT: &str = "door-sensor";
 const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The source of `core` from Debian, with which its compiler builds for targets that rustup cannot install.
+const DEBIAN_SOURCE: &str = "/usr/lib/rustlib/src/rust/library/core";
 
 /// What the user adds to `main.rs`: each text goes behind the one before it.
 const ADDITIONS: [(&str, &str); 5] = [
@@ -64,13 +69,16 @@ async fn publish(lictor: Handle) -> ! {
 struct Project {
     folder: TempDir,
     target: &'static str,
+    /// Whether rustup's compiler has the target.
+    is_installed: bool,
 }
 
 impl Project {
-    /// Does what `cargo generate` does with a template.
-    fn generate(template: &str, target: &'static str) -> Result<Self> {
+    /// Does what `cargo generate` does with a template, and makes the `additions`.
+    fn generate(template: &str, name: &str, target: &'static str, additions: &[(&str, &str)]) -> Result<Self> {
         let sysroot = String::from_utf8(Command::new("rustc").args(["--print", "sysroot"]).output()?.stdout)?;
-        if !Path::new(sysroot.trim()).join("lib/rustlib").join(target).exists() {
+        let is_installed = Path::new(sysroot.trim()).join("lib/rustlib").join(target).exists();
+        if !is_installed && !Path::new(DEBIAN_SOURCE).exists() {
             skip::test(&format!("the target is missing: rustup target add {target}"));
         }
         let (folder, template) = (tempfile::tempdir()?, root().join("agent-embedded/examples").join(template));
@@ -80,7 +88,7 @@ impl Project {
             let (mut text, path) =
                 (fs::read_to_string(template.join(file))?, folder.path().join(file.trim_end_matches(".liquid")));
             for (from, to) in [
-                ("{{project-name}}", PRODUCT),
+                ("{{project-name}}", name),
                 ("{{chip}}", "esp32c3"),
                 (r#"{% if chip == "esp32c6" %}riscv32imac{% else %}riscv32imc{% endif %}"#, "riscv32imc"),
                 ("https://github.com/lictor-agent/lictor", &format!("file://{}", root().display())),
@@ -90,8 +98,14 @@ impl Project {
             fs::create_dir_all(path.parent().ok_or("it is in a folder")?)?;
             fs::write(path, text)?;
         }
-        let project = Project { folder, target };
-        ADDITIONS.iter().try_for_each(|(old, more)| project.edit(old, &format!("{old}{more}")))?;
+        let project = Project { folder, target, is_installed };
+        additions.iter().try_for_each(|(old, more)| project.edit(old, &format!("{old}{more}")))?;
+        Ok(project)
+    }
+
+    /// The same with [`ADDITIONS`].
+    fn with_additions(template: &str, target: &'static str) -> Result<Self> {
+        let project = Project::generate(template, PRODUCT, target, &ADDITIONS)?;
         let lines = fs::read_to_string(project.folder.path().join("src/main.rs"))?.lines().count();
         wait::check(lines <= 120, || format!("main.rs has {lines} lines")).map(|()| project)
     }
@@ -108,6 +122,12 @@ impl Project {
         // The dependencies are only compiled once.
         let target = root().join("target/templates");
         let mut cargo = Command::new("cargo");
+        if !self.is_installed {
+            let linker = format!("CARGO_TARGET_{}_LINKER", self.target.to_uppercase().replace('-', "_"));
+            let std = if self.target.starts_with("riscv") { "core,alloc" } else { "core" };
+            cargo.envs([("RUSTC", "/usr/bin/rustc"), (&linker, "ld.lld"), ("RUSTC_BOOTSTRAP", "1")]);
+            cargo.env("CARGO_UNSTABLE_BUILD_STD", std);
+        }
         cargo.current_dir(self.folder.path()).args(["build", "--release"]).env("CARGO_TARGET_DIR", &target);
         let status = cargo.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS").status()?;
         wait::check(status.success(), || format!("cargo build: {status}"))
@@ -122,14 +142,18 @@ fn device(cluster: &SecureCluster, line: &str) -> Result<String> {
     said
 }
 
-fn use_product() -> Result<()> {
+fn secure_cluster() -> Result<SecureCluster> {
     pico::install()?;
-    let project = Project::generate("rp2040", "thumbv6m-none-eabi")?;
-    let built = project.build()?;
     // An emulated board may answer late if the machine is busy.
     let gossip = json!({"gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
-    let (mut cluster, owner, switch) = (SecureCluster::create(1, &[], &gossip)?, Owner::new()?, Switch::new(3));
-    cluster.enable_acls()?;
+    let mut cluster = SecureCluster::create(1, &[], &gossip)?;
+    cluster.enable_acls().map(|_| cluster)
+}
+
+fn use_product() -> Result<()> {
+    let project = Project::with_additions("rp2040", "thumbv6m-none-eabi")?;
+    let built = project.build()?;
+    let (cluster, owner, switch) = (secure_cluster()?, Owner::new()?, Switch::new(3));
     let _gateway = Gateway::new(&switch, &cluster.network)?;
     let image = cluster
         .provision("door-1", &["-service=door", &format!("-update-key={}", BASE64_STANDARD.encode(owner.keys[0]))])?;
@@ -187,7 +211,7 @@ fn a_product_on_an_rp2040_finds_a_service_and_rolls_back_a_bad_release() {
 
 /// It is only built, signed and prepared for flashing.
 fn build_for_esp32() -> Result<()> {
-    let built = Project::generate("esp32", "riscv32imc-unknown-none-elf")?.build()?;
+    let built = Project::with_additions("esp32", "riscv32imc-unknown-none-elf")?.build()?;
     let (cluster, owner) = (SecureCluster::start(1)?, Owner::new()?);
     cluster.provision("door-1", &["-service=door", "-wifi=barn"])?;
     let (product, folder) = (format!("-board={PRODUCT} -chip=esp32c3"), built.display());
