@@ -27,7 +27,6 @@ use esp_hal::{
     timer::timg::TimerGroup,
     uart::{self, Uart},
 };
-use esp_println as _; // carries the log lines
 use esp_radio::wifi::{self, Interface};
 use shared::{
     entropy, radio, serial, settings,
@@ -45,6 +44,9 @@ mod temperature;
 use station::Station;
 
 esp_bootloader_esp_idf::esp_app_desc!();
+
+// Log lines go to espflash, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".noinit", code: __stext..__etext, output: espflash }
 
 // Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -148,7 +150,11 @@ async fn lictor(
     pin: Input<'static>,
     ota: Ota<Esp32>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
+    let started = |lictor: agent_embedded::Handle| {
+        lictor.use_log_ring(log_ring());
+        own::start(spawner, lictor, pin);
+    };
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, started).await
 }
 
 #[embassy_executor::task]

@@ -15,7 +15,6 @@ use agent_embedded::{
     update::{self, Ota, OtaMemory, Product},
 };
 use cortex_m::peripheral::SCB;
-use defmt_rtt as _; // carries the log lines
 use embassy_executor::{InterruptExecutor, Spawner};
 use embassy_stm32::{
     Config, Peripherals, bind_interrupts,
@@ -55,6 +54,9 @@ bind_interrupts!(struct Irqs {
     RNG => rng::InterruptHandler<RNG>;
     USART3 => usart::BufferedInterruptHandler<USART3>;
 });
+
+// Log lines go to a debug probe, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".uninit.log", code: __stext..__etext, output: rtt }
 
 // Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -178,7 +180,11 @@ async fn lictor(
     pin: ExtiInput<'static, Async>,
     ota: Ota<Stm32>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
+    let started = |lictor: agent_embedded::Handle| {
+        lictor.use_log_ring(log_ring());
+        own::start(spawner, lictor, pin);
+    };
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, started).await
 }
 
 /// Feeds the watchdog, which continues to run while a debugger has stopped the processor.

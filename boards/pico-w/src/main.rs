@@ -16,7 +16,6 @@ use agent_embedded::{
 use agent_rp2040::{Flash, Rp2040, random};
 use cyw43::{NetDriver, PowerManagementMode, SpiBus, State};
 use cyw43_pio::{DEFAULT_CLOCK_DIVIDER, PioSpi};
-use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
 use embassy_rp::{
     adc::{self, Adc, Channel},
@@ -49,6 +48,9 @@ bind_interrupts!(struct Irqs {
 });
 
 type Bus = SpiBus<Output<'static>, PioSpi<'static, PIO0, 0>>;
+
+// Log lines go to a debug probe, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".uninit.log", code: __stext..__etext, output: rtt }
 
 // Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -162,7 +164,11 @@ async fn lictor(
     pin: Input<'static>,
     ota: Ota<Rp2040>,
 ) {
-    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, |lictor| own::start(spawner, lictor, pin)).await
+    let started = |lictor: agent_embedded::Handle| {
+        lictor.use_log_ring(log_ring());
+        own::start(spawner, lictor, pin);
+    };
+    shared::updates::run(spawner, stack, LICTOR.take(), start, ota, started).await
 }
 
 #[embassy_executor::task]

@@ -40,7 +40,6 @@ use embassy_rp::{
 };
 // end
 
-use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
 use embassy_net::StackResources;
 use embassy_net_wiznet::{Device, State, chip::W5500};
@@ -67,6 +66,9 @@ bind_interrupts!(struct Irqs {
 
 type Bus = ExclusiveDevice<Spi<'static, SPI0, Async>, Output<'static>, Delay>;
 type Chip = embassy_net_wiznet::Runner<'static, W5500, SharedBus<Bus>, PolledPin, Output<'static>>;
+
+// Log lines go to a debug probe, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".uninit.log", code: __stext..__etext, output: rtt }
 
 // Lictor: memory for the agent, and the board's service. Updates need the third connection, and `watch`.
 agent_core::lictor_memory! {
@@ -185,6 +187,7 @@ async fn main(spawner: Spawner) {
         Err(why) => return defmt::error!("no agent: {=str}", why.as_str()),
     };
     lictor.use_channel(Some(&random()), ota.more_settings().require_channel);
+    lictor.use_log_ring(log_ring());
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
         defmt::error!("the service was refused");
         lictor.mark_incomplete();
