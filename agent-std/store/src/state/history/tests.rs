@@ -38,7 +38,10 @@ fn time_before_the_recording_and_in_gaps_is_unknown_and_overlaps_count_once() {
         &store,
         at(8),
         None,
-        vec![Update { open: vec![entry("failed", Effect::Down, at(8)..0)], ..node("oven", ended) }],
+        vec![Update {
+            open: vec![HistoryEntry { end: 0, ..entry("failed", Effect::Down, at(8)..at(9)) }],
+            ..node("oven", ended)
+        }],
     );
     write(&store, at(12), Some(at(10)), Vec::new());
     let Availability { up, down, planned, unknown, .. } = availability(&store.state(), "oven", 1, at(13));
@@ -93,7 +96,7 @@ fn filled() -> Store {
     let [start, reason, update] = ["17", "pin", "3 trial"].map(str::to_owned);
     let marks =
         BoardMarks { start, started: 5, restarts: vec![4], reason, release: Some(0), update, is_replaced: true };
-    let (open, board) = (vec![entry("failed", Effect::Down, 8..0)], Some(Box::new(marks)));
+    let (open, board) = (vec![HistoryEntry { end: 0, ..entry("failed", Effect::Down, 8..9) }], Some(Box::new(marks)));
     write(&store, 10, None, vec![Update { open, board, ..node("Oven", vec![full]) }]);
     write(&store, 20, Some(15), Vec::new());
     let silence = Silence { node: "oven".into(), until: 99, reason: "fuse".into(), ..Silence::default() };
