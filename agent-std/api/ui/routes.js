@@ -3,11 +3,10 @@
 import { agent } from './api.js';
 import { h } from './dom.js';
 import { say, titles } from './text.js';
+import { nodes, services } from './page/lists.js';
 import node from './page/node.js';
-import nodes from './page/nodes.js';
 import overview from './page/overview.js';
 import service from './page/service.js';
-import services from './page/services.js';
 
 /** @typedef {import('./main.js').Page} Page @typedef {import('./main.js').View} View */
 

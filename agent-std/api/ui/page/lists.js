@@ -2,9 +2,9 @@
 
 import { chosen as stored, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { census, icon, rollouts } from '../kinds.js';
-import { ROWS, STATUSES, announce, historyNote, short, status, table, troubles } from '../parts.js';
-import { partial } from '../states.js';
+import { KINDS, census, icon, kindOf, named, rollouts } from '../kinds.js';
+import { ROWS, STATUSES, announce, health, historyNote, nodeStatus, none, short, since, status, table, tags, tally, troubles } from '../parts.js';
+import { empty, partial, unseen } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
 import { silenceMark } from './silences.js';
 
@@ -59,11 +59,11 @@ export function pager(view, page, rows) {
  * @param {[string, string?][]} heads titles of the columns, each with its name in the API if the list
  *   can be sorted by it
  * @param {(row: any, data: any) => any[]} cells
- * @param {any} none shown instead of an empty list
+ * @param {any} instead shown instead of an empty list
  * @param {(data: any, search: (text: string) => void) => any} [above] further elements above the table
  * @returns {import('../main.js').Page}
  */
-export function listing(view, kind, heads, cells, none, above) {
+export function listing(view, kind, heads, cells, instead, above) {
   const asked = view.query.get('sort') ?? '';
   const [column, direction] = /^(Name|Status|Size|Signal)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
   const page = Math.max(1, Math.floor(Number(view.query.get('page'))) || 1);
@@ -108,7 +108,7 @@ export function listing(view, kind, heads, cells, none, above) {
     path: `internal/ui/list/${kind}`,
     query: { q: search, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
     draw(data) {
-      if (data.Total === 0) return data.Hidden && kind !== 'nodes' && !isAnonymous() ? partial() : none;
+      if (data.Total === 0) return data.Hidden && kind !== 'nodes' && !isAnonymous() ? partial() : instead;
       const { rows, moved } = orderRows(data, view);
       const release = () => {
         if (!view.local.moved) return;
@@ -153,3 +153,46 @@ function orderRows(data, view) {
   }
   return local;
 }
+
+/** The list of services. @param {import('../main.js').View} view */
+export function services(view) {
+  const heads = /** @type {[string, string?][]} */ ([['Service', 'Name'], ['Instances', 'Status'], ['Since'], ['Nodes', 'Size'], ['Checks'], ['Tags']]);
+  return listing(
+    view,
+    'services',
+    heads,
+    (row) => [
+      named(view, 'service', row.Name),
+      health(row.Status, row.Healthy, row.Instances, row.Unknown),
+      since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
+      [number(row.Nodes), h('span', { class: 'unit' }, row.Nodes === 1 ? ' node' : ' nodes')],
+      tally(row.Checks),
+      tags(row.Tags, row.TagCount),
+    ],
+    empty(view, say.noServices, 'lictor services register -name=web -port=80'),
+    () => h('p', { key: 'more' }, h('a', { href: view.link([view.dc, 'queries']) }, titles.queries)),
+  );
+}
+
+/** The list of nodes. @param {import('../main.js').View} view */
+export function nodes(view) {
+  const heads = /** @type {[string, string?][]} */ ([['Node', 'Name'], ['Status', 'Status'], ['Since'], ['Services', 'Size'], ['Checks'], ['Address']]);
+  return listing(
+    view,
+    'nodes',
+    heads,
+    (row, data) => [
+      named(view, kindOf(data, row.Name), row.Name, row.Leader && leader(), KINDS[kindOf(data, row.Name) ?? '']?.[0]),
+      nodeStatus(row),
+      since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
+      row.Services ? [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')] : none(),
+      tally(row.Checks),
+      h('code', null, row.Address),
+    ],
+    unseen(view),
+    kindChips(view),
+  );
+}
+
+/** Marks the leader. */
+export const leader = () => h('span', { class: 'leader' }, ' ', h('span', { 'aria-hidden': 'true' }, '★'), ' leader');

@@ -6,7 +6,7 @@ import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, up
 import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { historySection, isKept, readHistory } from './history.js';
-import { leader } from './nodes.js';
+import { leader } from './lists.js';
 import { checkStatus, historyOrNull } from './service.js';
 import { readSilences, same, silenceButton, silences } from './silences.js';
 

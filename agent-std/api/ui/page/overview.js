@@ -7,8 +7,8 @@ import { STATUSES, announce, brief, changes, checkName, historyNote, logIn, none
 import { partial, unseen } from '../states.js';
 import { counted, exact, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
+import { leader } from './lists.js';
 import { BY_KIND, grouping, map } from './map.js';
-import { leader } from './nodes.js';
 import { silenceButton, silences } from './silences.js';
 
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
