@@ -184,7 +184,11 @@ fn registers_where_everything_is_refused() -> Result<()> {
     let board = Board::start_secured(&MPS2_AN386, 2, Network::Forward(forward), &settings, &credentials);
     board.wait_for("TLS with server.dc1.consul: certificate, name and dates are right", HANDSHAKE_TIMEOUT);
     wait::until("the service", SETTLE_TIMEOUT, || server.shows_service("guarded", "thermo"))?;
-    wait::until("the sensor's check", SETTLE_TIMEOUT, || server.shows_check("guarded", "temperature", "passing"))
+    wait::until("the sensor's check", SETTLE_TIMEOUT, || server.shows_check("guarded", "temperature", "passing"))?;
+    // TLS authenticates the server as the channel does, so the board obeys it.
+    make("/v1/operator/board/identify/guarded", json!({}))?;
+    board.wait_for("blinking for 30 s", SETTLE_TIMEOUT);
+    Ok(())
 }
 
 /// An OpenSSL server. It gets the connections that arrive at the RPC port, through [`pass_on`]. It requires TLS 1.3 and
