@@ -2,7 +2,7 @@
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use agent_embedded::{Handle, now, report::StartReason};
+use agent_embedded::{Handle, now, report::StartReason, update::Panic};
 use embassy_executor::Spawner;
 use embassy_futures::join::join;
 use embassy_time::Timer;
@@ -13,6 +13,12 @@ use embassy_time::Timer;
 static NOTE: AtomicU32 = AtomicU32::new(0);
 const REQUESTED: u32 = 0x7265_7175;
 const PANICKED: u32 = 0x7061_6e69;
+
+/// Where it has panicked, if it knows that. Only firmware with the feature `logs` does.
+#[cfg(feature = "logs")]
+#[used]
+#[unsafe(link_section = ".retained.place")]
+static PLACE: [AtomicU32; 5] = [const { AtomicU32::new(0) }; 5];
 
 /// What only the board can do.
 pub struct Controls {
@@ -27,10 +33,10 @@ pub struct Controls {
 /// # Panics
 /// When called twice.
 pub fn start(spawner: Spawner, lictor: Handle, controls: &'static Controls) {
+    let place = take_place().map(|place| place.text());
     match NOTE.load(Relaxed) {
         REQUESTED => lictor.set_start_reason(StartReason::Requested),
-        // This firmware does not know the file and line of a panic. Its log has the address.
-        PANICKED => lictor.set_start_reason(StartReason::Panic("")),
+        PANICKED => lictor.set_start_reason(StartReason::Panic(place.as_ref().map_or("", |place| place.as_str()))),
         _ => {}
     }
     NOTE.store(0, Relaxed);
@@ -43,6 +49,19 @@ pub fn start(spawner: Spawner, lictor: Handle, controls: &'static Controls) {
 #[cfg(any(not(feature = "semihosting"), feature = "logs"))]
 pub(crate) fn note_panic() {
     NOTE.store(PANICKED, Relaxed);
+}
+
+/// Notes where, too.
+#[cfg(feature = "logs")]
+pub(crate) fn note_place(place: Panic) {
+    PLACE.iter().zip(place.encode()).for_each(|(word, value)| word.store(value, Relaxed));
+}
+
+fn take_place() -> Option<Panic> {
+    #[cfg(feature = "logs")]
+    return Panic::decode(PLACE.each_ref().map(|word| word.swap(0, Relaxed)));
+    #[cfg(not(feature = "logs"))]
+    None
 }
 
 #[embassy_executor::task]

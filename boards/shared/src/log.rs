@@ -52,6 +52,7 @@ pub fn panicked(_info: &core::panic::PanicInfo<'_>, reset: fn() -> !) -> ! {
     #[cfg(feature = "logs")]
     if let Some(place) = _info.location() {
         log!(error, "panic at {=str}:{=u32}", place.file(), place.line());
+        crate::control::note_place(agent_embedded::update::Panic::new(place.file(), place.line()));
     }
     #[cfg(all(feature = "semihosting", not(feature = "logs")))]
     {

@@ -42,10 +42,10 @@ fn refusal(cluster: &SecureCluster, args: &[&str], cause: &str) -> Result<()> {
 fn shows_a_panic(cluster: &SecureCluster, board: &Board, model: &'static Model, name: &str) -> Result<()> {
     board.say("last-words");
     board.say("panic");
-    start(cluster, name, |start| start == "2 panic")?;
-    let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", &elf(model)?, name]))?;
     let source = fs::read_to_string(root().join("boards/shared/src/commands.rs"))?;
     let line = source.lines().position(|line| line.contains("panic!(")).ok_or("it has no panic")? + 1;
+    start(cluster, name, |start| start == format!("2 panic commands.rs:{line}"))?;
+    let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", &elf(model)?, name]))?;
     let place = format!("shared/src/commands.rs:{line}\n");
     let found =
         ["up, start 1", "nor a command: last-words", &place, "-- reset --", "up, start 2"].map(|it| log.find(it));
