@@ -113,7 +113,12 @@ fn configure(
 /// Adds the node metadata of the settings to the firmware's `own`. In the configuration, it would take room from the records
 /// of services and checks.
 #[inline(never)]
-fn add_meta(agent: &mut Agent<'static>, own: &[(&'static str, &'static str)], settings: &Settings<'_>, lent: &mut Lent) {
+fn add_meta(
+    agent: &mut Agent<'static>,
+    own: &[(&'static str, &'static str)],
+    settings: &Settings<'_>,
+    lent: &mut Lent,
+) {
     let count = settings.node_meta().count();
     if count > 0 {
         let all = lent.table(own.len() + count, || ("", ""));
