@@ -360,6 +360,7 @@ impl Leader {
         let conflict = self.conflict(member);
         if matches!(conflict, Some(Conflict::Name | Conflict::Id | Conflict::Remote))
             || self.is_still_remote(member)
+            || self.may_be_replaced(member)
             || self.has_name_conflict(member)
         {
             self.unregistered().remove(&member.name);

@@ -11,6 +11,7 @@ use agent_base::{
     model::{Map, RegisterRequest, SERF_HEALTH},
     name_case,
 };
+use agent_health::Awaited;
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
@@ -139,6 +140,19 @@ impl Leader {
             self.conflicts().insert(member.name.clone());
         }
         is_remote
+    }
+
+    /// Whether a live member may be a board that was replaced, which still has the gossip key. Only the spare has a token
+    /// to write the node's ID. The member is reconciled again until it has done so, or has failed.
+    pub(super) fn may_be_replaced(&self, member: &MemberInfo) -> bool {
+        let state = self.server.store().state();
+        let check =
+            state.node(&member.name).filter(|it| it.node.id.is_empty()).and_then(|it| it.checks.get(SERF_HEALTH));
+        let is_awaited = check.is_some_and(|check| Awaited::of(&**check) == Some(Awaited::Spare));
+        if is_awaited {
+            self.conflicts().insert(member.name.clone());
+        }
+        is_awaited
     }
 
     /// Handles [`Conflict::Address`]. No member is at the node's address, so DNS must not return it.
