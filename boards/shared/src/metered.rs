@@ -6,9 +6,10 @@ use agent_core::{checks::Health, config::LOW_BANDWIDTH, time::Instant};
 use agent_embedded::{
     Handle, Tap, Tapped, Text, now,
     report::{Report, Reset},
-    update::Panic,
 };
 use embassy_net::driver::Driver;
+
+use crate::thermometer::Panic;
 
 /// Strength of the radio's signal in dBm; 0 if there is no radio or no signal.
 static SIGNAL: AtomicI32 = AtomicI32::new(0);
@@ -56,9 +57,11 @@ pub(crate) fn report(lictor: Handle, why: &Why, low_bandwidth: bool, output: &mu
     let writes = cfg!(feature = "persist").then_some(writes);
     let rssi = i8::try_from(SIGNAL.load(Ordering::Relaxed)).ok().filter(|&dbm| dbm != 0);
     let report = Report { reset: why.reset, uptime, writes, rssi, hour };
-    // Only boards with OTA updates keep a panic. Without its place, the report never has more bytes than the output.
-    let panic = why.panic.filter(|_| cfg!(feature = "update"));
-    let written = panic.is_some_and(|place| report.write_after_panic(place.text().as_str(), output).is_ok());
+    // Without the place of a panic, the report never has more bytes than the output.
+    #[cfg(feature = "update")]
+    let written = why.panic.is_some_and(|place| report.write_after_panic(place.text().as_str(), output).is_ok());
+    #[cfg(not(feature = "update"))]
+    let written = why.panic.is_some();
     if !written {
         let _ = report.write(output);
     }

@@ -1,7 +1,9 @@
 //! Replaces `metered` without the feature `usage`: the board's own check then only says that the board runs.
 
 use agent_core::checks::Health;
-use agent_embedded::{Handle, Paced, Text, report::Reset, update::Panic};
+use agent_embedded::{Handle, Paced, Text, report::Reset};
+
+use crate::thermometer::Panic;
 
 /// Why the board started, which this firmware does not report.
 pub(crate) struct Why {

@@ -14,7 +14,6 @@ use agent_embedded::{
     Answer, Board, Handle, Limits, Place, Probe, Probes, Pulse, SOCKETS, Sign, Text,
     provision::Settings,
     report::{self, Reset, StartReason},
-    update::Panic,
 };
 use embassy_executor::Spawner;
 use embassy_net::{StackResources, driver::Driver};
@@ -72,6 +71,13 @@ pub type Network<D> = embassy_net::Runner<'static, Metered<D>>;
 
 /// The network stack itself needs two sockets: for DHCP and for name look-ups.
 type Resources = StackResources<{ SOCKETS + 2 }>;
+
+/// The place of a panic.
+#[cfg(feature = "update")]
+pub type Panic = agent_embedded::update::Panic;
+/// Only boards with OTA updates keep the place of a panic. This takes no memory.
+#[cfg(not(feature = "update"))]
+pub type Panic = core::convert::Infallible;
 
 /// What the application needs to know about the board.
 pub struct Start<F> {
