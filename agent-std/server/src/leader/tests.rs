@@ -75,6 +75,31 @@ async fn a_session_can_be_created_as_soon_as_there_is_a_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replaced_board_that_returns_is_not_taken_for_its_spare() {
+    let (server, _) = fake_consensus::server();
+    let id = "0f0e0d0c-0000-4000-8000-000000000007";
+    let mut oven = member("oven", "node", MemberStatus::Alive);
+    oven.tags.insert("id".into(), id.into());
+    let register = async |id: &str, check| {
+        let (node, address) = ("oven".into(), "10.0.0.1".into());
+        let request = RegisterRequest { id: id.into(), node, address, check, ..RegisterRequest::default() };
+        server.propose(Command::Register(Box::new(request))).await.unwrap();
+    };
+    register("", Some(Awaited::Spare.check())).await;
+    let (_tell, news) = mpsc::channel(8);
+    let task =
+        tokio::spawn(run(server.clone(), "s1".into(), Arc::new(move || vec![oven.clone()]), news, <_>::default()));
+    let waits = || is_awaited(server.store().state().node("oven").unwrap());
+    tokio::time::sleep(Duration::from_secs(290)).await;
+    assert!(waits());
+    let registered = Instant::now();
+    register(id, None).await;
+    until(|| !waits()).await;
+    assert!(registered.elapsed() <= 2 * HEALTH_INTERVAL);
+    task.abort();
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_catalog_follows_gossip_without_needless_writes() {
     let (server, consensus) = fake_consensus::server();
     let list = Arc::new(Mutex::new(vec![
