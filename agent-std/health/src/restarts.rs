@@ -1,5 +1,7 @@
 //! The starts of boards, and when their restarts are a problem.
 
+use std::collections::BTreeMap;
+
 use agent_base::{listed::NodeView, time::span};
 use agent_embedded::{core::agent::START_KEY, report::CHECK};
 
@@ -54,6 +56,16 @@ impl<'a> Start<'a> {
     }
 }
 
+/// Returns the names and values in the `output` of a board's report. If that lacks the reason of the last reset, it comes from
+/// the board's start.
+pub fn with_reason<'a>(node: &NodeView<'a>, output: &'a str) -> BTreeMap<&'a str, &'a str> {
+    let mut values: BTreeMap<_, _> = reported(output).collect();
+    if let Some(start) = Start::of(node).filter(|_| values.get("reset").is_none_or(|reset| *reset == "unknown")) {
+        values.extend((start.reason != "unknown").then_some(("reset", start.reason)));
+    }
+    values
+}
+
 fn report<'a>(node: &NodeView<'a>) -> Option<&'a str> {
     node.checks.iter().find(|check| check.id() == CHECK).map(|check| check.output())
 }
@@ -94,6 +106,13 @@ mod tests {
         assert_eq!([3, 17, 18].map(|now| is_problem(&[1, 2, 3], now)), [true, true, false]);
         assert_eq!([600, 1799, 1800].map(|now| is_problem(&[0, 300, 600], now)), [true, true, false]);
         assert!(!is_problem(&[0, 1440, 2880], 2880), "a timer switch restarts it once a day");
+    }
+
+    #[test]
+    fn a_report_without_a_reason_gets_that_of_the_start() {
+        let node: NodeInfo = serde_json::from_value(json!({"Meta": {START_KEY: "4 panic a.rs:1"}})).unwrap();
+        let reset = ["", "reset=unknown", "reset=pin"].map(|output| with_reason(&(&node).into(), output)["reset"]);
+        assert_eq!(reset, ["panic a.rs:1", "panic a.rs:1", "pin"]);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use super::{
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
     remote::Remote,
-    restarts::Start,
+    restarts::{Start, with_reason},
     search::{Field, Search, Searched},
 };
 use crate::reported;
@@ -221,7 +221,7 @@ impl<'a> Item<'a> {
         match field {
             Field::Board => self.meta(BOARD),
             Field::Firmware => self.meta(FIRMWARE),
-            Field::Reset => reported(report(self.node?)).find(|(name, _)| *name == "reset").map(|(_, value)| value),
+            Field::Reset => with_reason(self.node?, report(self.node?)).get("reset").copied(),
             _ => None,
         }
     }
@@ -533,7 +533,7 @@ impl<'a> Item<'a> {
         let more = match self.node {
             Some(node) if kind == ListingKind::Boards => {
                 let meta = |key: &str| node.meta.and_then(|meta| meta.get(key)).map_or("", String::as_str);
-                let report = reported(report(node)).collect();
+                let report = with_reason(node, report(node));
                 More::Board {
                     address: node.address,
                     board: meta(BOARD),

@@ -153,7 +153,9 @@ const report = (data, id) => reported(data.Checks.find((/** @type {any} */ one) 
 /** The profile of a board. What every board should report is never left out. @param {any} data */
 function boardFacts(data) {
   const meta = data.Meta ?? {};
-  const { uptime, reset, signal, battery } = readings(report(data, 'board'));
+  const told = report(data, 'board');
+  if ((told.reset ?? 'unknown') === 'unknown') told.reset = meta['lictor-start']?.match(/ (.+)/)?.[1] ?? told.reset;
+  const { uptime, reset, signal, battery } = readings(told);
   const unknown = h('span', { class: 'dim' }, 'unknown');
   return { Model: meta.board ?? unknown, Firmware: [meta.firmware ? short(meta.firmware) : unknown, h('span', { class: 'help' }, release(meta.release))], Uptime: [uptime ?? unknown, h('span', { class: 'help' }, restarts(meta['lictor-start']))], 'Last restart': reset ?? unknown, Signal: signal, Battery: battery, 'OTA update': update(meta.update) };
 }

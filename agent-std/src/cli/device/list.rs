@@ -11,7 +11,7 @@ use agent_devices as sleeping;
 use agent_health::{
     Findings, Health, Item, ListingKind, ProblemKind,
     remote::Remote,
-    reported,
+    restarts::with_reason,
     updates::{self, WantedReleases},
 };
 use clap::ArgMatches;
@@ -217,7 +217,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     let (node, meta) = (item.node?, |key: &str| item.meta(key).map(str::to_owned));
     let gateway = meta(sleeping::DEVICE).and(meta(sleeping::GATEWAY).or(meta(sleeping::BROKER)));
     let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
-    let report = reported(report.map_or("", |check| check.output()));
+    let report = with_reason(node, report.map_or("", |check| check.output()));
     let keys = updates::metadata(node).into_iter().flat_map(|it| [it.everyday_key, it.emergency_key]).flatten();
     let remote = Remote::of_node(node);
     Some(Device {
@@ -236,7 +236,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         causes,
         missing_since: None,
         problem: item.registration_problem().map(str::to_owned),
-        report: report.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        report: report.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         release: meta(RELEASE),
         update: meta(UPDATE),
         update_keys: keys.map(|key| key.to_string()).collect(),
