@@ -79,7 +79,7 @@ async fn a_replaced_board_that_returns_is_not_taken_for_its_spare() {
     let (server, _) = fake_consensus::server();
     let id = "0f0e0d0c-0000-4000-8000-000000000007";
     let mut oven = member("oven", "node", MemberStatus::Alive);
-    oven.tags.insert("id".into(), id.into());
+    oven.tags[2].1 = id.into();
     let register = async |id: &str, check| {
         let (node, address) = ("oven".into(), "10.0.0.1".into());
         let request = RegisterRequest { id: id.into(), node, address, check, ..RegisterRequest::default() };
