@@ -1,6 +1,9 @@
 //! The node metadata in which a board describes its firmware and its updates.
 
-use core::fmt::{self, Write as _};
+use core::{
+    fmt::{self, Write as _},
+    ops::Deref,
+};
 
 use heapless::{String, Vec};
 
@@ -116,7 +119,7 @@ impl fmt::Display for KeyId {
 }
 
 /// Keys and values of [`Metadata`].
-pub type Pairs = Vec<(&'static str, String<48>), 15>;
+pub type Pairs = Vec<(&'static str, String<48>), 12>;
 
 impl Metadata {
     /// Reads the metadata of a node. `get` returns the value of a key. `None`: the node takes no updates.
@@ -153,8 +156,13 @@ impl Metadata {
         self.crash_loop.or(self.lost_servers)
     }
 
-    /// Returns the keys and values, the most important ones first.
+    /// Like [`Metadata::all_pairs`], without the keys that are new in 0.2, for which [`Pairs`] has no room.
     pub fn pairs(&self) -> Pairs {
+        self.all_pairs().iter().filter(|(key, _)| ![LOST_SERVERS, PANIC, DENIED.0].contains(key)).cloned().collect()
+    }
+
+    /// Returns the keys and values, the most important ones first.
+    pub fn all_pairs(&self) -> impl Deref<Target = [(&'static str, String<48>)]> + use<> {
         fn shown<T: fmt::Display>(value: &Option<T>) -> Option<&dyn fmt::Display> {
             value.as_ref().map(|value| value as _)
         }
@@ -194,7 +202,7 @@ impl Metadata {
             write!(text, "{}", value?).ok()?;
             (!text.is_empty()).then_some((key, text))
         });
-        written.collect()
+        written.collect::<Vec<_, 15>>()
     }
 }
 
@@ -240,7 +248,7 @@ mod tests {
             ("image", "00000bad"),
             ("settings_attempt", "4"),
         ];
-        assert!(metadata.pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
+        assert!(metadata.all_pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
         assert_eq!(parse(&pairs), Some(metadata));
     }
 
@@ -250,7 +258,7 @@ mod tests {
         let panic = Some(Panic::new("src/main.rs", 83));
         let metadata = Metadata { panic, lost_servers: Some(17), is_denied: true, ..Metadata::default() };
         let pairs = [("release", "0"), ("lost_servers", "17"), ("panic", "main.rs:83"), ("reads", "denied")];
-        assert!(metadata.pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
+        assert!(metadata.all_pairs().iter().map(|(key, value)| (*key, value.as_str())).eq(pairs));
         assert_eq!(parse(&pairs), Some(metadata));
     }
 
@@ -258,6 +266,6 @@ mod tests {
     fn older_firmware_says_less() {
         assert_eq!(parse(&[("board", "pico-w")]), None);
         assert_eq!(parse(&[("release", "3")]), Some(Metadata { release: 3, ..Metadata::default() }));
-        assert_eq!(Metadata::default().pairs().len(), 1);
+        assert_eq!(Metadata::default().all_pairs().len(), 1);
     }
 }

@@ -238,7 +238,7 @@ fn watch(link: Handle, text: &mut String<128>, key: impl core::fmt::Display) {
 fn publish<F: NorFlash>(link: Handle, board: &str, updater: &mut Updater<F>, lacks_seed: bool) {
     let mut metadata = updater.metadata();
     metadata.lacks_seed = lacks_seed;
-    let pairs = metadata.pairs();
+    let pairs = metadata.all_pairs();
     let pairs = pairs.iter().map(|(key, value)| (*key, value.as_str()));
     let mut pairs: Vec<(&str, &str), 16> = [(BOARD, board)].into_iter().chain(pairs).collect();
     while link.input(|agent, now| agent.set_extra_meta(now, &pairs)).is_err()

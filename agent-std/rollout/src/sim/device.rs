@@ -229,7 +229,7 @@ impl Device {
         let Some(life) = &mut self.life else { return };
         let mut metadata = life.updater.metadata();
         metadata.lacks_seed = life.updater.tries_settings() && life.faults[1] == Fault::DeadSeed;
-        let pairs = metadata.pairs();
+        let pairs = metadata.all_pairs();
         let known = if self.is_old && life.release == 0 { ["release", "update"].as_slice() } else { &[] };
         let pairs = pairs.iter().filter(|(key, _)| known.is_empty() || known.contains(key));
         entry.metadata = Metadata::parse(|key| pairs.clone().find(|pair| pair.0 == key).map(|pair| pair.1.as_str()));

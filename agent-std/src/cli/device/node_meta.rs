@@ -84,8 +84,8 @@ mod tests {
     #[test]
     fn all_keys_of_ota_updates_are_reserved() {
         let all = Metadata::parse(|key| Some(if key == "update_keys" { "AAECAwQF" } else { "1" })).unwrap();
-        assert!(all.pairs().len() > 10);
-        for (key, _) in all.pairs() {
+        assert!(all.all_pairs().len() > 10);
+        for &(key, _) in all.all_pairs().iter() {
             let error = encode(&[(key.to_owned(), String::new())].into()).unwrap_err();
             assert!(error.contains("reserved"), "{error}");
         }
