@@ -82,7 +82,7 @@ pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mu
         match marks.release {
             _ if matches!(status, Status::Trial(_)) => {}
             Some(old) if old != release => {
-                let is_rollback = release < old && (release > 0 || metadata.crash_loop.is_some());
+                let is_rollback = release < old && (release > 0 || metadata.abandoned().is_some());
                 match (is_rollback, release) {
                     (true, _) => updated(Severity::Warning, format!("rollback from release {old} to {release}")),
                     (_, 0) => updated(Severity::Passing, format!("firmware from a cable has replaced release {old}")),
