@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::Value;
 
 /// Keys that firmware and gateways write. Servers and commands act on them.
-const RESERVED: [&str; 19] = [
+const RESERVED: [&str; 22] = [
     "board",
     "firmware",
     "release",
@@ -17,6 +17,9 @@ const RESERVED: [&str; 19] = [
     "secured_by",
     "crashes",
     "crash_loop",
+    "lost_servers",
+    "panic",
+    "reads",
     "seeds",
     "attempt",
     "reset",
