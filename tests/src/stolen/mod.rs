@@ -98,7 +98,9 @@ impl Thief {
             let ip = text(node, "Address").parse().ok().filter(IpAddr::is_loopback).ok_or("an address is not local")?;
             Ok(Target { name: text(node, "Node").to_owned(), id: text(node, "ID").to_owned(), ip })
         };
-        self.targets = nodes.iter().map(target).collect::<Result<_>>()?;
+        // A board that has never joined has no address.
+        let nodes = nodes.iter().filter(|node| !text(node, "Address").is_empty());
+        self.targets = nodes.map(target).collect::<Result<_>>()?;
         for (number, name) in [&self.name, "a", "z"].into_iter().enumerate() {
             self.targets.push(Target { name: name.to_owned(), id: unused_id(number), ip: self.ip });
         }

@@ -227,6 +227,8 @@ mod tests {
         let mut files: Vec<_> =
             files.map(|file| file.with_extension("")).filter(|file| !file.ends_with("main")).collect();
         files.sort();
+        // A module may have a directory beside its file.
+        files.dedup();
         let mut listed: Vec<_> =
             MODULES.iter().map(|module| folder.join(module.area.name()).join(module.name)).collect();
         listed.sort();
