@@ -22,7 +22,7 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 15] = [
+const OWN: [&str; 16] = [
     "GET /v1/operator/board/",
     "PUT /v1/operator/board/",
     "GET /v1/acl/check",
@@ -32,6 +32,7 @@ const OWN: [&str; 15] = [
     "PUT /v1/agent/notify/test",
     "PUT /v1/agent/query/",
     "GET /v1/health/history",
+    "GET /v1/health/metrics",
     "GET /v1/operator/silences",
     "PUT /v1/operator/silences",
     "DELETE /v1/operator/silences",

@@ -263,8 +263,40 @@ const PARTS: &[Part] = &[
             ("Lictor dc1", Skips("a message")),
             ("lictor {", IsValid("server-1")),
             ("{", Skips("a message")),
+            ("", Instead(ONE, OVEN)),
+            ("lictor silence oven -until", Shows("server-1", "Silenced oven until Mon ")),
+            ("lictor silence oven -problem", Shows("server-1", "Silenced temperature on oven")),
+            ("lictor silence -service", Shows("server-1", "Silenced the service web")),
+            ("lictor silence oven -end", Runs(ONE)),
             ("lictor {", IsValid("server-1")),
-            ("lictor status -check", Shows("server-1", "LICTOR OK")),
+            ("lictor status -check", Shows("server-1", "LICTOR OK - 1 silenced")),
+        ],
+    },
+    Part {
+        page: "docs/history.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", StartsInstead(ONE, "lictor agent -dev")),
+            ("", ShowsInstead("server-1", "curl -s http://127.0.0.1:8500/v1/status/leader", ":8300")),
+            ("", Instead(ONE, OVEN)),
+            ("lictor history -since", Shows("server-1", "too hot")),
+            ("lictor history oven", Shows("server-1", "30 days")),
+            ("oven", Skips("the output of another cluster")),
+        ],
+    },
+    Part {
+        page: "docs/board-commands.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("$ lictor device logs", Skips(BOARD)),
+            ("cargo xtask firmware build", Skips(BOARD)),
+            ("lictor device provision", Skips(BOARD)),
+            ("lictor device flash", Skips(BOARD)),
+            ("echo panic", Skips(BOARD)),
+            ("lictor device logs", Skips(BOARD)),
+            ("agent_embedded::log_ring!", Skips("the RP2040 template has this line")),
         ],
     },
     Part {
@@ -326,6 +358,7 @@ const PARTS: &[Part] = &[
             ("build/thermometer", Skips(C_LIBRARY)),
             ("set(LICTOR_PORT", Skips(C_LIBRARY)),
             ("#include", Skips(C_LIBRARY)),
+            ("__attribute__", Skips("the test `c_library` makes these calls")),
         ],
     },
     Part {
@@ -581,6 +614,9 @@ const OPEN: &str = "lictor agent -config-dir=/etc/lictor -data-dir=/var/lib/lict
 const COPY: &str = "for n in 1 2 3; do scp -r cluster/server-$n/. root@10.0.0.$n:/etc/lictor; done";
 const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
     "check": {"http": "http://127.0.0.1:8080/", "interval": "1s"}}}' > web.json"#;
+/// Registers a node with a service and a failing check.
+const OVEN: &str = r#"curl --fail -X PUT 127.0.0.1:8500/v1/catalog/register -d '{"Node": "oven", "Address": "10.0.0.9",
+    "Service": {"Service": "web"}, "Check": {"CheckID": "temperature", "Status": "critical", "Output": "too hot"}}'"#;
 const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
 const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
 
