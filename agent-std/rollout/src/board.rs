@@ -7,8 +7,7 @@ use agent_embedded::update::{Metadata, Panic};
 use serde::{Deserialize, Serialize};
 
 /// What to do about a board that reports that a server denies its reads.
-pub const DENIED: &str =
-    "a server denies its reads of updates: its token needs the rules that `lictor device policy -updates` prints";
+pub const DENIED: &str = "a server denies its reads of updates: its token needs the rules that `lictor device policy -updates=BOARD NODE` prints";
 /// The most characters of a check's output in a message.
 const OUTPUT: usize = 200;
 

@@ -178,7 +178,7 @@ impl Trial {
         self.healthy = None;
         match self.mute {
             time if time > ABSENCE => Verdict::Failed(
-                "it is a member, but no longer reports the state of its updates, as if its firmware did not call `Ota::run`"
+                "it was a member, but did not report the state of its updates, as if its firmware did not call `Ota::run`"
                     .to_owned(),
             ),
             time if time > SETTLE => Verdict::Wait("it does not report the state of its updates: waiting 2 more minutes"),

@@ -225,7 +225,7 @@ fn a_rollback_is_only_reported_when_the_board_reports_it() {
         (metadata.release, metadata.status) = (16, Status::RolledBack(17));
         fleet.board("b0").metadata = rolls_back.then_some(metadata);
         let line = fleet.finish().lines.remove(0);
-        assert!(line.starts_with("b0: it is a member, but no longer reports") && line.ends_with(end), "{line}");
+        assert!(line.starts_with("b0: it was a member, but did not report") && line.ends_with(end), "{line}");
     }
 }
 
