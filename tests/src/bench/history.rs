@@ -34,7 +34,7 @@ const PAGES: [(&str, &[&str]); 3] = [
     ("full history: that of the cluster", &["/v1/health/history?limit=200"]),
 ];
 
-/// Lets a check of each of `nodes` nodes fail and recover until the history drops entries.
+/// Lets three checks of each of `nodes` nodes fail and recover until the history drops entries.
 ///
 /// # Errors
 ///
@@ -45,16 +45,17 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     register(&first, &registrations(nodes))?;
     let last = format!("/v1/health/history?node=node-{}", nodes - 1);
     let began = wait::until("the history", LIMIT, || client.get(&last))?["CompleteSince"].take();
+    let changes =
+        [("critical", "connection refused ".repeat(12)), ("passing", String::new())].map(|(status, output)| {
+            let check = |id| json!({"CheckID": id, "Name": id, "Status": status, "Output": output});
+            let checks = ["disk", "load", "fan"].map(check);
+            let change = |number| json!({"Node": format!("node-{number}"), "SkipNodeUpdate": true, "Checks": checks});
+            (0..nodes).map(|number| change(number).to_string()).collect::<Vec<_>>()
+        });
+    register(&first, &changes[1])?;
     let empty = client.get_bytes("/v1/snapshot")?;
     while client.get(&last)?["CompleteSince"] == began {
-        for (status, output) in [("critical", "connection refused ".repeat(12)), ("passing", String::new())] {
-            let change = |number| {
-                let id = format!("check-{number}-0");
-                let check = json!({"CheckID": id, "Name": "check 0", "Status": status, "Output": output});
-                json!({"Node": format!("node-{number}"), "SkipNodeUpdate": true, "Check": check}).to_string()
-            };
-            register(&first, &(0..nodes).map(change).collect::<Vec<_>>())?;
-        }
+        changes.iter().try_for_each(|bodies| register(&first, bodies))?;
     }
     let mut connection = Connection::open(first.http.address())?;
     for (name, paths) in PAGES.iter().cycle().take(ROUNDS * PAGES.len()) {
@@ -67,13 +68,17 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     // The first server also has the writes in its log, so two new ones get its state from before and after them.
     let full = client.get_bytes("/v1/snapshot")?;
     drop(first);
-    let [without, with] = [empty, full].map(|archive| memory(&server(side)?, &archive));
+    let [without, with] = [empty, full].map(|archive| memory(server(side)?, &archive));
     table.put("full history: private memory more than with an empty one", "MiB", side, with? - without?);
     Ok(())
 }
 
-/// Restores an archive, and returns the server's private memory in MiB.
-fn memory(server: &Agent, archive: &[u8]) -> Result<f64> {
+/// Restores an archive, and returns the server's private memory after a restart, in MiB.
+fn memory(mut server: Agent, archive: &[u8]) -> Result<f64> {
     Client::with_limit(server.http.address(), LIMIT).put_bytes("/v1/snapshot", archive)?;
+    // The leader has had a second copy to check the archive, and the allocator keeps that memory.
+    server.kill()?;
+    server.restart()?;
+    wait::until("the history", LIMIT, || server.http.get("/v1/health/history?node=node-7"))?;
     Ok(Usage::of(server.id())?.private)
 }
