@@ -14,8 +14,8 @@ use std::{
 
 use crate::Result;
 
-/// The lowest port of a network.
-const FIRST_PORT: u32 = 10_000;
+/// The lowest port of a network. Browsers refuse some ports, of which 10080 is the highest.
+const FIRST_PORT: u32 = 10_085;
 /// How many sets of five ports there are. They end below the ports of sidecars, which begin at 21000.
 const SETS: u32 = 2003;
 /// The host of each network on which its ports are tried. No agent has it.
@@ -129,7 +129,7 @@ mod tests {
             for number in 0..300 {
                 let network = Network::numbered(process, number);
                 assert!(seen.insert((network.prefix, network.ports.http)), "{process}, {number}");
-                assert!(network.ports.http >= 10_000 && network.ports.serf_wan < 21_000, "{network:?}");
+                assert!(network.ports.http > 10_080 && network.ports.serf_wan < 21_000, "{network:?}");
             }
         }
     }
