@@ -55,6 +55,9 @@ pub struct Link<'m> {
     /// Receives the values that are read for OTA updates.
     #[cfg(feature = "update")]
     pub(crate) inbox: Cell<Option<&'m crate::update::Inbox>>,
+    /// The node metadata of the board, followed by that of the settings.
+    #[cfg(feature = "update")]
+    pub(crate) meta: Cell<&'m [(&'m str, &'m str)]>,
     /// If set, RPC uses TLS.
     #[cfg(feature = "tls")]
     pub(crate) secure: Cell<Option<&'m crate::Secure>>,
@@ -138,6 +141,8 @@ impl<'m> Link<'m> {
             state_changed: Signal::new(),
             #[cfg(feature = "usage")]
             meter: Default::default(),
+            #[cfg(feature = "update")]
+            meta: Cell::default(),
             ports: Cell::default(),
             returns: Cell::new(Some(now())),
             guards,

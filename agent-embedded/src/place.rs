@@ -269,6 +269,8 @@ fn add_meta(link: Handle, place: &'static mut MaybeUninit<Meta>, board: &Board, 
         }
     }
     let all: &'static Meta = all;
+    #[cfg(feature = "update")]
+    link.meta.set(all);
     if all.len() > board.meta.len() {
         link.input(|agent, now| agent.set_meta(now, all));
     }

@@ -158,7 +158,10 @@ impl<F: NorFlash> Updates<F> {
     /// Watches the orders for this board and obeys them, for ever. `inbox` must hear all events of the agent.
     pub async fn run(mut self, link: Handle, inbox: &Inbox) -> ! {
         let Firmware { board, meta, restart, .. } = self.firmware;
-        link.input(|agent, now| agent.set_meta(now, &meta[..meta.len().min(6)]));
+        // Firmware usually starts the agent with the same pairs, to which those of the settings have been added.
+        if !link.meta.get().starts_with(meta) {
+            link.input(|agent, now| agent.set_meta(now, &meta[..meta.len().min(6)]));
+        }
         let trial = drive(&mut self.updater, board, link, inbox, |_| {}).await;
         restart(trial)
     }
