@@ -142,7 +142,7 @@ fn two_boards_work_behind_one_nat() {
             wait::check(text(&check, "Notes").contains(&SOURCE.to_string()), || check.to_string())?;
         }
         site.follows_checks(boards)?;
-        site.cluster.manage(&["status", "-check"])?;
+        wait::until("a healthy cluster", TIMEOUT, || site.cluster.manage(&["status", "-check"]))?;
         let members = site.cluster.get("/v1/agent/members")?;
         wait::check(list(&members).len() == 1, || members.to_string())
     });

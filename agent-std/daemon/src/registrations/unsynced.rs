@@ -17,6 +17,7 @@ impl Local {
     /// Keeps the tag up to date until the driver stops.
     pub async fn announce_unsynced(self: Arc<Self>) {
         let announcer = Announcer::new(&self.handle);
+        let mut was_refused = false;
         loop {
             sleep(INTERVAL).await;
             let found = self.handle.with(|agent, _| (agent.sync_problem(), agent.local().has_denied())).await;
@@ -27,11 +28,17 @@ impl Local {
                 SyncProblem::TokenRefused => !has_denied,
                 _ => true,
             });
-            announcer.set(problem.map(|problem| Announced::Unsynced(problem.as_str().to_owned()))).await;
+            let is_refused = problem == Some(SyncProblem::TokenRefused);
+            let is_new = !std::mem::replace(&mut was_refused, is_refused);
             // `acl enable` creates the token that the agent already has. The core would wait up to 30 s to try it again.
-            if problem == Some(SyncProblem::TokenRefused) && self.is_token_known().await {
+            if is_refused && self.is_token_known().await {
                 let _ = self.handle.with(|agent, now| agent.end_sync_pause(now)).await;
+                if is_new {
+                    // The refusal is outdated, unless the next attempt meets it again.
+                    continue;
+                }
             }
+            announcer.set(problem.map(|problem| Announced::Unsynced(problem.as_str().to_owned()))).await;
         }
     }
 
