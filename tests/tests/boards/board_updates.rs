@@ -127,7 +127,7 @@ fn fails(fleet: &mut Fleet, fault: Fault, old: u32, release: u32) -> Result<()> 
     let update = fleet.update(0, &file)?;
     if fault == Fault::NeverJoins {
         // It waits for a confirmation that it cannot read.
-        wait::until("the trial", PATIENCE, || fleet.servers[0].sees(&name(NUMBERS[0]), Status::Failed))?;
+        fleet.boards[0].log.wait_for("refused: other datacenter", PATIENCE);
         fleet.boards[0].skip(TRIAL)?;
     }
     let output = ended(update)?;
