@@ -352,7 +352,8 @@ fn recovers() -> Result<()> {
     board.hang_card()?;
     site.is(NUMBER, Status::Failed)?;
     board.skip(Duration::from_secs(11 * 60))?;
-    board.log.wait_for("starting the network chip again", START_TIMEOUT);
+    // The emulator has to run all of that time, which a busy machine does little faster than a board.
+    board.log.wait_for("starting the network chip again", Duration::from_secs(11 * 60));
     site.is_well(NUMBER)?;
     wait::check(board.log.count("the agent runs") == 1, || "the whole board has started again".to_owned())
 }
