@@ -519,9 +519,10 @@ mod tests {
         #[test]
         fn a_bouncing_pin_is_reported_once_it_rests() {
             let (link, level) = (reported(), Cell::new(Some(true)));
+            // It changes before every poll. With a timer, it would rest whenever a busy machine pauses this thread.
             let bounce = async {
                 loop {
-                    Timer::after_millis(5).await;
+                    yield_now().await;
                     level.set(level.get().map(|high| !high));
                 }
             };
@@ -531,7 +532,7 @@ mod tests {
                 assert!(with_timeout(Duration::from_secs(3), never).await.is_err(), "it never rests");
             };
             let hour = Duration::from_secs(3600);
-            let run = |test| select(select(report_level(&link, "c", hour, Pin(&level), true), bounce), test);
+            let run = |test| select(select(bounce, report_level(&link, "c", hour, Pin(&level), true)), test);
             block_on(run(test));
             level.set(Some(true));
             let test = says(&link, Health::Passing, "high");
