@@ -5,10 +5,16 @@
 //!
 //! - [`inflate`] decodes a whole datagram. It needs only two bytes of table per code, because every table entry is a
 //!   part of the output, which is still in memory.
-//! - [`Inflater`] decodes a stream of any length in a fixed 9.6 KB, with 20 bits per entry. The entries of a code form
-//!   a chain in reverse order. To walk it without a stack, the links are reversed in place, and restored on the way
-//!   back.
+//! - [`Inflater`] decodes a stream of any length in fixed memory, which is 5.6 KB on boards.
 //! - [`deflate`] encodes, for servers and std clients (feature `compress`).
+
+mod stream;
+#[cfg(all(test, feature = "compress"))]
+mod tests;
+
+pub use stream::{INFLATER_MEMORY, Inflater};
+
+use super::envelope::MAX_PLAIN;
 
 /// The code that resets the table.
 const CLEAR: u16 = 256;
@@ -34,7 +40,7 @@ pub enum LzwError {
     BadCode,
     /// The end code never came.
     CutShort,
-    /// More output than there is room for.
+    /// More output than there is room for, or a stream that takes too much work for its output.
     TooLong,
 }
 
@@ -46,22 +52,16 @@ struct Codes {
     available: u8,
     /// Codes since the last clear, counted up to the first one that defines nothing because the table is full.
     count: u16,
-    last: u16,
 }
 
 impl Codes {
     const fn new() -> Self {
-        Codes { bits: 0, available: 0, count: 0, last: 0 }
+        Codes { bits: 0, available: 0, count: 0 }
     }
 
     /// The highest code in use; the next entry gets this number.
     fn hi(&self) -> u16 {
         END + self.count.min(ENTRIES as u16)
-    }
-
-    /// The previous code, if it defines an entry together with the next one.
-    fn last(&self) -> Option<u16> {
-        (1..=ENTRIES as u16).contains(&self.count).then_some(self.last)
     }
 
     fn push(&mut self, byte: u8) {
@@ -83,16 +83,20 @@ impl Codes {
         }
     }
 
-    fn advance(&mut self, code: u16) {
-        self.last = code;
+    fn advance(&mut self) {
         self.count += u16::from(self.count <= ENTRIES as u16);
     }
 }
 
-/// Bytes of table that [`inflate`] needs for `input` bytes of input: a `u16` for each of the codes, which have nine
-/// bits at least.
-pub const fn inflate_table(input: usize) -> usize {
+/// Bytes of table for `input` bytes of input: a `u16` for each of the codes, which have nine bits at least.
+const fn table_len(input: usize) -> usize {
     2 * (8 * input / 9 + 1)
+}
+
+/// Bytes of scratch that [`inflate`] needs for its table, with `input` bytes of input. A datagram needs none: its table
+/// (2.5 KB) is on the stack, which is far from its peak while a datagram is unpacked.
+pub const fn inflate_table(input: usize) -> usize {
+    if input <= MAX_PLAIN { 0 } else { table_len(input) }
 }
 
 /// Decodes all of `input` and returns the output. `scratch` must have room for the table (see [`inflate_table`]) and
@@ -100,8 +104,10 @@ pub const fn inflate_table(input: usize) -> usize {
 ///
 /// `table[k]` is the offset in the output at which the text of code number k begins. Entry 258 + k is that text and the
 /// byte that follows it in the output. So no strings need to be stored.
+#[inline(never)] // the table must be off the stack when the messages are handled
 pub fn inflate<'s>(input: &[u8], scratch: &'s mut [u8]) -> Result<&'s [u8], LzwError> {
     let (table, out) = scratch.split_at_mut_checked(inflate_table(input.len())).ok_or(LzwError::TooLong)?;
+    let table = if table.is_empty() { &mut [0; table_len(MAX_PLAIN)] } else { table };
     let mut codes = Codes::new();
     let mut len = 0;
     for &byte in input {
@@ -134,137 +140,10 @@ pub fn inflate<'s>(input: &[u8], scratch: &'s mut [u8]) -> Result<&'s [u8], LzwE
                     len += 1;
                 }
             }
-            codes.advance(code);
+            codes.advance();
         }
     }
     Err(LzwError::CutShort)
-}
-
-/// Bytes of memory that an [`Inflater`] needs. For each entry: the suffix, the low byte of the prefix, and half a byte
-/// with its high bits.
-pub const INFLATER_MEMORY: usize = 2 * ENTRIES + ENTRIES / 2;
-
-/// Decodes a stream as it arrives. The table is in memory that the caller lends with every call: at least
-/// [`INFLATER_MEMORY`] bytes, which nothing else may change between the first call and the last.
-#[derive(Clone, Copy, Debug)]
-pub struct Inflater {
-    codes: Codes,
-    ended: bool,
-    /// First byte of the previous code's expansion.
-    first: u8,
-}
-
-impl Default for Inflater {
-    fn default() -> Self {
-        Inflater::new()
-    }
-}
-
-impl Inflater {
-    /// An inflater at the start of a stream.
-    pub const fn new() -> Self {
-        Inflater { codes: Codes::new(), ended: false, first: 0 }
-    }
-
-    /// True once the end code has been read. Later bytes do not belong to the data.
-    pub const fn ended(&self) -> bool {
-        self.ended
-    }
-
-    /// Takes one byte of input; calls `sink` with pieces of output in order. Bytes after the end are ignored.
-    pub fn push(&mut self, memory: &mut [u8], byte: u8, sink: &mut dyn FnMut(&[u8])) -> Result<(), LzwError> {
-        let mut table = Table(memory.get_mut(..INFLATER_MEMORY).ok_or(LzwError::TooLong)?);
-        if !self.ended {
-            self.codes.push(byte);
-        }
-        while !self.ended
-            && let Some(code) = self.codes.next()
-        {
-            let (hi, last) = (self.codes.hi(), self.codes.last());
-            if code == END {
-                self.ended = true;
-                break;
-            } else if let Some(last) = last.filter(|_| code == hi) {
-                let first = self.first;
-                table.expand(last, sink)?;
-                sink(&[first]);
-            } else if code <= hi {
-                self.first = table.expand(code, sink)?;
-            } else {
-                return Err(LzwError::BadCode);
-            }
-            if let Some(last) = last {
-                table.set(hi, last, self.first);
-            }
-            self.codes.advance(code);
-        }
-        Ok(())
-    }
-}
-
-/// The 20-bit entries of an [`Inflater`], spread over the lent memory: suffixes, low bytes of prefixes, and their high
-/// bits.
-struct Table<'a>(&'a mut [u8]);
-
-impl Table<'_> {
-    fn prefix(&self, code: u16) -> u16 {
-        let i = usize::from(code) - FIRST_FREE;
-        let nibble = self.0[2 * ENTRIES + i / 2] >> (4 * (i % 2)) & 0x0f;
-        u16::from_le_bytes([self.0[ENTRIES + i], nibble])
-    }
-
-    fn set_prefix(&mut self, code: u16, prefix: u16) {
-        let i = usize::from(code) - FIRST_FREE;
-        let [low, high] = prefix.to_le_bytes();
-        self.0[ENTRIES + i] = low;
-        let (pair, shift) = (&mut self.0[2 * ENTRIES + i / 2], 4 * (i % 2));
-        *pair = *pair & !(0x0f << shift) | high << shift;
-    }
-
-    fn set(&mut self, code: u16, prefix: u16, suffix: u8) {
-        self.0[usize::from(code) - FIRST_FREE] = suffix;
-        self.set_prefix(code, prefix);
-    }
-
-    /// Writes the text of `code` and returns its first byte.
-    ///
-    /// The entries of a code form a chain from the last byte to the first. It is walked twice: down, reversing every
-    /// link, and up again, writing the bytes and restoring the links. This takes O(length) time and no stack.
-    fn expand(&mut self, code: u16, sink: &mut dyn FnMut(&[u8])) -> Result<u8, LzwError> {
-        if code < CLEAR {
-            sink(&[code as u8]);
-            return Ok(code as u8);
-        }
-        let (mut above, mut at) = (CLEAR, code);
-        // A prefix is always older than its entry, so the walk ends; 256 marks the top and no entry has it as prefix.
-        while at >= FIRST_FREE as u16 {
-            let below = self.prefix(at);
-            self.set_prefix(at, above);
-            above = at;
-            at = below;
-        }
-        if at >= CLEAR {
-            return Err(LzwError::BadCode);
-        }
-        let first = at as u8;
-        let mut piece = [0u8; 32];
-        piece[0] = first;
-        let mut len = 1;
-        while above != CLEAR {
-            let next = self.prefix(above);
-            self.set_prefix(above, at);
-            if len == piece.len() {
-                sink(&piece);
-                len = 0;
-            }
-            piece[len] = self.0[usize::from(above) - FIRST_FREE];
-            len += 1;
-            at = above;
-            above = next;
-        }
-        sink(&piece[..len]);
-        Ok(first)
-    }
 }
 
 /// Bytes of scratch that [`deflate`] needs: a hash table of 2 × 4,096 entries of 4 bytes.
@@ -387,57 +266,5 @@ impl BitWriter<'_> {
             self.byte()?;
         }
         Some(self.len)
-    }
-}
-
-#[cfg(all(test, feature = "compress"))]
-mod tests {
-    use super::*;
-    use crate::rand::Rng;
-
-    fn packed(input: &[u8], lead: bool) -> Vec<u8> {
-        let mut out = vec![0; input.len() * 2 + 16];
-        let len = deflate(input, lead, &mut vec![0; DEFLATE_MEMORY], &mut out).expect("there is room");
-        out.truncate(len);
-        out
-    }
-
-    fn unpacked(input: &[u8], room: usize) -> Result<Vec<u8>, LzwError> {
-        inflate(input, &mut vec![0; inflate_table(input.len()) + room]).map(<[u8]>::to_vec)
-    }
-
-    fn streamed(input: &[u8]) -> Result<Vec<u8>, LzwError> {
-        let (mut inflater, mut memory, mut out) = (Inflater::default(), vec![0; INFLATER_MEMORY], Vec::new());
-        for &byte in input {
-            inflater.push(&mut memory, byte, &mut |piece| out.extend_from_slice(piece))?;
-        }
-        if inflater.ended() { Ok(out) } else { Err(LzwError::CutShort) }
-    }
-
-    #[test]
-    fn both_decoders_read_what_we_write() {
-        let mut rng = Rng::from_seed(&[3; 32]);
-        for round in 0..60 {
-            let len = [0, 1, 2, 3, 700, 1402, 5000, 60_000][round % 8];
-            let spread = [2, 4, 40, 256][round % 4];
-            let input: Vec<u8> = (0..len).map(|_| rng.below(spread) as u8).collect();
-            for lead in [false, true] {
-                let packed = packed(&input, lead);
-                assert_eq!(streamed(&packed).as_ref(), Ok(&input), "len {len} spread {spread}");
-                assert_eq!(unpacked(&packed, len.min(65_000) + 1).as_ref(), Ok(&input), "len {len} spread {spread}");
-            }
-        }
-        assert_eq!(packed(b"", true), [0x00, 0x03, 0x02]);
-    }
-
-    #[test]
-    fn both_decoders_agree_on_garbage() {
-        let mut rng = Rng::from_seed(&[4; 32]);
-        for _ in 0..4000 {
-            let len = 1 + rng.below(60);
-            let input: Vec<u8> = (0..len).map(|_| rng.next_u32() as u8).collect();
-            let (whole, stream) = (unpacked(&input, 60_000), streamed(&input));
-            assert_eq!(whole, stream, "{input:02x?}");
-        }
     }
 }

@@ -87,7 +87,7 @@ typedef struct {
 } lictor_state;
 
 /* Bytes that are enough for this many members (at least 4), 2 services and 4 checks. */
-#define LICTOR_MEMORY(members) (41280 + 440 * sizeof(void *) + 272 * (size_t)(members))
+#define LICTOR_MEMORY(members) (34848 + 440 * sizeof(void *) + 272 * (size_t)(members))
 #define LICTOR_ENTRY_MEMORY 448 /* add this for each further service or check */
 
 /* The agent uses memory, which may have any alignment and content, until lictor_poll returns LICTOR_STOPPED. */

@@ -76,7 +76,7 @@ const MOST_MEMBERS: usize = 16_384;
 
 // The promises of `LICTOR_MEMORY` and `LICTOR_ENTRY_MEMORY`, for every target that is built. The texts of
 // `lictor_config` may have 640 bytes together. Longer ones take the room of a member.
-const _: () = assert!(needed(640, 2, 4 + 1) <= 41_280 + 440 * size_of::<usize>());
+const _: () = assert!(needed(640, 2, 4 + 1) <= 34_848 + 440 * size_of::<usize>());
 const _: () = assert!(MEMBER <= 272);
 const _: () = assert!(SERVICE <= 448 && CHECK <= 448);
 
