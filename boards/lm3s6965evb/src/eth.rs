@@ -7,7 +7,6 @@ use shared::{
     eth::{self, Card, Ethernet, FRAME, Frame, MARGIN},
     reg,
 };
-use static_cell::ConstStaticCell;
 
 reg! {
     /// Interrupt status; writing ones clears.
@@ -50,18 +49,14 @@ pub fn mac() -> [u8; 6] {
 }
 
 /// Resets and starts the controller.
-///
-/// # Panics
-/// When called twice.
 pub fn start() -> Ethernet<Controller> {
-    static FRAMES: ConstStaticCell<[Frame; 2]> = ConstStaticCell::new([Frame::EMPTY; 2]);
     RCTL.write(RX_RESET);
     RCTL.write(RX_ON);
     TCTL.write(TX_ON);
     STATUS.write(u32::MAX);
     MASK.write(RX_ARRIVED | RX_OVERRUN);
     crate::ETHERNET.enable();
-    Ethernet::new(Controller(mac()), FRAMES.take())
+    Ethernet(Controller(mac()))
 }
 
 /// The controller's interrupt: a frame arrived.
@@ -81,13 +76,14 @@ impl Card for Controller {
         self.0
     }
 
-    fn take(&mut self, frame: &mut Frame) -> Option<usize> {
-        let is_waiting = WAITING.read() & 0x3f != 0;
+    fn has_frame(&self) -> bool {
+        let has_frame = WAITING.read() & 0x3f != 0;
         // The interrupt handler has masked the interrupt. Enable it again now that the driver reads.
         MASK.write(RX_ARRIVED | RX_OVERRUN);
-        if !is_waiting {
-            return None;
-        }
+        has_frame
+    }
+
+    fn take(&self, frame: &mut Frame) -> usize {
         // The low half of the first word is the length of this length field, the frame and the checksum together. The
         // high half is the first two bytes of the frame.
         let first = DATA.read();
@@ -100,10 +96,10 @@ impl Card for Controller {
                 room.copy_from_slice(&bytes);
             }
         }
-        Some(total.saturating_sub(MARGIN + 4).min(FRAME))
+        total.saturating_sub(MARGIN + 4).min(FRAME)
     }
 
-    fn send(&mut self, frame: &mut Frame, len: usize) {
+    fn send(&self, frame: &mut Frame, len: usize) {
         // The frame is preceded by the length of what follows its 14-byte header.
         let payload = len.saturating_sub(14) as u16;
         frame.0[..MARGIN].copy_from_slice(&payload.to_le_bytes());

@@ -7,7 +7,6 @@ use shared::{
     eth::{self, Card, Ethernet, FRAME, Frame, MARGIN},
     reg,
 };
-use static_cell::ConstStaticCell;
 
 /// Where the controller is.
 const BASE: usize = 0x4020_0000;
@@ -93,11 +92,7 @@ fn mac_write(register: u32, value: u32) {
 }
 
 /// Resets and starts the controller.
-///
-/// # Panics
-/// When called twice.
 pub fn start() -> Ethernet<Controller> {
-    static FRAMES: ConstStaticCell<[Frame; 2]> = ConstStaticCell::new([Frame::EMPTY; 2]);
     HW_CFG.write(SOFT_RESET);
     while HW_CFG.read() & SOFT_RESET != 0 {}
     HW_CFG.write(FIFO_SIZES);
@@ -111,7 +106,7 @@ pub fn start() -> Ethernet<Controller> {
     INT_EN.write(RX_ARRIVED);
     IRQ_CFG.write(IRQ_ON);
     crate::ETHERNET.enable();
-    Ethernet::new(Controller([a, b, c, d, e, f]), FRAMES.take())
+    Ethernet(Controller([a, b, c, d, e, f]))
 }
 
 /// The controller's interrupt: a frame arrived.
@@ -126,28 +121,30 @@ impl Card for Controller {
         self.0
     }
 
-    fn take(&mut self, frame: &mut Frame) -> Option<usize> {
-        while RX_FIFO_INF.read() >> 16 & 0xff != 0 {
-            let status = RX_STATUS.read();
-            // The length includes the checksum.
-            let total = (status >> 16 & 0x3fff) as usize;
-            for word in 0..total.div_ceil(4) {
-                let bytes = RX_DATA.read().to_le_bytes();
-                // If the frame is longer than the MTU that we announce, empty the FIFO and keep what fits.
-                if let Some(room) = frame.0.get_mut(MARGIN + word * 4..MARGIN + word * 4 + 4) {
-                    room.copy_from_slice(&bytes);
-                }
-            }
-            if status & RX_ERROR == 0 && (4..=FRAME + 4).contains(&total) {
-                return Some(total - 4);
-            }
+    fn has_frame(&self) -> bool {
+        let has_frame = RX_FIFO_INF.read() >> 16 & 0xff != 0;
+        if !has_frame {
+            // The interrupt handler has masked the interrupt.
+            INT_EN.write(RX_ARRIVED);
         }
-        // The interrupt handler has masked the interrupt. Enable it again now that the driver reads.
-        INT_EN.write(RX_ARRIVED);
-        None
+        has_frame
     }
 
-    fn send(&mut self, frame: &mut Frame, len: usize) {
+    fn take(&self, frame: &mut Frame) -> usize {
+        let status = RX_STATUS.read();
+        // The length includes the checksum.
+        let total = (status >> 16 & 0x3fff) as usize;
+        for word in 0..total.div_ceil(4) {
+            let bytes = RX_DATA.read().to_le_bytes();
+            // If the frame is longer than the MTU that we announce, empty the FIFO and keep what fits.
+            if let Some(room) = frame.0.get_mut(MARGIN + word * 4..MARGIN + word * 4 + 4) {
+                room.copy_from_slice(&bytes);
+            }
+        }
+        if status & RX_ERROR == 0 && (4..=FRAME + 4).contains(&total) { total - 4 } else { 0 }
+    }
+
+    fn send(&self, frame: &mut Frame, len: usize) {
         // Wait for room for two command words and the frame. The FIFO is sent within a millisecond.
         while (TX_FIFO_INF.read() & 0xffff) < (8 + (MARGIN + len).next_multiple_of(4)) as u32 {}
         let len_field = len as u32 & 0x7ff;

@@ -1,6 +1,7 @@
 //! A network card with FIFOs as an embassy-net driver.
 //!
-//! Sending is synchronous: each frame is copied to the card before the next one.
+//! Sending is synchronous: each frame is copied to the card before the next one. Frames are on the stack while they are
+//! used, which costs no RAM: even with two of them, the network task needs less stack than the agent.
 
 use core::task::Context;
 
@@ -12,26 +13,23 @@ pub const FRAME: usize = 1514;
 /// Number of bytes before a frame. Some cards expect or store a length there.
 pub const MARGIN: usize = 2;
 
-/// A frame after its margin, in whole words.
+/// A frame after its margin, with room for whole words that are counted from either of them.
 #[repr(align(4))]
-pub struct Frame(pub [u8; (MARGIN + FRAME).next_multiple_of(4)]);
-
-impl Frame {
-    /// An empty frame; all zero bits.
-    pub const EMPTY: Frame = Frame([0; _]);
-}
+pub struct Frame(pub [u8; MARGIN + FRAME.next_multiple_of(4)]);
 
 /// What the driver needs from a network card.
 pub trait Card {
     /// Its MAC address.
     fn mac(&self) -> [u8; 6];
 
-    /// Takes the next complete frame and returns its length. If there is none, returns `None`; the card must then
-    /// interrupt when a frame arrives.
-    fn take(&mut self, frame: &mut Frame) -> Option<usize>;
+    /// Whether a complete frame has arrived. If not, the card must interrupt when one arrives.
+    fn has_frame(&self) -> bool;
+
+    /// Takes that frame, and returns its length: at most [`FRAME`], and 0 if it is damaged.
+    fn take(&self, frame: &mut Frame) -> usize;
 
     /// Sends the first `len` bytes after the margin.
-    fn send(&mut self, frame: &mut Frame, len: usize);
+    fn send(&self, frame: &mut Frame, len: usize);
 
     /// Whether there is a link.
     fn has_link(&mut self) -> bool;
@@ -40,53 +38,42 @@ pub trait Card {
 static ARRIVED: AtomicWaker = AtomicWaker::new();
 
 /// Says that a frame arrived. The card's interrupt handler calls this, after it has masked the interrupt until
-/// [`Card::take`] finds no frame.
+/// [`Card::has_frame`] finds none.
 pub fn arrived() {
     ARRIVED.wake();
 }
 
-/// The network card of a board. There is one.
-pub struct Ethernet<C> {
-    card: C,
-    rx: &'static mut Frame,
-    tx: &'static mut Frame,
-}
+/// The started network card of a board. There is one.
+pub struct Ethernet<C>(pub C);
 
 impl<C: Card> Ethernet<C> {
-    /// A started card, with room for a frame in each direction.
-    pub fn new(card: C, [rx, tx]: &'static mut [Frame; 2]) -> Self {
-        Ethernet { card, rx, tx }
-    }
-
     /// The board's MAC address.
     pub fn mac(&self) -> [u8; 6] {
-        self.card.mac()
+        self.0.mac()
     }
 }
 
 impl<C: Card> Driver for Ethernet<C> {
     type RxToken<'a>
-        = Rx<'a>
+        = Token<'a, C>
     where
         C: 'a;
     type TxToken<'a>
-        = Tx<'a, C>
+        = Token<'a, C>
     where
         C: 'a;
 
-    fn receive(&mut self, cx: &mut Context<'_>) -> Option<(Rx<'_>, Tx<'_, C>)> {
+    fn receive(&mut self, cx: &mut Context<'_>) -> Option<(Token<'_, C>, Token<'_, C>)> {
         ARRIVED.register(cx.waker());
-        let len = self.card.take(self.rx)?;
-        let frame = self.rx.0.get_mut(MARGIN..MARGIN + len)?;
-        Some((Rx(frame), Tx { card: &mut self.card, frame: self.tx }))
+        self.0.has_frame().then_some((Token(&self.0), Token(&self.0)))
     }
 
-    fn transmit(&mut self, _cx: &mut Context<'_>) -> Option<Tx<'_, C>> {
-        Some(Tx { card: &mut self.card, frame: self.tx })
+    fn transmit(&mut self, _cx: &mut Context<'_>) -> Option<Token<'_, C>> {
+        Some(Token(&self.0))
     }
 
     fn link_state(&mut self, _cx: &mut Context<'_>) -> LinkState {
-        if self.card.has_link() { LinkState::Up } else { LinkState::Down }
+        if self.0.has_link() { LinkState::Up } else { LinkState::Down }
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -96,29 +83,27 @@ impl<C: Card> Driver for Ethernet<C> {
     }
 
     fn hardware_address(&self) -> HardwareAddress {
-        HardwareAddress::Ethernet(self.card.mac())
+        HardwareAddress::Ethernet(self.0.mac())
     }
 }
 
-/// A frame that arrived.
-pub struct Rx<'a>(&'a mut [u8]);
+/// Permission to take one frame, or to send one.
+pub struct Token<'a, C>(&'a C);
 
-impl RxToken for Rx<'_> {
+impl<C: Card> RxToken for Token<'_, C> {
+    #[inline(never)] // the variables of the caller stay within reach of short instructions
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, f: F) -> R {
-        f(self.0)
+        let mut frame = Frame([0; _]);
+        let len = self.0.take(&mut frame);
+        f(&mut frame.0[MARGIN..MARGIN + len])
     }
 }
 
-/// Room for one frame to send.
-pub struct Tx<'a, C> {
-    card: &'a mut C,
-    frame: &'a mut Frame,
-}
-
-impl<C: Card> TxToken for Tx<'_, C> {
+impl<C: Card> TxToken for Token<'_, C> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, len: usize, f: F) -> R {
-        let result = f(&mut self.frame.0[MARGIN..MARGIN + len]);
-        self.card.send(self.frame, len);
+        let mut frame = Frame([0; _]);
+        let result = f(&mut frame.0[MARGIN..MARGIN + len]);
+        self.0.send(&mut frame, len);
         result
     }
 }
