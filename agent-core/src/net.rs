@@ -1,5 +1,5 @@
 //! IP and socket addresses. With the feature `ipv6` these are the types of [`core::net`]. Without it, for boards whose
-//! network stack supports only IPv4, they are types with the same names and methods, and a socket address takes 6 bytes
+//! network stack supports only IPv4, they are types with the same names and methods, and a socket address takes 8 bytes
 //! instead of 32. An IPv6 address of a member, node or check target then counts as no address.
 
 #[cfg(feature = "ipv6")]
@@ -147,6 +147,7 @@ mod only_v4 {
 
     /// Like [`core::net::SocketAddr`], but only for IPv4.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[repr(C, align(4))] // copying whole words takes less flash
     pub struct SocketAddr {
         ip: IpAddr,
         port: u16,

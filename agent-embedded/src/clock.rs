@@ -1,5 +1,7 @@
 //! Converts times and addresses between embassy and the core.
 
+use core::{pin::pin, task::Context};
+
 use agent_core::{
     net::{self, IpAddr, SocketAddr},
     time::Instant,
@@ -11,9 +13,11 @@ pub fn now() -> Instant {
     Instant::from_micros(embassy_time::Instant::now().as_micros())
 }
 
-/// Converts a time to embassy's type.
-pub(crate) fn to_embassy(at: Instant) -> embassy_time::Instant {
-    embassy_time::Instant::from_micros(at.as_micros())
+/// Has the task woken at `at`, unless that is [`Instant::END`].
+pub(crate) fn wake_at(at: Instant, cx: &mut Context<'_>) {
+    if at < Instant::END {
+        let _ = pin!(embassy_time::Timer::at(embassy_time::Instant::from_micros(at.as_micros()))).poll(cx);
+    }
 }
 
 /// Converts an address to embassy-net's type. Returns `None` for IPv6, which these boards do not support.

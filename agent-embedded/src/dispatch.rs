@@ -10,11 +10,10 @@ use agent_core::{
     time::Instant,
 };
 use embassy_net::Stack;
-use embassy_time::Timer;
 
 use crate::{
     Answer, Host, NetworkEvent, Text,
-    clock::{now, to_embassy},
+    clock::{now, wake_at},
     link::{Destination, Job, Link},
 };
 
@@ -171,8 +170,7 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
         let mut has_work = pin!(self.link.kick.wait()).poll(cx).is_ready();
         if let Some(until) = until {
             has_work |= now() >= until;
-            // Polling the timer only makes sure that we are woken then.
-            let _ = pin!(Timer::at(to_embassy(until))).poll(cx);
+            wake_at(until, cx);
         }
         has_work
     }

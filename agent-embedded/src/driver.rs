@@ -24,7 +24,7 @@ use crate::{
     link::{Link, SLOTS},
     names::resolve,
     tcp::{self, TcpBuffers},
-    udp::{Metadata, Sent, Udp, UdpBuffers},
+    udp::{DATAGRAM, GOSSIP_TX, Metadata, Sent, Udp, UdpBuffers},
 };
 
 /// Number of sockets that [`run`] opens: three for datagrams, the others for streams, with `tls` one for SNTP, and with
@@ -33,8 +33,6 @@ pub const SOCKETS: usize = 3 + SLOTS + cfg!(feature = "tls") as usize + cfg!(fea
 
 /// Longest text of a check's result, and longest answer to a query, in bytes.
 pub const OUTPUT: usize = 96;
-/// Bytes of the longest datagram, in or out.
-const DATAGRAM: usize = agent_core::pool::MAX_DATAGRAM;
 /// Number of attempts to send a datagram while the queue is full. The network task runs between two attempts. More
 /// attempts would only delay the agent.
 const TRIES: u8 = 8;
@@ -232,7 +230,7 @@ impl<H: Host> Pump<'_, '_, H> {
                 }
                 self.unsent = None;
             }
-            match self.dispatcher.drain(self.packet, &mut answer) {
+            match self.dispatcher.drain(&mut self.packet[..GOSSIP_TX], &mut answer) {
                 Drained::Send(port, to, len) => (self.unsent, self.tries) = (Some((port, to, len)), TRIES),
                 Drained::Unresolved(ticket) => self.link.with(|agent| agent.handle_resolved(now(), ticket, &[])),
                 Drained::Answer(query) => {

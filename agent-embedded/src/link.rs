@@ -1,8 +1,6 @@
 //! The agent, and the state that it shares with the driver's futures.
 
 use core::cell::{Cell, RefCell};
-#[cfg(feature = "names")]
-use core::task::Poll;
 
 #[cfg(feature = "channel")]
 use agent_core::agent::ChannelMode;
@@ -347,13 +345,6 @@ impl Slot {
         #[cfg(feature = "tls")]
         self.changed.reset();
         self.id.set(Some(id));
-    }
-
-    /// Waits until the agent has closed the stream. No waker is needed: the sockets' futures are polled whenever
-    /// anything happens.
-    #[cfg(feature = "names")]
-    pub(crate) async fn closed(&self) {
-        core::future::poll_fn(|_| if self.close.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 

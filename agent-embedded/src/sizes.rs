@@ -4,7 +4,7 @@
 /// up only one forgotten neighbour a second, which is too slow for the pings of a pool with more members than this.
 ///
 /// It is 32, or what `SMOLTCP_IFACE_NEIGHBOR_CACHE_COUNT` says when the firmware is built. Each takes 40 bytes there and
-/// 24 here.
+/// 8 here.
 pub const NEIGHBOURS: usize = smoltcp::config::IFACE_NEIGHBOR_CACHE_COUNT;
 
 // embassy-net must be made of the crate whose sizes are set above. If this line does not compile, it is made of another

@@ -9,16 +9,17 @@ use core::{
 use agent_core::{
     agent::{Agent, Port, StreamInput},
     net::SocketAddr,
+    time::{self, Instant},
 };
 use embassy_futures::poll_once;
 use embassy_net::{
     Stack,
     tcp::{State, TcpSocket},
 };
-use embassy_time::{Duration, Instant, Timer};
+use embassy_time::Duration;
 
 use crate::{
-    clock::{endpoint, socket_addr, to_embassy},
+    clock::{endpoint, now, socket_addr, wake_at},
     link::{Destination, Link, Slot},
 };
 
@@ -39,7 +40,7 @@ const SILENCE: Duration = Duration::from_secs(150);
 /// The same for an accepted connection. It is shorter, because that connection keeps all others waiting.
 const LISTENER_SILENCE: Duration = Duration::from_secs(60);
 /// Longest time for sending the last bytes and closing a connection.
-const FAREWELL: Duration = Duration::from_secs(5);
+const FAREWELL: time::Duration = time::Duration::from_secs(5);
 
 /// The queues of one socket.
 pub(crate) struct TcpBuffers {
@@ -59,18 +60,21 @@ pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, number: usize, buffer
     if !link.look(Agent::is_remote) {
         socket.set_timeout(Some(if is_listener { LISTENER_SILENCE } else { SILENCE }));
     }
-    let mut line = Line { link, slot, is_listener, socket, phase: Phase::Idle, until: Instant::MIN };
+    let mut line = Line { link, slot, is_listener, socket, phase: Phase::Idle, until: Instant::ZERO };
     loop {
         poll_fn(|cx| line.poll(cx)).await;
         #[cfg(feature = "names")]
         if let Phase::LookingUp(host, port) = &line.phase {
-            use embassy_futures::select::{Either, select};
-            let found = embassy_time::with_deadline(line.until, crate::names::look_up(stack, host));
-            let to = match select(found, slot.closed()).await {
-                Either::First(Ok(Some(ip))) => Some(SocketAddr::new(ip, *port)),
-                _ => None,
+            let found = {
+                let mut lookup = pin!(crate::names::look_up(stack, host));
+                poll_fn(|cx| {
+                    wake_at(line.until, cx);
+                    let is_over = slot.close.get() || now() >= line.until;
+                    if is_over { Poll::Ready(None) } else { lookup.as_mut().poll(cx) }
+                })
+                .await
             };
-            line.phase = line.connect(to);
+            line.phase = line.connect(found.map(|ip| SocketAddr::new(ip, *port)));
         }
         #[cfg(feature = "tls")]
         if let (Phase::Securing, Some(id)) = (&line.phase, slot.id.get()) {
@@ -121,8 +125,7 @@ impl Line<'_, '_> {
         }
         match self.phase {
             Phase::Opening | Phase::Closing | Phase::Ending => {
-                // Polling the timer only makes sure that we are woken then.
-                let _ = pin!(Timer::at(self.until)).poll(cx);
+                wake_at(self.until, cx);
                 Poll::Pending
             }
             Phase::Idle | Phase::Open | Phase::HalfOpen => Poll::Pending,
@@ -135,18 +138,18 @@ impl Line<'_, '_> {
 
     /// Returns the next phase, or the same one if there may be more to do in it. Returns `None` if it has to wait.
     fn step(&mut self, cx: &mut Context<'_>) -> Option<Phase> {
-        let is_late = Instant::now() >= self.until;
+        let is_late = now() >= self.until;
         match self.phase {
             Phase::Idle if self.is_listener => {
                 // This fails only for port 0, which settings cannot have.
                 let _ = poll_once(self.socket.accept(self.link.ports.get().gossip));
-                self.until = Instant::MAX;
+                self.until = Instant::END;
                 Some(Phase::Opening)
             }
             Phase::Idle => {
                 let job = self.link.take_job()?;
                 self.slot.open(job.id, job.is_rpc);
-                self.until = to_embassy(job.deadline);
+                self.until = job.deadline;
                 Some(match job.to {
                     Destination::Address(address) => self.connect(Some(address)),
                     #[cfg(feature = "names")]
@@ -228,7 +231,7 @@ impl Line<'_, '_> {
         }
         if slot.close.get() {
             socket.close();
-            self.until = Instant::now() + FAREWELL;
+            self.until = now() + FAREWELL;
             return Some(Phase::Closing);
         }
         if slot.stalled.get() || matches!(self.phase, Phase::HalfOpen) {
@@ -267,7 +270,7 @@ impl Line<'_, '_> {
         self.slot.id.set(None);
         self.slot.close.set(false);
         self.socket.abort();
-        self.until = Instant::now() + FAREWELL;
+        self.until = now() + FAREWELL;
         Phase::Ending
     }
 }

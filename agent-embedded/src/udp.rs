@@ -19,15 +19,15 @@ use core::{
 use agent_core::{
     agent::Port,
     net::{self, Ipv4Addr, SocketAddr},
+    time::{Duration, Instant},
 };
 use embassy_net::{
     Stack,
     udp::{PacketMetadata, SendError, UdpSocket},
 };
-use embassy_time::{Duration, Instant};
 
 use crate::{
-    clock::{endpoint, socket_addr},
+    clock::{endpoint, now, socket_addr},
     provision::Ports,
     sizes::NEIGHBOURS,
 };
@@ -38,16 +38,17 @@ const HEARD: Duration = Duration::from_secs(30);
 /// How many next hops are remembered: as many as the neighbour cache has room for. In both, a new one replaces the one
 /// that was heard from longest ago.
 const HOPS: usize = NEIGHBOURS;
-const NOBODY: Hop = Hop { address: Ipv4Addr::UNSPECIFIED, used: Instant::MIN, is_heard: false };
+const NOBODY: Hop = Hop { address: Ipv4Addr::UNSPECIFIED, cached_until: Instant::ZERO };
 /// A datagram that is unsent for this long is stuck. ARP takes a few milliseconds on a LAN, but smoltcp sends only one
 /// request a second, whatever the address.
 const STUCK: Duration = Duration::from_millis(1250);
 
-/// Sizes of the queues in bytes. A gossip datagram has at most 1,407 bytes, and a DNS query that the agent accepts at
-/// most 320.
-const GOSSIP_RX: usize = if cfg!(feature = "bursts") { 4096 } else { 1440 };
-const GOSSIP_TX: usize = 1440;
-const SPARE_TX: usize = 1440;
+/// Bytes for one datagram. Gossip has at most 1,407, and 29 more if its sender has not counted the encryption.
+pub(crate) const DATAGRAM: usize = 1440;
+/// Sizes of the queues in bytes. A DNS query that the agent accepts has at most 320.
+const GOSSIP_RX: usize = if cfg!(feature = "bursts") { 4096 } else { DATAGRAM };
+pub(crate) const GOSSIP_TX: usize = if cfg!(feature = "short-datagrams") { 768 } else { DATAGRAM };
+const SPARE_TX: usize = GOSSIP_TX;
 const DNS_RX: usize = 320;
 const DNS_TX: usize = 768;
 
@@ -55,11 +56,9 @@ const DNS_TX: usize = 768;
 #[derive(Clone, Copy)]
 struct Hop {
     address: Ipv4Addr,
-    /// When we last heard from it, or sent something to it through the spare socket.
-    used: Instant,
-    /// Whether we have heard from it since we last used the spare socket for it. Becomes false when a datagram is stuck
-    /// in the gossip or the DNS socket.
-    is_heard: bool,
+    /// Until when it is surely in the neighbour cache. Zero if we have not heard from it since we last used the spare socket
+    /// for it, or since a datagram was stuck in another socket.
+    cached_until: Instant,
 }
 
 /// Bytes lent to the datagram sockets.
@@ -110,6 +109,7 @@ pub(crate) struct Udp<'a> {
     pub(crate) gossip: Socket<'a>,
     pub(crate) dns: Socket<'a>,
     spare: Socket<'a>,
+    /// The one that was heard from, or sent to through the spare socket, most recently comes first.
     hops: [Hop; HOPS],
 }
 
@@ -198,7 +198,7 @@ impl<'a> Udp<'a> {
         let Some(to) = endpoint(to) else { return Sent::Never };
         match socket.udp.poll_send_to(data, to, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(())) => {
-                socket.busy.get_or_insert_with(Instant::now);
+                socket.busy.get_or_insert_with(now);
                 Sent::Yes
             }
             Poll::Pending => Sent::Full,
@@ -215,7 +215,7 @@ impl<'a> Udp<'a> {
         for (socket, is_sure) in [(&mut self.gossip, true), (&mut self.dns, true), (&mut self.spare, false)] {
             let Some(since) = socket.busy else { continue };
             let is_empty = pin!(socket.udp.flush()).poll(&mut Context::from_waker(Waker::noop())).is_ready();
-            if !is_empty && since.elapsed() < STUCK {
+            if !is_empty && now() < since + STUCK {
                 continue;
             }
             socket.busy = None;
@@ -225,7 +225,7 @@ impl<'a> Udp<'a> {
                 if is_sure {
                     // One of these next hops does not answer, and we do not know which. The others will be heard from
                     // again.
-                    self.hops.iter_mut().for_each(|hop| hop.is_heard = false);
+                    self.hops.iter_mut().for_each(|hop| hop.cached_until = Instant::ZERO);
                 }
                 stuck += 1;
             }
@@ -240,28 +240,33 @@ impl<'a> Udp<'a> {
         if config.address.contains_addr(&to) { Some(to) } else { config.gateway }
     }
 
+    /// The place in `hops` of the next hop for `peer`.
+    fn find(&self, peer: SocketAddr) -> Option<usize> {
+        let address = self.next_hop(peer)?;
+        self.hops.iter().position(|known| known.address == address)
+    }
+
     fn hear(&mut self, from: SocketAddr) {
-        let hop = self.next_hop(from);
         // An arriving packet renews its sender's entry in the neighbour cache, but does not create one.
-        if let Some(known) = self.hops.iter_mut().find(|known| Some(known.address) == hop) {
-            (known.used, known.is_heard) = (Instant::now(), true);
+        if let Some(at) = self.find(from) {
+            self.put_first(at, Hop { cached_until: now() + HEARD, ..self.hops[at] });
         }
     }
 
     /// Remembers the next hop of a datagram, for which ARP will ask. It may not be there.
     fn meet(&mut self, to: SocketAddr) {
-        let Some(address) = self.next_hop(to) else { return };
-        let hops = &mut self.hops;
-        let known = hops.iter().position(|known| known.address == address);
-        let place = known.or_else(|| (0..HOPS).min_by_key(|&at| hops[at].used)).unwrap_or(0);
-        hops[place] = Hop { address, used: Instant::now(), is_heard: false };
+        if let Some(address) = self.next_hop(to) {
+            self.put_first(self.find(to).unwrap_or(HOPS - 1), Hop { address, ..NOBODY });
+        }
+    }
+
+    fn put_first(&mut self, replaced: usize, hop: Hop) {
+        self.hops.copy_within(..replaced, 1);
+        self.hops[0] = hop;
     }
 
     fn is_heard(&self, to: SocketAddr) -> bool {
-        let now = Instant::now();
-        self.next_hop(to).is_some_and(|hop| {
-            self.hops.iter().any(|known| known.address == hop && known.is_heard && now - known.used < HEARD)
-        })
+        self.find(to).is_some_and(|at| now() < self.hops[at].cached_until)
     }
 }
 
@@ -278,6 +283,7 @@ mod tests {
     use embassy_futures::{block_on, select::select3, yield_now};
     use embassy_net::{Config, Ipv4Cidr, StackResources, StaticConfigV4};
     use embassy_net_driver_channel::{State, driver::HardwareAddress, new};
+    use embassy_time::{Duration, Instant};
 
     use super::*;
     use crate::pace::Paced;

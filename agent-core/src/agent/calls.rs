@@ -271,6 +271,7 @@ impl Agent<'_> {
 }
 
 /// The catalog entry of this node. `start` is the value of [`START_KEY`], or empty.
+#[inline(never)] // has four callers
 pub(super) fn identity<'a>(
     config: &'a Config<'_>,
     node: &NodeSettings<'a>,

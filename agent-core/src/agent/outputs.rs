@@ -31,7 +31,8 @@ enum OwnOutput {
 
 impl Agent<'_> {
     /// Returns the next piece of work. After every input, call this until it returns [`Output::Wait`]. `buf` needs
-    /// [`MAX_DATAGRAM`](crate::pool::MAX_DATAGRAM) bytes.
+    /// [`MAX_DATAGRAM`](crate::pool::MAX_DATAGRAM) bytes. With fewer, but at least 768 and no gossip label, datagrams
+    /// carry less gossip, and a query or response that does not fit is not sent.
     pub fn poll_output(&mut self, buf: &mut [u8]) -> Output<'_> {
         if let Some(own) = self.next_own(buf) {
             return self.render(own);

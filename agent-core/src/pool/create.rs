@@ -49,6 +49,7 @@ impl<'m> Pool<'m> {
     }
 
     /// Checks the settings and the memory. [`Pool::begin`] makes one more check.
+    #[inline(never)] // keeps this frame off the caller's stack
     pub(crate) fn check(config: &PoolConfig<'_>, mem: &PoolRegions<'_>) -> Result<(), ConfigError> {
         mem.check()?;
         if config.name.is_empty() || config.name.len() > gossip::MAX_NAME {

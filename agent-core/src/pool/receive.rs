@@ -11,6 +11,7 @@ use crate::{
 };
 
 impl Pool<'_> {
+    #[inline(never)] // keeps this frame off the caller's stack
     pub(super) fn receive(&mut self, now: Instant, from: SocketAddr, data: &mut [u8]) {
         count(&mut self.stats.datagrams_in);
         let Ok((label, payload)) = envelope::label(data) else { return count(&mut self.stats.malformed) };

@@ -147,7 +147,7 @@ impl<'m> Pool<'m> {
         if filled {
             let mut room = BUDGET
                 .saturating_sub(first_len + 2 + self.encryption_overhead() + self.label_len())
-                .min(buf.len().saturating_sub(end));
+                .min(buf.len().saturating_sub(end + crypt::TAG));
             if let Packet::Ping { member, .. } = packet
                 && self.reminds(member)
             {

@@ -56,6 +56,7 @@ pub fn emit(writer: &mut Writer<'_>, tags: &[(&str, &str)]) {
 }
 
 /// Writes the tags of `meta` with another value for `key`, or without that tag.
+#[inline(never)] // takes less flash
 pub(crate) fn emit_changed(writer: &mut Writer<'_>, meta: &[u8], key: &str, value: Option<&str>) {
     let all = || parse(meta).filter(|tag| tag.0 != key).chain(value.map(|value| (key, value)));
     writer.byte(MAGIC);

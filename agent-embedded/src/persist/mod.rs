@@ -137,6 +137,7 @@ impl<F: NorFlash> StateStore<F> {
 
     /// Writes what has changed, as far as the day's budget allows. Whatever it cannot write now is checked again at the
     /// next call. If a write fails, the old record stays valid.
+    #[inline(never)] // keeps this frame off the caller's stack
     fn save(&mut self, live: &SavedState, now: Instant) -> Result<(), Error> {
         let record = self.record()?;
         self.saver.save(record, live, now, |record| self.journal.append(&record.emit()))

@@ -6,108 +6,108 @@ use super::{
     VERSION_PORTS, VERSION_SERF_ONLY, VERSION_WIFI, Wifi,
 };
 
-/// The bytes that have not been read yet.
-struct Rest<'a>(&'a [u8]);
+/// The bytes that have not been read yet. After an error, it yields zeros and empty texts, so one check at the end is enough.
+struct Rest<'a> {
+    bytes: &'a [u8],
+    is_damaged: bool,
+}
 
 /// Reads the settings from `body`, which must contain nothing else.
 pub(super) fn read(version: u8, body: &[u8]) -> Option<(Settings<'_>, MoreSettings<'_>)> {
-    let (mut rest, mut more) = (Rest(body), MoreSettings::default());
+    let (mut rest, mut more) = (Rest { bytes: body, is_damaged: false }, MoreSettings::default());
     let mut settings = Settings {
-        node_name: rest.text()?,
-        node_id: rest.text()?,
-        datacenter: rest.text()?,
-        network: rest.network()?,
-        advertise: if rest.switch()? { Some((rest.array()?, rest.number()?)) } else { None },
+        node_name: rest.text(),
+        node_id: rest.text(),
+        datacenter: rest.text(),
+        network: rest.network(),
+        advertise: if rest.switch() { Some((rest.array(), rest.number())) } else { None },
         ..Settings::default()
     };
-    for _ in 0..rest.number()? {
-        settings.seeds.push(rest.text()?).ok()?;
+    for _ in 0..rest.number() {
+        settings.seeds.push(rest.text()).ok()?;
     }
-    for _ in 0..rest.number()? {
-        settings.keys.push(rest.bytes()?).ok()?;
+    for _ in 0..rest.number() {
+        settings.keys.push(rest.bytes()).ok()?;
     }
-    settings.token = rest.text()?;
+    settings.token = rest.text();
     if version >= VERSION_SERF_ONLY {
-        settings.serf_only = rest.switch()?;
+        settings.serf_only = rest.switch();
     }
     if version >= VERSION_PORTS {
-        let [gossip, dns] = [rest.array()?, rest.array()?].map(u16::from_le_bytes);
+        let [gossip, dns] = [rest.array(), rest.array()].map(u16::from_le_bytes);
         settings.ports = Ports { gossip, dns };
-        settings.low_bandwidth = version >= VERSION_LOW_BANDWIDTH && rest.switch()?;
+        settings.low_bandwidth = version >= VERSION_LOW_BANDWIDTH && rest.switch();
         if version >= VERSION_WIFI {
-            settings.wifi = Wifi { name: rest.text()?, password: rest.text()? };
+            settings.wifi = Wifi { name: rest.text(), password: rest.text() };
         }
         if version >= VERSION_MORE {
             more = MoreSettings {
-                country: Some(rest.array()?).filter(|letters| *letters != [0; 2]),
-                update_keys: rest.update_keys()?,
-                require_channel: version >= VERSION_CHANNEL && rest.switch()?,
+                country: Some(rest.array()).filter(|letters| *letters != [0; 2]),
+                update_keys: rest.update_keys(),
+                require_channel: version >= VERSION_CHANNEL && rest.switch(),
             };
         }
-        settings.registrations = core::mem::take(&mut rest.0);
+        settings.registrations = core::mem::take(&mut rest.bytes);
     }
-    rest.0.is_empty().then_some((settings, more))
+    (rest.bytes.is_empty() && !rest.is_damaged).then_some((settings, more))
 }
 
 impl<'a> Rest<'a> {
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (first, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*first)
+    fn or_damaged<T: Default>(&mut self, value: Option<T>) -> T {
+        self.is_damaged |= value.is_none();
+        value.unwrap_or_default()
+    }
+
+    fn take(&mut self, len: usize) -> &'a [u8] {
+        let taken = self.bytes.split_off(..len);
+        self.or_damaged(taken)
+    }
+
+    fn array<const N: usize>(&mut self) -> [u8; N] {
+        self.take(N).try_into().unwrap_or([0; N])
     }
 
     /// Reads a number with seven bits in each byte, the lowest first. The eighth bit says that more bytes follow.
-    fn number(&mut self) -> Option<u16> {
+    fn number(&mut self) -> u16 {
         let mut number = 0;
-        for place in [0, 7, 14] {
-            let [byte] = self.array()?;
-            number |= u32::from(byte & 0x7f) << place;
+        for place in 0..3 {
+            let [byte] = self.array();
+            number |= u32::from(byte & 0x7f) << (7 * place);
             if byte < 0x80 {
-                return number.try_into().ok();
+                return self.or_damaged(number.try_into().ok());
             }
         }
-        None
+        self.or_damaged(None)
     }
 
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let len = self.number()?;
-        let (bytes, rest) = self.0.split_at_checked(len.into())?;
-        self.0 = rest;
-        Some(bytes)
+    fn bytes(&mut self) -> &'a [u8] {
+        let len = self.number();
+        self.take(len.into())
     }
 
-    fn update_keys(&mut self) -> Option<&'a [[u8; 32]]> {
-        let [count] = self.array()?;
-        let count = usize::from(count);
-        let (keys, _) = self.0.as_chunks();
-        let keys = keys.get(..count).filter(|_| count <= UPDATE_KEYS)?;
-        self.0 = &self.0[keys.as_flattened().len()..];
-        Some(keys)
+    fn update_keys(&mut self) -> &'a [[u8; 32]] {
+        let [count] = self.array();
+        self.is_damaged |= usize::from(count) > UPDATE_KEYS;
+        self.take(32 * usize::from(count)).as_chunks().0
     }
 
-    fn text(&mut self) -> Option<&'a str> {
-        core::str::from_utf8(self.bytes()?).ok()
+    fn text(&mut self) -> &'a str {
+        let text = core::str::from_utf8(self.bytes());
+        self.or_damaged(text.ok())
     }
 
-    fn switch(&mut self) -> Option<bool> {
-        match self.array()? {
-            [on @ 0..=1] => Some(on == 1),
-            _ => None,
+    fn switch(&mut self) -> bool {
+        let [byte] = self.array();
+        self.is_damaged |= byte > 1;
+        byte == 1
+    }
+
+    fn network(&mut self) -> Network {
+        if !self.switch() {
+            return Network::Dhcp;
         }
-    }
-
-    fn network(&mut self) -> Option<Network> {
-        if !self.switch()? {
-            return Some(Network::Dhcp);
-        }
-        let (address, [prefix]) = (self.array()?, self.array()?);
-        let mut others = [None; 2];
-        for other in &mut others {
-            if self.switch()? {
-                *other = Some(self.array()?);
-            }
-        }
-        let [gateway, dns] = others;
-        Some(Network::Static { address, prefix, gateway, dns })
+        let (address, [prefix]) = (self.array(), self.array());
+        let mut optional = || self.switch().then(|| self.array());
+        Network::Static { address, prefix, gateway: optional(), dns: optional() }
     }
 }

@@ -25,7 +25,7 @@ const TEMPERATURE: u32 = 1 << 3 | 1 << 1;
 /// Number of samples before the channel starts. With an estimated four bits in each, they have 128.
 const SAMPLES: usize = 32;
 
-static SAMPLE: Signal<CriticalSectionRawMutex, u16> = Signal::new();
+static ARRIVED: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
 /// Starts the converter. Call once, before the network starts.
 pub fn start() {
@@ -34,10 +34,9 @@ pub fn start() {
     PSSI.write(SEQUENCER_3);
 }
 
-/// Takes a sample, and starts the conversion for the next one. The interrupt of the network card calls this.
+/// Has a sample taken. The interrupt of the network card calls this.
 pub fn on_frame() {
-    SAMPLE.signal(u16::from_le_bytes([SYST::get_current() as u8, SSFIFO3.read() as u8]));
-    PSSI.write(SEQUENCER_3);
+    ARRIVED.signal(());
 }
 
 /// Passes the first samples to the agent.
@@ -45,7 +44,9 @@ pub fn on_frame() {
 pub async fn gather(lictor: Handle) {
     let mut samples = [[0; 2]; SAMPLES];
     for sample in &mut samples {
-        *sample = SAMPLE.wait().await.to_le_bytes();
+        ARRIVED.wait().await;
+        *sample = [SYST::get_current() as u8, SSFIFO3.read() as u8];
+        PSSI.write(SEQUENCER_3);
     }
     lictor.add_entropy(samples.as_flattened());
 }

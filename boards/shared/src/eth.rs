@@ -91,19 +91,26 @@ impl<C: Card> Driver for Ethernet<C> {
 pub struct Token<'a, C>(&'a C);
 
 impl<C: Card> RxToken for Token<'_, C> {
-    #[inline(never)] // the variables of the caller stay within reach of short instructions
+    #[inline(never)] // keeps the frame off the caller's stack
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, f: F) -> R {
         let mut frame = Frame([0; _]);
         let len = self.0.take(&mut frame);
-        f(&mut frame.0[MARGIN..MARGIN + len])
+        call(f, &mut frame.0[MARGIN..MARGIN + len])
     }
 }
 
 impl<C: Card> TxToken for Token<'_, C> {
+    #[inline(never)] // as above
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, len: usize, f: F) -> R {
         let mut frame = Frame([0; _]);
         let result = f(&mut frame.0[MARGIN..MARGIN + len]);
         self.0.send(&mut frame, len);
         result
     }
+}
+
+/// Keeps the variables of `f` apart from the frame. Behind it, they would need longer instructions.
+#[inline(never)]
+fn call<R>(f: impl FnOnce(&mut [u8]) -> R, frame: &mut [u8]) -> R {
+    f(frame)
 }

@@ -246,3 +246,19 @@ fn a_member_that_does_not_know_a_name_does_not_vote_on_it() {
         assert_eq!(!got.is_empty(), is_known, "{name}: {got:?}");
     }
 }
+
+#[test]
+fn a_short_buffer_gets_all_gossip_that_fits() {
+    let keys: &[_] = vec![crypt::Key::new(&[7; 32]).unwrap()].leak();
+    // The events fill the buffer to every possible length.
+    for len in 240..330 {
+        let mut world = joined(2, |_, config| config.keys = keys);
+        world.pools[0].deflate = &mut [];
+        for len in [400, len] {
+            world.pools[0].user_event(world.now, "e", &vec![1; len], false).unwrap();
+        }
+        world.pools[0].send(transmit::Packet::Ack { to: address(1), seq: 1, direct: false, known: true });
+        let (_, sent) = world.pools[0].next_packet(&mut [0; 768]).expect("the ack is not lost");
+        assert!(sent > len, "{sent}");
+    }
+}

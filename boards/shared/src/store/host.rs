@@ -29,6 +29,7 @@ pub struct HostFile {
 
 impl HostFile {
     /// Opens the file that the command line names, if it names one.
+    #[inline(never)] // keeps this frame off the caller's stack
     pub fn find() -> Option<Self> {
         let args = env::args::<256>().ok()?;
         let path = (&args).find_map(|arg| arg.ok()?.strip_prefix("flash="))?;
