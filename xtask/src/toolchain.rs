@@ -35,6 +35,9 @@ pub const SIZE_OPTIONS: [&str; 6] = [
     "-inline-call-penalty=20",
 ];
 
+/// The passes with which the linker optimizes the whole firmware for [`SMALLEST`]. Functions still ask for minimum size.
+const LINKER_PASSES: &str = "default<O2>,mergefunc,lto<O2>";
+
 /// A way to build for one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Toolchain {
@@ -87,10 +90,27 @@ impl Toolchain {
             SIZE_OPTIONS.iter().for_each(|option| flags += &format!(", '-Cllvm-args={option}'"));
             // Functions with equal code are merged, because nothing compares their addresses.
             flags += ", '-Clink-arg=--icf=all'";
+            // The processor reads unaligned words, which halves `memcpy` and `memmove` of `compiler_builtins`.
+            flags += r#", '--cfg=feature="mem-unaligned"'"#;
         }
         flags += "]";
         command.args(["--config", &format!("target.{target}.rustflags={flags}")]);
+        command.env("CARGO_UNSTABLE_BUILD_STD_FEATURES", "optimize_for_size");
         Ok(command)
+    }
+
+    /// Flags for the last crate of firmware for [`SMALLEST`], which save 2 % of its flash. They move inlining from the
+    /// compiler's LTO to a full pipeline in the linker, which simplifies each function before it weighs it. Debian's linker
+    /// is too old for that.
+    pub fn link_for_size(self) -> Vec<String> {
+        if self == Toolchain::Distribution || !installed(SOURCE) {
+            return Vec::new();
+        }
+        let options = SIZE_OPTIONS.iter().chain(&["-disable-post-ra"]);
+        let mut flags: Vec<_> = options.map(|option| format!("-Clink-arg=--mllvm={option}")).collect();
+        flags.extend(["-Clinker-plugin-lto", "-Cllvm-args=-inline-threshold=-20000"].map(String::from));
+        flags.push(format!("-Clink-arg=--lto-newpm-passes={LINKER_PASSES}"));
+        flags
     }
 
     /// A `cargo` command that builds `core` from source, and reserves no register for the frame pointer, although the
