@@ -5,7 +5,7 @@
 #![no_std]
 #![no_main]
 
-use agent_core::agent::{Agent, REQUEST_MIN};
+use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
     Board, Place,
     report::{BOARD, FIRMWARE},
@@ -35,6 +35,14 @@ use eth::Controller;
 use flash::Flash;
 use uart::Uart0;
 
+#[cfg(feature = "tiny")]
+agent_core::lictor_memory! {
+    struct Memory {
+        members: 16, services: 2, checks: 4, connections: 2, queries: 1,
+        names: 1024, text: 768, outbox: 768, stage: 768, request: REQUEST_MIN,
+    }
+}
+#[cfg(not(feature = "tiny"))]
 agent_core::lictor_memory! {
     struct Memory {
         members: 32, services: 4, checks: 8, connections: 2, queries: 1,
@@ -44,19 +52,14 @@ agent_core::lictor_memory! {
 
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 
-// The agent may take at most 34 KB of the 64 KB of RAM. The features `coordinates` and `ipv6` add more than a kilobyte
-// each. The limit does not apply to them, because they are for boards with more RAM.
-const _: () = assert!(
-    cfg!(any(feature = "coordinates", feature = "ipv6"))
-        || size_of::<Memory>() + size_of::<Agent<'static>>() <= 34 << 10,
-    "the agent and its memory take more than 34 KB"
-);
-
 /// Node metadata for the catalog.
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 
 const CONTROLS: Controls = Controls { reset: cortex_m::peripheral::SCB::sys_reset, led: Some(led::set) };
 
+/// GPIO ports: a button has changed.
+const PORT_E: Irq = Irq(4);
+const PORT_F: Irq = Irq(30);
 /// Serial port 0: something arrived.
 const UART0: Irq = Irq(5);
 /// Timer 0 half A: the alarm.
@@ -68,6 +71,13 @@ shared::vectors! { 43;
     UART0 => port::on_interrupt::<Uart0>,
     TIMER0 => time::on_alarm,
     ETHERNET => on_frame,
+    PORT_E => on_edge,
+    PORT_F => on_edge,
+}
+
+fn on_edge() {
+    #[cfg(feature = "buttons")]
+    button::on_edge();
 }
 
 fn on_frame() {

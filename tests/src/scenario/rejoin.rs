@@ -95,8 +95,7 @@ pub fn servers_are_others() -> Result<()> {
     let (_, cable) = switch.plug()?;
     let mut settings = Settings { node_name: "board-moved", ..Settings::default() };
     settings.seeds.push(&seed).map_err(|_| "more than four seeds")?;
-    // The default firmware of the smallest board has no room for host names.
-    let board = Board::start_model(&qemu::RISCV32_VIRT, BOARD, qemu::Network::Cable(cable), &settings);
+    let board = Board::start_model(&qemu::LM3S6965EVB, BOARD, qemu::Network::Cable(cable), &settings);
     first.ready()?;
     let all_there = |server: &Agent| {
         for member in [&clients[0].name, &clients[1].name, "board-moved"] {

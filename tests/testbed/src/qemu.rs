@@ -77,6 +77,9 @@ pub static SMALLEST: Model = Model { build: &["--smallest"], has_buttons: false,
 /// entropy, so it cannot encrypt, and it has no flash to write to.
 pub static WEIGHED: Model = Model { build: &["--weighed"], ..SMALLEST };
 
+/// [`LM3S6965EVB`] with smaller tables and shorter datagrams.
+pub static TINY: Model = Model { build: &["--tiny"], ..LM3S6965EVB };
+
 /// [`LM3S6965EVB`] with the example in its `door.rs`.
 pub static WITH_DOOR: Model = Model { build: &["--door"], ..LM3S6965EVB };
 
@@ -435,6 +438,21 @@ impl Board {
         let free = &ram[(statics - start) as usize..];
         let painted = free.chunks_exact(4).take_while(|word| **word == PAINT.to_le_bytes()).count();
         size - (statics - start) - painted as u32 * 4
+    }
+
+    /// Counts the interrupts of a Cortex-M while `work` runs. Each wake-up takes at least one.
+    ///
+    /// # Errors
+    /// When `work` fails, or QEMU writes no trace.
+    pub fn count_interrupts(&self, work: impl FnOnce() -> Result<()>) -> Result<usize> {
+        const EVENT: &str = "nvic_acknowledge_irq";
+        let trace = self.folder.path().join("trace");
+        let monitor = |line: String| self.control("human-monitor-command", &format!(r#"{{"command-line":"{line}"}}"#));
+        monitor(format!("logfile {}", trace.display()));
+        monitor(format!("log trace:{EVENT}"));
+        work()?;
+        monitor("log none".into());
+        Ok(std::fs::read_to_string(trace)?.matches(EVENT).count())
     }
 
     /// Reads a word of the board's memory, or a register.

@@ -18,7 +18,7 @@ use agent_tests::{
     cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
     http::list,
     ports,
-    qemu::{Board, Forward, Network},
+    qemu::{Board, Forward, LM3S6965EVB, Model, Network, TINY},
     scenario::{KEY, KEY_BYTES},
     serf::Serf,
     subject::Program,
@@ -30,7 +30,7 @@ use serde_json::json;
 const CROWD: u32 = 200;
 const BOARD: &str = "board-crowd";
 
-fn run(encrypted: bool) -> Result<()> {
+fn run(model: &'static Model, encrypted: bool) -> Result<()> {
     let network = ports::Network::free(3)?;
     let serf = Serf::start(network, 1, "serf", encrypted.then_some(KEY))?;
     invite(serf.gossip, network.address(2), encrypted)?;
@@ -44,7 +44,7 @@ fn run(encrypted: bool) -> Result<()> {
     if encrypted {
         settings.keys.push(&KEY_BYTES).map_err(|_| "more than four keys")?;
     }
-    let board = Board::start(5, Network::Forward(forward), &settings);
+    let board = Board::start_model(model, 5, Network::Forward(forward), &settings);
     // One of these names in the log shows that the board has read the push/pull to its end and accepted it. Which
     // members it keeps is random. It may not keep the real agent, but it answers that one all the same.
     board.wait_for("member crowd-", SETTLE_TIMEOUT);
@@ -132,10 +132,16 @@ fn a_real_server_that_rejoins_through_a_board_learns_all_boards() {
 
 #[test]
 fn reads_a_large_push_pull() {
-    run(false).unwrap();
+    run(&LM3S6965EVB, false).unwrap();
 }
 
 #[test]
 fn reads_a_large_encrypted_push_pull() {
-    run(true).unwrap();
+    run(&LM3S6965EVB, true).unwrap();
+}
+
+#[test]
+#[ignore = "it builds another firmware"]
+fn tiny_firmware_reads_it_too() {
+    run(&TINY, true).unwrap();
 }

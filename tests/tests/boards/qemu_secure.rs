@@ -327,3 +327,29 @@ fn a_board_with_a_new_address_returns_to_dns() -> Result<()> {
     }
     Ok(())
 }
+
+/// Three servers, and the smallest board with its default and its tiny firmware.
+fn idles() -> Result<()> {
+    const SPAN: Duration = Duration::from_secs(120);
+    let site = Site::new(SecureCluster::start(3)?)?;
+    site.gateway.set_lease(Duration::from_secs(3600));
+    let tiny = site.start(&qemu::TINY, 1, &site.cluster.provision("tiny", &[])?)?;
+    let default = site.start(&LM3S6965EVB, 2, &site.cluster.provision("default", &[])?)?;
+    wait::until("both services in the tiny board's DNS", RETRY_TIMEOUT, || {
+        let answer = dns::ask((site.gateway.address_of(1), 8600).into(), "thermo.service.consul", RecordType::A)?;
+        wait::check(answer.records.len() == 2, || format!("{answer:?}"))
+    })?;
+    let is_alive = |name| site.cluster.shows_check(name, "serfHealth", "passing");
+    let count =
+        default.count_interrupts(|| wait::holds("both boards", SPAN, || is_alive("tiny").and(is_alive("default"))))?;
+    let rate = count as f64 / SPAN.as_secs_f64();
+    agent_tests::keep_figures("idle-board", &format!("an idle lm3s6965evb: {rate:.1} wake-ups per second\n"))?;
+    wait::check((1.0..=6.0).contains(&rate), || format!("{rate} wake-ups per second"))?;
+    tiny.note_stack()
+}
+
+#[test]
+#[ignore = "it builds another firmware, and takes minutes"]
+fn an_idle_board_sleeps_and_a_tiny_one_is_a_member() {
+    idles().unwrap();
+}

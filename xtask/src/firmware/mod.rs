@@ -12,7 +12,7 @@ use std::{
     process::Command,
 };
 
-use boards::{BOARDS, Board, DEFAULT, find};
+use boards::{BOARDS, Board, DEFAULT, TINY, find};
 use lexopt::prelude::*;
 pub use size::{measure_tested, measure_with_each_feature, size};
 
@@ -21,7 +21,7 @@ use crate::{
     package::c_library,
     packages::{self, Package},
     shell::{self, Result, cargo, root, step},
-    toolchain::Toolchain,
+    toolchain::{SMALLEST, Toolchain},
 };
 
 const USAGE: &str = "\
@@ -32,6 +32,7 @@ Usage: cargo xtask firmware <action>
                    `--tested`: of the boards that every test run starts;
                    `--smallest`: with log lines, and otherwise only the features that a product needs;
                    `--weighed`: the same without log lines, as `cargo xtask size` measures it;
+                   `--tiny`: with room for 16 members, 2 services and 4 checks, which leaves more RAM;
                    `--door`: with the example of boards/README.md;
                    `--sleeper`: the example of docs/sleeping-devices.md;
                    `--remote`: the firmware without gossip of docs/remote-boards.md;
@@ -40,6 +41,7 @@ Usage: cargo xtask firmware <action>
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
   check            type-check the firmware of the boards that QEMU does not run, as every test run does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
+  size [--write]   the same as `cargo xtask size`
   packages         install what building and running need
 ";
 
@@ -123,6 +125,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                         return Ok(());
                     }
                     Long("smallest") => features = runnable_product,
+                    Long("tiny") => features = |_| Ok(TINY.into()),
                     Long("door") => features = |_| Ok(DOOR.into()),
                     Long("sleeper") => features = |_| Ok(SLEEPER.into()),
                     Long("remote") => features = |_| Ok(REMOTE.into()),
@@ -141,6 +144,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             let mut run = cargo(&["run", "--quiet", "--package", "agent-tests", "--bin", "board", "--"]);
             step("board", run.args(args.raw_args()?))
         }
+        "size" => size(args),
         "check" => check_untested(false),
         "packages" => install(),
         other => Err(format!("no action {other:?}\n\n{USAGE}").into()),
@@ -247,6 +251,7 @@ pub fn build_all() -> Result<PathBuf> {
             build(board, &runnable_product(board)?)?;
         }
     }
+    build(&BOARDS[0], TINY)?;
     build(&BOARDS[0], DOOR)?;
     build(&BOARDS[0], SLEEPER)?;
     build(&BOARDS[0], REMOTE)?;
@@ -283,7 +288,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
     let has_second = boot.is_some() && [DEFAULT, FAULTY].contains(&features);
     let second = has_second.then(|| (elf.with_extension(SECOND), " for the second slot"));
     for (elf, slot) in [(elf.clone(), "")].into_iter().chain(second) {
-        let (toolchain, args) = (Toolchain::find(board.target)?, &["build", "--release"]);
+        let (toolchain, args) = (Toolchain::find(board.target)?, &["rustc", "--release"]);
         let mut build = match board.for_size {
             true if board.locates_panics() => toolchain.cargo_without_frame_pointer(board.target, board.std, args)?,
             true => toolchain.cargo_for_size(board.target, board.std, args)?,
@@ -302,6 +307,9 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
         }
         build.envs(boot.iter().map(|boot| (BOOT.2, boot)));
         in_folder(&mut build, &root().join("boards").join(board.name), &cargo_folder(board));
+        if board.target == SMALLEST {
+            build.arg("--").args(toolchain.link_for_size());
+        }
         step(&format!("firmware of {}{slot}", board.name), &mut build)?;
         let program =
             if [SLEEPER, REMOTE].contains(&features) { format!("examples/{features}") } else { board.name.into() };
