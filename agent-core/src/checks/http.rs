@@ -189,7 +189,7 @@ impl CheckRun<'_, '_> {
                     why.push(b":");
                     why.push_number(url.port.into());
                 }
-                why.push(b": connect: connection refused");
+                why.push(b": connection failed");
                 self.fail_http(why.as_str());
             }
         }

@@ -10,9 +10,9 @@ impl CheckRun<'_, '_> {
         self.finish(Health::Passing, &Output::Parts(&["TCP connect ", "", ": Success"]));
     }
 
-    /// The connection could not be established.
+    /// The connection could not be established. The driver does not say why, so the output names no cause.
     pub(crate) fn on_tcp_failed(&mut self) {
-        self.finish(Health::Critical, &Output::Parts(&["dial tcp ", "", ": connect: connection refused"]));
+        self.finish(Health::Critical, &Output::Parts(&["dial tcp ", "", ": connection failed"]));
     }
 
     /// Connecting took too long.

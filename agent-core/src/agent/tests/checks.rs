@@ -44,7 +44,7 @@ fn tcp_checks_connect() {
     let mut world = World::new(false);
     world.register(CheckKind::Tcp { target: "127.0.0.1:80", interval: secs(5), timeout: secs(1) });
     world.run(secs(6));
-    assert_eq!(world.check(), (Health::Critical, "dial tcp 127.0.0.1:80: connect: connection refused".into()));
+    assert_eq!(world.check(), (Health::Critical, "dial tcp 127.0.0.1:80: connection failed".into()));
     world.peer = Peer::Silent;
     world.run(secs(6));
     assert_eq!(world.check(), (Health::Passing, "TCP connect 127.0.0.1:80: Success".into()));
@@ -73,7 +73,7 @@ fn http_checks_judge_the_status() {
         assert!(world.requests[0].ends_with("Connection: close\r\n\r\n"));
     }
     for (peer, output) in [
-        (Peer::Refuses, "dial tcp 127.0.0.1:80: connect: connection refused"),
+        (Peer::Refuses, "dial tcp 127.0.0.1:80: connection failed"),
         (Peer::Silent, "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"),
         (Peer::Says("HTTP/1.1 20"), "EOF"),
         (Peer::Says("SSH-2.0 hello\r\n"), "malformed HTTP status code"),
