@@ -96,7 +96,7 @@ mod lines {
             (Health::Critical, kind) => {
                 // Leave out the body of an HTTP response, which may contain anything.
                 let cause = Cause(output.split(" Output: ").next().unwrap_or_default());
-                let key = if matches!(kind, CheckType::Http | CheckType::Tcp) { "error" } else { "output" };
+                let key = if kind == CheckType::Http || check.kind() == "tcp" { "error" } else { "output" };
                 log::warn!("Check is now critical: check={id} {key}={cause}");
             }
             (health, _) => log::debug!("Check status updated: check={id} status={}", health.as_str()),

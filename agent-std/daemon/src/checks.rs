@@ -1,5 +1,5 @@
-//! The checks that the host runs for the core, and their results over a restart. The core runs TCP checks and watches
-//! TTLs itself, and the driver runs scripts.
+//! The checks that the host runs for the core, and their results over a restart. The core watches TTLs itself,
+//! and the driver runs scripts.
 
 pub(crate) mod alias;
 pub(crate) mod docker;

@@ -170,14 +170,11 @@ fn def<'a>(check: &'a Check, job: &HostCheck) -> CheckDef<'a> {
     }
 }
 
-/// The core runs TCP checks and watches TTLs. For all others, it asks the host to run the job with this `key`.
+/// The core watches TTLs. For all other checks, it asks the host to run the job with this `key`.
 fn kind(kind: &CheckKind, key: u32) -> core_local::CheckKind<'_> {
     match kind {
         CheckKind::Maintenance => core_local::CheckKind::Static { label: kind.as_str() },
         CheckKind::Ttl(ttl) => core_local::CheckKind::Ttl { ttl: core(*ttl) },
-        CheckKind::Tcp { target, interval, timeout } => {
-            core_local::CheckKind::Tcp { target, interval: core(*interval), timeout: core(*timeout) }
-        }
         _ => {
             let (interval, timeout) = kind.interval_and_timeout().unwrap_or((ALIAS_INTERVAL, ALIAS_TIMEOUT));
             core_local::CheckKind::Host { key, label: kind.as_str(), interval: core(interval), timeout: core(timeout) }

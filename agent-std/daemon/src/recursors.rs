@@ -1,10 +1,11 @@
-//! Resolves the names of DNS servers in the setting `recursors` with the system's resolver. This is repeated from time
-//! to time, because addresses change.
+//! Resolves the names of DNS servers in the setting `recursors`. This is repeated from time to time, because
+//! addresses change.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
+use agent_base::dial;
 use agent_config::Recursor;
-use tokio::{net::lookup_host, time::timeout};
+use tokio::time::{Instant, timeout};
 
 use super::local::Local;
 
@@ -56,18 +57,14 @@ async fn look_up(recursors: &[Recursor], known: &mut Known) -> (Vec<SocketAddr>,
             }
             Recursor::Name(name, port) => (name.as_str(), *port),
         };
-        let why = match timeout(LOOKUP_TIMEOUT, lookup_host((name, port))).await {
+        let why = match dial::resolve(name, port, Instant::now() + LOOKUP_TIMEOUT).await {
             // One address for each name is enough. If it does not answer, the next recursor is asked.
-            Ok(Ok(mut addresses)) => match addresses.next() {
-                Some(address) => {
-                    known.insert((name.to_owned(), port), address);
-                    found.push(address);
-                    continue;
-                }
-                None => "it has no address".to_owned(),
-            },
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer".to_owned(),
+            Ok(addresses) => {
+                known.insert((name.to_owned(), port), addresses[0]);
+                found.push(addresses[0]);
+                continue;
+            }
+            Err(error) => error,
         };
         all = false;
         match known.get(&(name.to_owned(), port)) {

@@ -370,7 +370,7 @@ impl Local {
             CheckKind::Alias { node, service } => Some(self.alias(check, node, service)),
             CheckKind::Http { .. } => http::job(&check.kind, check.output_max_size, &self.security),
             CheckKind::Grpc { .. } => grpc::job(&check.kind, &self.security),
-            CheckKind::Probe { .. } => probe::job(&check.kind, &self.security),
+            CheckKind::Tcp { .. } | CheckKind::Probe { .. } => probe::job(&check.kind, &self.security),
             CheckKind::Docker { .. } => docker::job(&check.kind, check.output_max_size),
             _ => None,
         };

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{time::unix_now, whole_file};
+use agent_base::{dial::tcp_to, time::unix_now, whole_file};
 use agent_config::Settings;
 use agent_core::{
     agent::{Command, Outcome},
@@ -18,7 +18,6 @@ use agent_core::{
     wire::push_pull::Clocks,
 };
 use tokio::{
-    net::TcpStream,
     sync::{Mutex, broadcast::error::RecvError},
     task::{JoinSet, spawn_blocking},
     time::timeout,
@@ -218,7 +217,7 @@ pub async fn rejoin<K: MachineKind>(handle: Handle<K>, seeds: Vec<Seed>) {
     }
     let names: HashMap<SocketAddr, String> = seeds.into_iter().map(|seed| (seed.address, seed.name)).collect();
     let name = |seed: &SocketAddr| names.get(seed).map_or("", String::as_str);
-    let dial = async |seed| matches!(timeout(DIAL_TIMEOUT, TcpStream::connect(seed)).await, Ok(Ok(_)));
+    let dial = async |seed| matches!(timeout(DIAL_TIMEOUT, tcp_to(seed, None)).await, Ok(Ok(_)));
     let mut reached = Reached::new(names.keys().copied().collect(), dial);
     let (mut known, mut joined_any) = (HashSet::new(), false);
     while let Some(seed) = reached.next().await {

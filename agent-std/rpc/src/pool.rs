@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{connect::keep_alive, error_kind::ErrorKind, msgpack, number::AtomicU64};
+use agent_base::{connect::keep_alive, dial, error_kind::ErrorKind, msgpack, number::AtomicU64};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
     time::{Instant, timeout},
 };
 
@@ -147,12 +147,7 @@ impl Pool {
     }
 
     async fn dial(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        if let Some(local) = self.shared.local.filter(|local| local.is_ipv4() == address.is_ipv4()) {
-            socket.bind((local, 0).into())?;
-        }
-        let stream = timeout(DIAL_TIMEOUT, socket.connect(address)).await??;
-        stream.set_nodelay(true)?;
+        let stream = timeout(DIAL_TIMEOUT, dial::tcp_to(address, self.shared.local)).await??;
         // Some answers take long. Only the system can detect whether the server is still alive.
         keep_alive(&stream)?;
         Ok(stream)

@@ -2,10 +2,10 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
 };
 
-use agent_base::log_seldom;
+use agent_base::{dial, log_seldom};
 use agent_core::{checks::Health, dns::Transport};
 use hickory_proto::{
     op::{Header, Message, MessageType, OpCode, Query, ResponseCode},
@@ -14,7 +14,6 @@ use hickory_proto::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpStream, UdpSocket},
     time::timeout,
 };
 
@@ -127,9 +126,7 @@ fn is_answer(code: ResponseCode) -> bool {
 
 /// Asks over UDP. Every query has its own port, which makes replies hard to forge.
 async fn by_udp(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any = if recursor.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-    socket.connect(recursor).await?;
+    let socket = dial::udp_to(recursor).await?;
     socket.send(query).await?;
     let mut buf = vec![0; usize::from(u16::MAX)];
     loop {
@@ -142,7 +139,7 @@ async fn by_udp(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 async fn by_tcp(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(recursor).await?;
+    let mut stream = dial::tcp_to(recursor, None).await?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], query].concat()).await?;
     let length = stream.read_u16().await?;

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use agent_base::text::io_error_text;
+use agent_base::dial;
 use agent_config::definition::CheckKind;
 use agent_core::checks::Health;
 use agent_rpc::tls::Security;
@@ -16,7 +16,7 @@ use h2::client::SendRequest;
 use hyper::{HeaderMap, Request, StatusCode, http::uri::Scheme};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf, join, split},
-    net::TcpStream,
+    time::Instant,
 };
 
 use crate::driver::HostJob;
@@ -75,10 +75,10 @@ pub(crate) fn job(kind: &CheckKind, security: &Security) -> Option<HostJob> {
         skip_verify: *tls_skip_verify,
     });
     let check = Arc::new(Check { target: target.clone(), tls });
-    Some(HostJob::CheckFunction(Arc::new(move |_| {
-        let check = check.clone();
+    Some(HostJob::CheckFunction(Arc::new(move |limit| {
+        let (check, deadline) = (check.clone(), Instant::now() + limit);
         Box::pin(async move {
-            match check.ask().await {
+            match check.ask(deadline).await {
                 Ok(true) => (Health::Passing, format!("gRPC check {}: success", check.target)),
                 Ok(false) => (Health::Critical, UNHEALTHY.to_owned()),
                 Err(why) => (Health::Critical, format!("gRPC check {}: {why}", check.target)),
@@ -89,10 +89,9 @@ pub(crate) fn job(kind: &CheckKind, security: &Security) -> Option<HostJob> {
 
 impl Check {
     /// Asks the server whether it is healthy.
-    async fn ask(&self) -> Result<bool, String> {
+    async fn ask(&self, deadline: Instant) -> Result<bool, String> {
         let (address, service) = self.target.split_once('/').unwrap_or((&self.target, ""));
-        let stream =
-            TcpStream::connect(address).await.map_err(|error| format!("dial tcp: {}", io_error_text(&error)))?;
+        let stream = dial::tcp(address, deadline).await.map_err(|error| error.to_string())?;
         let Some(Tls { security, name, skip_verify }) = &self.tls else {
             return talk(stream, Scheme::HTTP, address, service).await.map_err(|error| match error.kind() {
                 io::ErrorKind::ConnectionAborted => format!("{error}. If the server uses TLS, set grpc_use_tls"),
@@ -289,7 +288,10 @@ mod tests {
     async fn an_unreachable_server_is_critical() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let check = Check { target: format!("{free}/web"), tls: None };
-        assert_eq!(check.ask().await, Err("dial tcp: connection refused".to_owned()));
+        assert_eq!(
+            check.ask(Instant::now() + dial::TIMEOUT).await,
+            Err(format!("dial tcp {}: connect: connection refused", check.target.trim_end_matches("/web")))
+        );
     }
 
     /// A healthy server that only speaks HTTP/2 over TLS.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent_base::url::unescape;
 use agent_config::definition::CheckKind;
 use agent_core::checks::Health;
 use agent_rpc::tls::Security;
@@ -9,10 +10,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, Response, Uri, body::Incoming, ext::ReasonPhrase, header};
 use tokio::time::{Instant, timeout_at};
+use url::{Position, Url};
 
 use crate::{
     driver::HostJob,
-    http_client::{Endpoint, begin},
+    http_client::{Endpoint, TitleCase, basic, begin_by},
 };
 
 /// Maximum number of requests in one run, including redirects, as in Consul.
@@ -21,10 +23,14 @@ const MOST: usize = 10;
 /// The error of Go's HTTP client if the server has not answered in time.
 const LATE: &str = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
 
+/// Headers that do not follow a redirect to another origin.
+const CREDENTIALS: [&str; 4] = ["authorization", "cookie", "proxy-authorization", "x-consul-token"];
+
 /// The request, and how much of the answer to keep.
 struct Check {
     /// The URL as its owner wrote it.
     name: String,
+    /// It is requested as written, which a [`Url`] would normalize.
     url: Uri,
     method: Method,
     headers: Vec<(String, String)>,
@@ -87,14 +93,14 @@ impl Check {
     async fn run(&self, deadline: Instant) -> Result<(Health, String), String> {
         let (mut url, mut method, mut body) = (self.url.clone(), self.method.clone(), self.body.clone());
         for _ in 0..MOST {
-            let answer = timeout_at(deadline, self.ask(&url, &method, &body)).await;
+            let answer = timeout_at(deadline, self.ask(&url, &method, &body, deadline)).await;
             let response = answer.unwrap_or_else(|_| Err(LATE.to_owned()))?;
             let status = response.status();
-            let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+            let location = response.headers().get(header::LOCATION);
             if !self.follows || !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
                 return Ok(self.judge(response, deadline).await);
             }
-            url = resolve(&url, location.ok_or("response missing Location header")?)?;
+            url = resolve(&url, location.ok_or("response missing Location header")?.as_bytes())?;
             if !matches!(status.as_u16(), 307 | 308) {
                 method = if method == Method::HEAD { Method::HEAD } else { Method::GET };
                 body = Bytes::new();
@@ -103,47 +109,83 @@ impl Check {
         Err("stopped after 10 redirects".to_owned())
     }
 
-    async fn ask(&self, url: &Uri, method: &Method, body: &Bytes) -> Result<Response<Incoming>, String> {
+    async fn ask(
+        &self,
+        url: &Uri,
+        method: &Method,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Response<Incoming>, String> {
         let authority = url.authority().ok_or("it has no host")?;
         let path = url.path_and_query().map_or("/", |path| path.as_str());
         let mut request = Request::builder().method(method).uri(path).header(header::CONNECTION, "close");
-        // After a redirect to another host, leave out the `Host`, `Authorization` and `Cookie` headers. They are meant
-        // for the first host only.
-        let elsewhere = self.url.authority() != Some(authority);
-        let secret = ["host", "authorization", "cookie"];
+        // Only the target of a redirect can have a user.
+        let (user, host) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
+        let is_same_origin = is_same_origin(&self.url, url);
+        let is_same_host = is_same_origin || self.url.authority() == Some(authority);
         let mut given = [false; 3];
         for (name, value) in &self.headers {
-            if elsewhere && secret.iter().any(|own| name.eq_ignore_ascii_case(own)) {
+            let is = |other: &str| name.eq_ignore_ascii_case(other);
+            if (!is_same_origin && CREDENTIALS.into_iter().any(is)) || (!is_same_host && is("host")) {
                 continue;
             }
-            if name.eq_ignore_ascii_case("content-length") {
+            if is("content-length") {
                 continue; // hyper writes it, and some servers refuse a second one.
             }
             for (seen, own) in given.iter_mut().zip(["host", "user-agent", "accept"]) {
-                *seen |= name.eq_ignore_ascii_case(own);
+                *seen |= is(own);
             }
             request = request.header(name, value);
         }
         let usual = [
-            (header::HOST, authority.as_str()),
+            (header::HOST, host),
             (header::USER_AGENT, "Consul Health Check"),
             (header::ACCEPT, "text/plain, text/*, */*"),
         ];
         for ((name, value), _) in usual.into_iter().zip(given).filter(|(_, given)| !given) {
             request = request.header(name, value);
         }
+        if !user.is_empty() && !request.headers_ref().is_some_and(|all| all.contains_key(header::AUTHORIZATION)) {
+            request = request.header(header::AUTHORIZATION, basic(unescape(user, false).as_deref().unwrap_or(user)));
+        }
         if body.is_empty() && matches!(*method, Method::POST | Method::PUT | Method::PATCH) {
             // Some servers refuse these methods without a length.
             request = request.header(header::CONTENT_LENGTH, 0);
         }
-        let request = request.body(Full::new(body.clone())).map_err(|error| error.to_string())?;
+        let request = request.extension(TitleCase).body(Full::new(body.clone())).map_err(|error| error.to_string())?;
         let at = |port: u16| format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(port));
         let endpoint = match url.scheme_str() {
-            Some("https") => Endpoint::Tls(at(443), self.security.web(self.server_name.as_deref(), self.skip_verify)?),
+            Some("https") => {
+                let tls = self.security.web(self.server_name.as_deref(), self.skip_verify)?;
+                Endpoint::Tls(at(443), tls.if_outdated(self.curl_advice()))
+            }
             Some("http") => Endpoint::Tcp(at(80)),
             _ => return Err("it sends us to something else than HTTP".to_owned()),
         };
-        begin(&endpoint, request).await
+        begin_by(&endpoint, request, deadline).await
+    }
+
+    /// Returns the script check for a server with outdated TLS. OpenSSL 3 has TLS 1.0, TLS 1.1 and short keys only at
+    /// security level 0. Headers and body are left out, because they may be secret.
+    fn curl_advice(&self) -> String {
+        let mut args = vec!["curl", "-fsSLg", "--tlsv1.0", "--ciphers", "DEFAULT:@SECLEVEL=0"];
+        args.extend(self.skip_verify.then_some("-k"));
+        if !self.follows {
+            args.extend(["--max-redirs", "0"]);
+        }
+        match self.method {
+            Method::GET => {}
+            Method::HEAD => args.push("-I"),
+            _ => args.extend(["-X", self.method.as_str()]),
+        }
+        args.push(&self.name);
+        let additions = [
+            (!self.headers.is_empty(), ". Add headers with -H, or a password with -u"),
+            (!self.body.is_empty(), ". Add the body with -d"),
+            (!self.skip_verify, ". Add a private CA with --cacert"),
+        ];
+        let additions: String = additions.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
+        format!("Set enable_local_script_checks = true, and use a script check: args = {args:?}{additions}")
     }
 
     /// Returns the result of the check. The status 2xx means passing, 429 warning, and any other critical.
@@ -176,59 +218,118 @@ impl Check {
 }
 
 /// Resolves `location`, which may be a relative URL, against `from`.
-fn resolve(from: &Uri, location: &str) -> Result<Uri, String> {
-    let scheme = from.scheme_str().unwrap_or("https");
-    let authority = from.authority().map_or("", |authority| authority.as_str());
-    let folder = from.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-    // A URL within the query does not make the whole an absolute URL.
-    let is_scheme = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
-    let whole = match location {
-        _ if location.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme)) => location.to_owned(),
-        _ if location.starts_with("//") => format!("{scheme}:{location}"),
-        _ if location.starts_with('/') => format!("{scheme}://{authority}{location}"),
-        _ if location.starts_with('?') => format!("{scheme}://{authority}{}{location}", from.path()),
-        _ => format!("{scheme}://{authority}{folder}/{location}"),
-    };
-    let whole = whole.split('#').next().unwrap_or_default();
-    whole.parse().map_err(|_| "failed to parse Location header".to_owned())
+fn resolve(from: &Uri, location: &[u8]) -> Result<Uri, String> {
+    // The server gets its own bytes back, even if they are not UTF-8.
+    let escape = |&byte: &u8| if byte.is_ascii() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    let location: String = location.iter().map(escape).collect();
+    let failed = |error: &dyn std::error::Error| format!("failed to parse Location header: {error}");
+    let url = Url::parse(&from.to_string()).and_then(|from| from.join(&location)).map_err(|error| failed(&error))?;
+    url[..Position::AfterQuery].parse().map_err(|error| failed(&error))
+}
+
+/// Whether scheme, host and port are the same (RFC 6454).
+fn is_same_origin(one: &Uri, other: &Uri) -> bool {
+    let origin = |url: &Uri| Url::parse(&url.to_string()).map(|url| url.origin());
+    one == other || origin(one).is_ok_and(|one| origin(other) == Ok(one))
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use agent_config::definition::RawCheck;
+    use serde_json::{Value, json};
     use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
         net::TcpListener,
     };
 
     use super::*;
 
+    /// Starts a server that sends these responses in turn, and then echoes a request. Returns its address.
+    async fn serve(responses: &[&[u8]]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let responses: Vec<_> = responses.iter().map(|response| Some(response.to_vec())).chain([None]).collect();
+        tokio::spawn(async move {
+            for response in responses {
+                let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+                while stream.read_line(&mut request).await.unwrap() > 2 {}
+                let response = response.unwrap_or_else(|| format!("HTTP/1.1 200 OK\r\n\r\n{request}").into());
+                stream.write_all(&response).await.unwrap();
+            }
+        });
+        address
+    }
+
+    async fn run(response: &[u8], mut check: Value) -> (Health, String) {
+        (check["name"], check["interval"]) = ("a".into(), "1s".into());
+        check["http"] = format!("http://{}/a/b", serve(&[response]).await).into();
+        let check = serde_json::from_value::<RawCheck>(check).unwrap().resolve(None, None).unwrap();
+        job(&check.kind, 4096, &Security::default()).unwrap().run(Duration::from_secs(30), ()).await
+    }
+
+    fn redirect(location: impl AsRef<[u8]>) -> Vec<u8> {
+        [b"HTTP/1.1 302 Found\r\nLocation: ", location.as_ref(), b"\r\n\r\n"].concat()
+    }
+
     /// If redirects are not followed, a page that redirects to a login page is not healthy.
     #[tokio::test]
     async fn redirects_can_be_disabled() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}/", listener.local_addr().unwrap());
-        let task = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let _ = stream.read(&mut [0; 1024]).await;
-            let _ = stream.write_all(b"HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 2\r\n\r\nhi").await;
-        });
-        let kind = CheckKind::Http {
-            url,
-            method: String::new(),
-            headers: Vec::new(),
-            body: String::new(),
-            tls_skip_verify: false,
-            tls_server_name: String::new(),
-            disable_redirects: true,
-            interval: Duration::from_secs(1),
-            timeout: Duration::from_secs(10),
-        };
-        let check = job(&kind, 4096, &Security::default()).unwrap();
-        let (health, output) = check.run(Duration::from_secs(10), ()).await;
-        assert!(health == Health::Critical && output.contains("302"), "{output}");
-        task.await.unwrap();
+        let (health, output) = run(&redirect("/login"), json!({"disable_redirects": true})).await;
+        assert!(health == Health::Critical && output.contains("302 Found"), "{output}");
+    }
+
+    #[tokio::test]
+    async fn irregular_responses_are_accepted() {
+        let many = format!("HTTP/1.1 200 OK\r\n{}\r\nhi", "Set-Cookie: a=b\r\n".repeat(300));
+        for response in [
+            many.as_bytes(),
+            b"HTTP/1.1 200 OK\r\nA: b;\r\n  c\r\n\r\nhi",
+            b"HTTP/1.1 200 OK\r\nContent-Length : 2\r\nA b: c\r\nno colon\r\n\r\nhi there",
+            b"HTTP/1.1  200  OK\r\n\r\nhi",
+            b"HTTP/1.1 200\n\nhi",
+            b"HTTP/1.1 200OK\r\n\r\nhi",
+            b"HTTP/1.1 200 Gr\xfcn\x01\r\n\r\nhi",
+            b"HTTP/2.0 200 OK\r\n\r\nhi",
+            b"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+            b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\n\r\nhi",
+        ] {
+            let (health, output) = run(response, json!({})).await;
+            assert!(health == Health::Passing && output.ends_with(": hi"), "{}: {output}", response.escape_ascii());
+        }
+        for response in ["", "hi", "SSH-2.0 200\r\n\r\n", "HTTP/1.1 2000\r\n\r\n", "HTTP/1.1  503 200\r\n\r\n"] {
+            assert_eq!(run(response.as_bytes(), json!({})).await.0, Health::Critical, "{response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn locations_are_escaped_and_normalized() {
+        for (location, path) in [
+            ("/übersicht".as_bytes(), "/%C3%BCbersicht"),
+            (b"/\xfcbersicht", "/%FCbersicht"),
+            (b"/my page?a=\"b c\"", "/my%20page?a=%22b%20c%22"),
+            (b"./login", "/a/login"),
+            (b"../x%2Fy?{z}|`", "/x%2Fy?{z}|`"),
+        ] {
+            let (health, output) = run(&redirect(location), json!({})).await;
+            assert!(health == Health::Passing && output.contains(&format!("GET {path} HTTP/1.1")), "{output}");
+        }
+    }
+
+    #[tokio::test]
+    async fn credentials_stay_with_their_origin() {
+        let check =
+            json!({"header": {"Authorization": ["secret"], "Cookie": ["secret"], "X-Consul-Token": ["secret"]}});
+        let (_, output) = run(&redirect("/next"), check.clone()).await;
+        assert_eq!(output.matches("secret").count(), 3, "{output}");
+        let other = serve(&[]).await;
+        let (_, output) = run(&redirect(format!("//a:b@{other}")), check).await;
+        assert!(output.contains(&format!("Host: {other}")) && output.contains("Authorization: Basic YTpi"), "{output}");
+        assert!(!output.contains("secret"), "{output}");
+        for (other, is_same) in [("https://A:443/x", true), ("http://a/", false), ("https://b.a/", false)] {
+            assert_eq!(is_same_origin(&Uri::from_static("https://a/"), &Uri::from_static(other)), is_same, "{other}");
+        }
     }
 
     #[test]
@@ -243,7 +344,7 @@ mod tests {
             ("/login?next=https://a:1/b", "https://a:1/login?next=https://a:1/b"),
             ("login?next=https://a:1/b", "https://a:1/b/login?next=https://a:1/b"),
         ] {
-            assert_eq!(resolve(&from, location).unwrap().to_string(), wanted, "{location}");
+            assert_eq!(resolve(&from, location.as_bytes()).unwrap().to_string(), wanted, "{location}");
         }
     }
 }

@@ -1,18 +1,14 @@
-//! Checks that only see whether a server answers: a TLS handshake, an HTTP/2 ping, or a UDP datagram.
+//! Checks that only see whether a server answers: a TCP or TLS handshake, an HTTP/2 ping, or a UDP datagram.
 
-use std::{
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use agent_base::text::io_error_text;
+use agent_base::{dial, text::io_error_text};
 use agent_config::definition::{CheckKind, CheckTls, Protocol};
 use agent_core::checks::Health;
 use agent_rpc::tls::{Security, WebTls};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest},
-    net::{TcpStream, UdpSocket, lookup_host},
+    net::TcpStream,
     time::{Instant, timeout_at},
 };
 
@@ -28,14 +24,23 @@ struct Probe {
 
 /// Returns the job of such a check, or `None` for all other checks.
 pub(crate) fn job(kind: &CheckKind, security: &Security) -> Option<HostJob> {
-    let CheckKind::Probe { protocol, target, tls, .. } = kind.clone() else { return None };
+    let (protocol, target, tls) = match kind.clone() {
+        CheckKind::Tcp { target, .. } => (Protocol::Tcp, target, None),
+        CheckKind::Probe { protocol, target, tls, .. } => (protocol, target, tls),
+        _ => return None,
+    };
     let probe = Arc::new(Probe { protocol, target, tls, security: security.clone() });
     Some(HostJob::CheckFunction(Arc::new(move |limit| {
-        let probe = probe.clone();
+        let (probe, deadline) = (probe.clone(), Instant::now() + limit);
         Box::pin(async move {
             let (what, result) = match probe.protocol {
-                Protocol::Tcp => ("TCP+TLS connect", probe.handshake().await),
-                Protocol::H2Ping => ("HTTP2 ping", probe.ping().await),
+                // As in Consul, the output of a failure is the error alone.
+                Protocol::Tcp if probe.tls.is_none() => match probe.connect(deadline).await {
+                    Ok(_) => ("TCP connect", Ok(SUCCESS)),
+                    Err(why) => return (Health::Critical, why),
+                },
+                Protocol::Tcp => ("TCP+TLS connect", probe.handshake(deadline).await),
+                Protocol::H2Ping => ("HTTP2 ping", probe.ping(deadline).await),
                 Protocol::Udp => ("UDP connect", probe.datagram(limit).await),
             };
             match result {
@@ -51,8 +56,8 @@ const SUCCESS: &str = "Success";
 type Probed = Result<&'static str, String>;
 
 impl Probe {
-    async fn connect(&self) -> Result<TcpStream, String> {
-        TcpStream::connect(&self.target).await.map_err(|error| format!("dial tcp: {}", io_error_text(&error)))
+    async fn connect(&self, deadline: Instant) -> Result<TcpStream, String> {
+        dial::tcp(&self.target, deadline).await.map_err(|error| error.to_string())
     }
 
     fn host(&self) -> &str {
@@ -64,8 +69,8 @@ impl Probe {
         self.security.web(Some(server_name.as_str()).filter(|name| !name.is_empty()), *skip_verify).map(Some)
     }
 
-    async fn handshake(&self) -> Probed {
-        let stream = self.connect().await?;
+    async fn handshake(&self, deadline: Instant) -> Probed {
+        let stream = self.connect(deadline).await?;
         if let Some(tls) = self.web_tls()? {
             // Without a proper end, the server would log an error for each run.
             let _ = tls.connect(self.host(), stream).await?.shutdown().await;
@@ -73,8 +78,8 @@ impl Probe {
         Ok(SUCCESS)
     }
 
-    async fn ping(&self) -> Probed {
-        let stream = self.connect().await?;
+    async fn ping(&self, deadline: Instant) -> Probed {
+        let stream = self.connect(deadline).await?;
         match self.web_tls()? {
             Some(tls) => {
                 let connected = tls.speaking(b"h2").connect(self.host(), stream).await;
@@ -90,14 +95,11 @@ impl Probe {
         // End the wait before the whole run times out.
         let deadline = Instant::now() + limit.mul_f32(0.9);
         let failed = |error| io_error_text(&error);
-        let addresses =
-            timeout_at(deadline, lookup_host(&self.target)).await.map_err(|_| "the lookup has timed out")?;
+        let (host, port) = dial::host_and_port(&self.target).map_err(failed)?;
+        let mut addresses = dial::resolve(host, port, deadline).await.map_err(|error| error.to_string())?;
         // As in Go, IPv4 comes first.
-        let address = addresses.map_err(failed)?.min_by_key(SocketAddr::is_ipv6).ok_or("no such host")?;
-        let any: SocketAddr =
-            if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-        let socket = UdpSocket::bind(any).await.map_err(failed)?;
-        socket.connect(address).await.map_err(failed)?;
+        addresses.sort_by_key(SocketAddr::is_ipv6);
+        let socket = dial::udp_to(addresses[0]).await.map_err(failed)?;
         socket.send(&[]).await.map_err(failed)?;
         // Windows fails if a datagram does not fit.
         let mut buffer = vec![0; u16::MAX.into()];
@@ -131,7 +133,7 @@ async fn ping(stream: impl AsyncRead + AsyncWrite + Unpin) -> Probed {
 mod tests {
     use agent_config::definition::RawCheck;
     use serde_json::{Value, json};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, UdpSocket};
 
     use super::*;
 

@@ -34,7 +34,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::bind;
+use agent_base::{bind, dial};
 use agent_base::{log_seldom, metrics::Count, number::AtomicU64};
 use agent_core::{
     agent::{CheckId, Event, HostCheck, JoinError, Output, Port, Purpose, StreamId, StreamInput, Target, Ticket},
@@ -43,7 +43,7 @@ use agent_core::{
 };
 use heap::UNTOUCHED;
 use tokio::{
-    net::{TcpListener, TcpStream, UdpSocket, lookup_host},
+    net::{TcpListener, TcpStream, UdpSocket},
     sync::{broadcast, mpsc},
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
@@ -408,15 +408,14 @@ impl Io {
 
     fn resolve(&mut self, ticket: Ticket, name: &str) {
         let (name, inputs) = (name.to_string(), self.inputs.clone());
+        let uses_ipv6 = !self.is_dual_stack && self.udp.local_addr().is_ok_and(|own| own.is_ipv6());
         self.tasks.spawn(async move {
-            let found = match timeout(RESOLVE_TIMEOUT, lookup_host((name.as_str(), 0))).await {
-                Ok(Ok(found)) => mixed(found.map(|address| address.ip()).collect()),
-                Ok(Err(error)) => {
-                    log::debug!("looking up {name}: {error}");
-                    Vec::new()
-                }
-                Err(_) => Vec::new(),
-            };
+            let found = dial::resolve(&name, 0, Instant::now() + RESOLVE_TIMEOUT).await;
+            let found = found.inspect_err(|error| log::debug!("{error}")).unwrap_or_default();
+            let mut found = mixed(found.iter().map(SocketAddr::ip).collect());
+            // Each address may be another member, so a join contacts all in turn instead of racing them. Begin with the
+            // family that gossip uses, because the other one may be silent.
+            found.sort_by_key(|address| address.is_ipv6() != uses_ipv6);
             let _ = inputs.send(Input::Resolved(ticket, found)).await;
         });
     }

@@ -2,13 +2,13 @@
 
 use std::{fmt, io, net::SocketAddr, pin::Pin, time::Duration};
 
-use agent_base::{connect::accept_failed, metrics::Count};
+use agent_base::{connect::accept_failed, dial, metrics::Count};
 use agent_core::agent::{JoinError, Port, Purpose, StreamId, Target};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::mpsc,
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use super::{Input, Order, PIECE};
@@ -91,10 +91,9 @@ impl Dial for PlainDial {
                 return Err(io::Error::new(io::ErrorKind::Unsupported, "this agent was set up without TLS"));
             }
             let mut stream = match to {
-                Destination::Address(address) => TcpStream::connect(address).await?,
-                Destination::Name(name, port) => TcpStream::connect((name.as_str(), port)).await?,
+                Destination::Address(address) => dial::tcp_to(address, None).await?,
+                Destination::Name(..) => dial::tcp(&to.to_string(), Instant::now() + dial::TIMEOUT).await?,
             };
-            stream.set_nodelay(true)?;
             if why == Why::Rpc {
                 stream.write_u8(RPC_PLAIN).await?;
             }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use agent_base::text::one_line;
+use agent_base::{dial, text::one_line};
 use agent_config::{AlertFormat, Receiver, Settings, Webhook, secret::Secret};
 use agent_health::DeliveryError;
 use agent_rpc::tls::Security;
@@ -22,11 +22,7 @@ use super::{
     sender::Failure,
     unix_millis,
 };
-use crate::{
-    child,
-    http_client::{connect, talk},
-    watches,
-};
+use crate::{child, http_client::talk, watches};
 
 /// Timeout of one delivery, to a URL or a program.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -158,17 +154,17 @@ async fn exchange(
     let (host, is_tls) = (uri.host().unwrap_or_default(), uri.scheme_str() == Some("https"));
     let address = format!("{host}:{}", uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
     let (limit, connected_by) = (deadline - Instant::now(), deadline.min(Instant::now() + SHORT_TIMEOUT));
-    let late = |_| unsent(DeliveryError::Timeout, format!("timeout: no connection within {SHORT_TIMEOUT:?}"));
-    let stream =
-        timeout_at(connected_by, connect(&address)).await.map_err(late)?.map_err(|(kind, why)| match kind {
-            ErrorKind::NotFound => unsent(DeliveryError::UnknownHost, why),
-            ErrorKind::ConnectionRefused => unsent(DeliveryError::ConnectionRefused, why),
-            _ => unsent(DeliveryError::Connection, why),
-        })?;
+    let late = || unsent(DeliveryError::Timeout, format!("timeout: no connection within {SHORT_TIMEOUT:?}"));
+    let stream = dial::tcp(&address, connected_by).await.map_err(|error| match error.kind() {
+        ErrorKind::NotFound => unsent(DeliveryError::UnknownHost, error.to_string()),
+        ErrorKind::ConnectionRefused => unsent(DeliveryError::ConnectionRefused, error.to_string()),
+        ErrorKind::TimedOut => late(),
+        _ => unsent(DeliveryError::Connection, error.to_string()),
+    })?;
     let answer = if is_tls {
         let refused = |why: String| unsent(DeliveryError::Tls, why);
         let tls = security.other_server().map_err(refused)?;
-        let stream = timeout_at(connected_by, tls.connect(host, stream)).await.map_err(late)?.map_err(refused)?;
+        let stream = timeout_at(connected_by, tls.connect(host, stream)).await.map_err(|_| late())?.map_err(refused)?;
         timeout_at(deadline, talk(stream, &address, request, Some(&tls))).await
     } else {
         timeout_at(deadline, talk(stream, &address, request, None)).await

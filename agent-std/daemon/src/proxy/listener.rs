@@ -2,11 +2,12 @@
 
 use std::{io, sync::Arc};
 
-use agent_base::{connect::accept_failed, text::io_error_text};
+use agent_base::{connect::accept_failed, dial, text::io_error_text};
 use tokio::{
-    net::{TcpListener, TcpStream, lookup_host},
+    net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinSet,
+    time::Instant,
 };
 
 use super::{
@@ -110,7 +111,7 @@ impl Side {
 
 /// Of a host name's addresses, this takes the first that this machine has. As in Go, IPv4 comes first.
 async fn bind(address: &Address) -> io::Result<TcpListener> {
-    let mut candidates: Vec<_> = lookup_host((address.host.as_str(), address.port)).await?.collect();
+    let mut candidates = dial::resolve(&address.host, address.port, Instant::now() + dial::TIMEOUT).await?;
     candidates.sort_by_key(|candidate| candidate.is_ipv6());
     for candidate in candidates {
         match agent_base::bind::tcp(candidate, BACKLOG) {
@@ -126,6 +127,7 @@ fn advice(error: &io::Error, route: &Route) -> String {
         (io::ErrorKind::AddrNotAvailable, Route::Public { .. }) => {
             "this machine does not have that address: set bind_address in the proxy's config".to_owned()
         }
+        (io::ErrorKind::NotFound, _) => error.to_string(),
         _ => io_error_text(error),
     }
 }

@@ -13,7 +13,7 @@ use agent_rpc::tls::mesh::Peer;
 use tokio::{
     net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -159,10 +159,9 @@ impl Public {
 
     /// Connects to the service, or logs why that fails.
     async fn connect(&self, limit: Duration) -> Option<TcpStream> {
-        let late = |_| Err("no answer within local_connect_timeout_ms".to_owned());
         let connected = match self.local.port {
             0 => Err("its registration has no port".to_owned()),
-            _ => timeout(limit, socket::connect(&self.local)).await.unwrap_or_else(late),
+            _ => socket::connect(&self.local, Instant::now() + limit, "local_connect_timeout_ms").await,
         };
         self.is_down.store(connected.is_err(), Ordering::Relaxed);
         let text = |why: String| format!("the service cannot be reached: address={} error={why:?}", self.local);

@@ -2,17 +2,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use agent_base::{
-    BoxFuture,
-    connect::{Stream, keep_alive},
-    os::UnixStream,
-    text::io_error_text,
-};
+use agent_base::{BoxFuture, dial};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Response, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use super::api::{Agent, Request};
 use crate::http_client::{Endpoint, MAX_ANSWER, basic};
@@ -39,24 +34,7 @@ impl RemoteAgent {
     }
 
     async fn connect(&self) -> Result<Connection, String> {
-        let tcp = async |address: &str| {
-            let stream = TcpStream::connect(address).await;
-            let stream = stream.map_err(|error| format!("dial tcp {address}: {}", io_error_text(&error)))?;
-            // Blocking reads are silent for minutes. The connection also works without these options.
-            let _ = (keep_alive(&stream), stream.set_nodelay(true));
-            Ok::<_, String>(stream)
-        };
-        let stream: Box<dyn Stream> = match &self.endpoint {
-            Endpoint::Tcp(address) => Box::new(tcp(address).await?),
-            Endpoint::Tls(address, tls) => {
-                let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-                Box::new(tls.connect(host, tcp(address).await?).await?)
-            }
-            Endpoint::Unix(path) => {
-                let failed = |error| format!("dial unix {}: {}", path.display(), io_error_text(&error));
-                Box::new(UnixStream::connect(path).await.map_err(failed)?)
-            }
-        };
+        let stream = self.endpoint.connect(Instant::now() + dial::TIMEOUT).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         // This task ends when the sender is dropped.
         tokio::spawn(connection);

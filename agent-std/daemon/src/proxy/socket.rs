@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{connect::keep_alive, os::unacknowledged_bytes, text::io_error_text};
+use agent_base::{connect::keep_alive, dial, os::unacknowledged_bytes};
 use bytes::{Buf as _, Bytes};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -36,13 +36,15 @@ pub(super) struct Socket {
     ahead: Bytes,
 }
 
-/// Connects to an address, or to any address of a host name.
-pub(super) async fn connect(address: &Address) -> Result<TcpStream, String> {
-    let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
-    stream.inspect(prepare).map_err(|error| io_error_text(&error))
+/// Connects to an address, or to any address of a host name. `setting` is where `deadline` comes from.
+pub(super) async fn connect(address: &Address, deadline: Instant, setting: &str) -> Result<TcpStream, String> {
+    dial::tcp(&address.to_string(), deadline).await.map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => format!("no answer within {setting}"),
+        _ => error.to_string(),
+    })
 }
 
-/// Sets the options that every connection has. It also works without them.
+/// Sets the options of an accepted connection. It also works without them.
 pub(super) fn prepare(stream: &TcpStream) {
     // The programs at both ends have already decided when to send.
     let _ = stream.set_nodelay(true);

@@ -143,10 +143,13 @@ impl Upstream {
             let address = Address::new(host, service.port.try_into().unwrap_or_default());
             let datacenter = [&found.datacenter, &node.datacenter].into_iter().find(|name| !name.is_empty());
             let datacenter = datacenter.unwrap_or(&tls.leaf.id.datacenter);
-            let attempt =
-                async { tls.connect(Socket::new(socket::connect(&address).await?), datacenter, &found.service).await };
             let share = deadline.saturating_duration_since(Instant::now()) / SHARES.min(instances.len() + 1) as u32;
-            match timeout(share, attempt).await.unwrap_or_else(|_| Err(late("answer"))) {
+            let until = Instant::now() + share;
+            let attempt = async {
+                let stream = socket::connect(&address, until, "connect_timeout_ms").await?;
+                tls.connect(Socket::new(stream), datacenter, &found.service).await
+            };
+            match timeout_at(until, attempt).await.unwrap_or_else(|_| Err(late("answer"))) {
                 Ok((stream, peer)) => return Ok((Box::new(stream), peer)),
                 Err(cause) => why = format!("{address}: {cause}"),
             }

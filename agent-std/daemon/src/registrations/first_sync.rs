@@ -3,8 +3,9 @@
 
 use std::{io, pin::Pin};
 
+use agent_base::dial;
 use agent_rpc::tls::Security;
-use tokio::{net::TcpStream, sync::watch};
+use tokio::sync::watch;
 
 use crate::driver::{BoxWire, Destination, Dial, PlainDial, Why};
 
@@ -25,8 +26,7 @@ impl Dial for AfterRegistering {
                 // This fails only if the sender is gone, because the agent has ended.
                 let _ = registered.wait_for(|&registered| registered).await;
                 if let Destination::Address(address) = to {
-                    let stream = TcpStream::connect(address).await?;
-                    stream.set_nodelay(true)?;
+                    let stream = dial::tcp_to(address, None).await?;
                     return Ok(Box::new(security.open(None, stream, RPC_PLAIN).await?) as BoxWire);
                 }
             }

@@ -3,7 +3,7 @@
 
 use std::{io::ErrorKind, net::IpAddr, time::Duration};
 
-use agent_base::connect::{Stream, keep_alive};
+use agent_base::{connect::Stream, dial};
 use agent_config::Broker;
 use agent_rpc::tls::Security;
 use bytes::{Buf as _, BytesMut};
@@ -13,8 +13,7 @@ use rumqttc::{
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    time::{Instant, timeout},
+    time::{Instant, timeout, timeout_at},
 };
 
 /// Time between two attempts to connect.
@@ -91,7 +90,8 @@ impl Connection {
     /// # Errors
     /// The broker cannot be reached, or refuses this gateway.
     pub async fn open(broker: &Broker, client: String, security: &Security) -> Result<Self, Failure> {
-        let opened = timeout(ANSWER_TIMEOUT, Connection::try_to_open(broker, client, security)).await;
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let opened = timeout_at(deadline, Connection::try_to_open(broker, client, security, deadline)).await;
         opened.unwrap_or_else(|_| Err("it does not answer".to_owned().into()))
     }
 
@@ -112,13 +112,17 @@ impl Connection {
         }
     }
 
-    async fn try_to_open(broker: &Broker, client: String, security: &Security) -> Result<Self, Failure> {
-        let tcp = TcpStream::connect((broker.host.as_str(), broker.port)).await.map_err(|error| {
+    async fn try_to_open(
+        broker: &Broker,
+        client: String,
+        security: &Security,
+        deadline: Instant,
+    ) -> Result<Self, Failure> {
+        let tcp = dial::tcp(&format!("{}:{}", broker.host, broker.port), deadline).await.map_err(|error| {
             let pause = if error.kind() == ErrorKind::ConnectionRefused { RESTART_PAUSE } else { RETRY_PAUSE };
             Failure { why: error.to_string(), pause }
         })?;
         let address = tcp.peer_addr().map_err(|error| error.to_string())?.ip().to_canonical();
-        keep_alive(&tcp).map_err(|error| error.to_string())?;
         let stream: Box<dyn Stream> = match broker.is_secure {
             true => Box::new(security.other_server()?.connect(&broker.host, tcp).await?),
             false => Box::new(tcp),

@@ -51,6 +51,8 @@ pub struct WebTls {
     /// Whether the server must be an agent, and no service of the mesh.
     calls_agent: bool,
     words: &'static Words,
+    /// See [`WebTls::if_outdated`].
+    advice: Option<String>,
 }
 
 /// The TLS options of the command line and of watch handlers.
@@ -97,6 +99,7 @@ impl WebTls {
             name: options.name.map(str::to_owned),
             skip_verify: options.skip_verify,
             calls_agent: false,
+            advice: None,
             words: Words::OF_COMMANDS,
         })
     }
@@ -109,7 +112,14 @@ impl WebTls {
     pub fn for_auth_method(authorities: &str) -> Result<Self, String> {
         let given = (!authorities.is_empty()).then(|| files::authorities_in(authorities)).transpose()?;
         let config = web_config(given.map(Arc::new), None, false)?;
-        Ok(WebTls { config, name: None, skip_verify: false, calls_agent: false, words: Words::OF_AUTH_METHODS })
+        Ok(WebTls {
+            config,
+            name: None,
+            skip_verify: false,
+            calls_agent: false,
+            advice: None,
+            words: Words::OF_AUTH_METHODS,
+        })
     }
 
     /// Refuses a server with the certificate of a service in the mesh, which would learn the token that is meant for an
@@ -123,6 +133,12 @@ impl WebTls {
     pub fn speaking(mut self, protocol: &[u8]) -> Self {
         Arc::make_mut(&mut self.config).alpn_protocols = vec![protocol.to_vec()];
         self
+    }
+
+    /// Sets the advice in the error for a server that offers none of our TLS versions and ciphers.
+    #[must_use]
+    pub fn if_outdated(self, advice: String) -> Self {
+        WebTls { advice: Some(advice), ..self }
     }
 
     /// Performs the TLS handshake with `host`, which is a host name or an IP address.
@@ -140,7 +156,7 @@ impl WebTls {
         let stream = Hooked { stream, hook: Received::default() };
         let connected = TlsConnector::from(self.config.clone()).connect(name, stream).into_fallible().await;
         let stream = connected.map_err(|(error, stream)| match has_nothing_in_common(&error, stream.hook.0) {
-            true => format!("tls: {NOTHING_IN_COMMON}"),
+            true => format!("tls: {NOTHING_IN_COMMON}. {}", self.advice.as_deref().unwrap_or(USUAL_ADVICE)),
             false => format!("tls: {}", self.words.explain(&error)),
         })?;
         if self.calls_agent {
@@ -165,7 +181,8 @@ pub fn check_authorities(text: &str) -> Result<(), String> {
 
 /// Why an old server cannot be reached.
 const NOTHING_IN_COMMON: &str = "the server has no version and cipher of TLS that lictor has: TLS 1.3, or TLS 1.2 with \
-                                 ECDHE and AES-GCM or ChaCha20. A script or TCP check can watch such a server";
+                                 ECDHE and AES-GCM or ChaCha20";
+const USUAL_ADVICE: &str = "A script or TCP check can watch such a server";
 
 /// Returns whether the handshake failed because the server is too old. An alert can have other causes, but not if it is
 /// the first thing that the server says.
@@ -231,7 +248,14 @@ impl Security {
             web_config(roots, own, skip_verify)
         });
         let name = name.or(checks.map(|checks| checks.name.as_str())).map(str::to_owned);
-        Ok(WebTls { config: config.clone()?, name, skip_verify, calls_agent: false, words: Words::OF_SETTINGS })
+        Ok(WebTls {
+            config: config.clone()?,
+            name,
+            skip_verify,
+            calls_agent: false,
+            advice: None,
+            words: Words::OF_SETTINGS,
+        })
     }
 
     /// Returns the TLS configuration for another machine's server, such as an MQTT broker. It trusts the authorities in the
@@ -251,6 +275,13 @@ impl Security {
         };
         let own = current.checks.as_ref().and_then(|checks| checks.own.clone());
         let config = web_config(Some(roots), own, false)?;
-        Ok(WebTls { config, name: None, skip_verify: false, calls_agent: false, words: Words::OF_SETTINGS })
+        Ok(WebTls {
+            config,
+            name: None,
+            skip_verify: false,
+            calls_agent: false,
+            advice: None,
+            words: Words::OF_SETTINGS,
+        })
     }
 }

@@ -2,14 +2,15 @@
 
 use std::{
     io::ErrorKind,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     time::Duration,
 };
 
-use agent_base::{go_duration::parse_duration, text::decode_base64};
+use agent_base::{dial, go_duration::parse_duration, text::decode_base64};
 use agent_devices::PROMISE;
 use agent_embedded::sleeping::{Datagrams, Device, Key, MAX_DATAGRAM, MAX_TEXT, Memory, PORT, Report, Status, report};
 use clap::ArgMatches;
+use tokio::time::Instant;
 
 use super::files::Files;
 use crate::cli::{
@@ -127,8 +128,10 @@ fn within(text: &str) -> Result<u32, String> {
 
 /// Opens a socket for a gateway with this address, whose port may be missing.
 fn open(gateway: &str) -> std::io::Result<Socket> {
-    let mut found = gateway.to_socket_addrs().or_else(|_| (gateway, PORT).to_socket_addrs())?;
-    let gateway = found.next().ok_or(ErrorKind::NotFound)?;
+    let with_port = dial::host_and_port(gateway).ok().filter(|_| gateway.parse::<Ipv6Addr>().is_err());
+    let (host, port) = with_port.unwrap_or((gateway, PORT));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let gateway = runtime.block_on(dial::resolve(host, port, Instant::now() + dial::TIMEOUT))?[0];
     let own: SocketAddr =
         if gateway.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(own)?;

@@ -192,3 +192,14 @@ pub fn is_standard_output(path: &Path) -> bool {
     let output = standard_output().and_then(|output| output.metadata()).ok().and_then(id);
     output.is_some() && fs::metadata(path).ok().and_then(id) == output
 }
+
+/// Whether a lookup has failed for another reason than an unknown name, such as a DNS server that does not answer.
+pub fn is_dns_failure(error: &io::Error) -> bool {
+    // Of the code of `getaddrinfo`, the standard library keeps only the C library's text.
+    let has_code = |code| {
+        // SAFETY: `gai_strerror` returns a static string that ends with a zero.
+        let text = unsafe { std::ffi::CStr::from_ptr(libc::gai_strerror(code)) };
+        error.to_string().ends_with(&*text.to_string_lossy())
+    };
+    error.raw_os_error().is_some() || has_code(libc::EAI_AGAIN) || has_code(libc::EAI_FAIL)
+}

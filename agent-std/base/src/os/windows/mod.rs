@@ -167,3 +167,10 @@ pub fn standard_output() -> io::Result<File> {
 pub fn is_standard_output(_path: &Path) -> bool {
     false
 }
+
+/// Whether a lookup has failed for another reason than an unknown name, such as a DNS server that does not answer.
+pub fn is_dns_failure(error: &io::Error) -> bool {
+    const WSAHOST_NOT_FOUND: i32 = 11001;
+    const WSANO_DATA: i32 = 11004;
+    !matches!(error.raw_os_error(), None | Some(WSAHOST_NOT_FOUND | WSANO_DATA))
+}
