@@ -14,7 +14,7 @@ use agent_tests::{
 const USAGE: &str = "\
 Usage: cargo xtask hardware-test --board NAME [OPTIONS]
 
-Overwrites the firmware and the settings of a real board, and tests it in ten steps and about a quarter of an hour: its start,
+Overwrites the firmware and the settings of a real board, and tests it in nine steps and about a quarter of an hour: its start,
 crashes, OTA updates with rollback, a power cut and new settings. It starts a server on this computer, with keys that it throws
 away, and ends with a report without secrets.
 

@@ -1,6 +1,7 @@
-//! `cargo xtask hardware-test`: ten steps with one board, in a secure cluster whose keys are thrown away. The test `hardware` runs
-//! them on an emulated Pico W.
+//! `cargo xtask hardware-test`: nine steps with one board, in a secure cluster whose keys are thrown away. The test `hardware` runs
+//! them on an emulated Pico W and Nucleo.
 
+mod monitor;
 mod real;
 mod report;
 mod steps;

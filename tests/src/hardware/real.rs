@@ -1,4 +1,4 @@
-//! A real board at a USB cable, and the person who handles it. This has never run with hardware.
+//! A real board at a USB cable, and the person who handles it. This has only run with stand-ins for the tools.
 
 use std::{
     io::{Write as _, stdin, stdout},
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::Bench;
+use super::{Bench, monitor::Monitor};
 use crate::{Result, process::Process, secure_cluster::SecureCluster, wait};
 
 /// For each board: its chip as its tool calls it, whether it has a radio, and how its service is made to fail and to recover.
@@ -30,7 +30,7 @@ pub struct RealBoard {
     /// The serial port of an ESP32.
     port: Option<String>,
     /// The tool that shows the log.
-    monitor: Option<Process>,
+    monitor: Option<Monitor>,
 }
 
 impl RealBoard {
@@ -46,12 +46,32 @@ impl RealBoard {
             format!("the {kind} needs {}--wifi", if has_radio { "" } else { "no " })
         })?;
         wait::check(port.is_none() || chip.starts_with("esp"), || "--port is only for an ESP32".to_owned())?;
+        let port = match port {
+            None if chip.starts_with("esp") => {
+                Some(std::env::var("ESPFLASH_PORT").or_else(|_| choose_port(Path::new("/dev"), ask))?)
+            }
+            port => port,
+        };
         let has_files = kind != "pico-w" || std::env::var_os("CYW43_FIRMWARE").is_some();
         wait::check(has_files, || "its radio needs CYW43_FIRMWARE: see boards/pico-w/README.md".to_owned())?;
         let wifi = wifi
             .map(|name| ask_secret(&format!("Password of {name}: ")).map(|password| (name, password)))
             .transpose()?;
         Ok(RealBoard { kind, chip, disturbance, wifi, port, monitor: None })
+    }
+}
+
+/// Returns the only USB serial port in `devices`, or the user's choice. Without a port, espflash may ask for one itself,
+/// but its output is in a file.
+fn choose_port(devices: &Path, ask: impl FnOnce(&str) -> Result<String>) -> Result<String> {
+    let is_usb = |name: &String| name.starts_with("ttyUSB") || name.starts_with("ttyACM");
+    let names = devices.read_dir()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let mut ports: Vec<_> = names.filter(is_usb).map(|name| devices.join(name).display().to_string()).collect();
+    ports.sort();
+    match ports.as_slice() {
+        [] => Err("no USB serial port found: connect the board with a data cable, or pass --port".into()),
+        [port] => Ok(port.clone()),
+        _ => ask(&format!("Serial port of the board ({}): ", ports.join(" or "))),
     }
 }
 
@@ -113,17 +133,18 @@ impl Bench for RealBoard {
             monitor.args(["monitor", "--non-interactive", "--log-format", "defmt", "--chip", self.chip]);
             monitor.args(self.port.iter().flat_map(|port| ["--port", port])).arg("--elf");
         } else {
-            monitor.args(["attach", "--chip", self.chip]);
+            monitor.args(["attach", "--no-catch-reset", "--no-catch-hardfault", "--chip", self.chip]);
         }
         monitor.arg(firmware);
-        self.monitor = Some(Process::start(tool, monitor, &cluster.path("board.log"))?);
+        // probe-rs ends when the probe loses power. espflash reconnects by itself, and would reset the board at each start.
+        self.monitor = Some(Monitor::start(monitor, tool == "probe-rs", cluster.path("board.log"))?);
         let said = flash.log();
         let chip = CHIP_LINES.iter().filter_map(|start| said.lines().find(|line| line.starts_with(start)));
         Ok(version.into_iter().chain(chip.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))).collect())
     }
 
     fn log(&self) -> Option<String> {
-        self.monitor.as_ref().map(Process::log)
+        self.monitor.as_ref().map(Monitor::log)
     }
 
     fn prepare_power_cut(&mut self) -> Result<()> {
@@ -138,5 +159,23 @@ impl Bench for RealBoard {
     fn disturb(&mut self, is_on: bool) -> Result<()> {
         println!("{}.", self.disturbance[usize::from(!is_on)]);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_user_is_only_asked_to_choose_between_several_ports() {
+        let devices = tempfile::tempdir().unwrap();
+        let choose_with = |name: &str| {
+            std::fs::write(devices.path().join(name), "").unwrap();
+            choose_port(devices.path(), |question| Ok(question.to_owned()))
+        };
+        assert!(choose_with("ttyS0").unwrap_err().to_string().contains("--port"));
+        assert_eq!(Path::new(&choose_with("ttyACM0").unwrap()), devices.path().join("ttyACM0"));
+        let question = choose_with("ttyUSB0").unwrap();
+        assert!(question.contains("ttyACM0 or ") && question.contains("ttyUSB0"), "{question}");
     }
 }

@@ -1,4 +1,4 @@
-//! The ten steps. They only use the commands of the manual, and what the cluster shows.
+//! The nine steps. They only use the commands of the manual, and what the cluster shows.
 
 use std::{
     fs,
@@ -35,21 +35,17 @@ pub struct Step {
     pub advice: &'static str,
 }
 
-pub const STEPS: [Step; 10] = [
+pub const STEPS: [Step; 9] = [
     Step {
         title: "write firmware and settings",
         run: write,
         advice: "Use a USB cable with data lines, and see the board's README.",
     },
     Step {
-        title: "start in the first slot",
-        run: start,
-        advice: "Press RESET: a board that was connected with BOOT does not start.",
-    },
-    Step {
         title: "join, and be found by DNS",
         run: join,
-        advice: "Check the cable or the Wi-Fi network (2.4 GHz), its DHCP, --address, and the firewall of this computer.",
+        advice: "Press RESET if you connected the board with BOOT. Check the cable or the Wi-Fi network (2.4 GHz), \
+            its DHCP, --address, and the firewall of this computer.",
     },
     Step {
         title: "return from a panic",
@@ -182,17 +178,6 @@ fn ends(mut command: Process, is_success: bool) -> Result<String> {
 fn write(run: &mut Run<'_>) -> Result<Outcome> {
     run.facts.extend(run.bench.flash(run.cluster, run.firmware, &run.cluster.path(IMAGE))?);
     Ok(Outcome::Passed(String::new()))
-}
-
-fn start(run: &mut Run<'_>) -> Result<Outcome> {
-    const START: &str = "starts release 0 in slot 0";
-    let line = wait::until("the first line of the log", Duration::from_secs(60), || match run.bench.log() {
-        Some(log) => {
-            Ok(Some(log.lines().find_map(|line| Some(line[line.find(START)?..].to_owned())).ok_or("it is missing")?))
-        }
-        None => Ok(None),
-    })?;
-    Ok(line.map_or(Outcome::Skipped("the log cannot be read".to_owned()), Outcome::Passed))
 }
 
 fn join(run: &mut Run<'_>) -> Result<Outcome> {

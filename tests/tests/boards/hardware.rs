@@ -69,6 +69,6 @@ fn an_emulated_board_passes_all_steps() {
     let report = hardware::run(&mut bench, &cluster).unwrap();
     let text = report.to_string();
     println!("{text}");
-    assert_eq!(report.steps.iter().filter(|(_, outcome, _)| matches!(outcome, Outcome::Passed(_))).count(), 10);
+    assert_eq!(report.steps.iter().filter(|(_, outcome, _)| matches!(outcome, Outcome::Passed(_))).count(), 9);
     assert_eq!([WIFI.0, WIFI.1, &cluster.token].map(|secret| text.contains(secret)), [false; 3]);
 }

@@ -13,6 +13,7 @@ mod c_archive;
 mod c_library;
 #[cfg(feature = "long")]
 mod esp32_boot;
+mod flash_tools;
 mod fleet;
 #[cfg(feature = "long")]
 mod hardware;
