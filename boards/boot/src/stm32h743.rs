@@ -1,4 +1,4 @@
-//! What is particular to the STM32H743. This has never run, neither on hardware nor in emulation.
+//! What is particular to the STM32H743. This has run in Renode, but not on hardware.
 
 use agent_embedded::update::{Layout, Record};
 

@@ -1,4 +1,4 @@
-//! What the chip needs before the program touches its RAM. The boot loader uses this file too. It has never run.
+//! What the chip needs before the program touches its RAM. The boot loader uses this file too. It has only run in Renode.
 //!
 //! - The power supply must be configured, and its voltage ready. Later writes of `PWR_CR3` have no effect, and
 //!   embassy's has the same value.

@@ -11,6 +11,7 @@
 //! http          an agent's HTTP API as JSON
 //! names         sets the addresses of a host name for a process
 //! npm           packages from npm that only tests use
+//! nucleo        the Nucleo-H743ZI, emulated by Renode
 //! peers         finds the programs of the real agents
 //! pico          the W5500-EVB-Pico, emulated by rp2040js
 //! ports         free loopback addresses and ports
@@ -34,6 +35,7 @@ pub mod gateway;
 pub mod http;
 pub mod names;
 pub mod npm;
+pub mod nucleo;
 pub mod peers;
 pub mod pico;
 pub mod ports;

@@ -18,6 +18,8 @@ mod fleet;
 #[cfg(feature = "long")]
 mod hardware;
 #[cfg(feature = "long")]
+mod nucleo;
+#[cfg(feature = "long")]
 mod pico;
 #[cfg(feature = "long")]
 mod pico_w;

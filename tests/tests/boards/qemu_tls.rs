@@ -74,7 +74,7 @@ impl Authority {
 }
 
 /// Starts a time server that returns the time of `now`. Returns its port. Its thread ends with the test program.
-fn time_server(now: fn() -> u64) -> Result<u16> {
+pub fn time_server(now: fn() -> u64) -> Result<u16> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = socket.local_addr()?.port();
     thread::spawn(move || {
@@ -90,7 +90,7 @@ fn time_server(now: fn() -> u64) -> Result<u16> {
     Ok(port)
 }
 
-fn today() -> u64 {
+pub fn today() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |span| span.as_secs())
 }
 

@@ -121,6 +121,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
     Module { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
+    Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "templates", area: Boards, seconds: 2400, alone: false, long: true },
     module("flash_tools", Boards, 5),
     module("remote_networks", Boards, 30),
