@@ -39,7 +39,7 @@ Usage: cargo xtask <task>
                    --program FILE: use this lictor, such as an installed one, instead of compiling it
                    --firmware DIR: use the firmware of a release, or of `firmware build --all`, instead of compiling it
   emulate --settings IMAGE ELF
-                   run your firmware for an RP2040 in an emulator, as a board of your cluster; needs Node.js
+                   emulate an RP2040 (needs Node.js) or a Nucleo (Renode) with your firmware, as a board of your cluster
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
   package [--all]  build a Debian package, an archive and a container image for this machine's processor
                    --all: also for the others, and everything else of a release

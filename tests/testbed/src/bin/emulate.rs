@@ -1,4 +1,4 @@
-//! Runs firmware for an RP2040 in the emulator, as a board of the user's cluster: `emulate SETTINGS ELF`. Run it as
+//! Runs firmware for an RP2040 or the Nucleo in an emulator, as a board of the user's cluster: `emulate SETTINGS ELF`. Run it as
 //! `cargo xtask emulate`.
 
 use std::{
@@ -10,11 +10,18 @@ use std::{
 };
 
 use agent_embedded::provision::{MAX_IMAGE, Network, Ports, Settings};
-use agent_testbed::{Result, ether::Switch, gateway::Gateway, npm, pico::Pico, ports};
+use agent_testbed::{Result, ether::Switch, gateway::Gateway, npm, nucleo::Nucleo, pico::Pico, ports};
 
-const COMMANDS: &str = "Commands: pin NUMBER 0|1, celsius DEGREES, unplug, plug, hang, skip SECONDS, power-cycle, quit";
+const NUCLEO_COMMANDS: &str = "Commands: press, release, unplug, plug, power-cycle, quit";
+const PICO_COMMANDS: &str =
+    "Commands: pin NUMBER 0|1, celsius DEGREES, unplug, plug, hang, skip SECONDS, power-cycle, quit";
 /// The last byte of the board's MAC address.
 const NUMBER: u8 = 5;
+
+enum Chip {
+    Rp2040,
+    Stm32h743,
+}
 
 fn main() -> ExitCode {
     match run() {
@@ -34,22 +41,41 @@ fn run() -> Result<()> {
     let settings = Settings::decode(image).ok().filter(|_| image.len() <= MAX_IMAGE.next_multiple_of(4096));
     let settings = settings.ok_or_else(|| format!("{name} is not an image of `lictor device provision`"))?;
     check_settings(&settings).map_err(|why| format!("{name} does not work in the emulator: {why}"))?;
-    check_firmware(&read(elf)?).map_err(|why| format!("{} {why}", elf.display()))?;
-    npm::package("rp2040js")?.ok_or("the emulator needs Node.js and npm: install them")?;
+    let chip = check_firmware(&read(elf)?).map_err(|why| format!("{} {why}", elf.display()))?;
 
     let switch = Switch::new(1);
     let gateway = Gateway::new(&switch, &ports::Network::free(1)?)?;
     let (cable, wifi) = (switch.plug()?.1, settings.wifi);
-    let mut board = match wifi.name {
-        "" => Pico::start_with_image(elf, NUMBER, cable, image)?,
-        _ => Pico::start_on_wifi(elf, (wifi.name, wifi.password), NUMBER, cable, image)?,
-    };
-    println!("The board has the address {}, and runs until Ctrl-C.\n{COMMANDS}", gateway.address_of(NUMBER));
+    let address = gateway.address_of(NUMBER);
+    match chip {
+        Chip::Rp2040 => {
+            npm::package("rp2040js")?.ok_or("the emulator needs Node.js and npm: install them")?;
+            let mut board = match wifi.name {
+                "" => Pico::start_with_image(elf, NUMBER, cable, image)?,
+                _ => Pico::start_on_wifi(elf, (wifi.name, wifi.password), NUMBER, cable, image)?,
+            };
+            read_commands(address, PICO_COMMANDS, |line| control_pico(&mut board, line))
+        }
+        Chip::Stm32h743 => {
+            println!("Starting Renode. Unless it is on the PATH, the first start downloads it.");
+            let mut board = Nucleo::start(elf, NUMBER, cable, image, &[])?;
+            read_commands(address, NUCLEO_COMMANDS, |line| match line {
+                "press" | "release" => board.set_button(line == "press"),
+                "plug" | "unplug" => board.set_link(line == "plug"),
+                "power-cycle" => board.power_cycle(),
+                _ => Err("unknown command".into()),
+            })
+        }
+    }
+}
+
+fn read_commands(address: Ipv4Addr, help: &str, mut apply: impl FnMut(&str) -> Result<()>) -> Result<()> {
+    println!("The board has the address {address}, and runs until Ctrl-C.\n{help}");
     for line in std::io::stdin().lines() {
         match line?.trim() {
             "" => {}
             "quit" => return Ok(()),
-            line => obey(&mut board, line).unwrap_or_else(|error| eprintln!("{line}: {error}. {COMMANDS}")),
+            line => apply(line).unwrap_or_else(|error| eprintln!("{line}: {error}. {help}")),
         }
     }
     // It was started without input.
@@ -58,7 +84,7 @@ fn run() -> Result<()> {
     }
 }
 
-fn obey(board: &mut Pico, line: &str) -> Result<()> {
+fn control_pico(board: &mut Pico, line: &str) -> Result<()> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["pin", number, level @ ("0" | "1")] => {
             board.set_pin(number.parse().ok().filter(|pin| *pin < 30).ok_or("the pins are 0 to 29")?, level == "1")
@@ -95,17 +121,18 @@ fn check_settings(settings: &Settings<'_>) -> std::result::Result<(), String> {
     Ok(())
 }
 
-/// Checks that `elf` is a program for Arm with a part at the start of an RP2040's flash.
-fn check_firmware(elf: &[u8]) -> std::result::Result<(), &'static str> {
+/// Checks that `elf` is a program for Arm with a part at the start of a chip's flash, and returns that chip.
+fn check_firmware(elf: &[u8]) -> std::result::Result<Chip, &'static str> {
     const ARM: u32 = 40;
-    const FLASH: u32 = 0x1000_0000;
+    const FLASH: [(Chip, u32); 2] = [(Chip::Rp2040, 0x1000_0000), (Chip::Stm32h743, 0x0800_0000)];
     let word = |at: usize| elf.get(at..)?.first_chunk().map(|bytes| u32::from_le_bytes(*bytes));
     if !elf.starts_with(b"\x7fELF\x01") || word(0x10).map(|word| word >> 16) != Some(ARM) {
-        return Err("is not an ELF file for an RP2040");
+        return Err("is not an ELF file for an RP2040 or STM32H743");
     }
     let (table, count) = (word(0x1c).unwrap_or(0) as usize, word(0x2c).unwrap_or(0) as usize & 0xffff);
-    let has_start = (0..count).any(|segment| word(table + 32 * segment + 12) == Some(FLASH));
-    has_start.then_some(()).ok_or("does not start an RP2040: use the program for the first slot, not the second")
+    let has_part = |start| (0..count).any(|segment| word(table + 32 * segment + 12) == Some(start));
+    let chip = FLASH.into_iter().find_map(|(chip, start)| has_part(start).then_some(chip));
+    chip.ok_or("does not start an RP2040 or STM32H743: use the program for the first slot, not the second")
 }
 
 #[cfg(test)]
