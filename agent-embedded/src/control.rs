@@ -42,7 +42,7 @@ impl<'m> Link<'m> {
     }
 
     /// Returns when an operator has run `lictor device identify`, with the time for which an LED should blink.
-    /// [`Sign::identify`](crate::Sign::identify) does all of that.
+    /// [`StatusLed::identify`](crate::StatusLed::identify) does all of that.
     ///
     /// The board refuses that command until this is first awaited. Only one task may wait here.
     ///

@@ -37,10 +37,10 @@ const PAUSE: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(60)];
 
 /// Looks for other agents whenever the board is alone, and joins the first one that answers. Run it in a task of its own, beside
 /// the agent. Needs one socket of the stack.
-pub async fn keep_company(stack: Stack<'_>, lictor: &Link<'_>) -> ! {
+pub async fn auto_join(stack: Stack<'_>, lictor: &Link<'_>) -> ! {
     let mut pause = PAUSE[0];
     loop {
-        let is_alone = lictor.look(|agent| !agent.is_remote() && !agent.is_connected());
+        let is_alone = lictor.with_agent(|agent| !agent.is_remote() && !agent.is_connected());
         if !is_alone {
             pause = PAUSE[0];
         } else if let Some(found) = find(stack, lictor).await {
@@ -55,6 +55,9 @@ pub async fn keep_company(stack: Stack<'_>, lictor: &Link<'_>) -> ! {
     }
 }
 
+/// The old name.
+pub use auto_join as keep_company;
+
 /// Asks once. Returns the gossip address of the first agent of our datacenter that answers.
 async fn find(stack: Stack<'_>, lictor: &Link<'_>) -> Option<SocketAddr> {
     let (mut rx, mut tx) = ([0; ANSWER], [0; QUESTION.len()]);
@@ -68,7 +71,7 @@ async fn find(stack: Stack<'_>, lictor: &Link<'_>) -> Option<SocketAddr> {
             if let Ok((len, meta)) = socket.recv_from(&mut message).await
                 && let Some(from) = socket_addr(meta.endpoint)
                 && let Some(Announcement { address, port, datacenter }) = Announcement::read(&message[..len])
-                && lictor.look(|agent| {
+                && lictor.with_agent(|agent| {
                     // Neither of them is known in a plain Serf pool.
                     let own = agent.pool().local().tag("dc").map(str::as_bytes);
                     own.zip(datacenter).is_none_or(|(own, other)| own == other)

@@ -103,7 +103,7 @@ impl Buffers {
 pub async fn run(stack: Stack<'_>, link: &Link<'_>, buffers: &mut Buffers, host: &mut impl Host) -> ! {
     let Buffers { packet, udp, tcp } = buffers;
     #[cfg(feature = "channel")]
-    if link.look(|agent| agent.is_remote()) {
+    if link.with_agent(|agent| agent.is_remote()) {
         crate::remote::run(stack, link, tcp, host).await
     }
     let mut meta = Metadata::EMPTY;

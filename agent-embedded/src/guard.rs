@@ -11,7 +11,7 @@ use embassy_net::Stack;
 use embassy_time::Timer;
 
 use crate::{
-    Link, Pulse, Text,
+    Link, Liveness, Text,
     clock::now,
     fmt::log,
     report::{self, Report, Reset},
@@ -28,7 +28,7 @@ pub trait Watchdog {
     fn feed(&mut self);
 }
 
-/// Feeds a [`Watchdog`] while the board works, as its [`Pulse`] says.
+/// Feeds a [`Watchdog`] while the board works, as its [`Liveness`] says.
 ///
 /// ```no_run
 /// use agent_embedded::{Guard, Handle, Watchdog, report::Reset};
@@ -42,18 +42,18 @@ pub trait Watchdog {
 /// ```
 pub struct Guard<W> {
     watchdog: W,
-    pulse: Pulse,
+    liveness: Liveness,
 }
 
 impl<W: Watchdog> Guard<W> {
     /// For a board with a cable.
     pub fn new(watchdog: W) -> Self {
-        Guard { watchdog, pulse: Pulse::default() }
+        Guard { watchdog, liveness: Liveness::default() }
     }
 
-    /// For a board with Wi-Fi: see [`Pulse::of_radio`].
-    pub fn of_radio(watchdog: W) -> Self {
-        Guard { watchdog, pulse: Pulse::of_radio() }
+    /// For a board with Wi-Fi: see [`Liveness::for_wifi`].
+    pub fn for_wifi(watchdog: W) -> Self {
+        Guard { watchdog, liveness: Liveness::for_wifi() }
     }
 
     /// Runs `future`, and feeds the watchdog meanwhile. Use it for long waits before the agent runs.
@@ -71,7 +71,7 @@ impl<W: Watchdog> Guard<W> {
     /// Feeds the watchdog while the agent and the network work, and then lets it reset the board.
     ///
     /// It reports the uptime, `reset` and the `panic` before it in the TTL check [`report::CHECK`], which it registers unless the
-    /// firmware has done so. It calls `restart_network` when the network chip [seems to hang](Pulse::is_deaf). That must return
+    /// firmware has done so. It calls `restart_network` when the network chip [seems to hang](Liveness::needs_network_reset). That must return
     /// before the watchdog's timeout.
     pub async fn run(
         mut self,
@@ -85,9 +85,9 @@ impl<W: Watchdog> Guard<W> {
             log!(error, "the agent has no room for the check {}", CHECK.id);
             lictor.mark_incomplete();
         }
-        while self.pulse.beats(lictor, stack.is_link_up()) {
+        while self.liveness.is_alive(lictor, stack.is_link_up()) {
             report(lictor, reset, panic);
-            if self.pulse.is_deaf(lictor) {
+            if self.liveness.needs_network_reset(lictor) {
                 log!(warn, "nothing arrives: starting the network chip again");
                 restart_network().await;
             }

@@ -67,12 +67,16 @@ mod guard;
 pub mod identity;
 #[cfg(feature = "net")]
 mod link;
+#[cfg(feature = "net")]
+mod liveness;
 #[cfg(feature = "defmt")]
 mod logger;
 pub mod mdns;
 #[cfg(feature = "net")]
 #[cfg_attr(not(feature = "names"), path = "names_disabled.rs")]
 mod names;
+#[cfg(feature = "net")]
+mod old_names;
 #[cfg(feature = "net")]
 mod pace;
 #[cfg(feature = "persist")]
@@ -82,8 +86,6 @@ mod place;
 #[cfg(feature = "net")]
 mod probe;
 pub mod provision;
-#[cfg(feature = "net")]
-mod pulse;
 pub mod registration;
 #[cfg(all(feature = "net", feature = "channel"))]
 mod remote;
@@ -93,13 +95,13 @@ pub mod saving;
 mod secure;
 pub mod serial;
 #[cfg(feature = "net")]
-mod sign;
-#[cfg(feature = "net")]
 mod sizes;
 #[cfg(feature = "report")]
 pub mod sleeping;
 #[cfg(feature = "tls")]
 pub mod sntp;
+#[cfg(feature = "net")]
+mod status_led;
 #[cfg(feature = "usage")]
 mod tap;
 #[cfg(feature = "net")]
@@ -133,6 +135,8 @@ pub use event_queue::{EventKind, EventQueue, Listen, QueuedEvent};
 pub use guard::{Guard, Watchdog};
 #[cfg(feature = "net")]
 pub use link::{Counters, Handle, Link};
+#[cfg(feature = "net")]
+pub use liveness::Liveness;
 #[cfg(feature = "defmt")]
 #[doc(hidden)]
 pub use logger::Stream as LogStream; // for `log_ring!`
@@ -141,27 +145,28 @@ pub use pace::Paced;
 #[cfg(all(feature = "net", feature = "channel"))]
 pub use place::start_remote;
 #[cfg(feature = "net")]
-pub use place::{Board, Place, Runner, StartError, resume, settle, start};
+pub use place::{Board, Place, Runner, StartError, init_in_place, resume, start};
 #[cfg(feature = "net")]
 pub use probe::{Answering, Limits, Probe, Probes, Range, report_every};
 #[cfg(all(feature = "net", feature = "hal"))]
 pub use probe::{Level, report_level};
-#[cfg(feature = "net")]
-pub use pulse::Pulse;
 #[cfg(all(feature = "net", feature = "channel"))]
 pub use remote::{REMOTE_SOCKETS, RemoteBuffers};
 #[cfg(feature = "tls")]
 pub use secure::Secure;
 #[cfg(feature = "net")]
-pub use sign::Sign;
-#[cfg(feature = "net")]
 pub use sizes::NEIGHBOURS;
+#[cfg(feature = "net")]
+pub use status_led::StatusLed;
 #[cfg(feature = "usage")]
 pub use tap::{Tap, Tapped};
 #[cfg(feature = "usage")]
 pub use usage::Usage;
 
 // Old names.
+#[cfg(feature = "net")]
+#[doc(no_inline)]
+pub use self::{Liveness as Pulse, StatusLed as Sign, init_in_place as settle};
 #[cfg(feature = "net")]
 #[doc(hidden)]
 pub use event_queue::{EventKind as What, EventQueue as News, QueuedEvent as Item};

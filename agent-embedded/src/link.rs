@@ -156,7 +156,7 @@ impl<'m> Link<'m> {
     /// keeps the encrypted channel, and logs a warning.
     #[cfg(feature = "tls")]
     pub fn secure(&self, secure: &'m crate::Secure) {
-        if self.look(Agent::is_remote) {
+        if self.with_agent(Agent::is_remote) {
             crate::fmt::log!(warn, "a remote board uses the encrypted channel, not its TLS credentials");
             return;
         }
@@ -212,7 +212,7 @@ impl<'m> Link<'m> {
     /// The agent's refusal; nothing was changed.
     ///
     /// # Panics
-    /// When called from within [`Link::look`] or a method of [`Host`](crate::Host).
+    /// When called from within [`Link::with_agent`] or a method of [`Host`](crate::Host).
     #[inline(always)] // see [`Agent::command`]
     pub fn command(&self, command: Command<'_>) -> Result<Ticket, CommandError> {
         let done = self.agent.borrow_mut().command(now(), command);
@@ -243,7 +243,7 @@ impl<'m> Link<'m> {
     ///
     /// # Panics
     /// When called from within a method of [`Host`](crate::Host).
-    pub fn look<R>(&self, f: impl FnOnce(&Agent<'m>) -> R) -> R {
+    pub fn with_agent<R>(&self, f: impl FnOnce(&Agent<'m>) -> R) -> R {
         f(&self.agent.borrow())
     }
 

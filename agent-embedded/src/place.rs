@@ -417,13 +417,13 @@ impl Runner<RemoteBuffers> {
 ///
 /// async fn agent(runner: agent_embedded::Runner, mut host: impl agent_embedded::Host) {
 ///     let mut driver = pin!(None);
-///     agent_embedded::settle(driver.as_mut(), || runner.run(&mut host));
+///     agent_embedded::init_in_place(driver.as_mut(), || runner.run(&mut host));
 ///     if let Some(driver) = driver.as_pin_mut() {
 ///         driver.await
 ///     }
 /// }
 /// ```
 #[inline(never)]
-pub fn settle<F>(mut place: Pin<&mut Option<F>>, make: impl FnOnce() -> F) {
+pub fn init_in_place<F>(mut place: Pin<&mut Option<F>>, make: impl FnOnce() -> F) {
     place.set(Some(make()));
 }

@@ -104,7 +104,7 @@ pub struct Limits {
 
 impl Limits {
     /// The health for `number`, if the health was `before` until now.
-    pub fn judge(&self, before: Health, number: i32) -> Health {
+    pub fn evaluate(&self, before: Health, number: i32) -> Health {
         let within = |(low, high): (i32, i32), health: Health| {
             let margin = if before > health { i64::from(self.hysteresis) } else { 0 };
             let number = i64::from(number);
@@ -145,7 +145,7 @@ impl<E, F: FnMut() -> Result<i32, E>> Probe for Range<F> {
         text.push_number(number.unsigned_abs().into());
         // Both texts have the same capacity.
         let _ = output.push_str(text.as_str());
-        let health = self.limits.judge(self.before.unwrap_or(Health::Passing), number);
+        let health = self.limits.evaluate(self.before.unwrap_or(Health::Passing), number);
         self.before = Some(health);
         health
     }
@@ -178,19 +178,19 @@ impl<'a> Probes<'a> {
     /// # Panics
     /// At the fourth call. A closure can pass events on to any number of listeners.
     #[inline(always)] // so that the check costs no flash
-    pub fn tell(self, listener: &'a dyn Listen) -> Self {
+    pub fn on_event(self, listener: &'a dyn Listen) -> Self {
         let [first, second, third] = self.listeners;
         assert!(third.is_none(), "probes have at most three listeners");
         Probes { listeners: [Some(listener), first, second], ..self }
     }
 
-    /// Passes changes in the network to `hear`.
-    pub fn network(self, hear: fn(NetworkEvent)) -> Self {
-        Probes { network: Some(hear), ..self }
+    /// Passes changes in the network to `handler`.
+    pub fn on_network_event(self, handler: fn(NetworkEvent)) -> Self {
+        Probes { network: Some(handler), ..self }
     }
 
     /// Lets `answering` answer the queries of members.
-    pub fn answer(self, answering: Answering<'a>) -> Self {
+    pub fn on_query(self, answering: Answering<'a>) -> Self {
         Probes { answering: Some(answering), ..self }
     }
 }
@@ -355,7 +355,7 @@ mod tests {
             agent.local().check("c").is_some_and(|check| (check.health(), check.output()) == (health, output))
         };
         let wait = async {
-            while !link.look(is_so) {
+            while !link.with_agent(is_so) {
                 yield_now().await;
             }
         };
@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn a_second_listener_is_added() {
         let (first, second) = (crate::EventQueue::<1, 1>::new(), crate::EventQueue::<1, 1>::new());
-        Probes::new(&mut []).tell(&first).tell(&second).event(&Event::Keys);
+        Probes::new(&mut []).on_event(&first).on_event(&second).event(&Event::Keys);
         assert!(first.try_next().is_some() && second.try_next().is_some());
     }
 

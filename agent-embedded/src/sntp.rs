@@ -40,8 +40,11 @@ pub fn unix_time() -> Option<u64> {
     START.lock(Cell::get).map(|start| start + Instant::now().as_secs())
 }
 
+/// The old name.
+pub use sync_time as keep_time;
+
 /// Asks `server` for the time, forever. Needs one socket of the stack. Nonces come from `salt` and the clock.
-pub async fn keep_time(stack: Stack<'_>, server: SocketAddr, salt: u64) -> ! {
+pub async fn sync_time(stack: Stack<'_>, server: SocketAddr, salt: u64) -> ! {
     loop {
         let known = match ask(stack, server, salt ^ Instant::now().as_ticks()).await {
             Some(seconds) => {

@@ -57,7 +57,7 @@ pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, number: usize, buffer
     let mut socket = TcpSocket::new(stack, &mut buffers.rx, &mut buffers.tx);
     let (slot, is_listener) = (&link.slots[number], number < LISTENERS);
     // The connection of a remote board is silent between heartbeats, for which the agent has its own timeout.
-    if !link.look(Agent::is_remote) {
+    if !link.with_agent(Agent::is_remote) {
         socket.set_timeout(Some(if is_listener { LISTENER_SILENCE } else { SILENCE }));
     }
     let mut line = Line { link, slot, is_listener, socket, phase: Phase::Idle, until: Instant::ZERO };

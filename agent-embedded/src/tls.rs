@@ -47,7 +47,7 @@ impl TlsBuffers {
     pub const EMPTY: TlsBuffers = TlsBuffers { read: [0; RECORD], write: [0; OWN_RECORD] };
 }
 
-/// The time server's address, for [`crate::sntp::keep_time`].
+/// The time server's address, for [`crate::sntp::sync_time`].
 pub fn time_server(credentials: &Credentials<'_>) -> SocketAddr {
     let (address, port) = credentials.time_server;
     SocketAddr::new(IpAddr::V4(address.into()), port)

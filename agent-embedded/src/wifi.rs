@@ -1,6 +1,6 @@
 //! Keeps a radio on its Wi-Fi network.
 //!
-//! Drivers report a lost connection and a try that failed. [`stay`] decides what follows: when to try again and with
+//! Drivers report a lost connection and a try that failed. [`stay_connected`] decides what follows: when to try again and with
 //! which power, and what to do if the radio does not answer at all.
 
 #![allow(async_fn_in_trait, reason = "the tasks of a board stay on one executor")]
@@ -10,7 +10,7 @@ use embassy_time::{Duration, Timer, with_timeout};
 
 use crate::fmt::log;
 
-/// A radio's driver, as [`stay`] uses it. The futures may be dropped before they end.
+/// A radio's driver, as [`stay_connected`] uses it. The futures may be dropped before they end.
 pub trait Radio {
     /// The transmit powers to try, in dBm, the preferred one first. Empty if the power is fixed.
     const POWERS: &'static [i8];
@@ -80,13 +80,16 @@ const REFUSALS: u8 = 2;
 /// its own.
 ///
 /// - `deaf` returns when nothing arrives although the connection seems to exist: see
-///   [`Pulse::is_deaf`](crate::Pulse::is_deaf). It may be dropped before it returns.
+///   [`Liveness::needs_network_reset`](crate::Liveness::needs_network_reset). It may be dropped before it returns.
 /// - `heard_at` gets the strength of the signal in dBm every ten seconds, and 0 when there is none.
 ///
-/// Some radios need the whole board to restart: see [`Pulse::of_radio`](crate::Pulse::of_radio).
-pub async fn stay<R: Radio>(radio: &mut R, deaf: impl AsyncFnMut(), heard_at: impl FnMut(i32)) -> ! {
+/// Some radios need the whole board to restart: see [`Liveness::for_wifi`](crate::Liveness::for_wifi).
+pub async fn stay_connected<R: Radio>(radio: &mut R, deaf: impl AsyncFnMut(), heard_at: impl FnMut(i32)) -> ! {
     stay_with(TIMES, radio, deaf, heard_at).await
 }
+
+/// The old name.
+pub use stay_connected as stay;
 
 async fn stay_with<R: Radio>(
     times: Times,

@@ -113,12 +113,12 @@ impl<F: NorFlash> StateStore<F> {
         link.with(Agent::hold_keys);
         loop {
             select(link.state_changed.wait(), Timer::after(LOOK)).await;
-            if link.look(|agent| agent.pool().keys_wanted().is_none()) {
+            if link.with_agent(|agent| agent.pool().keys_wanted().is_none()) {
                 Timer::after(COLLECT).await;
             }
             link.state_changed.reset();
             let before = self.written();
-            let saved = self.save(&link.look(live), now());
+            let saved = self.save(&link.with_agent(live), now());
             if saved.is_err() {
                 link.count(|counters| counters.not_kept += 1);
                 log!(error, "flash: a record could not be written");

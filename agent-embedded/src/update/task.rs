@@ -27,7 +27,7 @@ const SEED_INTERVAL: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Where the agent leaves the values that it reads for updates. With [`Updates`], pass it to
-/// [`Probes::tell`](crate::Probes::tell).
+/// [`Probes::on_event`](crate::Probes::on_event).
 pub struct Inbox {
     /// It is never locked across an await. Unlike a `RefCell`, it lets the [`Link`](crate::Link) refer to it from a static.
     content: Mutex<CriticalSectionRawMutex, Content>,
@@ -188,7 +188,7 @@ pub(super) async fn drive<F: NorFlash>(
     inbox: &Inbox,
     arm: fn(u32),
 ) -> Option<u32> {
-    let name: String<128> = link.look(|agent| agent.pool().local().name.try_into().unwrap_or_default());
+    let name: String<128> = link.with_agent(|agent| agent.pool().local().name.try_into().unwrap_or_default());
     if updater.tries_settings() {
         // Nothing is saved on this trial, so new gossip keys would be gone after the next start.
         link.with(Agent::freeze_keys);
@@ -206,17 +206,17 @@ pub(super) async fn drive<F: NorFlash>(
         }
         arm(updater.crash_register());
         let lacks_seed = updater.tries_settings() && seeds.fails(link);
-        updater.is_denied = link.look(Agent::are_updates_denied);
+        updater.is_denied = link.with_agent(Agent::are_updates_denied);
         publish(link, board, updater, lacks_seed);
         let look_again = uptime() + if lacks_seed { Duration::from_secs(1) } else { LOOK_INTERVAL };
         let deadline = updater.deadline().into_iter().chain([look_again]).min();
         step = match select(inbox.found.wait(), until(deadline)).await {
             Either::First(exists) => {
                 let value = &inbox.content.lock().await.value;
-                let keys: Vec<Key, 4> = link.look(|agent| agent.pool().keys().iter().copied().take(4).collect());
+                let keys: Vec<Key, 4> = link.with_agent(|agent| agent.pool().keys().iter().copied().take(4).collect());
                 updater.on_value(uptime(), exists.then_some(value), Node { name: &name, gossip_keys: &keys })
             }
-            Either::Second(()) => updater.on_time(uptime(), link.look(has_server)),
+            Either::Second(()) => updater.on_time(uptime(), link.with_agent(has_server)),
         };
     }
 }
@@ -261,9 +261,9 @@ struct SeedTest {
 impl SeedTest {
     /// Whether no seed has answered so far. Tries the next one if that is due.
     fn fails(&mut self, link: Handle) -> bool {
-        let (seeds, has_joined) = link.look(|agent| (agent.pool().seeds(), agent.pool().has_joined()));
+        let (seeds, has_joined) = link.with_agent(|agent| (agent.pool().seeds(), agent.pool().has_joined()));
         // A remote board cannot be confirmed at all unless a seed works.
-        if seeds.is_empty() || has_joined || link.look(Agent::is_remote) {
+        if seeds.is_empty() || has_joined || link.with_agent(Agent::is_remote) {
             return false;
         }
         if uptime() >= self.due {

@@ -8,7 +8,7 @@ use esp_hal::{
     rmt::{Channel, ConfigError, PulseCode, Rmt, Tx, TxChannelConfig, TxChannelCreator},
     time::Rate,
 };
-use shared::thermometer::SIGN;
+use shared::thermometer::STATUS_LED;
 
 /// Between two looks at what the LED should show.
 const LOOK: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub async fn show(sender: RMT<'static>, pin: GPIO8<'static>) {
     let Ok(mut wire) = start(sender, pin) else { return defmt::warn!("the LED stays off") };
     loop {
         // If this fails, the next one is soon.
-        let _ = wire.transmit(&grey(if SIGN.is_lit() { DIM } else { 0 })).await;
+        let _ = wire.transmit(&grey(if STATUS_LED.is_lit() { DIM } else { 0 })).await;
         Timer::after(LOOK).await;
     }
 }

@@ -134,7 +134,7 @@ async fn main(spawner: Spawner) {
 
 #[embassy_executor::task]
 async fn join(mut station: Station) -> ! {
-    radio::stay(&mut station).await
+    radio::stay_connected(&mut station).await
 }
 
 #[embassy_executor::task]

@@ -33,7 +33,7 @@ use embassy_stm32::{
 use shared::{
     entropy, log, reg, serial, settings,
     store::Store,
-    thermometer::{self, SIGN, Start, Tls},
+    thermometer::{self, STATUS_LED, Start, Tls},
     watchdog,
 };
 use static_cell::{ConstStaticCell, StaticCell};
@@ -164,7 +164,7 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
 
 #[embassy_executor::task]
 async fn show(mut led: Output<'static>) -> ! {
-    SIGN.show(|is_lit| led.set_level(is_lit.into())).await
+    STATUS_LED.show(|is_lit| led.set_level(is_lit.into())).await
 }
 
 #[embassy_executor::task]

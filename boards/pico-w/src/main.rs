@@ -153,7 +153,7 @@ async fn network(mut runner: thermometer::Network<NetDriver<'static>>) -> ! {
 
 #[embassy_executor::task]
 async fn join(mut station: Station) -> ! {
-    radio::stay(&mut station).await
+    radio::stay_connected(&mut station).await
 }
 
 #[embassy_executor::task]

@@ -6,7 +6,7 @@ use agent_embedded::{
 };
 use cyw43::{Control, JoinAuth, JoinError, JoinOptions};
 use embassy_time::{Duration, Timer};
-use shared::thermometer::{SIGN, Stack};
+use shared::thermometer::{STATUS_LED, Stack};
 
 /// The radio's pin with the board's LED.
 const LED: u8 = 0;
@@ -85,7 +85,7 @@ impl Radio for Station {
         // each other all the time.
         loop {
             for _ in 0..LOOKS {
-                self.light(SIGN.is_lit()).await;
+                self.light(STATUS_LED.is_lit()).await;
                 Timer::after(LOOK).await;
             }
             if !self.stack.is_link_up() {

@@ -68,7 +68,7 @@ pub(crate) async fn obey(lictor: Handle) {
                 Command::Query { name: "button", payload: b"down", filters: Filters::NONE, ack: true, relay_factor: 0 }
             }
             BoardCommand::Who => {
-                lictor.look(|agent| {
+                lictor.with_agent(|agent| {
                     for member in agent.members() {
                         log!(info, "knows {=str} {=str}", member.name, member.status.as_str());
                     }

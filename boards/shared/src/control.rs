@@ -71,7 +71,7 @@ async fn obey(lictor: Handle, controls: &'static Controls) {
         NOTE.store(REQUESTED, Relaxed);
         (controls.reset)()
     };
-    // The LED is dark otherwise, so this needs no `Sign`, which wakes the board ten times a second.
+    // The LED is dark otherwise, so this needs no `StatusLed`, which wakes the board ten times a second.
     let identify = async {
         while let Some(led) = controls.led {
             let span = lictor.identify_requested().await;

@@ -12,8 +12,8 @@ use crate::metered;
 pub(crate) static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
 /// Joins the network, and joins it again whenever that may help.
-pub async fn stay(radio: &mut impl Radio) -> ! {
-    wifi::stay(radio, async || DEAF.wait().await, metered::heard_at).await
+pub async fn stay_connected(radio: &mut impl Radio) -> ! {
+    wifi::stay_connected(radio, async || DEAF.wait().await, metered::heard_at).await
 }
 
 /// Whether the settings name a network that a radio can join.

@@ -11,7 +11,7 @@ use agent_core::{
     wire::rpc,
 };
 use agent_embedded::{
-    Answer, Board, Handle, Limits, Place, Probe, Probes, Pulse, SOCKETS, Sign, Text,
+    Answer, Board, Handle, Limits, Liveness, Place, Probe, Probes, SOCKETS, StatusLed, Text,
     provision::Settings,
     report::{self, Reset, StartReason},
 };
@@ -62,7 +62,7 @@ const LIMITS_TEXT: &str =
 const KEY: &str = "thermo/message";
 
 /// What a board's LED shows.
-pub static SIGN: Sign = Sign::new();
+pub static STATUS_LED: StatusLed = StatusLed::new();
 
 /// A board's network stack.
 pub type Stack = embassy_net::Stack<'static>;
@@ -181,7 +181,7 @@ fn begin<M: Memory, F: NorFlash>(
         }
     };
     let incarnation = saved.incarnation.max(1);
-    lictor.look(|agent| {
+    lictor.with_agent(|agent| {
         let name = agent.pool().local().name;
         log!(info, "agent {=str} up, start {=u64}, incarnation {=u32}", name, saved.epoch, incarnation);
     });
@@ -196,13 +196,13 @@ fn begin<M: Memory, F: NorFlash>(
     if let Some(tls) = &start.tls {
         lictor.secure(tls.secure);
         let salt = start.board.seed.and_then(|seed| seed.last_chunk().copied()).map_or(0, u64::from_le_bytes);
-        spawner.spawn(keep_time(stack, tls.time_server, salt).expect("started once"));
+        spawner.spawn(sync_time(stack, tls.time_server, salt).expect("started once"));
     }
     #[cfg(feature = "channel")]
     lictor.use_channel(start.entropy.as_ref(), crate::settings::requires_channel());
     #[cfg(feature = "mdns")]
     if settings.seeds.is_empty() {
-        spawner.spawn(keep_company(stack, lictor).expect("started once"));
+        spawner.spawn(auto_join(stack, lictor).expect("started once"));
     }
     // Boards without memory for it or without the feature `watch` refuse this command.
     let _ = lictor.command(Command::Watch { key: KEY });
@@ -216,14 +216,14 @@ fn begin<M: Memory, F: NorFlash>(
 
 #[cfg(feature = "tls")]
 #[embassy_executor::task]
-async fn keep_time(stack: Stack, server: agent_core::net::SocketAddr, salt: u64) -> ! {
-    agent_embedded::sntp::keep_time(stack, server, salt).await
+async fn sync_time(stack: Stack, server: agent_core::net::SocketAddr, salt: u64) -> ! {
+    agent_embedded::sntp::sync_time(stack, server, salt).await
 }
 
 #[cfg(feature = "mdns")]
 #[embassy_executor::task]
-async fn keep_company(stack: Stack, lictor: Handle) -> ! {
-    agent_embedded::discover::keep_company(stack, lictor).await
+async fn auto_join(stack: Stack, lictor: Handle) -> ! {
+    agent_embedded::discover::auto_join(stack, lictor).await
 }
 
 #[embassy_executor::task]
@@ -233,20 +233,20 @@ async fn agent(runner: agent_embedded::Runner) {
         let tenths = serial::tenths();
         // The text never has more bytes than the output.
         let _ = output.push_str(celsius(tenths).as_str());
-        health = LIMITS.judge(health, tenths);
+        health = LIMITS.evaluate(health, tenths);
         health
     };
     let mut answer = |name: &str, _: &[u8], answer: &mut Answer| {
         name == "temperature" && answer.extend_from_slice(celsius(serial::tenths()).as_str().as_bytes()).is_ok()
     };
     let mut probes: [&mut dyn Probe; _] = [&mut temperature];
-    let host = Probes::new(&mut probes).tell(&events::log).network(events::network);
+    let host = Probes::new(&mut probes).on_event(&events::log).on_network_event(events::network);
     #[cfg(feature = "faulty")]
-    let host = host.tell(&crate::faults::hear);
+    let host = host.on_event(&crate::faults::hear);
     // If the feature for user events and queries is off, this condition keeps the code for answers out of the firmware.
-    let mut host = if EVENTS { host.answer(&mut answer) } else { host };
+    let mut host = if EVENTS { host.on_query(&mut answer) } else { host };
     let mut driver = pin!(None);
-    agent_embedded::settle(driver.as_mut(), || runner.run(&mut host));
+    agent_embedded::init_in_place(driver.as_mut(), || runner.run(&mut host));
     if let Some(driver) = driver.as_pin_mut() {
         driver.await
     }
@@ -266,15 +266,15 @@ fn celsius(tenths: i32) -> rpc::Text<24> {
 /// once.
 #[embassy_executor::task]
 async fn work(lictor: Handle, stack: Stack, why: metered::Why, low_bandwidth: bool) {
-    let mut pulse = if cfg!(feature = "radio") { Pulse::of_radio() } else { Pulse::default() };
+    let mut liveness = if cfg!(feature = "radio") { Liveness::for_wifi() } else { Liveness::default() };
     while lictor.healthy() {
         #[cfg(feature = "faulty")]
         crate::faults::obey();
-        if pulse.beats(lictor, stack.is_link_up()) {
+        if liveness.is_alive(lictor, stack.is_link_up()) {
             watchdog::feed();
         }
         #[cfg(feature = "radio")]
-        if pulse.is_deaf(lictor) {
+        if liveness.needs_network_reset(lictor) {
             crate::radio::DEAF.signal(());
         }
         let mut output = Text::new();
@@ -283,7 +283,7 @@ async fn work(lictor: Handle, stack: Stack, why: metered::Why, low_bandwidth: bo
             log!(warn, "the board's check is not registered");
         }
         // Whoever sets up the board looks at its LED.
-        let is_member = cfg!(not(feature = "led")) || SIGN.look(lictor, stack.is_config_up());
+        let is_member = cfg!(not(feature = "led")) || STATUS_LED.update(lictor, stack.is_config_up());
         Timer::after(if is_member { PAUSE } else { SOON }).await;
     }
     panic!("the agent is not healthy");

@@ -34,7 +34,7 @@ pub async fn run<M: Memory, C: Chip>(
     let orders = async {
         let lictor = ota.supervise(started.wait()).await;
         // All boards with OTA updates have an LED.
-        join(ota.run(lictor), thermometer::SIGN.identify(lictor)).await
+        join(ota.run(lictor), thermometer::STATUS_LED.identify(lictor)).await
     };
     join(application, orders).await;
 }

@@ -13,7 +13,7 @@ use agent_core::{
     time::Duration,
 };
 use agent_embedded::{
-    Board, Guard, Handle, Paced, Place, Probes, SOCKETS, Sign,
+    Board, Guard, Handle, Paced, Place, Probes, SOCKETS, StatusLed,
     identity::SavedState,
     persist::StateStore,
     report::{self, BOARD, FIRMWARE, Reset},
@@ -79,7 +79,7 @@ agent_core::lictor_memory! {
 }
 static LICTOR: ConstStaticCell<Place<Memory>> = ConstStaticCell::new(Place::new(Memory::new()));
 /// What the LED shows.
-static SIGN: Sign = Sign::new();
+static STATUS_LED: StatusLed = StatusLed::new();
 const META: &[(&str, &str)] = &[(BOARD, env!("CARGO_PKG_NAME")), (FIRMWARE, env!("CARGO_PKG_VERSION"))];
 const THERMOMETER: ServiceDef<'static> = ServiceDef {
     checks: &[
@@ -212,7 +212,7 @@ async fn main(spawner: Spawner) {
     let mut probes = [&mut temperature as _];
     let host = Probes::new(&mut probes);
     #[cfg(feature = "faulty")]
-    let host = host.tell(&faults::hear);
+    let host = host.on_event(&faults::hear);
     runner.run(&mut { host }).await
     // end
 }
@@ -254,7 +254,7 @@ async fn look(lictor: Handle, stack: embassy_net::Stack<'static>) -> ! {
     loop {
         #[cfg(feature = "faulty")]
         faults::obey();
-        SIGN.look(lictor, stack.is_config_up());
+        STATUS_LED.update(lictor, stack.is_config_up());
         Timer::after_secs(2).await;
     }
 }
@@ -262,7 +262,7 @@ async fn look(lictor: Handle, stack: embassy_net::Stack<'static>) -> ! {
 /// Lets the LED flash after `lictor device identify`.
 #[embassy_executor::task]
 async fn identify(lictor: Handle) -> ! {
-    SIGN.identify(lictor).await
+    STATUS_LED.identify(lictor).await
 }
 
 /// Saves what must survive a restart, whenever it changes.
@@ -274,7 +274,7 @@ async fn save(mut store: StateStore<Flash>, lictor: Handle) -> ! {
 /// Shows on the LED whether the board is a member.
 #[embassy_executor::task]
 async fn show(mut led: Output<'static>) -> ! {
-    SIGN.show(|is_lit| led.set_level(is_lit.into())).await
+    STATUS_LED.show(|is_lit| led.set_level(is_lit.into())).await
 }
 // end
 

@@ -61,7 +61,7 @@ pub fn start() -> Parts {
     let mut watchdog = Rtc::new(p.LPWR).rwdt;
     agent_esp32::start_watchdog(&mut watchdog, 30);
     let door = Input::new(p.GPIO3, InputConfig::default().with_pull(Pull::Up));
-    Parts { chip, guard: Guard::of_radio(Watchdog(watchdog)), network: Network(p.WIFI), door }
+    Parts { chip, guard: Guard::for_wifi(Watchdog(watchdog)), network: Network(p.WIFI), door }
 }
 
 /// Returns random bytes. They are only random while the radio is on.

@@ -1,7 +1,7 @@
 //! The hardware: a W5500-EVB-Pico, or a Raspberry Pi Pico with a W5500 at the same pins.
 
 use agent_embedded::{
-    Guard, Handle, Paced, SOCKETS, Sign,
+    Guard, Handle, Paced, SOCKETS, StatusLed,
     provision::Settings,
     report::Reset,
     update::{self, Panic},
@@ -126,14 +126,14 @@ pub async fn watch(
 /// Shows on the LED whether the board is a member, and lets it flash after `lictor device identify`.
 #[embassy_executor::task]
 pub async fn show(mut led: Output<'static>, lictor: Handle, stack: Stack<'static>) {
-    static SIGN: Sign = Sign::new();
-    let look = async {
+    static STATUS_LED: StatusLed = StatusLed::new();
+    let update = async {
         loop {
-            SIGN.look(lictor, stack.is_config_up());
+            STATUS_LED.update(lictor, stack.is_config_up());
             Timer::after_secs(1).await;
         }
     };
-    join3(look, SIGN.identify(lictor), SIGN.show(|is_lit| led.set_level(is_lit.into()))).await;
+    join3(update, STATUS_LED.identify(lictor), STATUS_LED.show(|is_lit| led.set_level(is_lit.into()))).await;
 }
 
 /// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.

@@ -45,7 +45,7 @@ const ADDITIONS: [(&str, &str); 5] = [
 "#,
     ),
     ("Probes::new(&mut [&mut door", ", &mut battery"),
-    (", &mut battery])", ".tell(queue).tell(&|_: &agent_core::agent::Event<'_>| {})"),
+    (", &mut battery])", ".on_event(queue).on_event(&|_: &agent_core::agent::Event<'_>| {})"),
     (
         "    ota.run(lictor).await\n}\n",
         r#"

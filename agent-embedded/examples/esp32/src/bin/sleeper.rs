@@ -56,8 +56,8 @@ async fn main(spawner: Spawner) {
     // A fixed address in the settings saves the time and the energy that DHCP takes.
     let (stack, runner) = embassy_net::new(interfaces.station, settings.network.into(), resources, memory.count.into());
     spawner.spawn(network(runner).expect("started once"));
-    let told = with_timeout(AWAKE, tell(&mut exchange, &mut radio, stack, settings.wifi)).await;
-    let is_answered = told.unwrap_or(false);
+    let reported = with_timeout(AWAKE, report(&mut exchange, &mut radio, stack, settings.wifi)).await;
+    let is_answered = reported.unwrap_or(false);
     let sleep = exchange.finish(is_answered);
     defmt::info!("{=str}, answered: {=bool}, and now sleep for {=u32} s", text, is_answered, sleep);
     // SAFETY: as above.
@@ -67,7 +67,7 @@ async fn main(spawner: Spawner) {
 }
 
 /// Joins the network and reports. Returns whether a gateway has answered.
-async fn tell(exchange: &mut Exchange<'_>, radio: &mut WifiController<'_>, stack: Stack<'_>, wifi: Wifi<'_>) -> bool {
+async fn report(exchange: &mut Exchange<'_>, radio: &mut WifiController<'_>, stack: Stack<'_>, wifi: Wifi<'_>) -> bool {
     let station = StationConfig::default().with_ssid(wifi.name).with_password(wifi.password.into());
     radio.set_config(&wifi::Config::Station(station)).expect("name and password are valid");
     while radio.connect_async().await.is_err() {

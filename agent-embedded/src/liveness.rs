@@ -22,31 +22,31 @@ const LOST: Duration = Duration::from_secs(15 * 60);
 ///
 /// ```no_run
 /// # async fn example(lictor: agent_embedded::Handle, stack: embassy_net::Stack<'static>, mut watchdog: impl FnMut()) {
-/// let mut pulse = agent_embedded::Pulse::default();
-/// while pulse.beats(lictor, stack.is_link_up()) {
+/// let mut liveness = agent_embedded::Liveness::default();
+/// while liveness.is_alive(lictor, stack.is_link_up()) {
 ///     watchdog();
 ///     embassy_time::Timer::after_secs(2).await;
 /// }
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pulse {
+pub struct Liveness {
     /// Datagrams of the pool, or replies to a remote board, as counted at the last call.
     heard: u32,
     /// When that count last changed, or when there was no link.
     at: Instant,
-    /// When [`Pulse::is_deaf`] was last true; zero: never.
+    /// When [`Liveness::needs_network_reset`] was last true; zero: never.
     told: Instant,
     is_radio: bool,
     /// When a radio last had a link, if it had one.
     linked: Option<Instant>,
 }
 
-impl Pulse {
+impl Liveness {
     /// For a board that has a radio instead of a cable. It must also restart when it had a link and has found none for a
-    /// quarter of an hour. It is [deaf](Self::is_deaf) after two minutes.
-    pub const fn of_radio() -> Self {
-        Pulse { heard: 0, at: Instant::ZERO, told: Instant::ZERO, is_radio: true, linked: None }
+    /// quarter of an hour. It is [deaf](Self::needs_network_reset) after two minutes.
+    pub const fn for_wifi() -> Self {
+        Liveness { heard: 0, at: Instant::ZERO, told: Instant::ZERO, is_radio: true, linked: None }
     }
 
     /// Whether the agent is [healthy](Link::healthy), and the network not silent.
@@ -55,9 +55,11 @@ impl Pulse {
     /// last day. Then either the board's network hardware hangs, or all other members are gone. A restart solves the
     /// first problem. In the second case there is only one restart, because no gossip arrives after it. On a remote
     /// board, the replies of servers count as gossip.
-    pub fn beats(&mut self, lictor: &Link<'_>, has_link: bool) -> bool {
-        let heard = lictor
-            .look(|agent| if agent.is_remote() { agent.stats().calls } else { agent.pool().stats().datagrams_in });
+    pub fn is_alive(&mut self, lictor: &Link<'_>, has_link: bool) -> bool {
+        let heard =
+            lictor.with_agent(
+                |agent| if agent.is_remote() { agent.stats().calls } else { agent.pool().stats().datagrams_in },
+            );
         lictor.healthy() && self.hears(heard, has_link, now())
     }
 
@@ -65,9 +67,9 @@ impl Pulse {
     /// again. Some chips stop working while their link stays up.
     ///
     /// This is `true` once after every ten minutes in which there was a link, but no gossip, although members are known
-    /// that have not left. With a radio, the first time is after two minutes. Call it beside [`Pulse::beats`], which notes what arrives.
-    pub fn is_deaf(&mut self, lictor: &Link<'_>) -> bool {
-        let expects_traffic = lictor.look(|agent| match agent.is_remote() {
+    /// that have not left. With a radio, the first time is after two minutes. Call it beside [`Liveness::is_alive`], which notes what arrives.
+    pub fn needs_network_reset(&mut self, lictor: &Link<'_>) -> bool {
+        let expects_traffic = lictor.with_agent(|agent| match agent.is_remote() {
             // Between two heartbeats, silence is normal.
             true => !agent.is_connected(),
             false => agent.members().skip(1).any(|other| other.status != MemberStatus::Left),
@@ -109,25 +111,25 @@ mod tests {
     fn stops_when_the_network_is_silent() {
         const DAY: u64 = 24 * 3600;
         let at = |seconds: u64| Instant::ZERO + Duration::from_secs(seconds);
-        let mut pulse = Pulse::default();
-        assert!(pulse.hears(0, true, at(5000)), "it never heard anybody");
-        assert!(pulse.hears(7, true, at(6000)));
-        assert!(pulse.hears(7, true, at(6000 + DAY - 1)), "its names are still valid");
-        assert!(!pulse.hears(7, true, at(6000 + DAY)));
-        assert!(pulse.hears(7, false, at(200_000)), "the cable is unplugged");
-        assert!(pulse.hears(7, true, at(200_000 + DAY - 1)));
-        assert!(pulse.hears(8, true, at(200_000 + 2 * DAY)));
+        let mut liveness = Liveness::default();
+        assert!(liveness.hears(0, true, at(5000)), "it never heard anybody");
+        assert!(liveness.hears(7, true, at(6000)));
+        assert!(liveness.hears(7, true, at(6000 + DAY - 1)), "its names are still valid");
+        assert!(!liveness.hears(7, true, at(6000 + DAY)));
+        assert!(liveness.hears(7, false, at(200_000)), "the cable is unplugged");
+        assert!(liveness.hears(7, true, at(200_000 + DAY - 1)));
+        assert!(liveness.hears(8, true, at(200_000 + 2 * DAY)));
     }
 
     #[test]
     fn stops_when_a_radio_finds_its_network_no_more() {
         const LOST: u64 = 15 * 60;
         let at = |seconds: u64| Instant::ZERO + Duration::from_secs(seconds);
-        let (mut radio, mut cable) = (Pulse::of_radio(), Pulse::default());
+        let (mut radio, mut cable) = (Liveness::for_wifi(), Liveness::default());
         assert!(radio.hears(0, false, at(10 * LOST)), "it never had a network, so a restart would not help");
-        for pulse in [&mut radio, &mut cable] {
-            assert!(pulse.hears(3, true, at(20 * LOST)));
-            assert!(pulse.hears(3, false, at(21 * LOST - 1)));
+        for liveness in [&mut radio, &mut cable] {
+            assert!(liveness.hears(3, true, at(20 * LOST)));
+            assert!(liveness.hears(3, false, at(21 * LOST - 1)));
         }
         assert!(!radio.hears(3, false, at(21 * LOST)));
         assert!(cable.hears(3, false, at(1000 * LOST)), "it may be unplugged");
@@ -137,10 +139,10 @@ mod tests {
     #[test]
     fn a_silent_chip_is_started_again_every_ten_minutes() {
         let at = |minutes: u64| Instant::ZERO + Duration::from_secs(60 * minutes);
-        let mut pulse = Pulse::default();
+        let mut liveness = Liveness::default();
         let mut misses = |heard, has_link, minutes| {
-            pulse.hears(heard, has_link, at(minutes));
-            pulse.misses_gossip(at(minutes))
+            liveness.hears(heard, has_link, at(minutes));
+            liveness.misses_gossip(at(minutes))
         };
         assert!(!misses(0, true, 100), "it never heard anybody");
         assert!(!misses(7, true, 101));
@@ -156,12 +158,12 @@ mod tests {
 
     #[test]
     fn a_silent_radio_joins_again_after_two_minutes() {
-        let mut pulse = Pulse::of_radio();
+        let mut liveness = Liveness::for_wifi();
         let deaf: Vec<u64> = (1..30)
             .filter(|minute| {
                 let now = Instant::ZERO + Duration::from_secs(60 * minute);
-                pulse.hears((*minute).min(4) as u32, true, now);
-                pulse.misses_gossip(now)
+                liveness.hears((*minute).min(4) as u32, true, now);
+                liveness.misses_gossip(now)
             })
             .collect();
         assert_eq!(deaf, [6, 16, 26]);
@@ -171,8 +173,8 @@ mod tests {
     fn stops_with_the_agent() {
         static WORDS: [AtomicU32; 2] = [const { AtomicU32::new(0) }; 2];
         let link = idle(Some(Box::leak(Box::new(Guards::set(WORDS.each_ref())))));
-        assert!(Pulse::default().beats(&link, true));
+        assert!(Liveness::default().is_alive(&link, true));
         WORDS[0].fetch_xor(1, Ordering::Relaxed);
-        assert!(!Pulse::default().beats(&link, true), "something ran into its memory");
+        assert!(!Liveness::default().is_alive(&link, true), "something ran into its memory");
     }
 }

@@ -23,40 +23,40 @@ const UNREGISTERED: u8 = 3;
 /// A sign of life on an LED, for boards without a log. It blinks slowly without a network, blinks fast if the network is
 /// there and no other member answers, and is steady while the board is a member. It flashes twice every two seconds
 /// while the board is a member that [cannot register](agent_core::agent::Agent::sync_problem). With
-/// [`Sign::identify`], it flashes three times a second after `lictor device identify`.
+/// [`StatusLed::identify`], it flashes three times a second after `lictor device identify`.
 ///
 /// ```no_run
-/// static SIGN: agent_embedded::Sign = agent_embedded::Sign::new();
+/// static STATUS_LED: agent_embedded::StatusLed = agent_embedded::StatusLed::new();
 ///
 /// // One task tells how the board is …
 /// # async fn one(lictor: agent_embedded::Handle, stack: embassy_net::Stack<'static>) {
 /// loop {
-///     SIGN.look(lictor, stack.is_config_up());
+///     STATUS_LED.update(lictor, stack.is_config_up());
 ///     embassy_time::Timer::after_secs(1).await;
 /// }
 /// # }
 /// // … and another one switches the LED.
 /// # async fn other(mut switch: impl FnMut(bool)) {
-/// SIGN.show(|is_lit| switch(is_lit)).await
+/// STATUS_LED.show(|is_lit| switch(is_lit)).await
 /// # }
 /// ```
 #[derive(Debug, Default)]
-pub struct Sign {
+pub struct StatusLed {
     place: AtomicU8,
     is_identifying: AtomicBool,
 }
 
-impl Sign {
+impl StatusLed {
     /// A board without a network.
     pub const fn new() -> Self {
-        Sign { place: AtomicU8::new(NO_NETWORK), is_identifying: AtomicBool::new(false) }
+        StatusLed { place: AtomicU8::new(NO_NETWORK), is_identifying: AtomicBool::new(false) }
     }
 
     /// Notes how the board is: whether its network stack has an address, whether it is [connected](Agent::is_connected),
     /// and whether it can register. Returns whether it is connected.
-    pub fn look(&self, lictor: &Link<'_>, has_address: bool) -> bool {
-        let is_member = has_address && lictor.look(Agent::is_connected);
-        self.set(has_address, is_member, lictor.look(|agent| agent.sync_problem().is_some()));
+    pub fn update(&self, lictor: &Link<'_>, has_address: bool) -> bool {
+        let is_member = has_address && lictor.with_agent(Agent::is_connected);
+        self.set(has_address, is_member, lictor.with_agent(|agent| agent.sync_problem().is_some()));
         is_member
     }
 
@@ -113,7 +113,7 @@ mod tests {
     use crate::link::tests::idle;
 
     /// How often the LED changes in ten seconds.
-    fn changes(sign: &Sign) -> usize {
+    fn changes(sign: &StatusLed) -> usize {
         let lit: Vec<bool> =
             (0..=1000).map(|at| sign.is_lit_at(Instant::ZERO + Duration::from_millis(10 * at))).collect();
         lit.windows(2).filter(|two| two[0] != two[1]).count()
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn blinks_until_the_board_is_a_member() {
-        let sign = Sign::new();
+        let sign = StatusLed::new();
         assert_eq!(changes(&sign), 10);
-        assert!(!sign.look(&idle(None), true), "it is alone");
+        assert!(!sign.update(&idle(None), true), "it is alone");
         assert_eq!(changes(&sign), 100);
         sign.set(true, true, true);
         assert_eq!(changes(&sign), 20, "it cannot register");
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(changes(&sign), 60, "an operator looks for it");
         sign.is_identifying.store(false, Ordering::Relaxed);
         assert!(changes(&sign) == 0 && sign.is_lit_at(Instant::ZERO));
-        assert!(!sign.look(&idle(None), false));
+        assert!(!sign.update(&idle(None), false));
         assert_eq!(changes(&sign), 10);
     }
 }
