@@ -2,14 +2,19 @@
 #if !defined(LICTOR_LWIP) && !defined(_DEFAULT_SOURCE)
 #define _DEFAULT_SOURCE
 #endif
-#include <errno.h>
 #include <string.h>
 
 #include "lictor_port.h"
 
 #ifdef LICTOR_LWIP
+/* Only lwIP knows which errno it sets: its own with LWIP_PROVIDE_ERRNO, as in STM32Cube, or that of the C library. */
+#include "lwip/opt.h"
+#include "lwip/errno.h"
 #include "lwip/netdb.h"
 #include "lwip/sockets.h"
+#ifndef EAGAIN
+#include <errno.h>
+#endif
 #define CALL(name) lwip_##name
 
 /* With lwIP's defaults a device joins, but later connections fail. Add what the firmware itself needs. */
@@ -26,6 +31,7 @@
 #error "Lictor needs MEMP_NUM_UDP_PCB of at least 2 in lwipopts.h, and one more each for DHCP and DNS"
 #endif
 #else
+#include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
 #include <netinet/in.h>

@@ -1,4 +1,4 @@
-/* CMakeLists.txt sets NO_SYS. */
+/* CMakeLists.txt sets NO_SYS, and the kind of errno. */
 #define LWIP_SOCKET (!NO_SYS)
 #define LWIP_NETCONN 0
 #define SYS_LIGHTWEIGHT_PROT (!NO_SYS)
@@ -6,7 +6,6 @@
 #define LWIP_POSIX_SOCKETS_IO_NAMES 0
 #define LWIP_SOCKET_SELECT 0
 #define LWIP_TIMEVAL_PRIVATE 0
-#define LWIP_ERRNO_STDINCLUDE 1
 #define LWIP_DHCP 1
 #define DHCP_DOES_ARP_CHECK 0
 #define LWIP_DNS 1

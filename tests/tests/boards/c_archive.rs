@@ -34,6 +34,7 @@ const STACK: usize = 8 * 1024;
 
 const ARM: &str = "arm-none-eabi-";
 const RISCV: &str = "riscv64-unknown-elf-";
+const LIBC_ERRNO: &str = "LWIP_ERRNO_STDINCLUDE";
 const VARIANTS: [&str; 2] = ["lictor", "lictor_quiet"];
 
 /// The archive, and lwIP and FreeRTOS.
@@ -228,10 +229,11 @@ fn beside_consul(board: &Board, elf: &Path) -> Result<usize> {
 }
 
 /// Returns the archive, and the folder in it with the board's firmware. Without `processor`, CMake chooses the library.
-fn build(board: &Board, processor: &str) -> Result<(TempDir, PathBuf)> {
+fn build(board: &Board, processor: &str, errno: &str) -> Result<(TempDir, PathBuf)> {
     let archive = unpack()?;
     let options = [
         format!("-DLICTOR_PROCESSOR={processor}"),
+        format!("-DERRNO={errno}"),
         format!("-DBOARD={}", board.name),
         format!("-DLICTOR={}", archive.path().display()),
         format!("-DSOURCES={}", FILES.1.display()),
@@ -241,7 +243,7 @@ fn build(board: &Board, processor: &str) -> Result<(TempDir, PathBuf)> {
 }
 
 fn runs(board: &Board) -> Result<()> {
-    let (_archive, build) = build(board, "")?;
+    let (_archive, build) = build(board, "", LIBC_ERRNO)?;
     let mut figures = String::new();
     for variant in VARIANTS {
         let elf = build.join(format!("{variant}.elf"));
@@ -262,7 +264,7 @@ fn a_cortex_m4_with_freertos_is_a_member() {
 
 #[test]
 fn the_library_for_every_cortex_m_runs_in_hard_float_firmware() {
-    let (_archive, build) = build(&MPS2, "cortex-m0").unwrap();
+    let (_archive, build) = build(&MPS2, "cortex-m0", LIBC_ERRNO).unwrap();
     let (stack, _) = in_the_secure_cluster(&MPS2, &build.join("lictor.elf")).unwrap();
     assert!(stack <= STACK, "{stack}");
     keep_figures("c-library-m0", &format!("liblictor.a for cortex-m0 on mps2: {stack} bytes of stack\n")).unwrap();
@@ -271,4 +273,14 @@ fn the_library_for_every_cortex_m_runs_in_hard_float_firmware() {
 #[test]
 fn a_risc_v_without_an_operating_system_is_a_member() {
     runs(&VIRT).unwrap();
+}
+
+/// As with STM32Cube's settings.
+#[test]
+fn both_ports_work_with_the_errno_of_lwip() {
+    for board in [&MPS2, &VIRT] {
+        let (_archive, build) = build(board, "", "LWIP_PROVIDE_ERRNO").unwrap();
+        let stack = beside_consul(board, &build.join("lictor.elf")).unwrap();
+        assert!(stack <= STACK, "{stack}");
+    }
 }
