@@ -48,16 +48,17 @@ const SOON: embassy_time::Duration = embassy_time::Duration::from_secs(1);
 const PATIENCE: u64 = 15 * 60;
 /// The same if the last restart had the same reason, or another one that has nothing to do with the power.
 const LONG_PATIENCE: u64 = 60 * 60;
-/// Whether the sensor is in a chip that heats itself. An ESP32 whose radio never sleeps reaches 70 °C in a room.
-const IS_HOT: bool = cfg!(feature = "hot");
+/// The boards with Wi-Fi read their chip's own sensor, and the others a room's on the serial port. In a room, an idle RP2040
+/// shows up to 35 °C, and an ESP32 70 °C.
+const IS_IN_CHIP: bool = cfg!(feature = "radio");
 /// In tenths of a degree.
 const LIMITS: Limits = Limits {
-    passing: (i32::MIN, if IS_HOT { 849 } else { 299 }),
-    warning: (i32::MIN, if IS_HOT { 999 } else { 399 }),
+    passing: (i32::MIN, if IS_IN_CHIP { 849 } else { 299 }),
+    warning: (i32::MIN, if IS_IN_CHIP { 999 } else { 399 }),
     hysteresis: 5,
 };
 const LIMITS_TEXT: &str =
-    if IS_HOT { "passes below 85 °C, critical from 100 °C" } else { "passes below 30 °C, critical from 40 °C" };
+    if IS_IN_CHIP { "passes below 85 °C, critical from 100 °C" } else { "passes below 30 °C, critical from 40 °C" };
 /// The key in the key-value store that the board watches.
 const KEY: &str = "thermo/message";
 

@@ -90,7 +90,7 @@ const THERMOMETER: ServiceDef<'static> = ServiceDef {
 };
 // end
 // Thermometer: in tenths of a degree.
-const LIMITS: Limits = Limits { passing: (i32::MIN, 299), warning: (i32::MIN, 399), hysteresis: 5 };
+const LIMITS: Limits = Limits { passing: (i32::MIN, 849), warning: (i32::MIN, 999), hysteresis: 5 };
 // end
 // Updates
 static PRODUCT: Product = Product::new(env!("CARGO_PKG_NAME"));

@@ -100,7 +100,7 @@ fn name(number: u8) -> String {
 
 /// The check follows the thermometer in the chip.
 fn follows_the_sensor(site: &Site, board: &mut Pico, number: u8) -> Result<()> {
-    for (celsius, status) in [(35, "warning"), (50, "critical"), (-10, "passing")] {
+    for (celsius, status) in [(90, "warning"), (35, "passing"), (105, "critical"), (-10, "passing")] {
         board.set_celsius(celsius)?;
         site.check_is(number, "temperature", status)?;
     }

@@ -127,9 +127,9 @@ fn is_member() -> Result<()> {
     site.is_well()?;
     site.tells("rssi=-50")?;
 
-    board.set_celsius(50)?;
+    board.set_celsius(105)?;
     site.check_is("temperature", "critical")?;
-    board.set_celsius(20)?;
+    board.set_celsius(35)?;
     site.check_is("temperature", "passing")?;
     board.set_pin(PIN, false)?;
     site.check_is("pin", "critical")?;

@@ -104,7 +104,7 @@ fn lose_late_panic() -> Result<()> {
     wait::check(error.contains("select it with -node"), || error.clone())?;
 
     // A sick board is repaired.
-    site.board.set_celsius(50)?;
+    site.board.set_celsius(105)?;
     wait::until("a critical check", TIMEOUT, || site.cluster.shows_check(NAME, "temperature", "critical"))?;
     site.update(3, Fault::None)?;
     site.says("crash_loop", "")
