@@ -8,7 +8,7 @@ use agent_core::{
 };
 use embassy_futures::select::{Either, select};
 use embassy_net::Stack;
-use embassy_time::Timer;
+use embassy_time::{Timer, with_timeout};
 
 use crate::{
     Link, Liveness, Text,
@@ -16,6 +16,7 @@ use crate::{
     fmt::log,
     report::{self, Report, Reset},
     update::Panic,
+    wifi,
 };
 
 /// Time between two feedings, in seconds.
@@ -68,6 +69,20 @@ impl<W: Watchdog> Guard<W> {
         }
     }
 
+    /// Like [`Guard::feed_during`], for the wait for the first address on Wi-Fi. After [`wifi::address_timeout`], it lets the
+    /// watchdog reset the board, in case the radio hangs. `reset` is the cause of this start.
+    pub async fn wait_for_wifi<R>(&mut self, reset: Reset, connect: impl Future<Output = R>) -> R {
+        self.feed_for(wifi::address_timeout(reset), connect).await
+    }
+
+    async fn feed_for<R>(&mut self, timeout: embassy_time::Duration, future: impl Future<Output = R>) -> R {
+        if let Ok(result) = with_timeout(timeout, self.feed_during(future)).await {
+            return result;
+        }
+        log!(error, "no address from the Wi-Fi network: restarting");
+        core::future::pending().await
+    }
+
     /// Feeds the watchdog while the agent and the network work, and then lets it reset the board.
     ///
     /// It reports the uptime, `reset` and the `panic` before it in the TTL check [`report::CHECK`], which it registers unless the
@@ -116,4 +131,29 @@ fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
         None => report.write(&mut output),
     };
     lictor.report(CHECK.id, Health::Passing, &output).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use core::future::pending;
+
+    use embassy_futures::block_on;
+    use embassy_time::Duration;
+
+    use super::*;
+
+    impl Watchdog for u32 {
+        fn feed(&mut self) {
+            *self += 1;
+        }
+    }
+
+    #[test]
+    fn a_radio_that_never_connects_starves_the_watchdog() {
+        let mut guard = Guard::for_wifi(0);
+        assert_eq!(block_on(guard.wait_for_wifi(Reset::PowerOn, async { 7 })), 7);
+        let wait = guard.feed_for(Duration::MIN, pending::<()>());
+        assert!(block_on(with_timeout(Duration::from_millis(1100 * INTERVAL_SECS), wait)).is_err());
+        assert_eq!(guard.watchdog, 1);
+    }
 }

@@ -8,7 +8,7 @@
 use embassy_futures::select::{Either3, select3};
 use embassy_time::{Duration, Timer, with_timeout};
 
-use crate::fmt::log;
+use crate::{fmt::log, report::Reset};
 
 /// A radio's driver, as [`stay_connected`] uses it. The futures may be dropped before they end.
 pub trait Radio {
@@ -47,6 +47,8 @@ pub enum JoinError {
     Refused,
     /// Anything else.
     Failed,
+    /// The network is in reach, but its kind of security does not fit the radio or the settings.
+    Security,
 }
 
 impl JoinError {
@@ -56,7 +58,17 @@ impl JoinError {
             JoinError::NotFound => "it is not in reach",
             JoinError::Refused => "the password is wrong, or the signal is bad",
             JoinError::Failed => "the radio failed",
+            JoinError::Security => "its security does not fit: it must offer WPA2, or be open if there is no password",
         }
+    }
+}
+
+/// The uptime after which a board should restart if it has no address yet: 15 minutes, or an hour if it has restarted by
+/// itself. Some radios hang until a restart, above all when boards and access point start together after a power failure.
+pub const fn address_timeout(reset: Reset) -> Duration {
+    match reset {
+        Reset::PowerOn | Reset::Pin | Reset::BrownOut => Duration::from_secs(15 * 60),
+        Reset::Watchdog | Reset::Software | Reset::Unknown => Duration::from_secs(60 * 60),
     }
 }
 
@@ -76,16 +88,16 @@ const TIMES: Times =
 /// refuse it once.
 const REFUSALS: u8 = 2;
 
-/// Joins the network, and joins it again whenever the connection is lost, or when `deaf` returns. Run it in a task of
+/// Joins the network, and joins it again whenever the connection is lost, or when `rejoin` returns. Run it in a task of
 /// its own.
 ///
-/// - `deaf` returns when nothing arrives although the connection seems to exist: see
+/// - `rejoin` returns when nothing arrives although the connection seems to exist: see
 ///   [`Liveness::needs_network_reset`](crate::Liveness::needs_network_reset). It may be dropped before it returns.
-/// - `heard_at` gets the strength of the signal in dBm every ten seconds, and 0 when there is none.
+/// - `on_signal` gets the strength of the signal in dBm every ten seconds, and 0 when there is none.
 ///
 /// Some radios need the whole board to restart: see [`Liveness::for_wifi`](crate::Liveness::for_wifi).
-pub async fn stay_connected<R: Radio>(radio: &mut R, deaf: impl AsyncFnMut(), heard_at: impl FnMut(i32)) -> ! {
-    stay_with(TIMES, radio, deaf, heard_at).await
+pub async fn stay_connected<R: Radio>(radio: &mut R, rejoin: impl AsyncFnMut(), on_signal: impl FnMut(i32)) -> ! {
+    stay_with(TIMES, radio, rejoin, on_signal).await
 }
 
 /// The old name.
@@ -94,8 +106,8 @@ pub use stay_connected as stay;
 async fn stay_with<R: Radio>(
     times: Times,
     radio: &mut R,
-    mut deaf: impl AsyncFnMut(),
-    mut heard_at: impl FnMut(i32),
+    mut rejoin: impl AsyncFnMut(),
+    mut on_signal: impl FnMut(i32),
 ) -> ! {
     let mut refusals = 0u8;
     loop {
@@ -109,15 +121,15 @@ async fn stay_with<R: Radio>(
                 log!(info, "on the Wi-Fi network");
                 refusals = 0;
                 loop {
-                    heard_at(with_timeout(times.join, radio.signal()).await.unwrap_or(0));
-                    match select3(radio.wait_for_loss(), deaf(), Timer::after(times.look)).await {
+                    on_signal(with_timeout(times.join, radio.signal()).await.unwrap_or(0));
+                    match select3(radio.wait_for_loss(), rejoin(), Timer::after(times.look)).await {
                         Either3::First(()) => log!(warn, "the Wi-Fi network is gone"),
                         Either3::Second(()) => log!(warn, "nothing arrives: joining the Wi-Fi network again"),
                         Either3::Third(()) => continue,
                     }
                     break;
                 }
-                heard_at(0);
+                on_signal(0);
             }
             Ok(Err(why)) => {
                 log!(warn, "cannot join the Wi-Fi network: {}", why.as_str());
@@ -199,7 +211,7 @@ mod tests {
     }
 
     /// The powers of all tries, which must come to an end.
-    fn powers(tries: &[Try], deaf: impl AsyncFnMut()) -> Vec<i8> {
+    fn powers(tries: &[Try], rejoin: impl AsyncFnMut()) -> Vec<i8> {
         let noted = RefCell::default();
         let moment = Duration::from_millis(2);
         let times = Times { join: moment, pause: moment, look: moment };
@@ -210,7 +222,7 @@ mod tests {
             }
         };
         let run = with_timeout(Duration::from_secs(10), all);
-        block_on(select(stay_with(times, &mut radio, deaf, |_| ()), run));
+        block_on(select(stay_with(times, &mut radio, rejoin, |_| ()), run));
         assert_eq!(noted.borrow().len(), tries.len(), "it does not try again");
         noted.into_inner()
     }

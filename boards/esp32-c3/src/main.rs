@@ -13,7 +13,7 @@ use agent_embedded::{
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
 };
-use agent_esp32::{Esp32, Flash};
+use agent_esp32::{Esp32, Flash, Station};
 use embassy_executor::Spawner;
 use embassy_time::Timer;
 use esp_hal::{
@@ -38,10 +38,7 @@ use static_cell::ConstStaticCell;
 
 mod led;
 mod own;
-mod station;
 mod temperature;
-
-use station::Station;
 
 esp_bootloader_esp_idf::esp_app_desc!();
 

@@ -14,6 +14,7 @@ use agent_embedded::{
     Answer, Board, Handle, Limits, Liveness, Place, Probe, Probes, SOCKETS, StatusLed, Text,
     provision::Settings,
     report::{self, Reset, StartReason},
+    wifi,
 };
 use embassy_executor::Spawner;
 use embassy_net::{StackResources, driver::Driver};
@@ -43,11 +44,6 @@ const SENSOR: Duration = Duration::from_secs(2);
 const PAUSE: embassy_time::Duration = embassy_time::Duration::from_secs(10);
 /// The first of them while the board is alone.
 const SOON: embassy_time::Duration = embassy_time::Duration::from_secs(1);
-/// Seconds after which a board with a radio restarts if it has no address. Some radios hang until then, above all when
-/// all boards and the access point start together after a power failure.
-const PATIENCE: u64 = 15 * 60;
-/// The same if the last restart had the same reason, or another one that has nothing to do with the power.
-const LONG_PATIENCE: u64 = 60 * 60;
 /// The boards with Wi-Fi read their chip's own sensor, and the others a room's on the serial port. In a room, an idle RP2040
 /// shows up to 35 °C, and an ESP32 70 °C.
 const IS_IN_CHIP: bool = cfg!(feature = "radio");
@@ -138,7 +134,7 @@ pub async fn run<M: Memory, F: NorFlash>(
     while with_timeout(PAUSE, stack.wait_config_up()).await.is_err() {
         log!(warn, "no address yet: is there a cable or a Wi-Fi network, and a DHCP server?");
         // A cable may be unplugged for months, and a restart would not help.
-        if cfg!(not(feature = "radio")) || Instant::now().as_secs() < patience(start.reset) {
+        if cfg!(not(feature = "radio")) || Instant::MIN.elapsed() < wifi::address_timeout(start.reset) {
             watchdog::feed();
         }
     }
@@ -146,14 +142,6 @@ pub async fn run<M: Memory, F: NorFlash>(
     if let Some(lictor) = begin(spawner, stack, place, &mut start, &mut keeper) {
         own(lictor);
         keeper.run(lictor).await;
-    }
-}
-
-/// How many seconds a board with a radio waits for an address.
-fn patience(reset: Reset) -> u64 {
-    match reset {
-        Reset::PowerOn | Reset::Pin | Reset::BrownOut => PATIENCE,
-        Reset::Watchdog | Reset::Software | Reset::Unknown => LONG_PATIENCE,
     }
 }
 

@@ -13,6 +13,11 @@
 //! `chip.FLASH`.
 #![no_std]
 
+#[cfg(feature = "wifi")]
+mod station;
+#[cfg(feature = "wifi")]
+pub use station::Station;
+
 use core::{cell::UnsafeCell, mem::MaybeUninit, ops::Range};
 
 use agent_embedded::{

@@ -6,12 +6,11 @@ use agent_embedded::{
     report::Reset,
     update::{self, Panic},
 };
+use agent_esp32::Station;
 pub use agent_esp32::{Esp32 as Chip, Flash, STATE};
 use embassy_executor::Spawner;
-use embassy_futures::select::{Either, select};
 use embassy_net::{Stack, StackResources};
 use embassy_sync::{blocking_mutex::raw::CriticalSectionRawMutex, signal::Signal};
-use embassy_time::{Duration, Timer, with_timeout};
 use esp_hal::{
     gpio::{Input, InputConfig, Pull},
     interrupt::software::SoftwareInterruptControl,
@@ -22,13 +21,13 @@ use esp_hal::{
     timer::timg::TimerGroup,
 };
 use esp_println as _; // carries the log lines
-use esp_radio::wifi::{self, AuthenticationMethod, Interface, WifiController, sta::StationConfig};
+use esp_radio::wifi::{self, Interface};
 use static_cell::StaticCell;
 
 esp_bootloader_esp_idf::esp_app_desc!();
 
 /// Nothing arrives, although the radio has a link.
-static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
+static REJOIN: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
 /// What the firmware uses of the board.
 pub struct Parts {
@@ -73,18 +72,18 @@ pub fn random<const N: usize>() -> [u8; N] {
 
 impl Network {
     /// Joins the Wi-Fi network of the settings, and waits for an address.
-    pub async fn connect(self, spawner: Spawner, settings: &Settings<'_>) -> (Stack<'static>, Card) {
+    pub async fn connect(
+        self,
+        spawner: Spawner,
+        settings: &Settings<'_>,
+        country: Option<[u8; 2]>,
+    ) -> (Stack<'static>, Card) {
         // Add one for each socket of your own.
         static RESOURCES: StaticCell<StackResources<{ SOCKETS + 4 }>> = StaticCell::new();
         agent_esp32::reset_radio();
-        let (mut radio, interfaces) = wifi::new(self.0, Default::default()).expect("the radio starts");
-        let (name, password) = (settings.wifi.name, settings.wifi.password);
-        let protection =
-            if password.is_empty() { AuthenticationMethod::None } else { AuthenticationMethod::Wpa2Personal };
-        let station =
-            StationConfig::default().with_ssid(name).with_password(password.into()).with_auth_method(protection);
-        radio.set_config(&wifi::Config::Station(station)).expect("the settings have a Wi-Fi network");
-        spawner.spawn(join(radio).expect("started once"));
+        let (radio, interfaces) = wifi::new(self.0, Default::default()).expect("the radio starts");
+        let station = Station::new(radio, settings.wifi, country).expect("the settings have a Wi-Fi network");
+        spawner.spawn(join(station).expect("started once"));
         let mac = interfaces.station.mac_address();
         let (resources, seed) = (RESOURCES.init_with(StackResources::new), u64::from_le_bytes(random()));
         let (stack, runner) =
@@ -95,19 +94,10 @@ impl Network {
     }
 }
 
-/// Joins the network again whenever the connection is lost, or nothing arrives. `agent_embedded::wifi` also tries other
-/// transmit powers.
+/// Joins the strongest access point, logs why that fails, and joins again whenever the connection is lost or nothing arrives.
 #[embassy_executor::task]
-async fn join(mut radio: WifiController<'static>) -> ! {
-    loop {
-        if let Ok(Ok(_)) = with_timeout(Duration::from_secs(30), radio.connect_async()).await {
-            DEAF.reset();
-            if let Either::Second(()) = select(radio.wait_for_disconnect_async(), DEAF.wait()).await {
-                let _ = with_timeout(Duration::from_secs(30), radio.disconnect_async()).await;
-            }
-        }
-        Timer::after_secs(5).await;
-    }
+async fn join(mut station: Station) -> ! {
+    agent_embedded::wifi::stay_connected(&mut station, async || REJOIN.wait().await, |_dbm| ()).await
 }
 
 #[embassy_executor::task]
@@ -132,7 +122,7 @@ pub async fn watch(
     reset: Reset,
     panic: Option<Panic>,
 ) -> ! {
-    guard.run(lictor, stack, reset, panic, async || DEAF.signal(())).await
+    guard.run(lictor, stack, reset, panic, async || REJOIN.signal(())).await
 }
 
 /// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.

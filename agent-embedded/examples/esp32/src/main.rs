@@ -50,8 +50,9 @@ async fn main(spawner: Spawner) {
             return guard.feed_during(core::future::pending()).await;
         }
     };
-    // A release on trial that finds no network is rolled back.
-    let (stack, card) = ota.supervise(guard.feed_during(network.connect(spawner, settings))).await;
+    // A release on trial that finds no network is rolled back. Any other restarts after a while, in case the radio hangs.
+    let connect = network.connect(spawner, settings, ota.more_settings().country);
+    let (stack, card) = ota.supervise(guard.wait_for_wifi(ota.reset_cause(), connect)).await;
 
     // Counters, and gossip keys that the cluster has changed: without them, the board might not join again after a restart.
     let opened = ota.flash().map(|flash| StateStore::open(flash, board::STATE, settings));

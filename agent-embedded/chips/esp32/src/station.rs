@@ -17,7 +17,7 @@ unsafe extern "C" {
     fn esp_wifi_set_country_code(country: *const c_char, is_changed_by_access_point: bool) -> i32;
 }
 
-/// The radio, with the network that it joins.
+/// The radio, with the network that it joins. Pass it to [`stay_connected`](agent_embedded::wifi::stay_connected).
 pub struct Station {
     controller: WifiController<'static>,
     network: StationConfig,
@@ -32,7 +32,7 @@ impl Station {
     /// When its name or password is invalid.
     pub fn new(
         mut controller: WifiController<'static>,
-        network: Wifi<'static>,
+        network: Wifi<'_>,
         country: Option<[u8; 2]>,
     ) -> Result<Self, WifiError> {
         if let Some([a, b]) = country {
@@ -76,10 +76,8 @@ impl Radio for Station {
         match joined {
             Ok(_) => Ok(()),
             Err(WifiError::Disconnected(station)) => Err(match station.reason {
-                NoAccessPointFound
-                | NoAccessPointFoundWithCompatibleSecurity
-                | NoAccessPointFoundInAuthmodeThreshold
-                | NoAccessPointFoundInRssiThreshold => JoinError::NotFound,
+                NoAccessPointFound | NoAccessPointFoundInRssiThreshold => JoinError::NotFound,
+                NoAccessPointFoundWithCompatibleSecurity | NoAccessPointFoundInAuthmodeThreshold => JoinError::Security,
                 AuthenticationExpired
                 | AuthenticationFailed
                 | FourWayHandshakeTimeout
