@@ -40,13 +40,16 @@ pub struct Liveness {
     is_radio: bool,
     /// When a radio last had a link, if it had one.
     linked: Option<Instant>,
+    /// When a radio was first told to join again, if nothing has arrived since.
+    rejoined: Option<Instant>,
 }
 
 impl Liveness {
     /// For a board that has a radio instead of a cable. It must also restart when it had a link and has found none for a
-    /// quarter of an hour. It is [deaf](Self::needs_network_reset) after two minutes.
+    /// quarter of an hour. It [joins again](Self::needs_network_reset) after two minutes of silence, and restarts once if
+    /// that has not helped within ten more: an ESP32's driver can lose all its transmit buffers.
     pub const fn for_wifi() -> Self {
-        Liveness { heard: 0, at: Instant::ZERO, told: Instant::ZERO, is_radio: true, linked: None }
+        Liveness { heard: 0, at: Instant::ZERO, told: Instant::ZERO, is_radio: true, linked: None, rejoined: None }
     }
 
     /// Whether the agent is [healthy](Link::healthy), and the network not silent.
@@ -78,6 +81,9 @@ impl Liveness {
     }
 
     fn hears(&mut self, heard: u32, has_link: bool, now: Instant) -> bool {
+        if heard != self.heard {
+            self.rejoined = None;
+        }
         if heard != self.heard || !has_link {
             (self.heard, self.at) = (heard, now);
         }
@@ -85,7 +91,8 @@ impl Liveness {
             self.linked = Some(now);
         }
         let is_lost = self.linked.is_some_and(|at| now.saturating_since(at) >= LOST);
-        !is_lost && (heard == 0 || now.saturating_since(self.at) < SILENCE)
+        let is_stuck = self.is_radio && has_link && self.rejoined.is_some_and(|at| now.saturating_since(at) >= DEAF);
+        !is_lost && !is_stuck && (heard == 0 || now.saturating_since(self.at) < SILENCE)
     }
 
     fn misses_gossip(&mut self, now: Instant) -> bool {
@@ -94,6 +101,7 @@ impl Liveness {
         let is_deaf = self.heard > 0 && is_new && now.saturating_since(self.at) >= limit;
         if is_deaf {
             self.told = now;
+            self.rejoined.get_or_insert(now);
         }
         is_deaf
     }
@@ -167,6 +175,23 @@ mod tests {
             })
             .collect();
         assert_eq!(deaf, [6, 16, 26]);
+    }
+
+    #[test]
+    fn a_radio_restarts_once_if_joining_again_does_not_help() {
+        let restart = |mut liveness: Liveness, heard: fn(u32) -> u32| {
+            (1..100).find(|&minute| {
+                let now = Instant::ZERO + Duration::from_secs(60 * u64::from(minute));
+                // The link is down while it joins again.
+                let is_alive = liveness.hears(heard(minute), minute != 4, now);
+                liveness.misses_gossip(now);
+                !is_alive
+            })
+        };
+        assert_eq!(restart(Liveness::for_wifi(), |_| 1), Some(13));
+        assert_eq!(restart(Liveness::for_wifi(), |_| 0), None, "the silence goes on after the restart");
+        assert_eq!(restart(Liveness::for_wifi(), |minute| minute.max(8)), None, "joining again has helped");
+        assert_eq!(restart(Liveness::default(), |_| 1), None);
     }
 
     #[test]

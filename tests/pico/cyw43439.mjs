@@ -79,8 +79,6 @@ export class Cyw43439 {
   /** What a command to join has set. */
   #wanted = { isOpen: true, password: '' };
   #inReach = true;
-  /** Whether it has stopped to pass on frames, until it joins a network again. */
-  #isDeaf = false;
   /** Events that have not been sent yet. */
   #events = [];
 
@@ -120,9 +118,9 @@ export class Cyw43439 {
     this.#update();
   }
 
-  /** Stops to pass on frames. The link stays. */
+  /** The access point dismisses the station, which the driver does not notice: its link stays. */
   hang() {
-    this.#isDeaf = true;
+    this.isJoined = false;
   }
 
   /** Whether the network is in reach. */
@@ -227,7 +225,7 @@ export class Cyw43439 {
     this.sequence = sequence;
     const rest = frame.subarray(start, length);
     if (kind === COMMAND) this.#obey(rest);
-    else if (kind === DATA && this.isJoined && !this.#isDeaf) this.send(rest.slice(DATA_HEADER + 4 * rest[3]));
+    else if (kind === DATA && this.isJoined) this.send(rest.slice(DATA_HEADER + 4 * rest[3]));
     // A frame without content only tells how many more the board may send.
     if (((this.limit - sequence) & 0xff) <= CREDIT / 2) this.#push(DATA, []);
   }
@@ -271,7 +269,6 @@ export class Cyw43439 {
     const { isOpen, password } = this.#wanted;
     const { network } = this;
     this.isJoined = false;
-    this.#isDeaf = false;
     if (!this.#inReach || name !== network.name || isOpen !== !network.password) this.#happen([NO_NETWORK], SEARCH);
     else if (isOpen) this.#happen([FOUND, LINKED, ASSOCIATED, JOINED], SEARCH);
     else if (password !== network.password) this.#happen([FOUND, LINKED, WRONG_PASSWORD], SEARCH);
@@ -287,7 +284,7 @@ export class Cyw43439 {
   /** A frame arrives from the network. The chip drops it if it is for others or if there is no room. */
   receive(frame) {
     const isWanted = frame[0] & 1 || this.mac.every((byte, i) => byte === frame[i]);
-    if (!this.isJoined || this.#isDeaf || !isWanted || this.frames.length >= ROOM) return;
+    if (!this.isJoined || !isWanted || this.frames.length >= ROOM) return;
     this.#push(DATA, [0x20, 0, 0, 0, ...frame]);
   }
 }

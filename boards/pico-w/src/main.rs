@@ -148,7 +148,7 @@ async fn carry(runner: cyw43::Runner<'static, Bus>) -> ! {
 
 #[embassy_executor::task]
 async fn network(mut runner: thermometer::Network<NetDriver<'static>>) -> ! {
-    runner.run().await
+    radio::watch_packets(runner.run()).await
 }
 
 #[embassy_executor::task]

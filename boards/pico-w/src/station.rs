@@ -5,8 +5,11 @@ use agent_embedded::{
     wifi::{self, Radio},
 };
 use cyw43::{Control, JoinAuth, JoinError, JoinOptions};
-use embassy_time::{Duration, Timer};
-use shared::thermometer::{STATUS_LED, Stack};
+use embassy_time::{Duration, Timer, with_timeout};
+use shared::{
+    radio,
+    thermometer::{STATUS_LED, Stack},
+};
 
 /// The radio's pin with the board's LED.
 const LED: u8 = 0;
@@ -14,6 +17,8 @@ const LED: u8 = 0;
 const LOOK: Duration = Duration::from_millis(100);
 /// How many of them come between two looks at the link.
 const LOOKS: usize = 10;
+/// How many of them a reading of the signal waits for a packet.
+const PACKET_LOOKS: usize = 100;
 
 /// The radio, with the network that it joins.
 pub struct Station {
@@ -22,12 +27,14 @@ pub struct Station {
     network: Wifi<'static>,
     protection: JoinAuth,
     is_lit: bool,
+    /// The last reading of the signal.
+    dbm: i32,
 }
 
 impl Station {
     /// Prepares the radio to join `network`. `stack` knows whether there is a link.
     pub fn new(control: Control<'static>, stack: Stack, network: Wifi<'static>) -> Self {
-        Station { control, stack, network, protection: JoinAuth::Wpa2, is_lit: false }
+        Station { control, stack, network, protection: JoinAuth::Wpa2, is_lit: false, dbm: 0 }
     }
 
     /// Switches the LED, which is at the radio.
@@ -100,7 +107,18 @@ impl Radio for Station {
     }
 
     async fn signal(&mut self) -> i32 {
-        // Without a link, the radio refuses the command, and its driver panics.
-        if self.stack.is_link_up() { self.control.get_rssi().await } else { 0 }
+        // Outside a network, the radio refuses the command, and its driver panics. The link proves nothing, because cyw43 0.7
+        // keeps it up when the access point dismisses the station. So ask only right after a packet has arrived.
+        for _ in 0..PACKET_LOOKS {
+            if !self.stack.is_link_up() {
+                return 0;
+            }
+            if with_timeout(LOOK, radio::next_packet()).await.is_ok() && self.stack.is_link_up() {
+                self.dbm = self.control.get_rssi().await;
+                break;
+            }
+            self.light(STATUS_LED.is_lit()).await;
+        }
+        self.dbm
     }
 }

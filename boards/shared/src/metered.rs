@@ -38,6 +38,11 @@ pub fn heard_at(dbm: i32) {
     }
 }
 
+/// Bytes that have arrived so far. Wraps around.
+pub fn received() -> u32 {
+    TAP.traffic().received
+}
+
 /// Starts to count the traffic of the network card.
 pub(crate) fn wrap<D: Driver>(ethernet: D) -> Metered<D> {
     TAP.wrap(ethernet)

@@ -1,5 +1,7 @@
 //! Keeps a board on its Wi-Fi network.
 
+use core::{future::poll_fn, pin::pin};
+
 use agent_embedded::{
     provision::Settings,
     wifi::{self, Radio},
@@ -14,6 +16,27 @@ pub(crate) static DEAF: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 /// Joins the network, and joins it again whenever that may help.
 pub async fn stay_connected(radio: &mut impl Radio) -> ! {
     wifi::stay_connected(radio, async || DEAF.wait().await, metered::heard_at).await
+}
+
+static ARRIVED: Signal<CriticalSectionRawMutex, ()> = Signal::new();
+
+/// Runs the network stack's future, and wakes [`next_packet`].
+pub async fn watch_packets<R>(stack: impl Future<Output = R>) -> R {
+    let mut stack = pin!(stack);
+    poll_fn(|cx| {
+        let (before, result) = (metered::received(), stack.as_mut().poll(cx));
+        if metered::received() != before {
+            ARRIVED.signal(());
+        }
+        result
+    })
+    .await
+}
+
+/// Returns when the next packet has arrived, which proves that the radio is in its network.
+pub async fn next_packet() {
+    ARRIVED.reset();
+    ARRIVED.wait().await;
 }
 
 /// Whether the settings name a network that a radio can join.

@@ -168,6 +168,7 @@ fn recovers() -> Result<()> {
     board.skip(Duration::from_secs(3 * 60))?;
     board.log.wait_for("joining the Wi-Fi network again", START_TIMEOUT);
     site.is_well()?;
+    wait::check(board.log.count("starting the radio") == 1, || "it has restarted".to_owned())?;
 
     // The network has been gone for so long that the radio may be the reason.
     board.set_link(false)?;
