@@ -259,7 +259,7 @@ fn entries_of_intentions_are_intentions() {
     run(&cluster, "intention delete team/job shop").unwrap();
     let entry = || cluster.get("/v1/config/service-intentions/db");
     let before = entry().unwrap();
-    assert_eq!(list(&before["Sources"]).iter().map(|it| text(it, "Name")).collect::<Vec<_>>(), ["job", "web", "*"]);
+    assert_eq!(list(&before["Sources"]).iter().map(|it| text(it, "Name")).collect::<Vec<_>>(), ["web", "job", "*"]);
     // Whoever has read the entry before this must not bring the intention back.
     run(&cluster, "intention delete web db").unwrap();
     let cas = |entry: &Value| format!("-cas -modify-index={} ", entry["ModifyIndex"]);
@@ -286,6 +286,28 @@ fn entries_of_intentions_are_intentions() {
         [&owner, &mesh].map(|secret| server.request("PUT", "/v1/config", secret, &defaults).is_ok()),
         [false, true]
     );
+}
+
+#[test]
+fn sources_of_equal_precedence_keep_their_order() {
+    let cluster = start(1);
+    let write = |names: [&str; 4]| {
+        let sources = names.map(|name| json!({"Name": name, "Action": "allow"}));
+        let entry = json!({"Kind": "service-intentions", "Name": "db", "Sources": sources, "JWT": {"Providers": []}});
+        cluster.request("PUT", "/v1/config", &entry.to_string()).unwrap();
+    };
+    let names = |all: &Value, field| list(all).iter().map(|it| text(it, field)).collect::<Vec<_>>().join(" ");
+    let sources = || names(&cluster.get("/v1/config/service-intentions/db").unwrap()["Sources"], "Name");
+    write(["web", "*", "api", "job"]);
+    run(&cluster, "intention create -replace -deny web db").unwrap();
+    assert_eq!(sources(), "web api job *");
+    let all = cluster.get("/v1/connect/intentions").unwrap();
+    assert_eq!((names(&all, "SourceName").as_str(), all[0].get("Position")), ("api job web *", None));
+    run(&cluster, "snapshot save before.snap").unwrap();
+    write(["job", "web", "api", "*"]);
+    assert_eq!(sources(), "job web api *");
+    run(&cluster, "snapshot restore before.snap").unwrap();
+    assert_eq!(sources(), "web api job *");
 }
 
 #[test]

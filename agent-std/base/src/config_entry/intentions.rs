@@ -1,13 +1,13 @@
 //! Entries of the kind `service-intentions`, in which Consul since 1.9 has all intentions for one destination. They are
 //! not stored here: servers convert them to and from [`Intention`]s.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, num::NonZeroU32};
 
 use serde_json::{Value, json};
 
 use super::{ConfigEntry, SERVICE_INTENTIONS, list, text};
 use crate::{
-    model::{ALLOW, DENY, Intention, Map, SOURCE_TYPE},
+    model::{ALLOW, DENY, Intention, Map, SOURCE_TYPE, is_empty_value},
     name_case::fold,
     spiffe::NAMESPACE,
 };
@@ -37,7 +37,7 @@ impl ConfigEntry {
         if let Some(field) = ["Namespace", "Partition"].into_iter().find(|field| !is_default(self.get(field))) {
             return refuse("", field, TENANTS);
         }
-        if !self.get("JWT").is_null() {
+        if self.needs_jwt() {
             return refuse("", "JWT", "lictor's proxy does not look at requests");
         }
         let mut names = BTreeSet::new();
@@ -70,10 +70,14 @@ impl ConfigEntry {
         if names.is_empty() { Err("At least one source is required".to_owned()) } else { Ok(()) }
     }
 
+    fn needs_jwt(&self) -> bool {
+        !is_empty_value("JWT", self.get("JWT"))
+    }
+
     /// Returns an intention for each source. None of them allows more than the entry does. Only those that Consul has
     /// migrated have an ID.
     pub fn intentions(&self) -> impl Iterator<Item = Converted> {
-        list(self.get("Sources")).iter().map(|source| {
+        list(self.get("Sources")).iter().zip(1..).map(|(source, position)| {
             let or = |value: &Value, default: &str| value.as_str().unwrap_or(default).to_owned();
             let meta = Some(&source["LegacyMeta"]).filter(|own| !own.is_null()).unwrap_or(self.get("Meta"));
             let meta = meta.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), or(value, "")));
@@ -89,6 +93,7 @@ impl ConfigEntry {
                 source_type: or(&source["Type"], SOURCE_TYPE),
                 action: action.to_owned(),
                 meta: Some(meta.collect()),
+                position: NonZeroU32::new(position),
                 create_index: self.create_index(),
                 modify_index: self.modify_index(),
                 ..Intention::default()
@@ -102,7 +107,7 @@ impl ConfigEntry {
                 // Such a group may contain this cluster, so its denials stay.
                 () if has("SamenessGroup") && is_allowed => Converted::LeftOut(intention(own), "SamenessGroup"),
                 () if has("Permissions") => Converted::Denied(intention(DENY), "Permissions"),
-                () if is_allowed && !self.get("JWT").is_null() => Converted::Denied(intention(DENY), "JWT"),
+                () if is_allowed && self.needs_jwt() => Converted::Denied(intention(DENY), "JWT"),
                 () => Converted::Same(intention(own)),
             }
         })

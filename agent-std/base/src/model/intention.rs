@@ -1,6 +1,6 @@
 //! Intentions: which service may connect to which in the service mesh.
 
-use std::{cmp::Reverse, fmt};
+use std::{cmp::Reverse, fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,10 @@ pub struct Intention {
     pub meta: Option<Map<String>>,
     /// Of the intentions that match, the one with the highest number decides.
     pub precedence: u8,
+    /// Its place among the sources of the config entry that wrote it. It is only stored, and no reply has it. It never
+    /// affects a verdict, so older servers may ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<NonZeroU32>,
     /// When it was created.
     pub created_at: GoTime,
     /// When it was last written.

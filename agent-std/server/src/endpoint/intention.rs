@@ -101,7 +101,7 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
             "create" | "update" => {
                 may_write(&given)?;
                 let id = if op == "create" { uuid() } else { given.id.to_lowercase() };
-                completed(Intention { id, ..given }).map_err(CallError::refused)?
+                completed(Intention { id, position: None, ..given }).map_err(CallError::refused)?
             }
             _ => return Err(CallError::refused(format!("Invalid Intention operation: {op}"))),
         };
@@ -193,7 +193,7 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
         let found =
             context.state.intention(&args.intention_id).ok_or_else(|| CallError::refused(INTENTION_NOT_FOUND))?;
         require(sees(context.may, found))?;
-        let reply = IntentionsReply { intentions: Some(vec![found.clone()]), meta: QueryMeta::default() };
+        let reply = IntentionsReply { intentions: Some(copied(vec![found], &mut 0)?), meta: QueryMeta::default() };
         Ok((context.state.intentions_index(), reply))
     })
     .await
@@ -253,7 +253,7 @@ fn copied(found: Vec<&Intention>, bytes: &mut usize) -> Result<Vec<Intention>, C
         let why = format!("{TOO_MANY_INTENTIONS}, more than {limit} MiB: ask for fewer names, or use a filter");
         return Err(CallError::refused(why));
     }
-    Ok(found.into_iter().cloned().collect())
+    Ok(found.into_iter().map(|intention| Intention { position: None, ..intention.clone() }).collect())
 }
 
 /// Estimates the memory of a copy, in bytes.

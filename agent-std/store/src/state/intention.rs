@@ -1,6 +1,6 @@
 //! Reads and writes of intentions.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use agent_base::model::{Intention, IntentionName, IntentionSet, WILDCARD};
 use imbl::OrdMap;
@@ -103,6 +103,7 @@ impl Change {
             ("create", None) => intention.create_index = self.index,
             ("update", Some(known)) => {
                 (intention.create_index, intention.created_at) = (known.create_index, known.created_at);
+                intention.position = known.position.filter(|_| key(&known) == key(&intention));
             }
             ("delete", Some(_)) => {}
             ("update", None) => return Err(Refusal(format!("Cannot modify non-existent intention: '{id}'"))),
@@ -151,9 +152,12 @@ impl State {
         ranked(wanted.into_iter().flat_map(|names| self.intentions.of(names)))
     }
 
-    /// Like [`State::intentions_to`], without those that only apply by a wildcard.
+    /// Returns the sources of a destination's config entry: by precedence, and then as they were written. Intentions
+    /// without a position follow the others, by name.
     pub fn intentions_of(&self, destination: &IntentionName) -> Vec<&Intention> {
-        ranked(self.intentions.of([fold(&destination.namespace), fold(&destination.name)]))
+        let mut all = ranked(self.intentions.of([fold(&destination.namespace), fold(&destination.name)]));
+        all.sort_by_key(|it| (Reverse(it.precedence), it.position.is_none(), it.position));
+        all
     }
 
     /// Loads an intention from a snapshot or archive.

@@ -104,6 +104,11 @@ fn a_restored_entry_allows_no_more_than_it_did() {
         "* api deny",
     ];
     assert_eq!((shown, state.intentions_index(), state.opaque.len()), (wanted.map(str::to_owned).to_vec(), 4, 0));
+    let of_db = state.intentions_of(&IntentionName { namespace: "default".into(), name: "db".into() });
+    assert_eq!(
+        of_db.iter().map(|it| &it.source_name).collect::<Vec<_>>(),
+        ["plain", "http", "both", "group", "twice", "own"]
+    );
     let named = [
         "JWT of the intention * => api, which denies all calls instead",
         "Permissions of the intention both => db, which denies all calls instead",
@@ -134,5 +139,17 @@ fn the_fields_of_later_versions_stay_readable() {
         assert_eq!(state.acl().binding_rules().next().unwrap().bind_vars.as_ref().unwrap().name, "web");
         let of_db = state.intentions_of(&IntentionName { namespace: "default".into(), name: "db".into() });
         assert_eq!((of_db.len(), of_db[0].source_name.as_str(), of_db[0].modify_index), (1, "web", 2));
+    }
+}
+
+/// Never change these files: every later version must read them.
+#[test]
+fn the_order_of_sources_stays_readable() {
+    let (from_log, from_snapshot) = (Store::default(), Store::default());
+    assert_eq!(Outcome::decode(&from_log.apply(1, 1, &vector("intention-order.entry"))).unwrap().error, "");
+    from_snapshot.restore(&mut &vector("intention-order.lcts")[..]).unwrap();
+    for state in [from_log.state(), from_snapshot.state()] {
+        let of_db = state.intentions_of(&IntentionName { namespace: "default".into(), name: "db".into() });
+        assert_eq!(of_db.iter().map(|it| &it.source_name).collect::<Vec<_>>(), ["web", "api"]);
     }
 }
