@@ -119,7 +119,7 @@ fn write(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let named = format!("{}/{}", entry.kind(), entry.name());
     let index = flags::number(matches, "modify-index").unwrap_or(0).to_string();
     let query = if flags::is_on(matches, "cas") { vec![("cas", index.as_str())] } else { Vec::new() };
-    let body = serde_json::to_vec(&entry).map_err(|error| failed(error.to_string()))?;
+    let body = serde_json::to_vec(entry.fields()).map_err(|error| failed(error.to_string()))?;
     let answer = connect(context, matches)?
         .put("/v1/config", &query, body)
         .map_err(|error| format!("Error writing config entry {named}: {error}"))?;

@@ -1,4 +1,4 @@
-//! Corrects entries like Consul 1.8.7, and checks their names and metadata, with the same messages. Whether routes,
+//! Corrects entries like Consul, and checks their names and metadata, with the same messages. Whether routes,
 //! splits, subsets and listeners make sense is not checked, because only the proxies of a service mesh would use them.
 
 use serde_json::{Value, json};
@@ -57,10 +57,6 @@ impl ConfigEntry {
             let Some(methods) = route.pointer_mut("/Match/HTTP/Methods") else { continue };
             for method in methods.as_array_mut().into_iter().flatten() {
                 *method = text(method).to_uppercase().into();
-            }
-            // Consul fills in the namespace only for routes that match by method.
-            if let Some(Value::Object(destination)) = route.get_mut("Destination") {
-                destination.entry("Namespace").or_insert_with(|| "default".into());
             }
         }
     }

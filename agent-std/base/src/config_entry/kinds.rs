@@ -1,4 +1,7 @@
 //! The kinds of entries in Consul 1.8.7 and that for intentions, and their fields in the order in which Consul's JSON shows them.
+//!
+//! Fields of later versions are only listed if Consul returns them while they are empty. Terraform's provider crashes
+//! without some of them, and plans a change without others.
 
 use Shape::{Block, Blocks, Bool, Count, Float, Free, Int, List, Pointer, Span, Text, Texts};
 
@@ -40,14 +43,25 @@ pub struct Field {
     pub shape: Shape,
     /// Whether the field is shown even if it is zero.
     pub always: bool,
+    /// Whether the field may have a value that is not empty.
+    pub is_supported: bool,
 }
 
 const fn shown(name: &'static str, shape: Shape) -> Field {
-    Field { name, shape, always: true }
+    Field { name, shape, always: true, is_supported: true }
 }
 
 const fn field(name: &'static str, shape: Shape) -> Field {
-    Field { name, shape, always: false }
+    Field { name, shape, always: false, is_supported: true }
+}
+
+const fn only_empty(name: &'static str, shape: Shape) -> Field {
+    Field { name, shape, always: false, is_supported: false }
+}
+
+/// An unsupported block that is returned as `{}` if it was written.
+const fn empty_pointer(name: &'static str) -> Field {
+    only_empty(name, Pointer(&[]))
 }
 
 const KIND: Field = shown("Kind", Text);
@@ -58,6 +72,12 @@ const MODIFY_INDEX: Field = shown("ModifyIndex", Int);
 const SERVICE: Field = field("Service", Text);
 const SERVICE_SUBSET: Field = field("ServiceSubset", Text);
 const NAMESPACE: Field = field("Namespace", Text);
+
+const DEFAULT_PARTITION: Field = only_empty("Partition", Text);
+const TRANSPARENT_PROXY: Field = only_empty("TransparentProxy", Block(&[]));
+const REQUEST_HEADERS: Field = empty_pointer("RequestHeaders");
+const RESPONSE_HEADERS: Field = empty_pointer("ResponseHeaders");
+const PRIORITIZE_BY_LOCALITY: Field = empty_pointer("PrioritizeByLocality");
 
 const MESH_GATEWAY: Field = field("MeshGateway", Block(&[field("Mode", Text)]));
 const EXPOSE: Field = field("Expose", Block(&[field("Checks", Bool), field("Paths", List(&Block(PATH)))]));
@@ -73,16 +93,31 @@ const SERVICE_DEFAULTS: &[Field] = &[
     KIND,
     NAME,
     shown("Protocol", Text),
+    TRANSPARENT_PROXY,
     MESH_GATEWAY,
     EXPOSE,
     field("ExternalSNI", Text),
+    empty_pointer("UpstreamConfig"),
+    empty_pointer("RateLimits"),
     META,
     CREATE_INDEX,
     MODIFY_INDEX,
 ];
 
-const PROXY_DEFAULTS: &[Field] =
-    &[KIND, NAME, shown("Config", Free), MESH_GATEWAY, EXPOSE, META, CREATE_INDEX, MODIFY_INDEX];
+const PROXY_DEFAULTS: &[Field] = &[
+    KIND,
+    NAME,
+    shown("Config", Free),
+    TRANSPARENT_PROXY,
+    MESH_GATEWAY,
+    EXPOSE,
+    only_empty("AccessLogs", Block(&[])),
+    empty_pointer("FailoverPolicy"),
+    PRIORITIZE_BY_LOCALITY,
+    META,
+    CREATE_INDEX,
+    MODIFY_INDEX,
+];
 
 const SERVICE_ROUTER: &[Field] = &[KIND, NAME, shown("Routes", List(&Block(ROUTE))), META, CREATE_INDEX, MODIFY_INDEX];
 const ROUTE: &[Field] =
@@ -110,15 +145,19 @@ const DESTINATION: &[Field] = &[
     SERVICE,
     SERVICE_SUBSET,
     NAMESPACE,
+    DEFAULT_PARTITION,
     field("PrefixRewrite", Text),
     field("NumRetries", Count),
     field("RetryOnConnectFailure", Bool),
     field("RetryOnStatusCodes", List(&Count)),
+    REQUEST_HEADERS,
+    RESPONSE_HEADERS,
 ];
 
 const SERVICE_SPLITTER: &[Field] =
     &[KIND, NAME, shown("Splits", List(&Block(SPLIT))), META, CREATE_INDEX, MODIFY_INDEX];
-const SPLIT: &[Field] = &[shown("Weight", Float), SERVICE, SERVICE_SUBSET, NAMESPACE];
+const SPLIT: &[Field] =
+    &[shown("Weight", Float), SERVICE, SERVICE_SUBSET, NAMESPACE, DEFAULT_PARTITION, REQUEST_HEADERS, RESPONSE_HEADERS];
 
 const SERVICE_RESOLVER: &[Field] = &[
     field("ConnectTimeout", Span),
@@ -126,8 +165,13 @@ const SERVICE_RESOLVER: &[Field] = &[
     NAME,
     field("DefaultSubset", Text),
     field("Subsets", Blocks(&[field("Filter", Text), field("OnlyPassing", Bool)])),
-    field("Redirect", Pointer(&[SERVICE, SERVICE_SUBSET, NAMESPACE, field("Datacenter", Text)])),
-    field("Failover", Blocks(&[SERVICE, SERVICE_SUBSET, NAMESPACE, field("Datacenters", List(&Text))])),
+    field("Redirect", Pointer(&[SERVICE, SERVICE_SUBSET, NAMESPACE, DEFAULT_PARTITION, field("Datacenter", Text)])),
+    field(
+        "Failover",
+        Blocks(&[SERVICE, SERVICE_SUBSET, NAMESPACE, field("Datacenters", List(&Text)), empty_pointer("Policy")]),
+    ),
+    PRIORITIZE_BY_LOCALITY,
+    empty_pointer("LoadBalancer"),
     META,
     CREATE_INDEX,
     MODIFY_INDEX,
@@ -138,13 +182,19 @@ const INGRESS_GATEWAY: &[Field] = &[
     NAME,
     field("TLS", Block(&[shown("Enabled", Bool)])),
     shown("Listeners", List(&Block(LISTENER))),
+    empty_pointer("Defaults"),
     META,
     CREATE_INDEX,
     MODIFY_INDEX,
 ];
-const LISTENER: &[Field] =
-    &[shown("Port", Int), shown("Protocol", Text), shown("Services", List(&Block(&[NAME, HOSTS, META])))];
-const HOSTS: Field = shown("Hosts", List(&Text));
+const LISTENER: &[Field] = &[
+    shown("Port", Int),
+    shown("Protocol", Text),
+    only_empty("TLS", Pointer(&[shown("Enabled", Bool)])),
+    shown("Services", List(&Block(INGRESS_SERVICE))),
+];
+const INGRESS_SERVICE: &[Field] =
+    &[NAME, shown("Hosts", List(&Text)), empty_pointer("TLS"), REQUEST_HEADERS, RESPONSE_HEADERS, META];
 
 const TERMINATING_GATEWAY: &[Field] =
     &[KIND, NAME, shown("Services", List(&Block(LINKED_SERVICE))), META, CREATE_INDEX, MODIFY_INDEX];

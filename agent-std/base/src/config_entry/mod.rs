@@ -59,7 +59,7 @@ impl ConfigEntry {
     /// Reads an entry that a user wrote.
     ///
     /// # Errors
-    /// Consul's messages for an unknown kind, unknown fields and wrong types.
+    /// Consul's messages for an unknown kind, wrong types, and unknown fields that are not empty.
     pub fn from_user(value: Value) -> Result<Self, String> {
         let (entry, problems) = Self::read(value)?;
         if !problems.unknown.is_empty() {
@@ -113,6 +113,11 @@ impl ConfigEntry {
     /// Returns a field, or null if it is zero.
     pub fn get(&self, field: &str) -> &Value {
         self.0.get(field).unwrap_or(&Value::Null)
+    }
+
+    /// Returns only the fields that are set. Older agents refuse the empty blocks that the entry's JSON adds.
+    pub fn fields(&self) -> &Map<String, Value> {
+        &self.0
     }
 
     /// Raft index of its creation.
@@ -172,7 +177,7 @@ struct Shown<'a> {
 impl Serialize for Shown<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut out = serializer.serialize_map(None)?;
-        for Field { name, shape, always } in self.fields {
+        for Field { name, shape, always, .. } in self.fields {
             let value = self.map.and_then(|map| map.get(*name)).unwrap_or(&Value::Null);
             if *always || !value.is_null() || matches!(shape, Shape::Block(_)) {
                 out.serialize_entry(name, &ShownValue(shape, value))?;

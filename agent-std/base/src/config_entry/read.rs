@@ -14,9 +14,9 @@ pub const MAX_DEPTH: u32 = 32;
 /// Problems with an entry.
 #[derive(Debug, Default)]
 pub(super) struct Problems {
-    /// Paths of fields that the kind does not have.
+    /// Paths of fields that are unknown or unsupported, and not empty.
     pub unknown: Vec<String>,
-    /// The names of those that are not empty.
+    /// The names of these fields.
     pub left_out: Vec<String>,
     /// Messages about values of the wrong type.
     pub types: Vec<String>,
@@ -33,9 +33,12 @@ pub(super) fn block(fields: &[Field], path: &str, value: Value, problems: &mut P
     };
     for (name, inner) in map {
         let at = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        let Some(field) = fields.iter().find(|field| is_name(field.name, &name)) else {
-            problems.unknown.push(at);
-            problems.left_out.extend((!is_empty_value(&name, &inner)).then_some(name));
+        let field = fields.iter().find(|field| is_name(field.name, &name));
+        let Some(field) = field.filter(|field| field.is_supported || is_empty_value(&name, &inner)) else {
+            if !asks_for_nothing(&at, &inner) {
+                problems.unknown.push(at);
+                problems.left_out.push(name);
+            }
             continue;
         };
         let at = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };
@@ -53,6 +56,12 @@ pub(super) fn block(fields: &[Field], path: &str, value: Value, problems: &mut P
         }
     }
     block
+}
+
+/// Whether an entry means the same without this unknown field. Consul computes `Hash` from the other fields.
+fn asks_for_nothing(path: &str, value: &Value) -> bool {
+    let is_zero_duration = || value.as_str().is_some_and(|text| parse_duration(text).is_ok_and(|span| span.0 == 0));
+    is_empty_value(path, value) || is_name("Hash", path) || is_zero_duration()
 }
 
 fn is_name(known: &str, given: &str) -> bool {

@@ -17,26 +17,26 @@ fn shown(entry: &ConfigEntry) -> String {
     serde_json::to_string(entry).unwrap()
 }
 
-/// The expected output is what `/v1/config` of Consul 1.8.7 shows for the same input. The indexes are always 1 and 2
-/// here.
+/// The expected output is what `/v1/config` of Consul 1.8.7 shows for the same input, with the changes in the source of
+/// later versions: `TransparentProxy`, `AccessLogs`, and no namespace added to routes. The indexes are always 1 and 2.
 #[test]
 fn entries_are_shown_as_consul_shows_them() {
     for (input, output) in [
         (
             json!({"kind": "service-defaults", "name": "web", "protocol": "HTTP", "mesh_gateway": {"mode": "local"},
                 "Expose": {"Checks": "true", "Paths": {"Path": "/y"}}, "external_sni": "sni", "Meta": {"x": 1}}),
-            r#"{"Kind":"service-defaults","Name":"web","Protocol":"http","MeshGateway":{"Mode":"local"},"Expose":{"Checks":true,"Paths":[{"Path":"/y","ParsedFromCheck":false}]},"ExternalSNI":"sni","Meta":{"x":"1"},"CreateIndex":1,"ModifyIndex":2}"#,
+            r#"{"Kind":"service-defaults","Name":"web","Protocol":"http","TransparentProxy":{},"MeshGateway":{"Mode":"local"},"Expose":{"Checks":true,"Paths":[{"Path":"/y","ParsedFromCheck":false}]},"ExternalSNI":"sni","Meta":{"x":"1"},"CreateIndex":1,"ModifyIndex":2}"#,
         ),
         (
             json!({"Kind": "proxy-defaults", "Config": {"n": 1.0, "l": [1.5, {"a": null, "b": null}], "none": null}}),
-            r#"{"Kind":"proxy-defaults","Name":"global","Config":{"l":[1.5,{}],"n":1},"MeshGateway":{},"Expose":{},"CreateIndex":1,"ModifyIndex":2}"#,
+            r#"{"Kind":"proxy-defaults","Name":"global","Config":{"l":[1.5,{}],"n":1},"TransparentProxy":{},"MeshGateway":{},"Expose":{},"AccessLogs":{},"CreateIndex":1,"ModifyIndex":2}"#,
         ),
         (
             json!({"Kind": "service-router", "Name": "web", "Routes": [
                 {"Match": {"HTTP": {"PathPrefix": "/a", "Methods": ["get"]}},
                  "Destination": {"RequestTimeout": "90s", "NumRetries": "3", "RetryOnStatusCodes": [500]}},
                 {}, {"Match": {"HTTP": {}}, "Destination": {}}]}),
-            r#"{"Kind":"service-router","Name":"web","Routes":[{"Match":{"HTTP":{"PathPrefix":"/a","Methods":["GET"]}},"Destination":{"RequestTimeout":"1m30s","Namespace":"default","NumRetries":3,"RetryOnStatusCodes":[500]}},{},{"Match":{"HTTP":{}},"Destination":{}}],"CreateIndex":1,"ModifyIndex":2}"#,
+            r#"{"Kind":"service-router","Name":"web","Routes":[{"Match":{"HTTP":{"PathPrefix":"/a","Methods":["GET"]}},"Destination":{"RequestTimeout":"1m30s","NumRetries":3,"RetryOnStatusCodes":[500]}},{},{"Match":{"HTTP":{}},"Destination":{}}],"CreateIndex":1,"ModifyIndex":2}"#,
         ),
         (
             json!({"Kind": "service-splitter", "Name": "web", "Splits": [
@@ -62,6 +62,33 @@ fn entries_are_shown_as_consul_shows_them() {
         // The output can be read again.
         assert_eq!(written(serde_json::from_str(output).unwrap()), Ok(entry));
     }
+}
+
+#[test]
+fn unsupported_fields_are_accepted_if_empty_and_otherwise_refused_by_name() {
+    for (kind, field, empty, used) in [
+        ("service-defaults", "TransparentProxy", json!({}), json!({"DialedDirectly": true})),
+        ("service-defaults", "transparent_proxy", json!({"dialed_directly": false}), json!({"a": 1})),
+        ("service-defaults", "Mode", json!(""), json!("transparent")),
+        ("service-defaults", "EnvoyExtensions", json!([]), json!([{"Name": "builtin/lua"}])),
+        ("service-defaults", "MaxInboundConnections", json!(0), json!(9)),
+        ("service-defaults", "Namespace", json!("default"), json!("team")),
+        ("proxy-defaults", "AccessLogs", json!({}), json!({"Enabled": true})),
+        ("service-resolver", "RequestTimeout", json!("0s"), json!("1s")),
+        ("service-resolver", "LoadBalancer", json!(null), json!({"Policy": "random"})),
+    ] {
+        let with = |value| written(json!({"Kind": kind, "Name": "global", "Hash": u64::MAX, field: value}));
+        assert_eq!(with(empty), Ok(ConfigEntry::named(kind, "global")), "{field}");
+        assert_eq!(with(used), Err(several(&[format!("invalid config key {field:?}")])));
+    }
+}
+
+/// Terraform's resource for splitters crashes without these blocks, and its general one plans a change if they are added.
+#[test]
+fn empty_optional_blocks_are_returned_only_if_they_were_written() {
+    let entry = json!({"Kind": "service-splitter", "Name": "web", "CreateIndex": 1, "ModifyIndex": 2, "Splits": [
+        {"Weight": 90, "Partition": "default", "RequestHeaders": {}, "ResponseHeaders": {}}, {"Weight": 10}]});
+    assert_eq!(json!(written(entry.clone()).unwrap()), entry);
 }
 
 /// HCL returns a list for a block that is given several times.
@@ -97,7 +124,7 @@ fn refusals_are_consuls() {
         (json!({"Kind": "service-router", "Routes": [{"Destination": {"RequestTimeout": "x"}}]}), {
             one("error decoding 'Routes[0].Destination.RequestTimeout': time: invalid duration \"x\"")
         }),
-        (json!({"Kind": "terminating-gateway", "Services": [{"Meta": {}}]}), {
+        (json!({"Kind": "terminating-gateway", "Services": [{"Meta": {"a": "b"}}]}), {
             "1 error occurred:\n\t* invalid config key \"Services[0].Meta\"\n\n".into()
         }),
         (json!({"Kind": "proxy-defaults", "Name": "x"}), "invalid name (\"x\"), only \"global\" is supported".into()),
@@ -139,7 +166,11 @@ fn block(fields: &'static [Field], depth: u32) -> BoxedStrategy<Value> {
     if depth == 0 {
         return Just(json!({})).boxed();
     }
-    let each = fields.iter().map(|field| proptest::option::of(below(&field.shape, depth))).collect::<Vec<_>>();
+    let value = |field: &'static Field| match field.shape {
+        Shape::Text if !field.is_supported => Just(json!("default")).boxed(),
+        _ => below(&field.shape, depth),
+    };
+    let each = fields.iter().map(|field| proptest::option::of(value(field))).collect::<Vec<_>>();
     let named = move |values: Vec<Option<Value>>| {
         let given = fields.iter().zip(values).filter_map(|(field, value)| Some((field.name.to_owned(), value?)));
         Value::Object(given.collect())
