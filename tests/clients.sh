@@ -8,6 +8,8 @@
 #   ansible      GPL-3.0      the same, with the collection community.general alone
 #   grpcio       Apache-2.0   from PyPI, with its dependencies (BSD-3-Clause, PSF-2.0); the folder is for PYTHONPATH
 #   nomad        BUSL-1.1     1.11 from conda-forge
+#   terraform    BUSL-1.1     1.15 from conda-forge
+#   terraform-provider-consul  MPL-2.0  2.23 from conda-forge; the folder is a provider mirror
 #   homeassistant  Apache-2.0  from PyPI, with Python from conda-forge (800 MB); the folder has bin/python and packages
 #   consul       MIT          from npm, with its dependencies, in node_modules in that folder
 # It also downloads the emulator of the Nucleo:
@@ -164,6 +166,13 @@ case $name in
     ;;
   renode)
     conda renode-cli 1.16.1
+    ;;
+  terraform)
+    conda terraform 1.15.5
+    ;;
+  terraform-provider-consul)
+    programs=$(conda terraform-provider-consul 2.23.0)
+    echo "${programs%/bin}/plugins"
     ;;
   homeassistant)
     python=$(conda python 3.14)

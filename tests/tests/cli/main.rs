@@ -20,6 +20,8 @@ mod processors;
 mod rabbitmq;
 mod status;
 mod systemd_unit;
+#[cfg(feature = "long")]
+mod terraform;
 mod ui_access;
 mod ui_acls;
 mod ui_history;

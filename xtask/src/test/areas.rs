@@ -149,6 +149,8 @@ pub const MODULES: &[Module] = &[
     module("server_operations", Servers, 100),
     module("server_recovery", Servers, 60),
     module("systemd_unit", Cli, 20),
+    // It is only downloaded with `--long`.
+    Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 60),
     module("tutorial", Boards, 90),
     module("ui_access", Cli, 30),
