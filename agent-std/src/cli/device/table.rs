@@ -1,13 +1,18 @@
 //! `device provision -each`: a table with one board on each line, as spreadsheets save it.
 
+mod rows;
+
 use std::collections::HashMap;
 
 use agent_config::load::encoding;
-use csv::{ReaderBuilder, StringRecord, Trim};
+use rows::{Cell, Row};
 use serde_json::{Map, Value, json};
 
 /// Maximum length of a table in bytes: some 10,000 boards.
 pub const MOST: u64 = 1 << 20;
+
+/// What word processors put in the place of typed quotes.
+const CURLY_QUOTES: [char; 3] = ['“', '”', '„'];
 
 /// What a column sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -79,35 +84,15 @@ pub struct Table {
 /// # Errors
 /// Names the line and what is wrong with it.
 pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> {
-    // The reader would count some line ends twice, and others not at all.
-    let whole = encoding::decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
-    // Excel may write its separator into a line before the names.
-    let declared = whole.strip_prefix("sep=").and_then(|rest| rest.split_once('\n'));
-    let (separator, text) = match declared {
-        Some((separator, text)) => (separator.bytes().next().unwrap_or(b','), text),
-        None => (most_frequent_separator(&whole), whole.as_str()),
-    };
-    let mut reader =
-        ReaderBuilder::new().delimiter(separator).trim(Trim::Headers).flexible(true).from_reader(text.as_bytes());
-    let wrong = |error: csv::Error| format!("the table cannot be read: {error}");
-    let names = reader.headers().map_err(wrong)?.clone();
-    let columns = columns(&names)?;
-    let is_ignored = |(name, column): &(&str, &Option<Column<'_>>)| column.is_none() && !name.is_empty();
-    let ignored = names.iter().zip(&columns).filter(is_ignored).map(|(name, _)| name.to_owned()).collect();
+    let rows = rows::split(&encoding::decode(bytes)?)?;
+    let (header, rows) = rows.split_first().ok_or("the table is empty, so it has no board")?;
+    let names: Vec<&str> = header.cells.iter().map(|cell| cell.text.trim()).collect();
+    let columns = columns(&names).map_err(|error| format!("line {}: {error}", header.line))?;
+    let ignored = names.iter().zip(&columns).filter(|(name, column)| column.is_none() && !name.is_empty());
+    let ignored = ignored.map(|(name, _)| (*name).to_owned()).collect();
     let (mut boards, mut trimmed) = (Vec::new(), Vec::new());
-    let (mut line, mut counted) = (1 + usize::from(declared.is_some()), 0);
-    let mut record = StringRecord::new();
-    while reader.read_record(&mut record).map_err(wrong)? {
-        if record.iter().all(|cell| cell.trim().is_empty()) {
-            continue;
-        }
-        // A record may begin with the empty lines before it.
-        let begin = record.position().map_or(0, |position| position.byte() as usize);
-        let begin = text.len() - text[begin..].trim_start_matches('\n').len();
-        line += text[counted..begin].matches('\n').count();
-        counted = begin;
-        let raw = text.get(begin..reader.position().byte() as usize).unwrap_or_default();
-        let (record, is_trimmed) = trim(&record, &columns, raw);
+    for &Row { line, ref cells } in rows {
+        let (record, is_trimmed) = values(cells, &columns).map_err(|error| format!("line {line}, {error}"))?;
         trimmed.extend(is_trimmed.then_some(line));
         let board = board(&record, &columns, common.clone()).map_err(|error| format!("line {line}: {error}"))?;
         boards.push(Board { line, ..board });
@@ -119,29 +104,29 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
     Ok(Table { boards, ignored, has_keys: columns.contains(&Some(Column::Key)), trimmed })
 }
 
-/// Removes the blanks around cells. They may belong to a Wi-Fi name or password, so they stay there if the cell is quoted in
-/// `raw`, the text of the record. Also returns whether such a cell has lost blanks.
-fn trim(record: &StringRecord, columns: &[Option<Column<'_>>], raw: &str) -> (StringRecord, bool) {
-    let (mut cells, mut is_trimmed) = (StringRecord::new(), false);
-    for (number, cell) in record.iter().enumerate() {
-        let is_wifi = matches!(columns.get(number), Some(Some(Column::Text("wifi") | Column::WifiPassword)));
-        let is_kept = is_wifi && raw.contains(&format!("\"{}\"", cell.replace('"', "\"\"")));
-        is_trimmed |= is_wifi && !is_kept && !cell.trim().is_empty() && cell.trim() != cell;
-        cells.push_field(if is_kept { cell } else { cell.trim() });
+/// Returns the cells without the blanks around them. These may belong to a Wi-Fi name or password, so they stay there if the
+/// cell is quoted. Also returns whether such a cell has lost blanks.
+fn values<'a>(cells: &'a [Cell], columns: &[Option<Column<'_>>]) -> Result<(Vec<&'a str>, bool), String> {
+    let (mut values, mut is_trimmed) = (Vec::new(), false);
+    for (number, Cell { text, is_quoted }) in cells.iter().enumerate() {
+        let refuse = |why: &str| Err(format!("column {}: {why}", number + 1));
+        let column = columns.get(number).copied().flatten();
+        let is_wifi = matches!(column, Some(Column::Text("wifi") | Column::WifiPassword));
+        let value = if is_wifi && *is_quoted { text } else { text.trim() };
+        if !matches!(column, None | Some(Column::Meta(_))) && value.contains(char::is_control) {
+            return refuse("the cell has a line break or another control character");
+        }
+        if is_wifi && !is_quoted && value.starts_with(CURLY_QUOTES) && value.ends_with(CURLY_QUOTES) {
+            return refuse("the cell is in curly quotes. Replace them with \", or put \" around them to keep them");
+        }
+        is_trimmed |= is_wifi && !value.is_empty() && value != text;
+        values.push(value);
     }
-    (cells, is_trimmed)
-}
-
-/// The separator that the first line has most of.
-fn most_frequent_separator(text: &str) -> u8 {
-    let first = text.trim_start().lines().next().unwrap_or_default();
-    let count = |separator: &u8| first.bytes().filter(|byte| byte == separator).count();
-    // Of equal numbers, the last one wins.
-    *b"\t;,".iter().max_by_key(|separator| count(separator)).unwrap_or(&b',')
+    Ok((values, is_trimmed))
 }
 
 /// What each column sets.
-fn columns(names: &StringRecord) -> Result<Vec<Option<Column<'_>>>, String> {
+fn columns<'a>(names: &[&'a str]) -> Result<Vec<Option<Column<'a>>>, String> {
     let plain = |name: &str| name.to_lowercase().replace([' ', '-', '_'], "");
     let find = |name: &str| COLUMNS.iter().find(|known| known.0 == plain(name)).map(|known| known.1);
     let columns: Vec<_> = (names.iter())
@@ -158,19 +143,19 @@ fn columns(names: &StringRecord) -> Result<Vec<Option<Column<'_>>>, String> {
             return Err(format!("the columns {other:?} and {name:?} mean the same"));
         }
     }
-    if !names.is_empty() && !seen.contains_key(&Column::Text("name")) {
-        let found = names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
-        return Err(format!("the first line must name the columns, and one of them \"name\"; it has {found}"));
+    if !seen.contains_key(&Column::Text("name")) {
+        // The row is not shown, because it may be that of a board, with its secrets.
+        return Err(
+            "the first row must name the columns, and one of them \"name\". Separate them with commas, semicolons \
+                    or tabs, and remove any title above them"
+                .to_owned(),
+        );
     }
     Ok(columns)
 }
 
 /// One line of the table.
-fn board(
-    record: &StringRecord,
-    columns: &[Option<Column<'_>>],
-    mut settings: Map<String, Value>,
-) -> Result<Board, String> {
+fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<String, Value>) -> Result<Board, String> {
     if let Some(cell) = record.iter().skip(columns.len()).find(|cell| !cell.is_empty()) {
         // It may be the rest of a password with a separator.
         let is_secret = |column: &Column<'_>| matches!(column, Column::Token | Column::WifiPassword | Column::Key);
@@ -178,7 +163,7 @@ fn board(
         return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
     let (mut token, mut wifi_password, mut key) = (None, None, None);
-    for (cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
+    for (&cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
         match column {
             None => {}
             Some(Column::Text(field)) => {
@@ -204,7 +189,8 @@ fn board(
     // A name for all boards would be no name for one of them.
     let has_name =
         |(cell, column): (&str, &Option<Column<'_>>)| *column == Some(Column::Text("name")) && !cell.is_empty();
-    let name = settings.get("name").and_then(Value::as_str).filter(|_| record.iter().zip(columns).any(has_name));
+    let name =
+        settings.get("name").and_then(Value::as_str).filter(|_| record.iter().copied().zip(columns).any(has_name));
     let name = name.ok_or("there is no name")?.to_owned();
     if name.contains(['/', '\\']) || name.starts_with('.') {
         return Err(format!("{name:?} cannot be the name of a file"));
@@ -297,6 +283,14 @@ mod tests {
     }
 
     #[test]
+    fn blanks_around_quotes_belong_to_no_cell() {
+        let text = "name, \"wifi\", wifi_password, notes\nnorth, \"Home Net\" ,\t\"correct, horse\", 19\" rack\n";
+        let table = boards(text, json!({})).unwrap();
+        assert_eq!(table.boards[0].settings, json!({ "name": "north", "wifi": "Home Net" }).to_string());
+        assert_eq!((table.boards[0].wifi_password.as_deref(), table.trimmed.len()), (Some("correct, horse"), 0));
+    }
+
+    #[test]
     fn a_line_adds_to_the_settings_for_all_boards() {
         let common = json!({ "network": { "address": "10.0.0.0/16", "gateway": "10.0.0.1" }, "seeds": ["10.0.0.2"] });
         let table = boards("name,ip,seeds\nnorth,10.0.3.7,\nsouth,10.0.3.8,a b\n", common).unwrap();
@@ -317,10 +311,17 @@ mod tests {
             ("name,ip\nnorth,10.0.0.7/24\nNorth,10.0.0.8/24\n", "lines 2 and 3 have the same name, north"),
             ("name,ip\nnorth,10.0.0.7/24\nsouth,10.0.0.7/24\n", "the same address"),
             ("name,seeds\nnorth,a,b\n", "line 2: \"b\" has no column"),
+            ("name,notes\nnorth,\"sesame\nsouth,hall\n", "line 2, column 2: a quote is never closed"),
+            ("name,notes\nnorth,\"sesame\nsouth,\"hall\"\n", "line 2, column 2: a quote is not closed at the end"),
+            ("name,wifi\nnorth,\"open \"sesame\"\"\n", "line 2, column 2: a quote is not closed at the end"),
+            ("name,notes\nnorth,hall\nsouth,\"\nwest,\"\n", "line 3: a quote only closes in line 4"),
+            ("name,wifi_password\nnorth, “sesame”\n", "line 2, column 2: the cell is in curly quotes"),
+            ("name,wifi_password\nnorth,\"sesame\n\"\n", "line 2, column 2: the cell has a line break"),
+            ("\nnorth,sesame\n", "line 2: the first row must name the columns"),
             ("name\n../north\n", "cannot be the name of a file"),
         ] {
             let error = boards(text, json!({})).unwrap_err();
-            assert!(error.contains(wanted), "{text}: {error}");
+            assert!(error.contains(wanted) && !error.contains("sesame"), "{text}: {error}");
         }
         let error = read(b"name\nK\xfcche\n", &Map::new()).unwrap_err();
         assert!(error.contains("line 2") && error.contains("save it as UTF-8"), "{error}");
