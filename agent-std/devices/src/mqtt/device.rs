@@ -31,6 +31,9 @@ const LAST_WILL_TIME: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// Devices send their availability within a second or two of their announcement.
 const SILENT_TIME: Duration = Duration::from_secs(10);
+/// For how many seconds a state without `expire_after` shows that its device works. Nothing announces the interval of
+/// such states. By default, it is one minute in ESPHome and five in Tasmota, so this allows for a lost message.
+const STEADY_STATE_SECONDS: u32 = 900;
 
 /// The time since the gateway's start, and the time of day.
 #[derive(Clone, Copy)]
@@ -92,15 +95,19 @@ pub(super) struct Device {
     has_waited: bool,
     /// An entity without `expire_after` has an availability topic that no other device has.
     has_steady_entity: bool,
-    /// When it has last written a state that expires, and whether the broker has retained one.
+    /// When it last published a state that restarts its timeout, and whether the broker has retained one that expires.
     last_state: Option<Duration>,
     has_retained_state: bool,
+    /// When it last published a state that does not expire. `None` once only its expiring sensors still publish.
+    last_steady_state: Option<Duration>,
     /// Its node keeps a worse status than retained messages suggest, so its states are read for a sign of life.
     is_doubted: bool,
     /// It has written a state since it was last off.
     is_confirmed: bool,
     /// Topics whose doubtful retained "available" it has proved true, until other devices with these topics are told.
     pub confirmed: BTreeSet<String>,
+    /// This gateway has compared it with its node at least once.
+    has_reported: bool,
     /// Its last report was critical. The servers may not have stored that yet.
     is_reported_critical: bool,
     /// The last report could not say how it is.
@@ -124,6 +131,7 @@ impl Device {
     /// The connection to the broker has ended, and it says everything again.
     pub fn begin_anew(&mut self, now: Duration, is_critical: bool) {
         self.since = now;
+        self.last_steady_state = self.last_steady_state.and(Some(now));
         // A connection that breaks again and again must not hide a failure for ever.
         if !std::mem::replace(&mut self.has_had_grace, true) {
             self.doubtful_until = now + OVERDUE_TIME;
@@ -179,6 +187,11 @@ impl Device {
         self.readings.ignored()
     }
 
+    /// Returns the seconds within which it must publish a state.
+    fn timeout(&self) -> Option<u32> {
+        Some(self.promise?.max(self.last_steady_state.map_or(0, |_| STEADY_STATE_SECONDS)))
+    }
+
     fn is_asleep(&self) -> bool {
         self.sleep.is_some() && !self.is_awake
     }
@@ -189,7 +202,8 @@ impl Device {
 
     /// Returns the topics that it needs, in the order in which to subscribe to them.
     pub fn wanted_topics(&self) -> impl Iterator<Item = &str> {
-        let states = self.entities().filter(|_| self.is_doubted).filter_map(|entity| entity.state.as_deref());
+        let needs_states = self.is_doubted || self.entities().any(|entity| entity.expire_after.is_some());
+        let states = self.entities().filter(move |_| needs_states).filter_map(|entity| entity.state.as_deref());
         self.entities().flat_map(Entity::topics).chain(states)
     }
 
@@ -227,12 +241,18 @@ impl Device {
         }
         let with_state = self.entities().filter(|entity| entity.state.as_deref() == Some(filter));
         let Some(expires) = with_state.map(|entity| entity.expire_after.is_some()).max() else { return has_gone };
+        let is_sign_of_life = is_live && sources.is_empty() && !payload.bytes().is_empty();
         if expires {
+            self.last_steady_state
+                .take_if(|last| is_live && now.saturating_sub(*last).as_secs() >= STEADY_STATE_SECONDS.into());
             self.last_state = is_live.then_some(now).or(self.last_state);
             self.has_retained_state |= !is_live;
             self.add_news(is_live);
+        } else if is_sign_of_life && self.promise.is_some() && !topics.is_shared(filter) {
+            (self.last_state, self.last_steady_state) = (Some(now), Some(now));
+            self.add_news(true);
         }
-        if is_live && sources.is_empty() && !payload.bytes().is_empty() && !self.is_confirmed {
+        if is_sign_of_life && !self.is_confirmed {
             self.is_confirmed = true;
             let needed = self.needed_topics();
             self.confirmed.extend(self.readings.confirm(|_| true).intersection(&needed).cloned());
@@ -411,7 +431,7 @@ impl Device {
     /// Notes that the broker had time enough, or that the device had for its first state.
     pub fn check_overdue(&mut self, now: Duration, topics: &Subscriptions) {
         let is_overdue = now >= self.since + OVERDUE_TIME;
-        let has_waited = self.promise.is_some_and(|within| now >= self.since + Duration::from_secs(within.into()));
+        let has_waited = self.timeout().is_some_and(|within| now >= self.since + Duration::from_secs(within.into()));
         if (is_overdue, has_waited) == (self.is_overdue, self.has_waited) {
             return;
         }

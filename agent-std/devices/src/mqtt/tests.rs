@@ -3,6 +3,7 @@
 mod bench;
 mod disturbances;
 mod entities;
+mod expiry;
 mod nodes;
 #[cfg(feature = "templates")]
 mod recorded;

@@ -7,7 +7,7 @@ use std::{
 
 use agent_embedded::sleeping::{MAX_TEXT, Status};
 
-use super::{Clock, Device};
+use super::{Clock, Device, STEADY_STATE_SECONDS};
 use crate::{
     catalog::{DeviceOutput, Entry, Silence},
     device::{NEVER, Said},
@@ -38,6 +38,13 @@ impl Device {
         let former = self.former.clone();
         // A new name is no sign of life. The old node is removed at once, so the new one must not wait.
         let (own, node) = (node, node.or(former.as_deref()));
+        // After a restart, only the node's timeout shows that the device publishes states that do not expire.
+        if !std::mem::replace(&mut self.has_reported, true)
+            && node.is_some_and(|node| node.within == STEADY_STATE_SECONDS)
+            && self.entities().any(|entity| entity.expire_after.is_none() && entity.state.is_some())
+        {
+            self.last_steady_state.get_or_insert(self.since);
+        }
         let is_off = !self.is_asleep() && self.health.is_some() && !self.is_available();
         if is_off && clock.now < self.doubtful_until && own.is_some_and(|node| node.status == Status::Passing) {
             return None;
@@ -71,7 +78,9 @@ impl Device {
     }
 
     fn has_fresh_state(&self, now: Duration) -> bool {
-        self.last_state.zip(self.promise).is_some_and(|(last, within)| now < last + Duration::from_secs(within.into()))
+        self.last_state
+            .zip(self.timeout())
+            .is_some_and(|(last, within)| now < last + Duration::from_secs(within.into()))
     }
 
     /// Adds sleep and `expire_after` to what the availability topics say. Returns the promise, too, which the gateway
@@ -89,7 +98,7 @@ impl Device {
             }
             _ => self.health.clone()?,
         };
-        let Some(within) = self.promise else {
+        let Some(within) = self.timeout() else {
             let sleep = self.sleep.filter(|_| health.status == Status::Passing);
             return Some((health, sleep.map_or(NEVER, |(within, _)| within)));
         };

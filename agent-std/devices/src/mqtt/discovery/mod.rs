@@ -40,6 +40,7 @@ const MIGRATE: Key = ("migrate_discovery", "migr_discvry");
 const UNIQUE_ID: Key = ("unique_id", "uniq_id");
 const ENABLED: Key = ("enabled_by_default", "en");
 const STATE_TOPIC: Key = ("state_topic", "stat_t");
+const DEVICE_CLASS: Key = ("device_class", "dev_cla");
 const EXPIRE_AFTER: Key = ("expire_after", "exp_aft");
 const AVAILABILITY: Key = ("availability", "avty");
 const MODE: Key = ("availability_mode", "avty_mode");
@@ -182,9 +183,12 @@ impl Builder {
         let is_entity = !matches!(platform, "device_automation" | "tag");
         let is_sensor = matches!(platform, "sensor" | "binary_sensor");
         let expire_after = if is_sensor { config.expire_after()? } else { None };
+        let is_connectivity = config.get(DEVICE_CLASS).is_some_and(|class| class == "connectivity");
         let state = match config.topic(STATE_TOPIC, base) {
             Ok(None) if expire_after.is_some() => return Err("it has `expire_after`, but no `state_topic`".to_owned()),
             Err(why) if expire_after.is_some() => return Err(why),
+            // Such a state is often the last will, which is no sign of life.
+            _ if is_connectivity && expire_after.is_none() => None,
             state => state.unwrap_or_default(),
         };
         let own = Config { shared: None, ..config };
