@@ -114,6 +114,14 @@ pub fn acls_refuse_only_what_was_listed() -> Result<()> {
         let wrong = ["would-refuse", "incomplete", "service:write on web"];
         check(!wrong.iter().any(|part| said.contains(part)), || said.clone())
     })?;
+    // After a deletion, the list has the watch again, and the programs that repeat their requests.
+    server.http.delete("/v1/kv/lictor/would-refuse/?recurse")?;
+    wait::until("the list after its deletion", SETTLE_TIMEOUT, || {
+        server.http.put("/v1/kv/app/a", "2")?;
+        let said = step(&server, here.path())?;
+        ["key:write on app/a", "app/upstreams", "were deleted"].into_iter().try_for_each(|part| has(&said, part))?;
+        check(!said.contains("incomplete") && !said.contains("app/b"), || said.clone())
+    })?;
     let late = ("PUT", "/v1/agent/service/register", r#"{"Name": "late"}"#, "");
     answers(&server, ("PUT", "/v1/catalog/deregister", r#"{"Node": "printer"}"#, ""), 200)?;
 

@@ -7,12 +7,17 @@
 mod needs;
 
 use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{HashMap, HashSet},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
-use agent_base::model::{ByteString, DirEntry, KvsRequest};
+use agent_base::model::{
+    ByteString, DirEntriesReply, DirEntry, KeyListRequest, KeyRequest, KeysReply, KvsRequest, QueryOptions,
+};
 use agent_rpc::{
     acl::{Question, WOULD_REFUSE},
     authorizer::{Access, Authorizer, Resource},
@@ -31,15 +36,21 @@ const LONGEST_PROGRAM: usize = 60;
 
 /// Time after which an entry that could not be stored is tried again: the agent may have got its token in between.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a stored entry is stored again if the request is repeated: the user may have deleted the list.
+/// Time after which a stored entry is stored again if the request is repeated, in case its deletion went unnoticed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Time after which a failed read of the list is repeated: enough for an election.
+const READ_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// For each program, the rights that it needs, and when their entries are next stored.
 type Programs = HashMap<String, HashMap<String, Instant>>;
 
 /// What was found since the agent's start.
 #[derive(Debug, Default)]
-pub(super) struct Found(Mutex<Programs>);
+pub(super) struct Found {
+    programs: Mutex<Programs>,
+    /// Whether somebody has deleted stored entries.
+    was_deleted: AtomicBool,
+}
 
 /// A right that a program needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +138,7 @@ impl Noting {
 
 impl Found {
     fn programs(&self) -> MutexGuard<'_, Programs> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.programs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Logs an entry if it is new. If there is no room for it, it becomes the entry that says so. Returns whether it is
@@ -173,10 +184,42 @@ impl Api {
         store(self, &entry, from).await
     }
 
-    /// Stores that this agent lists requests, so that `lictor acl enable` can name the agents that do not. Returns
-    /// whether this has succeeded.
+    /// Stores that this agent lists requests, so that `lictor acl enable` can name the agents that do not. The key
+    /// has a value if entries were deleted. Returns whether this has succeeded.
     pub async fn announce_listing(&self) -> bool {
-        put(self, "", None).await
+        let was_deleted = self.options.found.was_deleted.load(Ordering::Relaxed);
+        put(self, "", was_deleted.then_some(Value::Bool(true))).await
+    }
+
+    /// Waits until somebody deletes keys of this agent's list, after [`Api::announce_listing`]. From then on, each
+    /// program's next request stores its entry again.
+    pub async fn listing_deleted(&self) {
+        let token = self.local.tokens().map(|own| own.agent()).unwrap_or_default();
+        let (datacenter, options) = (self.settings.datacenter.clone(), QueryOptions { token, ..<_>::default() });
+        let probe =
+            KeyRequest { datacenter: datacenter.clone(), key: WOULD_REFUSE.to_owned(), options: options.clone() };
+        let mut request = KeyListRequest { datacenter, prefix: key(self, ""), options, ..<_>::default() };
+        let mut known = HashSet::from([key(self, "")]);
+        loop {
+            let Ok(KeysReply { keys, meta }) = self.rpc.call("KVS.ListKeys", &request).await else {
+                request.options.min_query_index = 0;
+                tokio::time::sleep(READ_RETRY_INTERVAL).await;
+                continue;
+            };
+            let keys = keys.into_iter().flatten().collect();
+            if !known.is_subset(&keys) {
+                break;
+            }
+            (known, request.options.min_query_index) = (keys, meta.index.max(1));
+        }
+        let (found, now) = (&self.options.found, Instant::now());
+        found.was_deleted.store(true, Ordering::Relaxed);
+        found.programs().values_mut().flat_map(HashMap::values_mut).for_each(|next| *next = now);
+        // Once the servers deny by default, `acl enable` itself deletes the list, which must not come back.
+        let read = self.rpc.call::<_, DirEntriesReply>("KVS.Get", &probe).await;
+        if read.is_err_and(|error| error.is_denied()) {
+            std::future::pending().await
+        }
     }
 }
 
@@ -195,9 +238,13 @@ async fn store(api: &Api, entry: &Entry, from: &str) -> bool {
     is_stored
 }
 
+fn key(api: &Api, name: &str) -> String {
+    format!("{WOULD_REFUSE}{}/{name}", api.settings.node_name)
+}
+
 /// Writes one of this agent's keys. Returns false if the agent's token has no rule for that, or if the write fails.
 async fn put(api: &Api, name: &str, value: Option<Value>) -> bool {
-    let key = format!("{WOULD_REFUSE}{}/{name}", api.settings.node_name);
+    let key = key(api, name);
     let token = api.local.tokens().map(|own| own.agent()).unwrap_or_default();
     let Ok(may) = api.options.resolve(&token).await else { return false };
     let question = Question::Touch(Access::Write, Resource::Key(&key));

@@ -1,7 +1,7 @@
 //! Lists the watches that `acl.default_policy = "deny"` would refuse, for `lictor acl enable`.
 //!
 //! A watch does not use the HTTP API, and its request may wait for minutes. So its rights are checked whenever the
-//! settings or the agent's tokens change.
+//! settings or the agent's tokens change, and when somebody deletes the list.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,6 +30,7 @@ pub async fn run(mut settings: watch::Receiver<Arc<Settings>>, api: Api) {
         let changed = tokio::select! {
             changed = settings.changed() => changed,
             changed = tokens.changed() => changed,
+            () = api.listing_deleted(), if is_listed => Ok(()),
             () = tokio::time::sleep(backoff.next_delay()), if !is_listed => continue,
         };
         if changed.is_err() {

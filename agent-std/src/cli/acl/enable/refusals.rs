@@ -25,7 +25,7 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 const COLUMNS: [&str; 4] = ["Node", "Program", "From", "Needs"];
 
 /// Returns the beginning of the keys in which an agent may list requests. With the key that has just this name, the
-/// agent says that it does.
+/// agent says that it does. That key has a value if somebody has deleted entries.
 pub(super) fn prefix(node: &str) -> String {
     format!("{WOULD_REFUSE}{node}/")
 }
@@ -53,10 +53,16 @@ pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Resul
             if is_allowed { &mut allowed } else { &mut refused }.push(entry);
         }
     }
-    let mut said = match refused.is_empty() {
-        true => "Since step 2, no program has sent a request that would be refused. Before you continue, wait until \
+    let is_marked = |key: &Value, node: &str| text(key, "Key") == prefix(node) && !text(key, "Value").is_empty();
+    let (mut said, since) = match machines.iter().any(|machine| keys.iter().any(|key| is_marked(key, &machine.name))) {
+        true => (format!("Keys below {WOULD_REFUSE} were deleted, so earlier requests may be missing.\n\n"), "then"),
+        false => (String::new(), "step 2"),
+    };
+    said += &match refused.is_empty() {
+        true => format!(
+            "Since {since}, no program has sent a request that would be refused. Before you continue, wait until \
                  every program has done its usual work, such as a nightly job.\n"
-            .to_owned(),
+        ),
         false => format!(
             "These programs will be refused. To prevent that, give them a token with the permission that they need. \
              Reads of nodes, services and lists return nothing instead:\n\n\
