@@ -9,7 +9,7 @@ use embedded_storage::nor_flash::NorFlash;
 use super::{
     Inbox, Layout, Panic, Product, SettingsPages,
     crashes::{self, Crashes},
-    task::{drive, until, uptime},
+    task::{LOOK_INTERVAL, drive, until, uptime},
     updater::{Boot, Step, Updater, read_settings},
 };
 use crate::{
@@ -238,7 +238,8 @@ impl<C: Chip> Ota<C> {
     pub async fn supervise<R>(&mut self, future: impl Future<Output = R>) -> R {
         let timers = async {
             while let Some(updater) = &mut self.updater {
-                until(updater.deadline()).await;
+                // Once it has noted a long outage, the restart for a hung radio does not count as a crash.
+                until(updater.deadline().into_iter().chain([uptime() + LOOK_INTERVAL]).min()).await;
                 let step = updater.on_time(uptime(), false);
                 Self::follow(updater, step);
             }

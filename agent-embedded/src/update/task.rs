@@ -24,7 +24,7 @@ pub const KEYS: &str = "lictor/";
 /// Time between two attempts to join through a seed of settings on trial. A connection has as long.
 const SEED_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between two looks at the agent: whether it has a server, and whether that refuses its token.
-const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Where the agent leaves the values that it reads for updates. With [`Updates`], pass it to
 /// [`Probes::on_event`](crate::Probes::on_event).
