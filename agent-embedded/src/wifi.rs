@@ -247,6 +247,6 @@ mod tests {
 
     #[test]
     fn a_radio_that_hears_nothing_joins_again() {
-        assert_eq!(powers(&[Stays, Stays], async || Timer::after_millis(5).await), [15; 2]);
+        assert_eq!(powers(&[Stays, Stays], yield_now), [15; 2]);
     }
 }
