@@ -165,8 +165,7 @@ pub use usage::Usage;
 
 // Old names.
 #[cfg(feature = "net")]
-#[doc(no_inline)]
-pub use self::{Liveness as Pulse, StatusLed as Sign, init_in_place as settle};
+pub use self::{Liveness as Pulse, StatusLed as Sign, old_names::settle};
 #[cfg(feature = "net")]
 #[doc(hidden)]
 pub use event_queue::{EventKind as What, EventQueue as News, QueuedEvent as Item};

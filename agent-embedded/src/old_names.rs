@@ -1,4 +1,6 @@
-//! The names that methods had in 0.1. They keep working, without a warning.
+//! The names that functions had in 0.1. They keep working, without a warning.
+
+use core::pin::Pin;
 
 use agent_core::{agent::Agent, checks::Health};
 
@@ -64,4 +66,10 @@ impl<W: crate::Watchdog> crate::Guard<W> {
     pub fn of_radio(watchdog: W) -> Self {
         Self::for_wifi(watchdog)
     }
+}
+
+/// The old form of [`init_in_place`](crate::init_in_place).
+#[inline(never)]
+pub fn settle<F>(mut place: Pin<&mut Option<F>>, make: impl FnOnce() -> F) {
+    place.set(Some(make()));
 }

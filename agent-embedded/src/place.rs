@@ -416,14 +416,17 @@ impl Runner<RemoteBuffers> {
 /// use core::pin::pin;
 ///
 /// async fn agent(runner: agent_embedded::Runner, mut host: impl agent_embedded::Host) {
-///     let mut driver = pin!(None);
-///     agent_embedded::init_in_place(driver.as_mut(), || runner.run(&mut host));
-///     if let Some(driver) = driver.as_pin_mut() {
-///         driver.await
-///     }
+///     agent_embedded::init_in_place(pin!(None), || runner.run(&mut host)).await
 /// }
 /// ```
+///
+/// # Panics
+/// If `place` is not empty.
 #[inline(never)]
-pub fn init_in_place<F>(mut place: Pin<&mut Option<F>>, make: impl FnOnce() -> F) {
-    place.set(Some(make()));
+pub fn init_in_place<F>(mut place: Pin<&mut Option<F>>, make: impl FnOnce() -> F) -> Pin<&mut F> {
+    let future = make();
+    // Without this, firmware would have the code that drops such a future.
+    assert!(place.is_none(), "the place is empty");
+    place.set(Some(future));
+    place.as_pin_mut().expect("it was just set")
 }

@@ -70,11 +70,7 @@ async fn agent(spawner: Spawner, stack: Stack<'static>, settings: &'static Setti
     let mut door = |_: &mut Text| if DOOR.read() == 0 { Health::Passing } else { Health::Critical };
     let mut probes: [&mut dyn Probe; _] = [&mut door];
     let mut host = Probes::new(&mut probes);
-    let mut driver = pin!(None);
-    agent_embedded::init_in_place(driver.as_mut(), || runner.run_remote(&mut host));
-    if let Some(driver) = driver.as_pin_mut() {
-        driver.await
-    }
+    agent_embedded::init_in_place(pin!(None), || runner.run_remote(&mut host)).await
 }
 
 #[inline(never)] // as above

@@ -234,11 +234,7 @@ async fn agent(runner: agent_embedded::Runner) {
     let host = host.on_event(&crate::faults::hear);
     // If the feature for user events and queries is off, this condition keeps the code for answers out of the firmware.
     let mut host = if EVENTS { host.on_query(&mut answer) } else { host };
-    let mut driver = pin!(None);
-    agent_embedded::init_in_place(driver.as_mut(), || runner.run(&mut host));
-    if let Some(driver) = driver.as_pin_mut() {
-        driver.await
-    }
+    agent_embedded::init_in_place(pin!(None), || runner.run(&mut host)).await
 }
 
 fn celsius(tenths: i32) -> rpc::Text<24> {
