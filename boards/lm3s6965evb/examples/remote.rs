@@ -46,8 +46,8 @@ fn main() -> ! {
 #[inline(never)] // its temporary values would stay on the stack forever
 fn spawn_tasks(spawner: Spawner) {
     static SETTINGS: StaticCell<Settings<'static>> = StaticCell::new();
-    /// One more socket is for DHCP.
-    static RESOURCES: StaticCell<StackResources<{ REMOTE_SOCKETS + 1 }>> = StaticCell::new();
+    /// Two more sockets are for DHCP and host names.
+    static RESOURCES: StaticCell<StackResources<{ REMOTE_SOCKETS + 2 }>> = StaticCell::new();
 
     let settings = &*SETTINGS.init(Settings::decode(settings::page()).unwrap_or_else(|why| stop(why.as_str())));
     let [a, b, c, d, ..] = random();
