@@ -7,7 +7,7 @@ use agent_embedded::{
 use cyw43::{Control, JoinAuth, JoinError, JoinOptions};
 use embassy_time::{Duration, Timer, with_timeout};
 use shared::{
-    radio,
+    metered, radio,
     thermometer::{STATUS_LED, Stack},
 };
 
@@ -69,6 +69,8 @@ impl Radio for Station {
             // The stack needs a moment to notice its link.
             for _ in 0..LOOKS {
                 if self.stack.is_link_up() {
+                    self.dbm = self.control.get_rssi().await;
+                    metered::heard_at(self.dbm);
                     break;
                 }
                 Timer::after(LOOK).await;
