@@ -89,7 +89,7 @@ pub(super) struct Join {
     /// Addresses still to be tried. The last one in the list is next.
     addresses: Vec<IpAddr, ADDRESSES>,
     contacted: u16,
-    /// Why the last address failed.
+    /// Why it has failed so far. A silent or unreachable address does not hide what another one has answered.
     error: JoinError,
     /// This agent itself answered.
     only_us: bool,
@@ -203,7 +203,7 @@ impl Pool<'_> {
                 self.end_join(now);
                 continue;
             };
-            (join.step, join.error) = (Step::Talking, JoinError::NoAnswer);
+            join.step = Step::Talking;
             let (ticket, address) = (join.ticket, SocketAddr::new(ip, join.port));
             if self.dial_exchange(now, address, Role::Join, true, Some(ticket)) {
                 return;
@@ -305,6 +305,7 @@ impl Pool<'_> {
     pub(super) fn blame(&mut self, at: usize, why: JoinError) {
         if self.streams[at].role == Role::Join
             && let Some(join) = self.queues.joins.front_mut()
+            && (join.error == JoinError::NoAnswer || !matches!(why, JoinError::NoAnswer | JoinError::Unreachable))
         {
             join.error = why;
         }
@@ -325,7 +326,10 @@ impl Pool<'_> {
         let waiting = self.queues.joins.front_mut().filter(|_| NAMES);
         if let Some(join) = waiting.filter(|join| join.ticket == ticket && join.step == Step::LookingUp) {
             join.addresses.extend(addresses.iter().take(ADDRESSES).rev().copied());
-            (join.step, join.error) = (Step::Dial, JoinError::UnknownName);
+            join.step = Step::Dial;
+            if addresses.is_empty() {
+                join.error = JoinError::UnknownName;
+            }
             self.go_on_joining(now);
         }
     }

@@ -288,3 +288,28 @@ fn announcing_a_join_changes_our_state() {
     world.pools[0].announce_join();
     assert_ne!(world.pools[0].members.revision(), before);
 }
+
+#[cfg(feature = "names")]
+#[test]
+fn a_silent_address_does_not_hide_why_a_join_has_failed() {
+    use api::JoinError::{ConnectionRefused, NoAnswer, Unreachable};
+    let World { mut pools, now, .. } = World::new(1, |_, _| ());
+    let (pool, mut causes) = (&mut pools[0], [Unreachable, ConnectionRefused, Unreachable, NoAnswer].into_iter());
+    pool.join(now, "servers.test", false).unwrap();
+    loop {
+        match pool.poll_output(&mut [0; MAX_DATAGRAM]) {
+            Output::Resolve { ticket, .. } => {
+                pool.handle_resolved(now, ticket, &[1, 2, 3, 4].map(|at| address(at).ip()))
+            }
+            Output::Connect { id, .. } => {
+                pool.explain(id, causes.next().unwrap());
+                pool.handle_stream(now, id, StreamInput::Failed);
+            }
+            Output::Event(api::Event::Finished { outcome, .. }) => {
+                return assert_eq!(outcome, api::Outcome::Failed(ConnectionRefused));
+            }
+            Output::Wait { .. } => panic!("the join has not ended"),
+            _ => {}
+        }
+    }
+}
