@@ -203,7 +203,7 @@ impl Device {
     /// Returns the topics that it needs, in the order in which to subscribe to them.
     pub fn wanted_topics(&self) -> impl Iterator<Item = &str> {
         let needs_states = self.is_doubted || self.entities().any(|entity| entity.expire_after.is_some());
-        let states = self.entities().filter(move |_| needs_states).filter_map(|entity| entity.state.as_deref());
+        let states = self.entities().filter(move |_| needs_states).flat_map(Entity::states);
         self.entities().flat_map(Entity::topics).chain(states)
     }
 
@@ -239,7 +239,7 @@ impl Device {
             }
             return false;
         }
-        let with_state = self.entities().filter(|entity| entity.state.as_deref() == Some(filter));
+        let with_state = self.entities().filter(|entity| entity.states().any(|topic| topic == filter));
         let Some(expires) = with_state.map(|entity| entity.expire_after.is_some()).max() else { return has_gone };
         let is_sign_of_life = is_live && sources.is_empty() && !payload.bytes().is_empty();
         if expires {

@@ -31,6 +31,8 @@ pub(super) struct Entity {
     pub sleep: Option<String>,
     /// Where ESPHome publishes the device's address.
     pub address_topic: Option<String>,
+    /// Other topics that its device publishes, such as the position of a cover.
+    pub more_states: Vec<String>,
 }
 
 /// What an announcement says about the device.
@@ -51,6 +53,10 @@ impl Entity {
         self.rule.is_some() || self.expire_after.is_some()
     }
 
+    pub fn states(&self) -> impl Iterator<Item = &str> {
+        self.state.iter().chain(&self.more_states).map(String::as_str)
+    }
+
     pub fn sources(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.rule.iter().flat_map(|rule| &rule.sources)
     }
@@ -64,7 +70,11 @@ impl Entity {
 
     /// Returns roughly how many bytes it needs. Inherited keys make this more than its part of the message.
     pub fn size(&self) -> usize {
-        let texts = [&self.unique_id, &self.state, &self.address_topic].into_iter().flatten().map(String::len);
+        let texts = [&self.unique_id, &self.state, &self.address_topic]
+            .into_iter()
+            .flatten()
+            .chain(&self.more_states)
+            .map(String::len);
         let DeviceInfo { identifiers, connections, about, .. } = &*self.device;
         let device = identifiers.iter().chain(connections).map(String::as_str).chain(about.pairs().map(|pair| pair.1));
         let sources = self.sources().map(|source| source.size());

@@ -72,6 +72,7 @@ pub(super) fn parse(payload: &[u8]) -> Result<Announcement, String> {
         expire_after: None,
         sleep: Some(topic("DEEPSLEEP")?),
         address_topic: None,
+        more_states: Vec::new(),
     };
     Ok(Announcement { entities: [(String::new(), Ok(entity))].into(), defects: Vec::new() })
 }

@@ -41,7 +41,7 @@ impl Device {
         // After a restart, only the node's timeout shows that the device publishes states that do not expire.
         if !std::mem::replace(&mut self.has_reported, true)
             && node.is_some_and(|node| node.within == STEADY_STATE_SECONDS)
-            && self.entities().any(|entity| entity.expire_after.is_none() && entity.state.is_some())
+            && self.entities().any(|entity| entity.expire_after.is_none() && entity.states().next().is_some())
         {
             self.last_steady_state.get_or_insert(self.since);
         }

@@ -40,6 +40,22 @@ const MIGRATE: Key = ("migrate_discovery", "migr_discvry");
 const UNIQUE_ID: Key = ("unique_id", "uniq_id");
 const ENABLED: Key = ("enabled_by_default", "en");
 const STATE_TOPIC: Key = ("state_topic", "stat_t");
+/// Where thermostats, covers, lights and others publish beside, or instead of, [`STATE_TOPIC`].
+const MORE_STATES: [Key; 11] = [
+    ("action_topic", "act_t"),
+    ("activity_state_topic", "act_stat_t"),
+    ("brightness_state_topic", "bri_stat_t"),
+    ("current_humidity_topic", "curr_hum_t"),
+    ("current_temperature_topic", "curr_temp_t"),
+    ("json_attributes_topic", "json_attr_t"),
+    ("mode_state_topic", "mode_stat_t"),
+    ("percentage_state_topic", "pct_stat_t"),
+    ("position_topic", "pos_t"),
+    ("temperature_state_topic", "temp_stat_t"),
+    ("tilt_status_topic", "tilt_status_t"),
+];
+/// The same for triggers and tags.
+const EVENT_TOPIC: Key = ("topic", "t");
 const DEVICE_CLASS: Key = ("device_class", "dev_cla");
 const EXPIRE_AFTER: Key = ("expire_after", "exp_aft");
 const AVAILABILITY: Key = ("availability", "avty");
@@ -191,6 +207,11 @@ impl Builder {
             _ if is_connectivity && expire_after.is_none() => None,
             state => state.unwrap_or_default(),
         };
+        let more_states = match is_entity {
+            _ if is_connectivity || expire_after.is_some() => &[][..],
+            true => &MORE_STATES,
+            false => &[EVENT_TOPIC],
+        };
         let own = Config { shared: None, ..config };
         Ok(Entity {
             device: device.clone(),
@@ -201,6 +222,7 @@ impl Builder {
             expire_after,
             sleep: None,
             address_topic: None,
+            more_states: more_states.iter().filter_map(|&key| config.topic(key, base).ok()?).collect(),
         })
     }
 

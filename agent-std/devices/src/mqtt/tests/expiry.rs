@@ -80,3 +80,19 @@ fn states_that_others_may_have_published_are_no_sign_of_life() {
         assert_eq!(bench.status("reader"), Some(Critical), "{other}");
     }
 }
+
+#[test]
+fn entities_without_a_state_topic_are_a_sign_of_life_too() {
+    for (platform, key) in
+        [("climate", "curr_temp_t"), ("cover", "position_topic"), ("device_tracker", "json_attr_t"), ("tag", "topic")]
+    {
+        let mut bench = Bench::new();
+        bench.write(
+            &format!("homeassistant/{platform}/reader/c/config"),
+            json!({key: "live", "dev": {"ids": "reader"}}),
+        );
+        announce(&mut bench, "reader", false, json!({"stat_t": "silent"}));
+        bench.write("live", 1);
+        stays_passing(&mut bench, 60);
+    }
+}
