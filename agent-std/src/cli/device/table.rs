@@ -95,6 +95,12 @@ pub fn read(bytes: &[u8], common: &Map<String, Value>) -> Result<Table, String> 
         let (record, is_trimmed) = values(cells, &columns).map_err(|error| format!("line {line}, {error}"))?;
         trimmed.extend(is_trimmed.then_some(line));
         let board = board(&record, &columns, common.clone()).map_err(|error| format!("line {line}: {error}"))?;
+        if record == names {
+            return Err(format!("line {line}: it repeats the names of the columns. Remove it"));
+        }
+        if board.name.starts_with('#') || cells.len() == 1 && !cells[0].is_quoted && board.name.contains([',', ';']) {
+            return Err(format!("line {line}: it is a comment, or has another separator than the first row"));
+        }
         boards.push(Board { line, ..board });
     }
     if boards.is_empty() {
@@ -280,6 +286,14 @@ mod tests {
         assert_eq!((&c.wifi_password, &table.trimmed[..]), (&None, &[4][..]));
         let error = boards("name,wifi_password\na,open,sesame\n", json!({})).unwrap_err();
         assert!(error.contains("no column") && !error.contains("sesame"), "{error}");
+    }
+
+    #[test]
+    fn rows_that_are_no_boards_are_refused() {
+        for row in ["name,meta.room", "south;attic", "#south,attic"] {
+            let error = boards(&format!("name,meta.room\nnorth,hall\n{row}\n"), json!({})).unwrap_err();
+            assert!(error.starts_with("line 3: "), "{error}");
+        }
     }
 
     #[test]
