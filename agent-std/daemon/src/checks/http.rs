@@ -183,6 +183,7 @@ impl Check {
             (!self.headers.is_empty(), ". Add headers with -H, or a password with -u"),
             (!self.body.is_empty(), ". Add the body with -d"),
             (!self.skip_verify, ". Add a private CA with --cacert"),
+            (self.url.host().is_some_and(|host| host.ends_with(".local")), ". For .local, curl needs libnss-mdns"),
         ];
         let additions: String = additions.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
         format!("Set enable_local_script_checks = true, and use a script check: args = {args:?}{additions}")
