@@ -66,11 +66,12 @@ impl Radio for Station {
         }
         let joined = self.control.join(name, options).await;
         if joined.is_ok() {
+            // The agent may start, and report, before this function returns.
+            self.dbm = self.control.get_rssi().await;
+            metered::heard_at(self.dbm);
             // The stack needs a moment to notice its link.
             for _ in 0..LOOKS {
                 if self.stack.is_link_up() {
-                    self.dbm = self.control.get_rssi().await;
-                    metered::heard_at(self.dbm);
                     break;
                 }
                 Timer::after(LOOK).await;
