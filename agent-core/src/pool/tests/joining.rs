@@ -306,7 +306,7 @@ fn a_silent_address_does_not_hide_why_a_join_has_failed() {
                 pool.handle_stream(now, id, StreamInput::Failed);
             }
             Output::Event(api::Event::Finished { outcome, .. }) => {
-                return assert_eq!(outcome, api::Outcome::Failed(ConnectionRefused));
+                return assert_eq!(outcome, api::Outcome::Failed(ConnectionRefused.text()));
             }
             Output::Wait { .. } => panic!("the join has not ended"),
             _ => {}
