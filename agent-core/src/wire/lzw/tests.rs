@@ -18,10 +18,10 @@ fn of_codes(codes: impl IntoIterator<Item = u16>) -> Vec<u8> {
     let mut out = vec![0; 1 << 14];
     let (mut bits, mut state) = (BitWriter { out: &mut out, len: 0, bits: 0, available: 0 }, Codes::new());
     for code in codes.into_iter().chain([END]) {
-        bits.put(code, state.hi().ilog2() as u8 + 1).unwrap();
+        bits.put(code, state.hi().ilog2() as u8 + 1).expect("there is room");
         state.advance();
     }
-    let len = bits.flush().unwrap();
+    let len = bits.flush().expect("there is room");
     out[..len].to_vec()
 }
 
