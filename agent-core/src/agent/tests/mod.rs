@@ -8,6 +8,7 @@ mod control;
 mod dns;
 #[cfg(all(feature = "channel", feature = "watch"))]
 mod remote;
+#[cfg(feature = "watch")]
 mod watch;
 
 use std::collections::BTreeMap;
@@ -219,12 +220,14 @@ impl World {
     }
 
     /// Changes the watched keys in the store of the server.
+    #[cfg(feature = "watch")]
     fn store(&mut self, value: Option<&str>, index: u64) {
         (self.server.entry, self.server.index) = (value.map(|value| (value.into(), index)), index);
         self.wake_reads();
     }
 
     /// Makes the server answer waiting reads if there is something new.
+    #[cfg(feature = "watch")]
     fn wake_reads(&mut self) {
         for (id, (_, bytes)) in self.open.clone() {
             if let Some((_, reply)) = self.server.answer(&bytes) {
