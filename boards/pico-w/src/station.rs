@@ -37,6 +37,19 @@ impl Station {
         Station { control, stack, network, protection: JoinAuth::Wpa2, is_lit: false, dbm: 0 }
     }
 
+    /// Reads the signal if a packet arrives within [`LOOK`], and returns whether one has.
+    ///
+    /// Outside a network, the radio refuses that command, and its driver panics. The link alone proves nothing, because cyw43 0.7
+    /// keeps it up when the access point dismisses the station.
+    async fn read_signal(&mut self) -> bool {
+        let is_joined = with_timeout(LOOK, radio::next_packet()).await.is_ok() && self.stack.is_link_up();
+        if is_joined {
+            self.dbm = self.control.get_rssi().await;
+            metered::heard_at(self.dbm);
+        }
+        is_joined
+    }
+
     /// Switches the LED, which is at the radio.
     async fn light(&mut self, is_lit: bool) {
         if self.is_lit != is_lit {
@@ -66,15 +79,11 @@ impl Radio for Station {
         }
         let joined = self.control.join(name, options).await;
         if joined.is_ok() {
-            // The agent may start, and report, before this function returns.
-            self.dbm = self.control.get_rssi().await;
-            metered::heard_at(self.dbm);
-            // The stack needs a moment to notice its link.
+            // The stack needs a moment to notice its link. The agent's first report may come right after it.
             for _ in 0..LOOKS {
-                if self.stack.is_link_up() {
+                if self.stack.is_link_up() || self.read_signal().await {
                     break;
                 }
-                Timer::after(LOOK).await;
             }
         } else {
             // The radio stays longer in networks with WPA2, so it tries WPA3 only after that.
@@ -110,14 +119,11 @@ impl Radio for Station {
     }
 
     async fn signal(&mut self) -> i32 {
-        // Outside a network, the radio refuses the command, and its driver panics. The link proves nothing, because cyw43 0.7
-        // keeps it up when the access point dismisses the station. So ask only right after a packet has arrived.
         for _ in 0..PACKET_LOOKS {
             if !self.stack.is_link_up() {
                 return 0;
             }
-            if with_timeout(LOOK, radio::next_packet()).await.is_ok() && self.stack.is_link_up() {
-                self.dbm = self.control.get_rssi().await;
+            if self.read_signal().await {
                 break;
             }
             self.light(STATUS_LED.is_lit()).await;
