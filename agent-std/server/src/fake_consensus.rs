@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -14,6 +14,7 @@ use agent_base::{
     BoxFuture,
     config_entry::ConfigEntry,
     model::{AutopilotConfig, KeyringResponse},
+    number::AtomicU64,
 };
 use agent_config::{Mesh, Settings, load::Loaded};
 use agent_rpc::{

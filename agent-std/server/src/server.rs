@@ -6,7 +6,7 @@ mod outcome;
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use agent_base::{
         AutopilotConfig, CoordinateRequest, KeyringRequest, KeyringResponse, QueryMeta, ServerHealthReply,
         SnapshotRequest,
     },
+    number::AtomicU64,
 };
 use agent_config::{Mesh, secret::Secret};
 use agent_rpc::{

@@ -1,4 +1,5 @@
 //! Runs many simulated clusters: `cargo xtask sim`. Prints one line per failing seed, and fails if there was one.
+#![allow(clippy::disallowed_types, reason = "tests do not run on MIPS or armel")]
 
 use std::{
     process::ExitCode,

@@ -3,6 +3,7 @@
 //!
 //! Every round has its own keys, and every key has its own history. Default and consistent reads are part of it.
 //! Stale reads promise nothing that could be checked here.
+#![allow(clippy::disallowed_types, reason = "tests do not run on MIPS or armel")]
 
 use std::{
     collections::HashMap,

@@ -395,16 +395,14 @@ pub(super) fn worst<'a>(statuses: impl Iterator<Item = &'a str>) -> Health {
 mod tests {
     use std::{
         net::Ipv4Addr,
-        sync::{
-            Arc, Mutex,
-            atomic::{AtomicU64, Ordering::Relaxed},
-        },
+        sync::{Arc, Mutex, atomic::Ordering::Relaxed},
     };
 
     use agent_base::{
         BoxFuture,
         model::{HealthCheck, Map, Nanos, NodeService, NodeServices, QueryDns, ServiceAddress, ServiceNode},
         msgpack,
+        number::AtomicU64,
     };
     use agent_core::{
         dns::{Outcome, Rules, Transport, respond},

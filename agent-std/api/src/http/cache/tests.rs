@@ -1,6 +1,6 @@
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use agent_base::{BoxFuture, model::QueryMeta};
+use agent_base::{BoxFuture, model::QueryMeta, number::AtomicU64};
 use agent_rpc::{Caller, Reply};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -27,10 +27,11 @@ mod world;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
+use agent_base::number::AtomicU64;
 use world::World;
 
 use super::{
