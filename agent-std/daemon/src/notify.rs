@@ -312,7 +312,7 @@ impl Notifier {
 /// Passes the symptoms of the catalog and the `findings` to the outbox.
 fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, silences: Vec<Silence>, now: Now) {
     let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
-    let health = Health::new(&nodes, findings, false).with_silences(silences);
+    let health = Health::new(&nodes, findings, false).with_silences(agent_health::Silences::new(silences));
     let alert = |symptom: &Symptom<'_>| {
         let since = symptom.check.map(|check| agent_server::check_since(state, check).unix_millis);
         Alert::new(symptom, since.filter(|since| *since > 0).unwrap_or(now.unix_millis))

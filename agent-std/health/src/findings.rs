@@ -9,13 +9,13 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{GoTime, PASSING, Silence, is_zero},
+    model::{GoTime, PASSING, is_zero},
     peer::Peer,
 };
 use agent_config::DeviceGateway;
 use serde::{Deserialize, Serialize};
 
-use crate::{Announced, Awaited, Denied, Node, ProblemKind, Severity, device, registration, updates};
+use crate::{Announced, Awaited, Denied, Node, ProblemKind, Severity, Silences, device, registration, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -114,13 +114,13 @@ pub struct Health<'a> {
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
     pub(crate) is_partial: bool,
     /// The silences that have not ended.
-    pub(crate) silences: Vec<Silence>,
+    pub(crate) silences: Silences,
 }
 
 impl<'a> Health<'a> {
     /// `is_partial`: the reader may not see all nodes and services.
     pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
-        let (all, silences) = (nodes.iter().map(Node::new).collect(), Vec::new());
+        let (all, silences) = (nodes.iter().map(Node::new).collect(), Silences::default());
         let mut health = Health { nodes: all, findings: BTreeMap::new(), is_partial, silences };
         findings.into_iter().for_each(|finding| health.add(finding));
         for node in nodes {
@@ -145,7 +145,7 @@ impl<'a> Health<'a> {
 
     /// Adds the silences that have not ended. They mark symptoms, and change no status of a node or service.
     #[must_use]
-    pub fn with_silences(self, silences: Vec<Silence>) -> Self {
+    pub fn with_silences(self, silences: Silences) -> Self {
         Health { silences, ..self }
     }
 

@@ -57,6 +57,7 @@ pub use problem_kinds::{Announced, ProblemKind};
 pub use problems::Problem;
 pub use rows::{Item, ListingKind, ListingQuery, MOST_ROWS, Page, ROWS, Since};
 pub use search::{Field, Search, Searched};
+pub use silences::Silences;
 pub use symptoms::{Absence, Symptom};
 
 /// Maximum number of members of which an agent remembers what it has observed in gossip.

@@ -97,7 +97,7 @@ impl<'a> Overview<'a> {
             remote_boards_by_version: NodesByVersion::of_remote_boards(&all),
             problems,
             problem_count,
-            silences: health.silences.clone(),
+            silences: health.silences.all().to_vec(),
             hidden: health.is_partial,
             changes: None,
             map: asked.by.as_ref().map(|by| Map::new(&all, by)),

@@ -489,7 +489,7 @@ impl<'a> Page<'a> {
         let names: HashSet<_> = rows.iter().map(|row| fold(row.name)).collect();
         let is_shown =
             |it: &&Silence| names.contains(&*fold(if kind == ListingKind::Services { &it.service } else { &it.node }));
-        let silences = health.silences.iter().filter(is_shown).collect();
+        let silences = health.silences.all().iter().filter(is_shown).collect();
         Page {
             total,
             matched,

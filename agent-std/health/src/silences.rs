@@ -1,6 +1,10 @@
 //! Silences: which symptoms they cover, and which ones an operator may create.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    iter,
+    sync::Arc,
+};
 
 use agent_base::{
     model::{SERF_HEALTH, Silence},
@@ -19,19 +23,123 @@ const MAX_DURATION: u64 = 366 * 24 * 3600 * 1000;
 /// Maximum number of problems that a refusal suggests.
 const SUGGESTED: usize = 10;
 
-/// Marks the symptoms that one of the `silences` covers.
-pub(crate) fn apply(silences: &[Silence], symptoms: &mut [Symptom<'_>]) {
-    if silences.is_empty() {
-        return;
+/// The silences that have not ended, indexed by node, service and problem. Clones share the index.
+#[derive(Clone, Debug, Default)]
+pub struct Silences(Arc<Index>);
+
+#[derive(Debug, Default)]
+struct Index {
+    all: Vec<Silence>,
+    /// By node, and then by service.
+    ends: ByName<ByName<Ends>>,
+}
+
+/// One value for the silences that leave a name out, and one for each name.
+#[derive(Debug, Default)]
+struct ByName<T> {
+    any: T,
+    named: HashMap<String, T>,
+}
+
+/// When the silences of one node and service end, by their problem.
+#[derive(Debug, Default)]
+struct Ends {
+    by_name: ByName<u64>,
+    by_kind: BTreeMap<ProblemKind, u64>,
+}
+
+/// What silences can name of a symptom.
+#[derive(Clone, Copy, Default)]
+struct Subject<'a> {
+    node: &'a str,
+    service: &'a str,
+    kind: ProblemKind,
+    name: &'a str,
+    check_id: &'a str,
+}
+
+impl Silences {
+    /// Indexes `all`. The caller leaves out those that have ended.
+    pub fn new(all: Vec<Silence>) -> Self {
+        let mut ends = ByName::<ByName<Ends>>::default();
+        for silence in &all {
+            ends.entry(&silence.node).entry(&silence.service).add(&silence.problem, silence.until);
+        }
+        Silences(Arc::new(Index { all, ends }))
     }
-    let mut by_node: HashMap<_, Vec<_>> = HashMap::new();
-    for silence in silences {
-        by_node.entry(fold(&silence.node)).or_default().push((silence, ProblemKind::parse(&silence.problem)));
+
+    /// Returns them in the order in which they were given.
+    pub fn all(&self) -> &[Silence] {
+        &self.0.all
     }
-    for symptom in symptoms.iter_mut().filter(|it| !it.is_planned() && it.kind != ProblemKind::NoLeader) {
-        let candidates = [&*fold(symptom.node), ""].map(|node| by_node.get(node)).into_iter().flatten().flatten();
-        let covering = candidates.filter(|(silence, kind)| covers(silence, *kind, symptom));
-        symptom.silenced_until = covering.map(|(silence, _)| silence.until).max().unwrap_or(0);
+
+    /// Returns the end of the silence that would cover a failing check that is no longer in the catalog, in Unix
+    /// milliseconds, or 0. `service` is the name of its service, and may be empty.
+    pub fn until_of_removed(&self, node: &str, service: &str, check_id: &str, check_name: &str) -> u64 {
+        self.until(Subject { node, service, kind: ProblemKind::Check, name: check_name, check_id })
+    }
+
+    /// Returns the latest end of the silences that name `subject`, or 0.
+    fn until(&self, subject: Subject<'_>) -> u64 {
+        let ends = self.0.ends.matching(subject.node).flat_map(|by_service| by_service.matching(subject.service));
+        ends.map(|ends| ends.until(subject)).max().unwrap_or(0)
+    }
+}
+
+impl PartialEq for Silences {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.all() == other.all()
+    }
+}
+
+impl<T: Default> ByName<T> {
+    fn entry(&mut self, name: &str) -> &mut T {
+        if name.is_empty() { &mut self.any } else { self.named.entry(fold(name).into_owned()).or_default() }
+    }
+
+    fn get(&self, name: &str) -> Option<&T> {
+        if self.named.is_empty() { None } else { self.named.get(&*fold(name)) }
+    }
+
+    fn matching(&self, name: &str) -> impl Iterator<Item = &T> {
+        iter::once(&self.any).chain(self.get(name))
+    }
+}
+
+impl Ends {
+    fn add(&mut self, problem: &str, until: u64) {
+        let extend = |end: &mut u64| *end = until.max(*end);
+        extend(self.by_name.entry(problem));
+        if !problem.is_empty()
+            && let Some(kind) = ProblemKind::parse(problem)
+        {
+            extend(self.by_kind.entry(kind).or_default());
+        }
+    }
+
+    fn until(&self, subject: Subject<'_>) -> u64 {
+        let named =
+            [self.by_name.get(subject.name), self.by_name.get(subject.check_id), self.by_kind.get(&subject.kind)];
+        named.into_iter().flatten().fold(self.by_name.any, |latest, end| latest.max(*end))
+    }
+}
+
+impl<'a> Subject<'a> {
+    fn of(symptom: &Symptom<'a>) -> Self {
+        let Symptom { node, service, kind, name, check, .. } = *symptom;
+        Subject { node, service, kind, name, check_id: check.map_or("", |check| check.id()) }
+    }
+}
+
+impl Health<'_> {
+    /// Marks the symptoms that a silence covers.
+    pub(crate) fn mark_silenced(&self, symptoms: &mut [Symptom<'_>]) {
+        if self.silences.all().is_empty() {
+            return;
+        }
+        for symptom in symptoms.iter_mut().filter(|it| !it.is_planned() && it.kind != ProblemKind::NoLeader) {
+            symptom.silenced_until = self.silences.until(Subject::of(symptom));
+        }
     }
 }
 
@@ -122,7 +230,7 @@ mod tests {
         ]))
         .unwrap();
         let nodes: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
-        test(&Health::new(&nodes, vec![Finding::no_leader()], false).with_silences(silences));
+        test(&Health::new(&nodes, vec![Finding::no_leader()], false).with_silences(Silences::new(silences)));
     }
 
     fn silence([node, service, problem]: [&str; 3]) -> Silence {

@@ -8,7 +8,7 @@ use agent_base::{
     model::{PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
 };
 
-use crate::{Finding, Health, ProblemKind, Severity, silences};
+use crate::{Finding, Health, ProblemKind, Severity};
 
 /// One thing that is wrong.
 #[derive(Clone, Copy)]
@@ -99,7 +99,7 @@ impl Health<'_> {
             silenced_until: 0,
             finding: Some(finding),
         }));
-        silences::apply(&self.silences, &mut found);
+        self.mark_silenced(&mut found);
         found
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let health = |findings| {
             let mut silences = context.state.history().silences(unix_millis());
             silences.retain(|silence| super::silences::sees(context.may, silence));
-            Health::new(&nodes, findings, is_partial).with_silences(silences)
+            Health::new(&nodes, findings, is_partial).with_silences(agent_health::Silences::new(silences))
         };
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
