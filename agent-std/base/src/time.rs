@@ -26,3 +26,14 @@ pub fn span(time: Duration) -> String {
         seconds => format!("{} days", seconds / 86_400),
     }
 }
+
+/// Like [`span`], with the rest in the next smaller unit: `2 h 59 min`.
+pub fn precise_span(time: Duration) -> String {
+    let (rest, unit) = match time.as_secs() {
+        0..120 => (0, ""),
+        seconds @ 120..7200 => (seconds % 60, "s"),
+        seconds @ 7200..172_800 => (seconds / 60 % 60, "min"),
+        seconds => (seconds / 3600 % 24, "h"),
+    };
+    if rest == 0 { span(time) } else { format!("{} {rest} {unit}", span(time)) }
+}

@@ -1,11 +1,11 @@
 //! `history`: lists earlier problems, restarts and updates, with the availability of a node or service.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use agent_base::{
     model::{Availability, EntryType, History, HistoryEntry},
     text::one_line,
-    time::{span, unix_millis},
+    time::{precise_span, unix_millis},
 };
 use clap::ArgMatches;
 
@@ -13,6 +13,7 @@ use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, too_many},
+    device::{admin::Admin, control::common_flags},
     flags,
     health::HIDDEN,
     local_time::{self, Direction},
@@ -31,7 +32,7 @@ pub(super) const SPEC: Spec = Spec {
             $ {cmd} history oven -since=30d",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).args([
+            common_flags(command).args([
                 flags::format(),
                 flags::text(
                     "since",
@@ -48,7 +49,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 /// Timeout of a request. An agent waits up to 7 s for a leader.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_LIMIT: u32 = 5000;
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -65,7 +66,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if !limit.parse().is_ok_and(|limit: u32| (1..=MAX_LIMIT).contains(&limit)) {
         return Err(format!("-limit={limit:?} must be a number from 1 to {MAX_LIMIT}").into());
     }
-    let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
+    let client = connect(context, matches)?;
     let history = client.get("/v1/health/history", &[subject, ("since", &format!("{within}ms")), ("limit", limit)]);
     let history: History = history.map_err(|error| explain("Error reading the history", error))?;
     if wants_json {
@@ -77,6 +78,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.complain(HIDDEN);
     }
     Ok(())
+}
+
+/// Creates the client for the history and silences. It uses the management token of `-cluster`, if that is given.
+pub(super) fn connect(context: &Context<'_>, matches: &ArgMatches) -> Result<Client, String> {
+    let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+    Ok(admin.client.with_timeout(TIMEOUT))
 }
 
 /// Explains an error of the routes for history and silences.
@@ -126,13 +133,13 @@ fn shares(&Availability { days, up, down, planned, unknown }: &Availability) -> 
         Some(share) => format!("{}.{:02} %", share / 100, share % 100),
         None => "unknown".to_owned(),
     };
-    let time = |millis| if millis == 0 { "-".to_owned() } else { span(Duration::from_millis(millis)) };
+    let time = |millis| if millis == 0 { "-".to_owned() } else { precise_span(Duration::from_millis(millis)) };
     let period = if days == 1 { "24 hours".to_owned() } else { format!("{days} days") };
     vec![period, available, time(down), time(planned), time(unknown)]
 }
 
 fn line(entry: &HistoryEntry, now: u64) -> Vec<String> {
-    let lasted = |end: u64| span(Duration::from_millis(end.saturating_sub(entry.start)));
+    let lasted = |end: u64| precise_span(Duration::from_millis(end.saturating_sub(entry.start)));
     let duration = match (entry.what, entry.end) {
         (EntryType::Restart | EntryType::Update | EntryType::Replaced, _) => "-".to_owned(),
         (_, 0) => format!("{}, ongoing", lasted(now)),
@@ -159,6 +166,9 @@ mod tests {
     fn availability_is_rounded_down_and_leaves_unknown_time_out() {
         let of = |up, down| shares(&Availability { days: 7, up, down, planned: 0, unknown: 3_600_000 });
         assert_eq!(of(604_799_000, 1000), ["7 days", "99.99 %", "1 s", "-", "60 min"]);
+        for (seconds, down) in [(125, "2 min 5 s"), (10_799, "2 h 59 min"), (604_799, "6 days 23 h"), (7200, "2 h")] {
+            assert_eq!(of(0, seconds * 1000)[2], down);
+        }
         assert_eq!([of(5, 0).remove(1), of(0, 0).remove(1)], ["100.00 %", "unknown"]);
     }
 }

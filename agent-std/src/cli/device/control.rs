@@ -77,7 +77,7 @@ pub(super) struct Target {
     pub name: String,
 }
 
-pub(super) fn common_flags(command: Command) -> Command {
+pub(in crate::cli) fn common_flags(command: Command) -> Command {
     let help = "Use the management token in this directory from `cluster create`.";
     flags::http_and_server(command).arg(flags::text("cluster", "directory", help))
 }
