@@ -12,7 +12,7 @@ const MOST_GROUPS: usize = 100;
 const NAMED: usize = 1000;
 /// Up to this number, nodes are only grouped by places.
 const FEW: usize = 24;
-/// Metadata keys that say where a node is. The first one that most nodes have is used.
+/// Metadata keys that say where a node is, in any letter case. The first one that most nodes have is used.
 const PLACES: [&str; 8] = ["rack", "zone", "availability_zone", "az", "room", "site", "location", "region"];
 /// Groups nodes by the beginning of their names: up to the first digit.
 const BY_NAME: &str = "name";
@@ -46,7 +46,8 @@ impl<'a> Map<'a> {
     /// kind if there are boards or devices. `nodes` are sorted by name.
     pub fn new(nodes: &[Item<'a>], by: &str) -> Self {
         let keys = keys(nodes);
-        let place = || PLACES.into_iter().find_map(|place| keys.iter().copied().find(|key| *key == place));
+        let place =
+            || PLACES.into_iter().find_map(|place| keys.iter().copied().find(|key| key.eq_ignore_ascii_case(place)));
         let kind = || nodes.iter().filter_map(NodeKind::of).any(NodeKind::is_embedded).then_some(BY_KIND);
         let by = match by {
             BY_NAME => None,
@@ -159,6 +160,13 @@ mod tests {
         assert_eq!(map(&nodes, "gone"), found);
         assert_eq!(map(&nodes, "os")["By"], "os");
         assert_eq!(map(&nodes, "name")["Groups"][0]["Nodes"], "pcwp");
+    }
+
+    #[test]
+    fn a_place_may_have_capitals() {
+        let nodes = [("a", "attic"), ("b", "attic"), ("c", "hall")];
+        let nodes = nodes.map(|(name, room)| node(name.into(), &[("Room", room)], "passing"));
+        assert_eq!(map(&nodes, "")["By"], "Room");
     }
 
     #[test]
