@@ -32,7 +32,7 @@ pub mod remote;
 pub mod restarts;
 mod rows;
 mod search;
-mod silences;
+pub mod silences;
 mod symptoms;
 #[cfg(test)]
 mod tests;
@@ -71,6 +71,11 @@ pub const OVERVIEW: &str = "overview";
 pub fn reported(output: &str) -> impl Iterator<Item = (&str, &str)> {
     let pairs = output.split_whitespace().filter_map(|word| word.split_once('='));
     pairs.map(|(name, value)| if (name, value) == ("reset", "panic") { (name, panic(output)) } else { (name, value) })
+}
+
+/// Returns one value of a report. If the name is there twice, the last one counts, as in the tables.
+fn reported_value<'a>(output: &'a str, name: &str) -> Option<&'a str> {
+    reported(output).filter(|(own, _)| *own == name).last().map(|(_, value)| value)
 }
 
 /// The word `panic` in a report, with the place behind it if there is one.

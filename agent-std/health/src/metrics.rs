@@ -3,13 +3,12 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use agent_embedded::report::{BOARD, CHECK, FIRMWARE};
-use serde::{Deserialize, de::value};
 
 use crate::{
     Health, Item, ListingKind, ProblemKind, Severity,
     device::{self, DeviceOutput},
     kinds::NodeKind,
-    reported,
+    reported_value,
     restarts::Start,
 };
 
@@ -83,7 +82,7 @@ fn complete(is_complete: bool) -> String {
 fn problems(page: &mut String, health: &Health<'_>) {
     let mut counts: BTreeMap<(ProblemKind, &str), usize> = BTreeMap::new();
     // Zero would be a guess while ACLs hide something. Only a leader reports, so it never counts a missing one.
-    for kind in all_kinds()
+    for kind in ProblemKind::all()
         .filter(|kind| !health.is_partial && !matches!(kind, ProblemKind::NoLeader | ProblemKind::Maintenance))
     {
         counts.extend([Severity::Warning, Severity::Critical].map(|severity| ((kind, severity.as_str()), 0)));
@@ -96,12 +95,6 @@ fn problems(page: &mut String, health: &Health<'_>) {
     for ((kind, severity), count) in counts {
         let _ = writeln!(page, r#"lictor_problems{{kind="{}",severity="{severity}"}} {count}"#, kind.name());
     }
-}
-
-/// Serde also knows the variants by their numbers. `Check` is the last one, because it stands for all unknown ones.
-fn all_kinds() -> impl Iterator<Item = ProblemKind> {
-    let kinds = (0..).map_while(|at| ProblemKind::deserialize(value::U32Deserializer::<value::Error>::new(at)).ok());
-    kinds.take_while(|kind| *kind != ProblemKind::Check).chain([ProblemKind::Check])
 }
 
 fn up(item: &Item<'_>) -> Option<f64> {
@@ -124,7 +117,7 @@ fn up(item: &Item<'_>) -> Option<f64> {
 fn current<'a>(item: &Item<'a>, name: &str) -> Option<&'a str> {
     let is_current = up(item) == Some(1.0) && item.registration_problem().is_none();
     let check = item.node?.checks.iter().find(|check| is_current && [CHECK, device::CHECK].contains(&check.id()))?;
-    reported(check.output()).find_map(|(known, value)| (known == name).then_some(value))
+    reported_value(check.output(), name)
 }
 
 fn number(text: &str) -> Option<f64> {
@@ -175,7 +168,7 @@ mod tests {
             board("a", "8 brown-out", "passing", "reset=brown-out uptime=3h rssi=-61"),
             board("dead", "1", "critical", "uptime=9d rssi=-70"),
             board("odd", "r7f", "passing", "uptime=soon rssi=NaN battery=3700"),
-            door("door", "passing", "battery=83%"),
+            door("door", "passing", "battery=90 battery=83%"),
             door("late", "critical", "no report since 2027-01-15T08:00:00Z, promised within 60 s. Before: battery=7"),
             door("unheard", "warning", "unknown: its gateway was down"),
             node("machine", json!({}), &[], &[("serfHealth", "", "passing", "")]),

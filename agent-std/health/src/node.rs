@@ -10,6 +10,9 @@ use agent_base::{
 
 use crate::{Awaited, Counts, Severity};
 
+/// The end of the ID of a sidecar, and of its default name. The rest is that of its service.
+pub(crate) const SIDECAR: &str = "-sidecar-proxy";
+
 /// A node of the catalog. Creating it takes O(n log n) for n checks, and each lookup O(log n).
 pub struct Node<'a> {
     view: &'a NodeView<'a>,
@@ -45,7 +48,11 @@ impl<'a> Node<'a> {
 
     /// Returns the checks of an instance, without those of the node.
     pub(crate) fn checks_of(&self, service: ServiceView<'_>) -> &[CheckView<'a>] {
-        let id = service.id();
+        self.checks_of_id(service.id())
+    }
+
+    /// The same for the ID of an instance.
+    pub(crate) fn checks_of_id(&self, id: &str) -> &[CheckView<'a>] {
         let is_before = |check: &CheckView<'_>| check.service_id().is_empty() || check.service_id() < id;
         let rest = &self.by_service[self.by_service.partition_point(is_before)..];
         &rest[..rest.iter().take_while(|check| check.service_id() == id).count()]
@@ -54,7 +61,7 @@ impl<'a> Node<'a> {
     /// Whether the instance `id` is in maintenance, or is the sidecar of one that is. Its alias check fails then.
     pub(crate) fn is_maintained(&self, id: &str) -> bool {
         let is_it = |id: &str| self.maintained.binary_search(&id).is_ok();
-        !id.is_empty() && (is_it(id) || id.strip_suffix("-sidecar-proxy").is_some_and(is_it))
+        !id.is_empty() && (is_it(id) || id.strip_suffix(SIDECAR).is_some_and(is_it))
     }
 
     /// Returns the status of one of its checks. It is a maintenance if that explains why the check does not pass.

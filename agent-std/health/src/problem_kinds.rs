@@ -4,9 +4,9 @@
 //! Members use gossip, because a refused token, a full disk or a lost quorum may prevent a write to the catalog. A tag is
 //! missing unless its problem exists. Older agents read these tags too, so their names and values never change.
 
-use agent_base::{member::MemberInfo, model::GoTime};
+use agent_base::{member::MemberInfo, model::GoTime, name_case::same};
 use agent_embedded::core::agent::SyncProblem;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::value};
 
 use crate::{Delivery, DeliveryError, Denied, Finding, registration};
 
@@ -48,7 +48,7 @@ pub enum ProblemKind {
     CrashLoop,
     /// A board restarts again and again, for whatever reason.
     Restarts,
-    /// A board was provisioned, and has never joined.
+    /// A board was provisioned or a sleeping device was added, and it has never joined.
     NeverJoined,
     /// A board lags behind the wanted release, or cannot get one.
     Update,
@@ -75,6 +75,17 @@ impl ProblemKind {
     /// Reads a [`ProblemKind::name`].
     pub fn parse(name: &str) -> Option<Self> {
         serde_json::from_value::<Self>(name.into()).ok().filter(|kind| kind.name() == name)
+    }
+
+    /// Reads a [`ProblemKind::name`], or a [`ProblemKind::title`] in any letter case. Checks have their own titles.
+    pub(crate) fn by_name_or_title(word: &str) -> Option<Self> {
+        Self::parse(word).or_else(|| Self::all().find(|kind| *kind != Self::Check && same(kind.title(), word)))
+    }
+
+    /// Serde also knows the variants by their numbers. `Check` is the last one, because it stands for all unknown ones.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let kinds = (0..).map_while(|at| Self::deserialize(value::U32Deserializer::<value::Error>::new(at)).ok());
+        kinds.take_while(|kind| *kind != Self::Check).chain([Self::Check])
     }
 
     /// A few words for tables and messages.

@@ -1,14 +1,21 @@
 //! `silence`: creates, ends and lists silences.
 
-use agent_base::{model::Silence, text::one_line};
+use std::time::Duration;
+
+use agent_base::{
+    model::Silence,
+    text::one_line,
+    time::{precise_span, unix_millis},
+};
+use agent_health::silences::describe;
 use clap::ArgMatches;
 
 use super::{
     CommandKind, Spec,
-    client::Client,
     context::{Context, Outcome, too_many},
+    device::control::common_flags,
     flags,
-    history::{TIMEOUT, explain},
+    history::{connect, explain},
     local_time::{self, Direction},
     table::{columns, row},
 };
@@ -19,19 +26,19 @@ pub(super) const SPEC: Spec = Spec {
     usage: "[options] [NODE]",
     about: "Stops the alerts of a node, a service or one problem until a time. It also works for boards and devices, and \
             while they are down. DNS does not change. `{cmd} status` lists the silence, and `status -check` ignores \
-            what it covers. A problem that outlasts it causes an alert. It needs the permission operator:write.\n\n\
+            what it covers. A problem that outlasts it causes an alert. It needs operator:write, and the permission to read what it names.\n\n\
             $ {cmd} silence oven -until=\"monday 8:00\" -reason=\"waits for a fuse\"\n\
             $ {cmd} silence oven -problem=temperature -until=2h -reason=baking\n\
             $ {cmd} silence -service=web -until=18:00 -reason=migration\n\
             $ {cmd} silence oven -end\n\n\
-            Without a node, service or problem, it lists the silences.",
+            `{cmd} silence` or `{cmd} silence list` lists the silences.",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).args([
+            common_flags(command).args([
                 flags::format(),
-                flags::text("service", "name", "Silence the checks of this service: on NODE, or on all nodes."),
+                flags::text("service", "name", "Silence the checks of this service and of its sidecar: on NODE, or on all nodes."),
                 flags::text("problem", "name", {
-                    "Silence only this problem: the ID or name of a check, or a kind such as failed or restarts."
+                    "Silence only this problem: its name as `status` prints it, the ID of a check, or a kind such as failed."
                 }),
                 flags::text("until", "time", {
                     "A duration such as 2h or 3d, or a local time such as 18:00, monday or \"2027-01-04 8:00\"."
@@ -52,10 +59,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if names.len() > 1 {
         return Err(too_many(1, names.len()));
     }
+    // With these flags, it is the name of a node.
+    if names == ["list"]
+        && !["service", "problem", "until", "reason", "end"].iter().any(|it| flags::is_given(matches, it))
+    {
+        names.clear();
+    }
     let given = |flag| flags::value(matches, flag).unwrap_or_default().trim().to_owned();
     let (node, service, problem) = (names.pop().unwrap_or_default(), given("service"), given("problem"));
     let mut silence = Silence { node, service, problem, reason: given("reason"), ..Silence::default() };
-    let (target, client) = (one_line(&silence.target()), Client::connect(context, matches)?.with_timeout(TIMEOUT));
+    let target = one_line(&silence.target());
+    let client = connect(context, matches)?;
     if target.is_empty() {
         flags::refuse(matches, &["until", "reason", "end"], "needs a NODE, -service or -problem")?;
         let all: Vec<Silence> = client.get(PATH, &[]).map_err(|error| explain("Error listing silences", error))?;
@@ -74,10 +88,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else {
         let until = flags::value(matches, "until").filter(|_| !silence.reason.is_empty());
         let until = until.ok_or_else(|| "Pass -until and -reason, such as -until=2h -reason=repair".to_owned())?;
+        let now = unix_millis();
         silence.until = local_time::parse("until", until, Direction::Future)?;
         let body = serde_json::to_vec(&silence).map_err(|error| error.to_string())?;
         client.put(PATH, &[], body).map_err(|error| explain("Error creating the silence", error))?;
-        format!("Silenced {target} until {}", local_time::show(silence.until))
+        let length = precise_span(Duration::from_millis(silence.until.saturating_sub(now)));
+        format!("Silenced {target} until {}, for {length}", local_time::show(silence.until))
     };
     if wants_json {
         return flags::print_json(context, &silence);
@@ -89,6 +105,6 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 /// Lists silences, also for `status`.
 pub(super) fn table(silences: &[Silence]) -> String {
     let mut rows = vec![row(["Silence", "Until", "Reason"])];
-    rows.extend(silences.iter().map(|it| row([&it.target(), &local_time::show(it.until), &it.reason])));
+    rows.extend(silences.iter().map(|it| row([&describe(it), &local_time::show(it.until), &it.reason])));
     columns(&rows)
 }

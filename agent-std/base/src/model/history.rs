@@ -146,7 +146,7 @@ pub struct History {
 pub struct Silence {
     pub node: String,
     pub service: String,
-    /// A kind of problem or its title, or the ID or name of a check.
+    /// A kind of problem or its title, or the ID or name of a check. `kind:` or `check:` before it excludes the other.
     pub problem: String,
     /// When it was created, in Unix milliseconds.
     pub since: u64,

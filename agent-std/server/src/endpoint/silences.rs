@@ -1,8 +1,11 @@
 //! `Internal.Silences` and `Operator.Silence`: list, create and end silences.
 
-use agent_base::time::unix_millis;
-use agent_health::Health;
-use agent_store::state::history::HistoryChange;
+use agent_base::{name_case::same, time::unix_millis};
+use agent_health::{
+    Health, Silences,
+    silences::{names_a_check, names_this_check},
+};
+use agent_store::state::history::{HistoryChange, Scope};
 
 use super::*;
 
@@ -10,7 +13,9 @@ pub(super) async fn list(call: Call<'_>) -> CallResult {
     let interests = |_: &DcRequest| vec![topic(Topic::History)];
     call.read(interests, |context, _| {
         let history = context.state.history();
-        Ok((history.index(), SilencesReply { silences: Some(history.silences(unix_millis())), ..<_>::default() }))
+        let mut silences = history.silences(unix_millis());
+        silences.retain(|silence| sees(context.may, context.state, silence));
+        Ok((history.index(), SilencesReply { silences: Some(silences), ..<_>::default() }))
     })
     .await
 }
@@ -32,11 +37,12 @@ pub(super) async fn change(call: Call<'_>) -> CallResult {
 
 /// Returns the silence to store, or why the request is invalid.
 fn checked(call: &Call<'_>, args: &SilenceRequest, may: &dyn Authorizer) -> Result<Silence, String> {
-    let (state, now, silence) = (call.shared.config.store.state(), unix_millis(), args.silence.clone());
+    let state = call.shared.config.store.state();
+    let now = unix_millis();
+    let mut stored = state.history().silences(now);
     if args.ends {
-        let exists = state.history().silences(now).iter().any(|known| known.has_target_of(&silence));
-        let why = || format!("there is no silence of exactly {:?}", silence.target());
-        return if exists { Ok(Silence { until: 0, ..silence }) } else { Err(why()) };
+        let found = Silences::new(stored).find(&args.silence).map(|known| Silence { until: 0, ..known.clone() });
+        return found.ok_or_else(|| format!("there is no silence of exactly {:?}", args.silence.target()));
     }
     // An older server would forget the silence, and send the alerts when it leads.
     crate::support::feature(&call.shared.config, Feature::HISTORY)?;
@@ -44,21 +50,52 @@ fn checked(call: &Call<'_>, args: &SilenceRequest, may: &dyn Authorizer) -> Resu
     let nodes: Vec<_> = state.nodes().filter_map(|node| listing::seen(may, node, &mut is_partial)).collect();
     let mut findings = (call.shared.config.findings)();
     findings.retain(|finding| finding.node.is_empty() || may.reads(Resource::Node(&finding.node)));
-    Health::new(&nodes, findings, is_partial).check_silence(&silence, now)?;
-    Ok(silence)
+    stored.retain(|silence| sees(may, &state, silence));
+    let health = Health::new(&nodes, findings, is_partial).with_silences(Silences::new(stored));
+    health.accept_silence(args.silence.clone(), now, |silence| is_of_removed_service(may, &state, silence))
 }
 
-/// Whether a token may read the node and the service that a silence names.
-pub(super) fn sees(may: &dyn Authorizer, Silence { node, service, .. }: &Silence) -> bool {
-    (node.is_empty() || may.reads(Resource::Node(node))) && (service.is_empty() || may.reads(Resource::Service(service)))
-        // The reason of a silence without either is for those who see everything that it covers.
-        && (!node.is_empty() || !service.is_empty() || may.reads_catalog() || may.reads(Resource::Operator))
-}
-
-impl AclFilter for SilencesReply {
-    fn remove_unreadable(&mut self, may: &dyn Authorizer) {
-        self.silences.iter_mut().for_each(|all| all.retain(|silence| sees(may, silence)));
+/// Whether a silence is about a service with an open entry in the history, as one has that was removed. The node and the
+/// check, if it names them, must have had a problem of that service.
+fn is_of_removed_service(may: &dyn Authorizer, state: &State, silence: &Silence) -> bool {
+    let Silence { node, service, problem, .. } = silence;
+    let history = state.history();
+    let is_open = history.record(Scope::Service, service).is_some_and(|record| !record.open.is_empty());
+    if !is_open || !may.reads(Resource::Service(service)) {
+        return false;
     }
+    if node.is_empty() && problem.is_empty() {
+        return true;
+    }
+    let nodes = history.records().filter(|it| it.scope == Scope::Node && (node.is_empty() || same(&it.name, node)));
+    let mut entries = nodes.filter(|it| may.reads(Resource::Node(&it.name))).flat_map(|record| record.entries());
+    entries.any(|it| same(it.service, service) && (problem.is_empty() || names_this_check(silence, it.check, it.name)))
+}
+
+/// Whether a token may read the node, the service and the check that a silence names.
+pub(super) fn sees(may: &dyn Authorizer, state: &State, silence: &Silence) -> bool {
+    let Silence { node, service, .. } = silence;
+    let reads_node = node.is_empty() || may.reads(Resource::Node(node));
+    if !service.is_empty() {
+        return reads_node && may.reads(Resource::Service(service));
+    }
+    if node.is_empty() {
+        // The reason of a silence without either is for those who see everything that it covers.
+        return may.reads_catalog() || may.reads(Resource::Operator);
+    }
+    reads_node && (may.allows_all() || !names_a_check(silence) || sees_check(may, state, silence))
+}
+
+/// The check may belong to a hidden service, also if it has been removed.
+fn sees_check(may: &dyn Authorizer, state: &State, silence: &Silence) -> bool {
+    let seen = state.node(&silence.node).and_then(|node| listing::seen(may, node, &mut false));
+    let is_seen = seen.is_some_and(|node| node.checks.iter().any(|it| names_this_check(silence, it.id(), it.name())));
+    is_seen || may.reads_catalog()
+}
+
+/// The reply only contains what the caller may read, so there is nothing to remove.
+impl AclFilter for SilencesReply {
+    fn remove_unreadable(&mut self, _: &dyn Authorizer) {}
 }
 
 with_meta!(SilencesReply);

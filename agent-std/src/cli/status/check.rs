@@ -1,7 +1,7 @@
 //! `status -check`: the exit code and the first line of a Nagios plugin.
 
 use agent_base::text::one_line;
-use agent_health::{Problem, Severity};
+use agent_health::{Problem, ProblemKind, Severity};
 
 use super::text::{Shown, places, subject};
 
@@ -26,7 +26,8 @@ pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
     let part =
         if all > problems.len() { format!(" among the worst {} of {all}", problems.len()) } else { String::new() };
     let summary = format!("{critical} critical, {warning} warning{part}: {}", named.join("; "));
-    let other = shown.troubles().into_iter().next().or(missing.map(str::to_owned));
+    let other =
+        shown.troubles().into_iter().next().or(missing.filter(|_| !is_shortage_planned(shown)).map(str::to_owned));
     let (code, line) = match (critical, warning, other) {
         _ if !shown.leader.leader => no_leader(),
         (1.., ..) => result(2, &summary),
@@ -39,6 +40,18 @@ pub(super) fn judge(shown: &Shown<'_>, missing: Option<&str>) -> (u8, String) {
         },
     };
     (code, format!("{line} | critical={critical};;;0 warning={warning};;;0"))
+}
+
+/// Whether a silence or a maintenance covers each server that is missing.
+fn is_shortage_planned(shown: &Shown<'_>) -> bool {
+    let Some(servers) = shown.expected else { return false };
+    let planned =
+        |kind| shown.overview.problems.iter().filter(move |it| it.kind == kind && it.status == Severity::Maintenance);
+    let is_off = |name: &str| planned(ProblemKind::Failed).any(|problem| problem.nodes.contains(&name));
+    let off = servers.missing.iter().filter(|server| is_off(&server.name)).count();
+    // Servers that have left are a problem of the whole cluster. Those that have failed have their own.
+    planned(ProblemKind::Servers).any(|problem| problem.node_count == 0)
+        || (off == servers.missing.len() && servers.found.len() + off >= servers.expected)
 }
 
 pub(super) fn no_leader() -> (u8, String) {

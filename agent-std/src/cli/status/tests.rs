@@ -80,6 +80,31 @@ No check fails.";
 }
 
 #[test]
+fn a_missing_server_is_no_warning_while_a_silence_covers_it() {
+    let code = |expected: usize, kind: &str, nodes: &[&str]| {
+        let problem =
+            json!({ "Kind": kind, "Status": "maintenance", "Silenced": 9, "Nodes": nodes, "NodeCount": nodes.len() });
+        let overview = json!({ "Nodes": { "passing": 2 }, "Services": {}, "Boards": {}, "ProblemCount": 1, "Problems": [problem] });
+        let servers = json!({ "Expected": expected, "Found": [{}, {}], "Missing": [{ "Name": "s3" }] });
+        let shown = Shown {
+            leader: &Leader { leader: true, ..Leader::default() },
+            leader_address: "",
+            expected: Some(&read(&servers).unwrap()),
+            members: &[],
+            overview: &read(&overview).unwrap(),
+            versions: &Versions::default(),
+            is_current: true,
+        };
+        check::judge(&shown, Some("a server is missing")).0
+    };
+    assert_eq!(code(3, "failed", &["s3"]), 0);
+    assert_eq!(code(3, "servers", &[]), 0);
+    assert_eq!(code(3, "failed", &["web"]), 1);
+    assert_eq!(code(3, "servers", &["s1"]), 1);
+    assert_eq!(code(4, "failed", &["s3"]), 1);
+}
+
+#[test]
 fn what_is_hidden_or_out_of_date_is_not_green() {
     let (code, _, text) = shown(true, json!([]), Some(true), "");
     assert!(code == 3 && text.contains("\n\nACLs hide") && !text.contains("No check fails"), "{text}");

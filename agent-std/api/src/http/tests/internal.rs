@@ -233,6 +233,7 @@ async fn the_overview_shows_problems() {
         json!({
             "Kind": "check", "Status": if name == "http" { "critical" } else { "warning" }, "Name": name, "Output": output, "ServiceName": service, "Nodes": ["n2"],
             "NodeCount": 1, "Checks": 1, "Services": web, "ServiceCount": 1, "Down": 0, "Since": since,
+            "Targets": [{"Node": "n2", "Service": service, "Problem": name}],
         })
     };
     assert_eq!(overview["Problems"], json!([problem("http", "web", "<b>", 500), problem("disk", "", "<b>", 400)]));
