@@ -6,6 +6,7 @@ mod former_node_id;
 mod raft_servers;
 mod roll_call;
 mod trouble;
+mod unreported;
 
 use std::{
     collections::BTreeMap,

@@ -10,6 +10,7 @@ use agent_base::peer::Version;
 use agent_devices as sleeping;
 use agent_health::{
     Findings, Health, Item, ListingKind, ProblemKind,
+    registration::UNREGISTERED,
     remote::Remote,
     restarts::with_reason,
     updates::{self, WantedReleases},
@@ -29,6 +30,7 @@ use crate::cli::{
     context::{Context, Failure, Outcome, none},
     flags,
     health::{Member, Snapshot},
+    local_time,
     members::trouble_lines,
     table::{columns, row},
 };
@@ -73,9 +75,11 @@ const ALIVE: &str = "serfHealth";
 const MISSING: &str = "missing";
 /// The same for one that was provisioned, and has never joined.
 const NEVER_JOINED: &str = "never-joined";
+/// The same for one that has joined, and has not registered yet.
+const JOINING: &str = "joining";
 
 /// A row of the table.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Device {
     node: String,
@@ -88,7 +92,7 @@ struct Device {
     /// Its heartbeat interval and source address, if it is a remote board.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote: Option<Remote>,
-    /// The status of the node, `never-joined`, or `missing` for a board that does not answer.
+    /// The status of the node, `never-joined`, `joining`, or `missing` for a board that does not answer.
     status: String,
     /// Why it is not passing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -96,6 +100,9 @@ struct Device {
     /// When the servers noticed that the board is missing. Consul's servers do not remember this.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing_since: Option<String>,
+    /// The same in local time, for the table.
+    #[serde(skip)]
+    missing_since_local: Option<String>,
     /// Why the board cannot register, and what to do. Its other data is missing or out of date then.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
@@ -194,14 +201,16 @@ fn date(devices: &mut [Device], changes: &[Transition]) {
         let last = changes.iter().find(|change| change.node.eq_ignore_ascii_case(&device.node));
         let time = last.and_then(|change| UNIX_EPOCH.checked_add(Duration::from_millis(change.unix_millis)));
         device.missing_since = time.map(|time| humantime::format_rfc3339_seconds(time).to_string());
+        device.missing_since_local = last.map(|change| local_time::show(change.unix_millis));
     }
 }
 
 /// Returns the boards and devices, sorted by name.
 fn devices(health: &Health<'_>) -> Vec<Device> {
     let mut causes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let symptoms = health.symptoms();
     // What one agent observes in gossip changes no status.
-    for symptom in health.symptoms().iter().filter(|it| it.kind != ProblemKind::Gossip) {
+    for symptom in symptoms.iter().filter(|it| it.kind != ProblemKind::Gossip) {
         let is_named =
             symptom.kind != ProblemKind::Failed && symptom.check.is_some_and(|check| check.id() != sleeping::CHECK);
         let parts = [symptom.service, if is_named { symptom.name } else { "" }, symptom.output.trim()];
@@ -210,7 +219,24 @@ fn devices(health: &Health<'_>) -> Vec<Device> {
     }
     let all = [ListingKind::Boards, ListingKind::Devices].into_iter().flat_map(|kind| health.items(kind));
     let all: BTreeMap<&str, Item<'_>> = all.map(|item| (item.name, item)).collect();
-    all.values().filter_map(|item| device(item, causes.remove(item.name).unwrap_or_default())).collect()
+    let mut causes_of = |name: &str| causes.remove(name).unwrap_or_default();
+    let mut devices: Vec<_> = all.values().filter_map(|item| device(item, causes_of(item.name))).collect();
+    let nodes = health.items(ListingKind::Nodes);
+    for item in nodes.iter().filter(|item| item.meta(UNREGISTERED).is_some() && !all.contains_key(item.name)) {
+        devices.extend(device(item, causes_of(item.name)).map(|board| Device { status: JOINING.to_owned(), ..board }));
+    }
+    // A sleeping device has no node before its first report.
+    for symptom in symptoms.iter().filter(|it| it.kind == ProblemKind::NeverJoined && !all.contains_key(it.node)) {
+        devices.push(Device {
+            node: symptom.node.to_owned(),
+            status: NEVER_JOINED.to_owned(),
+            causes: causes_of(symptom.node),
+            gateway: Some(String::new()),
+            ..Device::default()
+        });
+    }
+    devices.sort_by(|a, b| a.node.cmp(&b.node));
+    devices
 }
 
 fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
@@ -235,6 +261,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         .to_owned(),
         causes,
         missing_since: None,
+        missing_since_local: None,
         problem: item.registration_problem().map(str::to_owned),
         report: report.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         release: meta(RELEASE),
@@ -265,7 +292,8 @@ fn table_of_sleeping(devices: &[&Device]) -> String {
     for Device { node, address, gateway, status, within, report, .. } in devices {
         let within = within.map_or("-".to_owned(), |seconds| format!("{seconds}s"));
         let told = |name: &str| report.get(name).map_or("-", String::as_str);
-        let mut cells = row([node, address, gateway.as_deref().unwrap_or("-"), status, &within, told("battery")]);
+        let mut cells =
+            row([node, address, gateway.as_deref().unwrap_or("-"), status_in_words(status), &within, told("battery")]);
         cells.extend(has_signal.then(|| told("rssi").to_owned()));
         rows.push(cells);
     }
@@ -298,15 +326,10 @@ fn table(devices: &[&Device]) -> String {
     for device in devices {
         let told = |name: &str| device.report.get(name).map_or("-", String::as_str);
         let Device { node, address, board, firmware, status, .. } = *device;
-        let status = match status.as_str() {
-            MISSING => ProblemKind::Failed.title(),
-            NEVER_JOINED => ProblemKind::NeverJoined.title(),
-            status => status,
-        };
-        let mut cells = row([node, address, board, firmware, status]);
+        let mut cells = row([node, address, board, firmware, status_in_words(status)]);
         cells.extend(["uptime", "reset", "rssi", "sent", "received"].map(|name| told(name).to_owned()));
         cells.push(device.lictor_version.clone().unwrap_or("unknown".to_owned()));
-        cells.push(device.missing_since.clone().unwrap_or("-".to_owned()));
+        cells.push(device.missing_since_local.clone().unwrap_or("-".to_owned()));
         if has_releases {
             cells.extend(
                 [device.release.clone(), device.update.as_deref().map(update_in_words)]
@@ -321,6 +344,14 @@ fn table(devices: &[&Device]) -> String {
         rows.push(cells);
     }
     columns(&rows)
+}
+
+fn status_in_words(status: &str) -> &str {
+    match status {
+        MISSING => ProblemKind::Failed.title(),
+        NEVER_JOINED => ProblemKind::NeverJoined.title(),
+        status => status,
+    }
 }
 
 /// Returns the state of an OTA update with the words of the web UI. Boards send shorter ones.
@@ -376,12 +407,13 @@ mod tests {
         add_versions(&mut devices, &serde_json::from_value::<Vec<_>>(members).unwrap());
         let changes = json!([{"Node": "c", "UnixMillis": 1_798_000_000_000u64}, {"Node": "c", "UnixMillis": 5}]);
         date(&mut devices, &serde_json::from_value::<Vec<_>>(changes).unwrap());
+        assert_eq!(devices[2].missing_since.as_deref(), Some("2026-12-23T04:26:40Z"));
         assert_eq!(
-            tables(&devices),
+            tables(&devices).replace(&local_time::show(1_798_000_000_000), "LOCAL TIME"),
             "Node  Address   Board        Firmware  Status     Uptime  Reset     RSSI  Sent/h  Received/h  Lictor   No answer since\n\
              a     10.0.0.1  lm3s6965evb  0.1.0     critical   3d      watchdog  -     500k    700k        0.2.0    -\n\
              b     10.0.0.2  esp32-c3               passing    -       -         -     -       -           unknown  -\n\
-             c     10.0.0.6  pico-w       0.1.0     no answer  9d      power-on  -     -       -           unknown  2026-12-23T04:26:40Z\n\n\
+             c     10.0.0.6  pico-w       0.1.0     no answer  9d      power-on  -     -       -           unknown  LOCAL TIME\n\n\
              a: other: uptime=9d\n\n\
              Node     Address   Gateway  Status    Within  Battery\n\
              kitchen  10.0.0.4  server   passing   300s    83\n\
@@ -437,7 +469,14 @@ mod tests {
         let statuses: Vec<String> = found.iter().map(|one| format!("{} {}", one.node, one.status)).collect();
         assert_eq!(
             statuses,
-            ["dead missing", "elsewhere passing", "never warning", "revoked warning", "tagged warning"]
+            [
+                "dead missing",
+                "elsewhere passing",
+                "joining joining",
+                "never warning",
+                "revoked warning",
+                "tagged warning"
+            ]
         );
         let shown = tables(&found);
         assert!(

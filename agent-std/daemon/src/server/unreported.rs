@@ -1,0 +1,29 @@
+//! Finds the sleeping devices that were added, and have never reported. They have a record, and no node yet.
+
+use std::time::Duration;
+
+use agent_base::model::GoTime;
+use agent_devices::{KEYS, is_name};
+use agent_health::{Finding, ProblemKind};
+use agent_store::state::{State, history::Scope};
+
+const TEXT: &str = "it was added, but has never reported. Check its name, its key and the address of its gateway, or \
+                    remove it with `lictor device remove`";
+
+/// Returns a warning for each of them.
+pub(super) fn findings(state: &State) -> Vec<Finding> {
+    let added = state.keys_below(KEYS).filter_map(|entry| Some((entry.key.strip_prefix(KEYS)?, entry.modify_time)));
+    let absent = added.filter(|(name, _)| state.node(name).is_none() && is_name(name));
+    let unreported = absent.filter(|(name, added)| !has_left(state, name, *added));
+    unreported.map(|(name, _)| Finding::new(ProblemKind::NeverJoined, name, TEXT)).collect()
+}
+
+/// A device that signs off has no node either, which is no problem. Only the history remembers that it had one.
+fn has_left(state: &State, name: &str, added: GoTime) -> bool {
+    let Some(record) = state.history().record(Scope::Node, name) else { return false };
+    match record.removed_since() {
+        // Otherwise it was an earlier device with this name.
+        Some(removed) => added.since(GoTime::from_unix(Duration::from_millis(removed))).duration().is_zero(),
+        None => record.open.iter().all(|entry| entry.kind != ProblemKind::NeverJoined.name()),
+    }
+}
