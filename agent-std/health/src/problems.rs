@@ -9,7 +9,7 @@ use std::{
 use agent_base::{listed::CheckView, model::is_zero};
 use serde::{Deserialize, Serialize};
 
-use super::{Health, Node, ProblemKind, Severity, Symptom, rows::Item};
+use super::{Health, Node, ProblemKind, Severity, Symptom, rows::Item, silences::Target};
 
 /// Maximum number of nodes, and of services, that a problem names.
 const NAMED: usize = 5;
@@ -77,6 +77,9 @@ pub struct Problem<'a> {
     #[serde(borrow)]
     pub nodes: Vec<&'a str>,
     pub node_count: usize,
+    /// The silences that would cover exactly this problem. Empty if they are too many.
+    #[serde(skip_deserializing)]
+    targets: Vec<Target<'a>>,
     /// Number of checks that this problem consists of.
     checks: usize,
     /// The affected services with the fewest healthy instances.
@@ -174,6 +177,7 @@ fn problem<'a>(
         check_type: silent.map_or("", |check| check.kind()),
         service_name: common(|symptom| symptom.service),
         node_count: places.len(),
+        targets: Target::all(symptoms, nodes),
         nodes: places.into_iter().take(NAMED).collect(),
         checks: checks.len(),
         service_count: affected.len(),

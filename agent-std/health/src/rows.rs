@@ -475,7 +475,8 @@ impl<'a> Page<'a> {
             Order::Status => items.sort_by_key(Item::rank),
             Order::Fit => items.sort_by_key(|item| (wish.search.distance(item.name), item.rank())),
             Order::Signal => items.sort_by_cached_key(|item| {
-                let rssi = reported(item.node.map_or("", |node| report(node))).find(|(name, _)| *name == "rssi");
+                let rssi =
+                    reported(item.node.map_or("", |node| report(node))).filter(|(name, _)| *name == "rssi").last();
                 rssi.filter(|_| !item.failed).and_then(|(_, dbm)| dbm.parse().ok()).unwrap_or(i32::MAX)
             }),
             Order::Size => items.sort_by_key(|item| item.instances.len()),

@@ -49,6 +49,7 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
             found.extend(conflicts);
         }
         found.extend(members.unproved());
+        found.extend(super::unreported::findings(&state));
         found.extend(agent_server::history::restarting(&state, unix_millis()));
         let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
         let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));

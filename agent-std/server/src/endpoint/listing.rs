@@ -30,7 +30,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let since = |check: CheckView<'_>| since(context.state, check);
         let health = |findings| {
             let mut silences = context.state.history().silences(unix_millis());
-            silences.retain(|silence| super::silences::sees(context.may, silence));
+            silences.retain(|silence| super::silences::sees(context.may, context.state, silence));
             Health::new(&nodes, findings, is_partial).with_silences(agent_health::Silences::new(silences))
         };
         let page = if args.findings {
