@@ -143,7 +143,7 @@ function open(keep, written) {
         Object.assign(state, { answer, received: Date.now(), failure: undefined });
         // These requests take as long as the one for the page's own data, so they are sent after it.
         updateMenu(answer.value);
-        const asks = own.more && answer.value !== null;
+        const asks = own.more && (answer.value !== null || own.absent);
         if (!asks || own.early) draw();
         if (asks) ask();
       },

@@ -119,6 +119,29 @@ fn morning_after() -> Result<()> {
     is_usable(&browser, "spare")?;
     open("nodes")?;
     has_row(&browser, "nodes", &["spare", "never joined◆ silenced"])?;
+
+    // A row with more nodes than it names. Another node has a check with the same name.
+    let lamps = Vec::from_iter((1..=6).map(|number| format!("lamp-{number}")));
+    for (node, output) in lamps.iter().map(|lamp| (lamp.as_str(), "no power")).chain([("smoke", "battery=1")]) {
+        let check = json!({"CheckID": "device", "Name": "Device", "Status": "critical", "Output": output});
+        let body = json!({"Node": node, "Address": "10.0.2.8", "Check": check});
+        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+    }
+    open("overview")?;
+    has_row(&browser, "problems", &["6 nodes", "no power"])?;
+    browser.run("document.querySelector('[aria-label*=lamp-1]').click()")?;
+    browser.sees(&["lamp-5 and 1 more", "also those that are not in this row"])?;
+    is_usable(&browser, "dialog-of-row")?;
+    submit("new cable")?;
+    has_row(&browser, "problems", &["6 nodes", "silenced"])?;
+    let of_row: Vec<Value> = list(&silences()?).iter().filter(|it| it[3] == "new cable").cloned().collect();
+    assert_eq!(of_row, Vec::from_iter(lamps.iter().map(|lamp| json!([lamp, "", "Device", "new cable"]))));
+
+    // A removed board keeps its history.
+    cluster.request("PUT", "/v1/catalog/deregister", r#"{"Node": "oven"}"#)?;
+    open("nodes/oven")?;
+    browser.sees(&["oven is not in the catalog"])?;
+    has_row(&browser, "history", &["restart", "brown-out"])?;
     browser.ends_well(http, &["Failed to load resource"])
 }
 

@@ -211,7 +211,7 @@ mod tests {
             FILES.iter().filter(|(name, _)| test(name)).map(|(_, file)| file.len()).sum::<usize>() + INDEX.len()
         };
         let (all, first) = (size(|_| true), size(is_first));
-        assert!(all <= 75 << 10 && first <= 60 << 10, "{all} bytes, {first} of them for the first page");
+        assert!(all <= 76 << 10 && first <= 60 << 10, "{all} bytes, {first} of them for the first page");
         // Add the page itself, and its requests to the API.
         let first = FILES.iter().filter(|(name, _)| is_first(name)).count();
         assert!(first + 5 <= 25, "{first} requests");

@@ -27,6 +27,9 @@ export const isKept = (found) => !(found instanceof Failure && found.status === 
 /** @param {any} found by `readHistory` @param {View} view */
 export const historySection = (found, view) => isKept(found) && section('history', 'History', content(found, view), { open: true });
 
+/** The history of a node or service that is not in the catalog, if it has one. @param {any} found by `readHistory` @param {View} view */
+export const formerHistory = (found, view) => found && !(found instanceof Failure) && historySection(found, view);
+
 /** @param {any} found @param {View} view */
 function content(found, view) {
   if (found instanceof Failure) return h('p', { class: 'notice' }, say.historyFailed, ' ', h('code', null, found.message));

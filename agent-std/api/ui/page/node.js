@@ -1,14 +1,15 @@
 // One node: its profile, its checks with their history, its services, and buttons to remove it or to start maintenance.
 
-import { agent } from '../api.js';
+import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, update } from '../kinds.js';
 import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { failed } from '../states.js';
 import { milliseconds, number, say, titles } from '../text.js';
-import { historySection, isKept, readHistory } from './history.js';
+import { formerHistory, historySection, isKept, readHistory } from './history.js';
 import { leader } from './lists.js';
 import { checkStatus, historyOrNull } from './service.js';
-import { readSilences, same, silenceButton, silences } from './silences.js';
+import { choice, readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Sections of this page by their names in the URLs of Consul's UI. @type {Record<string, string>} */
 const SECTIONS = { 'service-instances': 'services', services: 'services', 'lock-sessions': 'sessions', sessions: 'sessions', 'round-trip-time': 'trips', rtt: 'trips', metadata: 'metadata' };
@@ -64,7 +65,9 @@ export default function node(view, name, tab) {
     up: [[view.link([view.dc, 'nodes']), titles.nodes]],
     path: `internal/ui/node/${own}`,
     every: REFRESH,
+    absent: true,
     async more(data) {
+      if (!data) return { past: await readHistory(view, { node: name }) };
       const health = data.Checks.find((/** @type {any} */ check) => check.CheckID === 'serfHealth');
       // A remote board may still be a failed member from the time when it gossiped.
       const isRemote = health?.Type === 'remote';
@@ -91,6 +94,7 @@ export default function node(view, name, tab) {
       return { history, leads, members, member, unapplied, row, device, past, quiet, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
     draw(data, { history, leads, members, member, unapplied, row, device, past, quiet, remote, away }) {
+      if (!data) return [failed(new Failure(404, ''), '', view, this), formerHistory(past, view)];
       const isDead = hasFailed(data.Checks);
       const isNew = data.Checks.some(isExpected);
       // Consul's servers do not write this into the catalog, so gossip counts too.
@@ -107,7 +111,7 @@ export default function node(view, name, tab) {
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: data.Address && h('code', null, short(data.Address)) };
       const isOld = isDead || problem || device?.Last;
       return [
-        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past), view), !isDevice && kind !== 'board' && buttons(data, members, view))),
+        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), !isDevice && kind !== 'board' && buttons(data, members, view))),
         trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
@@ -138,8 +142,17 @@ export default function node(view, name, tab) {
 /** What can be silenced: the node, a problem that its history has, or one of its checks. @param {any} data @param {any} past its history */
 function targets(data, past) {
   const kinds = (past?.Entries ?? []).filter((/** @type {any} */ one) => one.Node && one.Type === 'problem').map((/** @type {any} */ one) => one.Kind);
-  const checks = data.Checks.map((/** @type {any} */ one) => (one.CheckID === 'serfHealth' ? 'failed' : statusOf(one) === 'maintenance' ? '' : one.Name || one.CheckID));
-  return [...new Set(['', ...kinds, ...checks])].filter((name) => !['check', 'maintenance', 'more'].includes(name)).map((Problem) => ({ Node: data.Node, Problem }));
+  /** @type {any[]} */
+  const all = data.Checks;
+  if (all.some((one) => one.CheckID === 'serfHealth')) kinds.push('failed');
+  /** How many checks have an ID or name. @type {Map<string, number>} */
+  const uses = new Map();
+  for (const one of all) new Set([one.CheckID.toLowerCase(), one.Name.toLowerCase()]).forEach((word) => uses.set(word, (uses.get(word) ?? 0) + 1));
+  // The name of a check would also cover others with that name, and the servers prefer a check to a kind.
+  const ofKinds = [...new Set(kinds)].filter((kind) => !['check', 'maintenance', 'more'].includes(kind)).map((kind) => ({ Problem: uses.has(kind) ? `kind:${kind}` : kind }));
+  const checks = all.filter((one) => one.CheckID !== 'serfHealth' && statusOf(one) !== 'maintenance');
+  const ofChecks = checks.map((one) => ({ Service: one.ServiceName, Problem: one.Name && uses.get(one.Name.toLowerCase()) === 1 ? one.Name : one.CheckID }));
+  return [{}, ...ofKinds, ...ofChecks].map((target) => ({ Node: data.Node, ...target }));
 }
 
 /** A name as one argument of a shell. A board may have chosen it. @param {string} name */

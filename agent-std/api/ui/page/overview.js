@@ -9,7 +9,7 @@ import { counted, exact, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
 import { leader } from './lists.js';
 import { BY_KIND, grouping, map } from './map.js';
-import { silenceButton, silences } from './silences.js';
+import { choicesOf, silenceButton, silences } from './silences.js';
 
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
 const LATE = /[1-9][\d.]*s/;
@@ -114,9 +114,8 @@ function problem(one, data, view) {
   const [own] = one.Services;
   const word = one.Silenced ? say.silenced : one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' ? silence(one) : one.Kind === 'failed' && !one.Output && say.failedCause;
-  // Checks with different names have no common silence.
-  const target = { Node: one.NodeCount === 1 ? one.Nodes[0] : '', Service: one.ServiceName, Problem: one.Kind === 'check' ? one.Name : one.Kind };
-  const canSilence = data.Day && target.Problem && one.Status !== 'maintenance' && one.Kind !== 'no-leader';
+  const choices = choicesOf(one);
+  const canSilence = data.Day && choices.length > 0 && one.Status !== 'maintenance' && one.Kind !== 'no-leader';
   return [
     h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),
@@ -128,7 +127,7 @@ function problem(one, data, view) {
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
       one.Silenced && h('p', { class: 'dim' }, say.silencedUntil(exact(one.Silenced))),
     ],
-    canSilence && silenceButton([target], view, 'quiet'),
+    canSilence && silenceButton(choices, view, 'quiet'),
   ];
 }
 

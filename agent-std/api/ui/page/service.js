@@ -5,8 +5,8 @@ import { h } from '../dom.js';
 import { action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
-import { historySection, isKept, readHistory } from './history.js';
-import { readSilences, same, silenceButton, silences } from './silences.js';
+import { formerHistory, historySection, isKept, readHistory } from './history.js';
+import { choice, readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Serf's status of a member that is alive. */
 const ALIVE = 1;
@@ -63,7 +63,7 @@ export default function service(view, name, only, opened) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
-      if (!instances.length) return isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls));
+      if (!instances.length) return [isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls)), formerHistory(past, view)];
       const dns = dnsName(view, 'service', name);
       const dig = dns && agent.dns && `dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`;
       const known = history?.filter((/** @type {any} */ one) => one.From && (!only || instances.some((/** @type {any} */ own) => own.Node.Node === one.Node && ['', own.Service.ID].includes(one.ServiceID))));
@@ -75,7 +75,7 @@ export default function service(view, name, only, opened) {
       const checks = instances.flatMap((/** @type {any} */ one) => one.Checks).filter((/** @type {any} */ check) => check.ServiceID && statusOf(check) !== 'maintenance');
       const targets = [...new Set(['', ...checks.map((/** @type {any} */ check) => check.Name || check.CheckID)])].map((Problem) => ({ Node: only?.node, Service: name, Problem }));
       return [
-        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc), quiet && h('span', { class: 'actions' }, silenceButton(targets, view))),
+        h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc), quiet && h('span', { class: 'actions' }, silenceButton(targets.map(choice), view))),
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
         silences(quiet?.filter((/** @type {any} */ one) => same(one.Service, name) && (!only || !one.Node || same(one.Node, only.node))), view),
         profile(null, { 'DNS name': dns ? copied(dns) : say.noDns, 'Look it up': dig && copied(dig) }),

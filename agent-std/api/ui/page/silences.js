@@ -9,6 +9,7 @@ import { exact, say } from '../text.js';
  * @typedef {import('../main.js').View} View
  * @typedef {{Node?: string, Service?: string, Problem?: string}} Target what is empty stands for all
  * @typedef {Target & {Until: number, Reason: string}} Silence
+ * @typedef {{label: string, targets: Target[]}} Choice an option of the dialog, with the silences that it creates
  */
 
 const PATH = 'operator/silences';
@@ -27,33 +28,57 @@ export const readSilences = (view) =>
 /** Whether two names are equal for the servers. @param {string | undefined} a @param {string} b */
 export const same = (a, b) => a?.toLowerCase() === b.toLowerCase();
 
+/** The name of a problem, as other pages show it. A service only has checks. @param {string} problem @param {string} [service] */
+const title = (problem, service) => (problem.startsWith('check:') ? problem.slice('check:'.length) : (!service && say.kinds.get(problem.replace(/^kind:/, ''))) || problem.replace(/^kind:/, ''));
+
 /** What a silence covers, in words. @param {Target} target */
 const covered = ({ Node: node, Service: service, Problem: problem }) =>
-  `${problem ? `“${say.kinds.get(problem) ?? problem}”` : 'all problems'}${service ? ` of ${service}` : ''}${node ? `${service ? ' on' : ' of'} ${node}` : service ? '' : ' on all nodes'}`;
+  `${problem ? `“${title(problem, service)}”` : 'all problems'}${service ? ` of ${service}` : ''}${node ? `${service ? ' on' : ' of'} ${node}` : service ? '' : ' on all nodes'}`;
+
+/** The option for one silence. @param {Target} target @returns {Choice} */
+export const choice = (target) => ({ label: covered(target), targets: [target] });
+
+/** The options for a row of the overview: exactly that row, and then the same problem everywhere. @param {any} row @returns {Choice[]} */
+export function choicesOf(row) {
+  // Checks with different names have no common silence. Servers before 0.3 send no `Targets`, and do not know `kind:`.
+  const common = { Service: row.ServiceName, Problem: row.Kind === 'check' ? row.Name : row.Targets ? `kind:${row.Kind}` : row.Kind };
+  const areAllNamed = common.Problem && row.Nodes.length === row.NodeCount;
+  const nodes = row.NodeCount ? row.Nodes : [''];
+  /** @type {Target[]} */
+  const targets = row.Targets?.length ? row.Targets : areAllNamed ? nodes.map((/** @type {string} */ Node) => ({ ...common, Node })) : [];
+  const places = row.Nodes.join(', ') + (row.NodeCount > row.Nodes.length ? say.others(row.NodeCount - row.Nodes.length) : '');
+  const label = targets.length === 1 ? covered(targets[0]) : common.Problem ? covered({ ...common, Node: places }) : say.theseChecks(targets.length, places);
+  const choices = targets.length ? [{ label, targets }] : [];
+  if (common.Problem && row.NodeCount > 1) choices.push({ label: say.everywhere(covered(common), Boolean(common.Service)), targets: [common] });
+  return choices;
+}
 
 /** A time as a field of the type `datetime-local` has it. @param {number} at Unix milliseconds */
 const local = (at) => new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
 
 /**
  * The button that silences alerts. There is none in read-only pages.
- * @param {Target[]} targets among which the user chooses @param {View} view @param {string} [look] its class
+ * @param {Choice[]} choices among which the user chooses @param {View} view @param {string} [look] its class
  */
-export function silenceButton(targets, view, look) {
+export function silenceButton(choices, view, look) {
   if (agent.readOnly) return null;
   const click = async () => {
     const values = { target: '0', until: local(view.now() + SUGGESTED), reason: '' };
     const field = (/** @type {keyof values} */ name) => ({ name, oninput: (/** @type {any} */ event) => (values[name] = event.target.value) });
     const content = [
       h('p', null, say.aboutSilence),
-      h('p', null, h('label', null, 'Silence ', h('select', { ...field('target'), class: 'wide' }, targets.map((target, at) => h('option', { value: at }, covered(target)))))),
+      h('p', null, h('label', null, 'Silence ', h('select', { ...field('target'), class: 'wide' }, choices.map(({ label }, at) => h('option', { value: at }, label))))),
       h('p', null, h('label', null, 'Until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: local(view.now()) }))),
       h('p', null, h('label', null, 'Reason ', h('input', { ...field('reason'), class: 'wide', required: true, maxlength: REASON, autocomplete: 'off' }))),
     ];
     if ((await dialog('Silence alerts', content, ['Silence', 'Cancel'])) !== 'Silence') return;
-    const body = { ...targets[Number(values.target)], Until: new Date(values.until).getTime(), Reason: values.reason };
-    await attempt('Silence', () => view.read(PATH, {}, { method: 'PUT', body }), view);
+    const common = { Until: new Date(values.until).getTime(), Reason: values.reason };
+    const create = async () => {
+      for (const target of choices[Number(values.target)].targets) await view.read(PATH, {}, { method: 'PUT', body: { ...target, ...common } });
+    };
+    await attempt('Silence', create, view);
   };
-  return h('button', { type: 'button', key: 'silence', class: look, onclick: click, disabled: view.frozen, 'aria-label': `Silence ${covered(targets[0])}` }, 'Silence');
+  return h('button', { type: 'button', key: 'silence', class: look, onclick: click, disabled: view.frozen, 'aria-label': `Silence ${choices[0].label}` }, 'Silence');
 }
 
 /** The silences that have not ended, each with a button that ends it. @param {Silence[] | null | undefined} all @param {View} view */
