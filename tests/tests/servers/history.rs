@@ -142,3 +142,67 @@ fn a_board_is_awaited_without_an_alert_and_its_replacement_keeps_the_alert() {
     cluster.manage(&["device", "remove", "drawer"]).unwrap();
     assert!(!status(&cluster).1.contains("drawer"));
 }
+
+#[test]
+fn silences_take_printed_names_and_hide_the_checks_of_hidden_services() {
+    let cluster = SecureCluster::start(1).unwrap();
+    let check = json!({"CheckID": "payroll", "ServiceID": "job", "Status": "critical"});
+    let checks = json!([check, {"CheckID": "load", "Status": "passing"}]);
+    let node = json!({"Node": "pi", "Address": "10.0.0.1", "Service": {"Service": "job"}, "Checks": checks});
+    until("a write", || cluster.request("PUT", "/v1/catalog/register", &node.to_string()));
+    let silence = |args: &[&str]| cluster.run(&[&["silence", "-cluster=cluster"], args].concat());
+    let create = |args: &[&str]| silence(&[args, &["-until=150m", "-reason=repair"]].concat());
+    for problem in ["-problem=payroll", "-problem=load", "-problem=failed", "-problem=no answer"] {
+        let said = create(&["pi", problem]).unwrap();
+        assert!(said.trim().ends_with(", for 2 h 30 min"), "{said}");
+    }
+    assert_eq!(silence(&["list"]).unwrap().matches("no answer on pi").count(), 1);
+
+    let policy = json!({"Name": "nodes", "Rules": r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "deny" }"#});
+    cluster.request("PUT", "/v1/acl/policy", &policy.to_string()).unwrap();
+    let token = cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "nodes"}]}"#).unwrap();
+    for command in ["silence", "status"] {
+        let shown = cluster.run(&[command, &format!("-token={}", text(&token, "SecretID"))]).unwrap();
+        assert!(shown.contains("load on pi"), "{shown}");
+        assert!(!shown.contains("payroll"), "{shown}");
+    }
+    silence(&["pi", "-problem=no answer", "-end"]).unwrap();
+    assert!(!silence(&[]).unwrap().contains("no answer"));
+
+    // The alert of a service that is removed while it fails stays open.
+    prints(&cluster, &["history", "pi"], "payroll");
+    cluster.request("PUT", "/v1/catalog/deregister", r#"{"Node": "pi", "ServiceID": "job"}"#).unwrap();
+    create(&["-service=job"]).unwrap();
+    create(&["pi", "-problem=job: payroll"]).unwrap();
+    create(&["pi", "-problem=job: payrol"]).unwrap_err();
+    create(&["-service=jobs"]).unwrap_err();
+}
+
+#[test]
+fn a_sleeping_device_has_never_joined_until_its_first_report() {
+    let cluster = SecureCluster::start(1).unwrap();
+    cluster.manage(&["device", "add", "smoke"]).unwrap();
+    prints(&cluster, &["history", "smoke"], "never joined");
+    let (code, shown) = status(&cluster);
+    assert_eq!(code, Some(1), "{shown}");
+    assert!(shown.contains("never joined on smoke"), "{shown}");
+    prints(&cluster, &["device", "list"], "  never joined  ");
+    cluster.manage(&["silence", "smoke", "-until=1h", "-reason=in its box"]).unwrap();
+    assert_eq!(status(&cluster).0, Some(0));
+
+    // A gateway writes the node at the first report, and removes it if the device signs off.
+    let node = json!({"Node": "smoke", "Address": "10.0.0.9", "NodeMeta": {"device": "udp"}});
+    cluster.request("PUT", "/v1/catalog/register", &node.to_string()).unwrap();
+    until("the end in the history", || {
+        let shown = cluster.manage(&["history", "smoke"])?;
+        wait::check(!shown.contains("ongoing"), || shown)
+    });
+    cluster.request("PUT", "/v1/catalog/deregister", r#"{"Node": "smoke"}"#).unwrap();
+    assert!(!status(&cluster).1.contains("never joined"));
+    prints(&cluster, &["history", "smoke"], "not in the catalog");
+    assert!(!status(&cluster).1.contains("never joined"));
+
+    cluster.manage(&["device", "remove", "smoke"]).unwrap();
+    cluster.manage(&["device", "add", "smoke"]).unwrap();
+    prints(&cluster, &["status"], "never joined");
+}
