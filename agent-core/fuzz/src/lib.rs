@@ -13,7 +13,7 @@ use agent_core::{
     wire::{
         channel::{self, Initiator, Keys, RecordBuffer},
         msgpack::Writer,
-        rpc::Reply,
+        rpc::{Method, Reply, fields},
     },
 };
 use harness::{TestAgent, compressed, sealed_datagram, sealed_stream};
@@ -71,6 +71,10 @@ pub fn stream(data: &[u8]) {
 /// The reply of a server to a call. It must be read in the same way whether it arrives whole or in pieces, whose length
 /// is the second byte. The first byte is not used, but the inputs of the corpus have it.
 pub fn rpc_reply(data: &[u8]) {
+    // The records in replies are those of registrations, so these inputs also suit the check of a board's calls.
+    for method in Method::ALL {
+        let _ = fields::check(method.name(), data);
+    }
     let Some((&[_, piece], bytes)) = data.split_first_chunk() else { return };
     let read = |piece: usize| {
         let (mut reply, mut items) = (Reply::new(), Vec::new());

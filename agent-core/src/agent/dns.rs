@@ -34,6 +34,7 @@ use directory::{AgentDirectory, is_in, own_instances};
 const QUERY: usize = 320;
 /// Number of instances stored per look-up: as many as a plain UDP answer contains (Consul `udp_answer_limit`).
 const INSTANCES: usize = 3;
+const _: () = assert!(INSTANCES <= crate::wire::rpc::fields::MAX_INSTANCES as usize);
 /// 5 s: how long a query waits for a server. Clients give up after about this time.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// 2 s: how long an answer is used without asking again. This is enough for the queries that a client sends together

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::wire::msgpack::{Kind, Reader, Writer};
+use crate::wire::{
+    msgpack::{Kind, Reader, Writer},
+    rpc::fields,
+};
 
 /// The content of the fake server, and the calls that it has answered.
 #[derive(Default)]
@@ -18,6 +21,8 @@ pub(crate) struct Server {
     pub(crate) index: u64,
     /// The requests of operators, for the next polls.
     pub(crate) requests: Vec<u64>,
+    /// Whether calls may have fields that servers refuse on the channel of boards.
+    pub(crate) is_for_machine: bool,
     /// Method and arguments of every call.
     pub(crate) calls: Vec<(String, Value)>,
     /// The errors to return, by method.
@@ -40,8 +45,11 @@ impl Server {
         whole.skip().ok()?;
         let mut reader = Reader::new(bytes);
         let header = unpack(&mut reader);
-        let args = unpack(&mut reader);
         let method = header["ServiceMethod"].as_str().unwrap_or("").to_string();
+        if !self.is_for_machine {
+            assert_eq!(fields::check(&method, reader.rest()), Ok(()), "servers refuse this {method} of a board");
+        }
+        let args = unpack(&mut reader);
         if args["MinQueryIndex"].as_u64().is_some_and(|seen| seen == self.index) {
             return None;
         }

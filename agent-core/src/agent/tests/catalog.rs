@@ -111,6 +111,7 @@ fn a_proxy_is_written_again_only_if_the_catalog_differs() {
     for wrong in [json!({ "ID": "other" }), json!([])] {
         assert!(world.agent.register_in_mesh(world.now, &def, &pack(&wrong)).is_err(), "{wrong}");
     }
+    world.server.is_for_machine = true;
     world.agent.register_in_mesh(world.now, &def, &pack(&fields)).unwrap();
     world.meet_server();
     world.run(secs(5));

@@ -11,7 +11,7 @@ use crate::{
     wire::{
         channel::{self as wire, Keys, Opener, RecordBuffer, Sealer},
         msgpack::Reader,
-        rpc::heartbeat::INTERRUPT,
+        rpc::{fields, heartbeat::INTERRUPT},
     },
 };
 
@@ -160,6 +160,9 @@ impl Site {
             let (_, reply) = self.catalog.answer(&bytes).unwrap();
             return self.send(&reply);
         }
+        let mut call = Reader::new(&bytes);
+        call.skip().unwrap();
+        assert_eq!(fields::check("Board.Heartbeat", call.rest()), Ok(()), "servers refuse this heartbeat");
         if args != json!({}) {
             line.heartbeat = args.clone();
         }

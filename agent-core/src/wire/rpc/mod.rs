@@ -14,6 +14,7 @@
 
 pub mod control;
 mod digest;
+pub mod fields;
 pub(crate) mod heartbeat;
 mod reply;
 pub mod request;
