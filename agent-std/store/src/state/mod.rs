@@ -10,7 +10,7 @@
 //!   by name, and `transitions` has earlier statuses of checks. `history` keeps the problems of 30 days.
 //! - Writes: `catalog`, `kv`, `session`, `coordinate`, `query`, `config_entry`, `autopilot`, `acl`,
 //!   `authority`, `intention` and `txn`.
-//! - Reads: `read` and `watch`.
+//! - Reads: `read` and `watch`. `size` measures what a node adds to their answers.
 //! - Formats: `command` is the content of the log, `persist` the snapshot, and `consul` the content of Consul's
 //!   archives. `restore` replaces the state with an archive. `persist` and `command` also read the formats of earlier
 //!   versions, so no stored file has to be upgraded.
@@ -36,6 +36,7 @@ mod read_ahead;
 mod records;
 mod restore;
 mod session;
+mod size;
 mod snapshot_format;
 mod tables;
 mod transitions;
@@ -55,6 +56,7 @@ pub use consul::{ArchiveStateError, Idle};
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
 pub use restore::RestorePiece;
+pub use size::RECORD_SIZE;
 pub use snapshot_format::RestoreError;
 use tables::Change;
 pub use tables::{NodeEntry, State};

@@ -12,7 +12,10 @@ use agent_base::model::{
     CheckDefinition, Connect, HealthCheck, LaterFields, Map, NodeService, Proxy, ServiceAddress, Weights, is_zero,
 };
 
-use super::tables::Name;
+use super::{
+    size::{RECORD_SIZE, of_items, of_rare},
+    tables::Name,
+};
 
 /// A record in a set that is ordered by id. Clones share the same record.
 #[derive(Debug)]
@@ -104,7 +107,12 @@ impl Tags {
         Tags(tags.map(|tags| tags.iter().map(|tag| tag.as_str().into()).collect()))
     }
 
-    fn iter(&self) -> impl Iterator<Item = &str> {
+    /// The same for all who share the list.
+    pub fn address(&self) -> Option<*const Box<str>> {
+        self.0.as_ref().map(|tags| tags.as_ptr())
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().flat_map(|tags| tags.iter()).map(|tag| &**tag)
     }
 
@@ -182,6 +190,15 @@ impl ServiceRecord {
 
     pub(super) fn shared_tags(&self) -> &Tags {
         &self.tags
+    }
+
+    /// Its part of [`NodeEntry::expanded_size`](super::NodeEntry::expanded_size), in bytes.
+    pub(super) fn size(&self) -> usize {
+        let meta = self.meta().into_iter().flatten().flat_map(|(key, value)| [&**key, &**value]);
+        let addresses = self.tagged_addresses.as_deref().into_iter().flatten();
+        let addresses = addresses.flat_map(|(name, it)| [&**name, &*it.address]);
+        let rare = self.rare.as_ref().map_or(0, |rare| of_rare(&(&rare.proxy, &rare.connect, &rare.later)));
+        RECORD_SIZE + self.id.len() + self.texts.all.len() + of_items(self.tags().chain(meta).chain(addresses)) + rare
     }
 
     /// [`NodeService::service`]
@@ -323,6 +340,15 @@ impl CheckRecord {
         let unchanged = service
             .filter(|service| service.name() == check.service_name && service.tags.is(check.service_tags.as_ref()));
         Self::new(check, node, unchanged)
+    }
+
+    pub(super) fn service_tags(&self) -> &Tags {
+        &self.service_tags
+    }
+
+    /// Its part of [`NodeEntry::expanded_size`](super::NodeEntry::expanded_size), in bytes.
+    pub(super) fn size_without_tags(&self) -> usize {
+        RECORD_SIZE + self.node.len() + self.texts.all.len() + self.definition.as_ref().map_or(0, of_rare)
     }
 
     /// [`HealthCheck::node`]
