@@ -13,7 +13,7 @@ use agent_base::{
     text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
-pub use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, GATEWAY, IDENTIFIER, MQTT, Silence, WITHIN};
+pub use agent_health::device::{BROKER, CHECK, DEVICE, DeviceOutput, GATEWAY, IDENTIFIER, MQTT, Silence, UDP, WITHIN};
 use serde::Deserialize;
 
 use crate::{
@@ -21,8 +21,6 @@ use crate::{
     record::{KEYS, Service},
 };
 
-/// The value of [`DEVICE`] for devices that report by datagrams.
-pub const UDP: &str = "udp";
 /// Node metadata: the name that the owner has given such a device. It is missing if the device announces none, and so
 /// are the next three.
 pub const DISPLAY_NAME: &str = "display_name";

@@ -10,8 +10,10 @@ use serde::Serialize;
 
 use super::reported;
 
-/// Node metadata: how the device reports. Other nodes do not have it.
+/// Node metadata: how the device reports. Other nodes may have it as a label, so ask [`NodeKind`](crate::NodeKind).
 pub const DEVICE: &str = "device";
+/// The value of [`DEVICE`] for devices that report by datagrams.
+pub const UDP: &str = "udp";
 /// The value of [`DEVICE`] for devices behind an MQTT broker.
 pub const MQTT: &str = "mqtt";
 /// Node metadata: by what such a device tells itself apart from all others. Gateways of the first release did not write

@@ -50,6 +50,7 @@ pub use delivery::{Delivery, DeliveryError};
 pub use denied::Denied;
 pub use expected_servers::{ExpectedServers, ServerName};
 pub use findings::{Finding, Findings, Health};
+pub use kinds::{NodeKind, SERVER_SERVICE};
 pub use leader::Leader;
 pub use node::Node;
 pub use overview::{CHANGES, Overview};

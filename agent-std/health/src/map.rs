@@ -48,7 +48,7 @@ impl<'a> Map<'a> {
         let keys = keys(nodes);
         let place =
             || PLACES.into_iter().find_map(|place| keys.iter().copied().find(|key| key.eq_ignore_ascii_case(place)));
-        let kind = || nodes.iter().filter_map(NodeKind::of).any(NodeKind::is_embedded).then_some(BY_KIND);
+        let kind = || nodes.iter().filter_map(NodeKind::of_item).any(NodeKind::is_embedded).then_some(BY_KIND);
         let by = match by {
             BY_NAME => None,
             BY_KIND => Some(BY_KIND),
@@ -61,7 +61,7 @@ impl<'a> Map<'a> {
         let mut named = 0;
         for node in nodes {
             let name = match by {
-                Some(BY_KIND) => NodeKind::of(node).map_or("", Into::into),
+                Some(BY_KIND) => NodeKind::of_item(node).map_or("", Into::into),
                 Some(key) => node.meta(key).unwrap_or_default(),
                 None if has_names => beginning(node.name),
                 None => "",

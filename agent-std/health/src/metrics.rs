@@ -40,7 +40,8 @@ pub fn of_leader(health: &Health<'_>) -> String {
     let mut page = complete(!health.is_partial);
     problems(&mut page, health);
     let nodes = health.items(ListingKind::Nodes);
-    let embedded = nodes.iter().filter_map(|item| Some((item, NodeKind::of(item).filter(|kind| kind.is_embedded())?)));
+    let embedded =
+        nodes.iter().filter_map(|item| Some((item, NodeKind::of_item(item).filter(|kind| kind.is_embedded())?)));
     let embedded: Vec<_> = embedded.collect();
     header(&mut page, "lictor_board_info", "gauge", "Always 1. Its labels describe a board or device.");
     for (item, kind) in &embedded {

@@ -6,9 +6,9 @@
 
 use agent_base::{
     listed::{CheckView, NodeView},
-    model::{Map, SERF_HEALTH, WARNING},
+    model::{SERF_HEALTH, WARNING},
 };
-use agent_embedded::{core::agent::SyncProblem, report::BOARD};
+use agent_embedded::core::agent::SyncProblem;
 
 /// The gossip tag in which a member says why it cannot register.
 pub const TAG: &str = SyncProblem::TAG;
@@ -23,13 +23,6 @@ pub const UNKNOWN_PROBLEM: &str = "cannot register: the reason is unknown, becau
 
 /// Longest unknown value of [`TAG`] that is shown, in bytes. Known values have less than half of this.
 const MAX_VALUE: usize = 32;
-
-/// Whether a node with this metadata is a board. The agent of a machine may have the key [`BOARD`], too, but it always has
-/// `consul-network-segment`.
-pub fn is_board(meta: Option<&Map<String>>) -> bool {
-    let has = |key: &str| meta.is_some_and(|meta| meta.contains_key(key));
-    (has(BOARD) || has(UNREGISTERED)) && !has("consul-network-segment")
-}
 
 /// Explains the value of a member's [`TAG`]: one sentence with the reason, then what to do. `None`: there is no problem.
 pub fn reported_problem(tag: Option<&str>) -> Option<String> {

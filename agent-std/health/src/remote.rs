@@ -8,6 +8,7 @@ use std::{net::IpAddr, ops::RangeInclusive};
 use agent_base::{
     listed::{CheckView, NodeView},
     model::{HealthCheck, SERF_HEALTH},
+    name_case::fold,
 };
 use serde::Serialize;
 
@@ -17,6 +18,11 @@ use crate::reported;
 pub const INTERVALS: RangeInclusive<u32> = 10..=900;
 /// The type of the check.
 const TYPE: &str = "remote";
+
+/// Returns the key whose value is the node ID of a remote board that has left. This is a stored format.
+pub fn id_key(node: &str) -> String {
+    format!("lictor/board-ids/{}", fold(node))
+}
 
 /// The leader's record of a remote board.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -238,7 +238,7 @@ impl Searched for Item<'_> {
         match field {
             Field::Board | Field::Firmware | Field::Reset => self.board_property(field).is_some_and(test),
             Field::Status => test(self.status().as_str()),
-            Field::Kind => NodeKind::of(self).is_some_and(|kind| test(kind.into())),
+            Field::Kind => NodeKind::of_item(self).is_some_and(|kind| test(kind.into())),
             Field::Tag => services.any(|service| service.any_tag(&mut |tag| test(tag))),
             Field::Service => services.any(|service| test(service.name())),
             Field::Node => match self.node {
@@ -273,23 +273,28 @@ impl Health<'_> {
     }
 }
 
+fn is_listed_board(node: &Node<'_>, findings: &[Finding]) -> bool {
+    let has = |key| node.meta.is_some_and(|meta| meta.contains_key(key));
+    let mut refusals = findings.iter().filter(|finding| finding.kind == ProblemKind::Registration);
+    match NodeKind::of(node) {
+        // A board that has just joined is not listed yet, because it would count as healthy.
+        NodeKind::Board if has(UNREGISTERED) && !has(BOARD) => {
+            let has_registered = !node.services.is_empty() || node.checks.iter().any(|check| check.id() != SERF_HEALTH);
+            has_registered || node.has_failed || Awaited::of_node(node).is_some() || refusals.next().is_some()
+        }
+        NodeKind::Board => true,
+        // Consul's servers do not mark a board that cannot register.
+        NodeKind::Member | NodeKind::External => refusals.any(|finding| finding.is_board),
+        NodeKind::Server | NodeKind::Client | NodeKind::Sleeping | NodeKind::Mqtt => false,
+    }
+}
+
 fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
     let nodes = &health.nodes;
     if kind != ListingKind::Services {
-        let has = |node: &NodeView<'_>, key| node.meta.is_some_and(|meta| meta.contains_key(key));
         let is_listed = |node: &&Node<'_>| match kind {
-            // A board that has just joined is not listed yet, because it would count as healthy. Consul's servers do
-            // not mark it.
-            ListingKind::Boards => {
-                let is_marked = has(node, UNREGISTERED);
-                let is_refused = |it: &Finding| it.kind == ProblemKind::Registration && (is_marked || it.is_board);
-                has(node, BOARD)
-                    || Awaited::of_node(node).is_some()
-                    || (!is_marked && Remote::of_node(node).is_some())
-                    || (is_marked && node.has_failed)
-                    || health.of(node.name).iter().any(is_refused)
-            }
-            ListingKind::Devices => has(node, device::DEVICE),
+            ListingKind::Boards => is_listed_board(node, health.of(node.name)),
+            ListingKind::Devices => NodeKind::of(node).is_device(),
             ListingKind::Nodes | ListingKind::Services => true,
         };
         let items = nodes.iter().filter(is_listed).map(|node| {

@@ -9,14 +9,14 @@ use agent_embedded::{
 };
 use agent_rollout::{DENIED, Wanted, abandoned, panic_note};
 
-use crate::{Finding, ProblemKind, node::has_failed};
+use crate::{Finding, NodeKind, ProblemKind, node::has_failed};
 
 /// So many crashes, with less than a day between them, are a problem. A single one only shows in `device list`.
 pub(crate) const CRASHES: u8 = 2;
 
 /// Returns what a board says about its updates. `None`: the node takes none.
 pub fn metadata(node: &NodeView<'_>) -> Option<Metadata> {
-    let meta = node.meta.filter(|meta| meta.contains_key(BOARD))?;
+    let meta = node.meta.filter(|meta| meta.contains_key(BOARD) && NodeKind::of(node) == NodeKind::Board)?;
     Metadata::parse(|key| meta.get(key).map(String::as_str))
 }
 

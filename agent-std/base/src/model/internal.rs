@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ByteString, HealthCheck, Map, NodeService, QueryOptions, QuerySource, catalog::replies, common::QueryMeta, is_zero,
+    ByteString, HealthCheck, Map, Node, NodeService, NodeServices, QueryOptions, QuerySource, catalog::replies,
+    common::QueryMeta, is_zero,
 };
 
 /// A node and everything on it.
@@ -25,6 +26,15 @@ pub struct NodeInfo {
     pub services: Option<Vec<NodeService>>,
     /// Checks.
     pub checks: Option<Vec<HealthCheck>>,
+}
+
+/// The result has no checks.
+impl From<NodeServices> for NodeInfo {
+    fn from(found: NodeServices) -> Self {
+        let Node { id, node, address, tagged_addresses, meta, .. } = found.node.unwrap_or_default();
+        let services = found.services.map(|services| services.into_values().collect());
+        NodeInfo { id, node, address, tagged_addresses, meta, services, checks: None }
+    }
 }
 
 replies! {

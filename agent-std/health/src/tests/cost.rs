@@ -70,6 +70,7 @@ fn work(shape: Shape, count: usize) -> u64 {
         id: "",
         name: "host",
         address: "",
+        tagged_addresses: None,
         meta: None,
         services: services.values().map(|service| service as _).collect(),
         checks: checks.iter().map(|check| check as _).collect(),

@@ -4,7 +4,7 @@ use agent_core::{
     agent::START_KEY,
     wire::rpc::control::{DONE, IDENTIFY, LOGS, RESTART, UNAUTHENTICATED},
 };
-use agent_health::registration::is_board;
+use agent_health::NodeKind;
 use tokio::time::{sleep, timeout};
 
 use super::*;
@@ -80,11 +80,12 @@ fn obstacle(state: &State, name: &str) -> Option<Failure> {
         return Some((BoardFailure::NoBoard, format!("there is no node {name:?}")));
     };
     let meta = entry.node.meta.as_ref();
+    let kind = NodeKind::of(&entry.into());
     if entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() == CRITICAL) {
         Some((BoardFailure::NoAnswer, format!("{name:?} does not answer: check its power and its network")))
-    } else if meta.is_some_and(|meta| meta.contains_key(START_KEY)) {
+    } else if !kind.is_machine() && meta.is_some_and(|meta| meta.contains_key(START_KEY)) {
         None
-    } else if is_board(meta) || is_remote(state, name) {
+    } else if kind == NodeKind::Board {
         let Feature { name: feature, since, .. } = Feature::BOARD_REQUESTS;
         let text = format!(
             "the firmware of {name:?} does not support {feature}, or the board has not registered yet: it needs Lictor \

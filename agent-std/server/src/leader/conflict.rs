@@ -11,7 +11,7 @@ use agent_base::{
     model::{Map, RegisterRequest, SERF_HEALTH},
     name_case,
 };
-use agent_health::Awaited;
+use agent_health::{Awaited, NodeKind};
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
@@ -87,9 +87,7 @@ fn has_no_agent(entry: &NodeEntry) -> bool {
 
 /// Whether an agent has written the node. The leader's own record of a member has no tagged addresses.
 fn is_from_agent(entry: &NodeEntry) -> bool {
-    let (node, Some(meta)) = (&entry.node, &entry.node.meta) else { return false };
-    // The agents of machines add this key.
-    !node.id.is_empty() && (meta.contains_key("consul-network-segment") || is_empty(node.tagged_addresses.as_ref()))
+    NodeKind::is_from_agent(&entry.into())
 }
 
 /// Whether a map is there, but empty. Boards send their tagged addresses like that, and other callers omit them.

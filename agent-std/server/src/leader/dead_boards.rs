@@ -10,7 +10,7 @@ use agent_base::{
     model::{CRITICAL, RegisterRequest, SERF_HEALTH},
 };
 use agent_core::pool::MemberStatus;
-use agent_health::registration::is_board;
+use agent_health::NodeKind;
 use agent_rpc::RpcError;
 
 use super::{LOG, Leader, UNREACHABLE, forgotten, is_cut_off, serf_health};
@@ -23,7 +23,12 @@ impl Leader {
     /// Whether this node stays in the catalog when gossip has forgotten it.
     pub(super) fn keeps(&self, node: &str) -> bool {
         self.server.shared.config.keep_dead_boards
-            && self.server.store().state().node(node).is_some_and(|entry| is_board(entry.node.meta.as_ref()))
+            && self
+                .server
+                .store()
+                .state()
+                .node(node)
+                .is_some_and(|entry| NodeKind::of(&entry.into()) == NodeKind::Board)
     }
 
     /// Handles a member that gossip has just forgotten. After `force-leave`, its status is `Left`.

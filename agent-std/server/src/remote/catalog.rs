@@ -5,12 +5,13 @@ use std::{net::IpAddr, sync::Arc};
 use agent_base::{
     log_seldom,
     model::{
-        CRITICAL, DeregisterRequest, HealthCheck, Map, PASSING, RegisterRequest, SERF_HEALTH, TxnCheckOp, TxnOp,
+        CRITICAL, DeregisterRequest, HealthCheck, PASSING, RegisterRequest, SERF_HEALTH, TxnCheckOp, TxnOp,
         WARNING,
     },
     name_case::{fold, same},
 };
 use agent_health::{
+    NodeKind,
     registration::{self, UNREGISTERED},
     remote::Remote,
 };
@@ -172,11 +173,11 @@ fn require_own_node(state: &State, node: &str, id: &str) -> Result<(), &'static 
 }
 
 fn is_board(entry: &NodeEntry) -> bool {
-    let (meta, addresses) = (entry.node.meta.as_ref(), entry.node.tagged_addresses.as_ref());
-    // Firmware need not name its model. But only boards register an empty map of addresses.
-    let is_from_firmware =
-        || addresses.is_some_and(Map::is_empty) && meta.is_some_and(|it| !it.contains_key("consul-network-segment"));
-    registration::is_board(meta) || is_from_firmware() || record(entry).is_some()
+    match NodeKind::of(&entry.into()) {
+        // Its last registration may have crossed the removal of its node.
+        NodeKind::External => NodeKind::is_from_agent(&entry.into()),
+        kind => kind == NodeKind::Board,
+    }
 }
 
 /// Returns the command that marks an expired board as critical. `None`: it is gone, or is a gossip member by now.

@@ -18,6 +18,7 @@ use agent_embedded::{
     provision::{Error, MoreSettings, Settings},
     registration::Registration,
 };
+use agent_health::NodeKind;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ use super::{
     board_acls::{self, BoardAcls, policy_path, token_path},
     cluster_settings::{self, Folder},
     files,
-    nodes::{Nodes, Owner},
+    nodes::Nodes,
     policy::{self, Needs, Rule},
     provision::Board,
     remote,
@@ -248,12 +249,18 @@ impl Enrolment {
                 "-out names a file that is not the image of a board: choose another one, or delete it".to_owned()
             );
         }
-        let (owner, tokens) = (self.nodes.owner(&name), self.acls.tokens_of(&name));
+        let tokens = self.acls.tokens_of(&name);
+        let registered = self.nodes.registered_kind(&self.admin, &name)?;
+        // A stolen board must not prevent its replacement by the tags of a machine.
+        let is_board = !tokens.is_empty() && registered == Some(NodeKind::Member);
+        let kind = if is_board { Some(NodeKind::Board) } else { self.nodes.kind(&name, registered) };
         let meta = &board.input.node_meta;
         let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces, meta: meta.clone() };
-        match owner {
-            Some(Owner::Machine) => return Err(format!("{name} is the name of a machine: choose another one")),
-            Some(Owner::SleepingDevice) => {
+        match kind {
+            Some(kind) if kind.is_machine() => {
+                return Err(format!("{name} is the name of a machine: choose another one"));
+            }
+            Some(kind) if kind.is_device() => {
                 return Err(format!("{name} is the name of a sleeping device: choose another one"));
             }
             None if tokens.is_empty() => return Ok(new(None)),

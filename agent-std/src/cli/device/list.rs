@@ -9,8 +9,7 @@ use std::{
 use agent_base::peer::Version;
 use agent_devices as sleeping;
 use agent_health::{
-    Findings, Health, Item, ListingKind, ProblemKind,
-    registration::UNREGISTERED,
+    Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
     remote::Remote,
     restarts::with_reason,
     updates::{self, WantedReleases},
@@ -241,7 +240,7 @@ fn devices(health: &Health<'_>) -> Vec<Device> {
 
 fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     let (node, meta) = (item.node?, |key: &str| item.meta(key).map(str::to_owned));
-    let gateway = meta(sleeping::DEVICE).and(meta(sleeping::GATEWAY).or(meta(sleeping::BROKER)));
+    let gateway = meta(sleeping::GATEWAY).or(meta(sleeping::BROKER)).filter(|_| NodeKind::of(node).is_device());
     let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
     let report = with_reason(node, report.map_or("", |check| check.output()));
     let keys = updates::metadata(node).into_iter().flat_map(|it| [it.everyday_key, it.emergency_key]).flatten();

@@ -1,31 +1,19 @@
 //! Finds out who has a node name, and registers or removes the node of a board.
 
-use agent_base::{feature::Feature, model::Map, url::escape_path};
-use agent_devices::{DEVICE, KEYS};
+use agent_base::{
+    feature::Feature,
+    model::{HealthCheck, Map, NodeInfo, NodeServices, SERF_HEALTH},
+    url::escape_path,
+};
+use agent_devices::KEYS;
 use agent_embedded::report::BOARD;
-use agent_health::{Awaited, registration::UNREGISTERED};
+use agent_health::{Awaited, NodeKind, registration::UNREGISTERED, remote::id_key};
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
 
 use super::admin::{Admin, Member, text};
-use crate::cli::client::ClientError;
-
-/// Node metadata that only the agents of machines have.
-const AGENT_META: &str = "consul-network-segment";
-
-/// What has a node name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owner {
-    /// A server or client.
-    Machine,
-    /// A device that reports to a gateway.
-    SleepingDevice,
-    /// A board, also one that has never registered.
-    Board,
-    /// A member or node that does not say what it is.
-    Unknown,
-}
+use crate::cli::client::{Client, ClientError};
 
 /// The names that are in use in a datacenter. Like the servers, it ignores case.
 pub struct Nodes {
@@ -51,20 +39,32 @@ impl Nodes {
         Ok(Nodes { members: admin.members()?, catalog, records })
     }
 
-    /// Returns what has this name, or `None` if it is free.
-    pub fn owner(&self, name: &str) -> Option<Owner> {
-        let (member, node) = (self.member(name), self.node(name));
-        let has_meta = |key: &str| node.is_some_and(|node| node["Meta"].get(key).is_some());
-        let has_record = |key: &String| key.strip_prefix(KEYS).is_some_and(|own| own.eq_ignore_ascii_case(name));
-        // Boards always announce that they do not check tokens.
-        if has_meta(AGENT_META) || member.is_some_and(|member| member.is_server() || member.tag("acls") == "1") {
-            Some(Owner::Machine)
-        } else if has_meta(DEVICE) || self.records.iter().any(has_record) {
-            Some(Owner::SleepingDevice)
-        } else if has_meta(BOARD) || has_meta(UNREGISTERED) || member.is_some_and(Member::is_board) {
-            Some(Owner::Board)
-        } else {
-            (member.is_some() || node.is_some()).then_some(Owner::Unknown)
+    /// Returns what the catalog has under this name.
+    ///
+    /// # Errors
+    /// The node cannot be read.
+    pub fn registered_kind(&self, admin: &Admin, name: &str) -> Result<Option<NodeKind>, String> {
+        let Some(node) = self.node(name) else { return Ok(None) };
+        let found = admin.client.get(&format!("/v1/catalog/node/{}", escape_path(text(node, "Node"))), &[]);
+        let kind = found.and_then(|found: Option<_>| found.map(|found| kind_of(&admin.client, found)).transpose());
+        kind.map_err(|error| format!("Error reading the node {name}: {error}"))
+    }
+
+    /// Returns what has this name, or `None` if it is free. Where [`Nodes::registered_kind`] says little, a device's record
+    /// or gossip may say more. A member chooses its tags itself.
+    pub fn kind(&self, name: &str, registered: Option<NodeKind>) -> Option<NodeKind> {
+        if !matches!(registered, None | Some(NodeKind::Member | NodeKind::External)) {
+            return registered;
+        }
+        let is_record = |key: &String| key.strip_prefix(KEYS).is_some_and(|own| own.eq_ignore_ascii_case(name));
+        match self.member(name) {
+            Some(member) if member.is_server() => Some(NodeKind::Server),
+            // Boards always announce that they do not check tokens.
+            Some(member) if member.tag("acls") == "1" => Some(NodeKind::Client),
+            _ if self.records.iter().any(is_record) => Some(NodeKind::Sleeping),
+            Some(member) if member.is_board() => Some(NodeKind::Board),
+            Some(_) => Some(NodeKind::Member),
+            None => registered,
         }
     }
 
@@ -118,10 +118,17 @@ impl Nodes {
         if let Some(member) = self.member(name) {
             prune(admin, member).map_err(failed)?;
         }
-        if let Some(node) = self.node(name) {
-            admin.put("/v1/catalog/deregister", &json!({ "Node": text(node, "Node") })).map_err(failed)?;
+        // A board may have registered its node since the catalog was read.
+        let known = self.node(name).map(|node| text(node, "Node"));
+        match admin.put("/v1/catalog/deregister", &json!({ "Node": known.unwrap_or(name) })) {
+            Err(ClientError::Status { status: 403, .. }) if known.is_none() => {}
+            removed => drop(removed.map_err(failed)?),
         }
-        Ok(())
+        match admin.delete(&format!("/v1/kv/{}", escape_path(&id_key(name)))) {
+            // The key only exists after a leave, and does not matter to a board that is provisioned again.
+            Ok(()) | Err(ClientError::Status { status: 403, .. }) => Ok(()),
+            Err(error) => Err(failed(error)),
+        }
     }
 
     fn member(&self, name: &str) -> Option<&Member> {
@@ -131,6 +138,29 @@ impl Nodes {
     fn node(&self, name: &str) -> Option<&Value> {
         self.catalog.iter().find(|node| text(node, "Node").eq_ignore_ascii_case(name))
     }
+}
+
+/// Returns the kind of a node. It reads only the check `serfHealth`, because all checks of a stolen board may be too large
+/// for any answer.
+fn kind_of(client: &Client, found: NodeServices) -> Result<NodeKind, ClientError> {
+    let mut node = NodeInfo::from(found);
+    // No check makes a board anything else.
+    if NodeKind::of(&(&node).into()) == NodeKind::Board {
+        return Ok(NodeKind::Board);
+    }
+    let read = json!([{"Check": {"Verb": "get", "Check": {"Node": node.node, "CheckID": SERF_HEALTH}}}]);
+    match client.put("/v1/txn", &[], read.to_string()) {
+        Ok(answer) => {
+            let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
+            let [check_id, status, kind, notes] = ["CheckID", "Status", "Type", "Notes"]
+                .map(|field| text(&answer["Results"][0]["Check"], field).to_owned());
+            node.checks = Some(vec![HealthCheck { check_id, status, kind, notes, ..HealthCheck::default() }]);
+        }
+        // The node has no such check.
+        Err(ClientError::Status { status: 409, .. }) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(NodeKind::of(&(&node).into()))
 }
 
 /// Removes a member from the member lists of all agents.
@@ -147,28 +177,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_belong_to_machines_devices_and_boards() {
-        let member = |name: &str, acls: &str| json!({ "Name": name, "Addr": "10.0.0.1", "Port": 1, "Status": 1, "Tags": { "acls": acls } });
-        let node = |name: &str, key: &str| json!({ "Node": name, "Meta": { key: "" } });
-        let nodes = Nodes {
-            members: serde_json::from_value(json!([member("web", "1"), member("oven", "0"), member("mute", "0")]))
-                .unwrap(),
-            catalog: vec![
-                node("off", AGENT_META),
-                node("lamp", DEVICE),
-                node("oven", BOARD),
-                node("new", UNREGISTERED),
-            ],
-            records: vec![format!("{KEYS}door")],
-        };
-        for (names, owner) in [
-            (["Web", "off"], Some(Owner::Machine)),
-            (["lamp", "Door"], Some(Owner::SleepingDevice)),
-            (["new", "OVEN"], Some(Owner::Board)),
-            (["mute", "Mute"], Some(Owner::Unknown)),
-            (["free", "doo"], None),
+    fn gossip_and_records_only_count_where_the_catalog_says_little() {
+        let member =
+            |name: &str, tags: Value| json!({ "Name": name, "Addr": "10.0.0.1", "Port": 1, "Status": 1, "Tags": tags });
+        let members = json!([
+            member("web", json!({"acls": "1"})),
+            member("oven", json!({"build": "1.8.7"})),
+            member("mute", json!({})),
+        ]);
+        let members = serde_json::from_value(members).unwrap();
+        let nodes = Nodes { members, catalog: Vec::new(), records: vec![format!("{KEYS}door")] };
+        for (name, registered, kind) in [
+            ("Web", None, Some(NodeKind::Client)),
+            ("web", Some(NodeKind::Board), Some(NodeKind::Board)),
+            ("OVEN", Some(NodeKind::Member), Some(NodeKind::Board)),
+            ("oven", Some(NodeKind::Client), Some(NodeKind::Client)),
+            ("Door", None, Some(NodeKind::Sleeping)),
+            ("mute", None, Some(NodeKind::Member)),
+            ("nas", Some(NodeKind::External), Some(NodeKind::External)),
+            ("doo", None, None),
         ] {
-            assert_eq!(names.map(|name| nodes.owner(name)), [owner; 2], "{names:?}");
+            assert_eq!(nodes.kind(name, registered), kind, "{name}");
         }
     }
 }

@@ -4,13 +4,14 @@ use std::path::Path;
 
 use agent_base::text::one_line;
 use agent_devices::{BROKER, KEYS, is_name};
+use agent_health::NodeKind;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
     admin::Admin,
     board_acls::{self, BoardAcls, policy_path, token_path},
-    nodes::{Nodes, Owner},
+    nodes::Nodes,
     sleeping,
 };
 use crate::cli::{
@@ -64,7 +65,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
                 one_line(&broker)
             ));
         }
-        // A board can give its node the metadata of a device. That must not save its token.
+        // Servers of 0.2 let a board give its node the metadata of a device. That must not save its token.
         if !BoardAcls::read(&admin).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
             return Ok(());
         }
@@ -79,26 +80,27 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Deletes the tokens first and the policy last, so that a repeated command finds what is left.
 fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &str) -> Outcome {
-    let owner = nodes.owner(name);
+    let registered = nodes.registered_kind(admin, name)?;
+    let is_board = nodes.kind(name, registered) == Some(NodeKind::Board);
     let missing = || format!("There is no device {name}");
     let acls = match BoardAcls::read(admin) {
         Ok(acls) => Some(acls),
         Err(ClientError::Status { status: 401, .. }) => None,
-        Err(ClientError::Status { status: 403, .. }) if owner != Some(Owner::Board) => {
+        Err(ClientError::Status { status: 403, .. }) if !is_board => {
             return Err(format!("{}. Only a management token finds a board that has not registered", missing()).into());
         }
         Err(error) => return Err(board_acls::unreadable(&error, context.product.command()).into()),
     };
     let policy = acls.as_ref().and_then(|acls| acls.policy(name));
     let tokens = acls.as_ref().map_or(Vec::new(), |acls| acls.tokens_of(name));
-    if owner != Some(Owner::Board) && policy.is_none() && tokens.is_empty() {
+    if !is_board && policy.is_none() && tokens.is_empty() {
         return Err(missing().into());
     }
     for accessor in &tokens {
         admin.delete(&token_path(accessor)).map_err(|error| format!("Error deleting the token of {name}: {error}"))?;
     }
-    // The name of a board that never joined may belong to something else by now.
-    let has_node = matches!(owner, Some(Owner::Board | Owner::Unknown));
+    // The name of a board that never joined may belong to a machine by now. Gossip tags do not prove that.
+    let has_node = !registered.is_some_and(NodeKind::is_machine);
     if has_node {
         nodes.remove(admin, name)?;
     }
@@ -110,6 +112,13 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
         context.complain(&format!(
             "Warning: no token of {name} was found. If it has one that `device provision -cluster` did not create, delete \
              that yourself"
+        ));
+    }
+    if !has_node {
+        context.complain(&format!(
+            "Warning: the node {name} stays, because the agent of a machine has registered it. If no machine has this \
+             name, remove the node with `{} force-leave -prune {name}` or /v1/catalog/deregister",
+            context.product.command()
         ));
     }
     if has_node && nodes.is_alive(name) {

@@ -2,9 +2,10 @@
 
 use agent_base::{
     error_kind::ErrorKind,
-    model::{DirEntry, NodeServices},
+    model::{DirEntry, NodeInfo, NodeServices},
 };
-use agent_devices::{DEVICE, KEYS, Record, is_name};
+use agent_devices::{KEYS, Record, is_name};
+use agent_health::NodeKind;
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -28,8 +29,7 @@ pub struct Known {
 impl Known {
     /// Whether the node belongs to something else, such as an agent.
     pub fn is_foreign(&self) -> bool {
-        let node = self.node.as_ref().and_then(|found| found.node.as_ref());
-        node.is_some_and(|node| !node.meta.as_ref().is_some_and(|meta| meta.contains_key(DEVICE)))
+        self.node.clone().is_some_and(|found| !NodeKind::of(&(&NodeInfo::from(found)).into()).is_device())
     }
 }
 
@@ -79,7 +79,9 @@ pub fn change(
             let record = Record::parse(&entry.value.unwrap_or_default().0);
             Ok::<_, String>((entry.modify_index, record.map_err(|why| format!("Error in {KEYS}{name}: {why}"))?))
         });
-        let node = client.get(&format!("/v1/catalog/node/{name}"), &[]).map_err(failed)?;
+        let node: Option<NodeServices> = client.get(&format!("/v1/catalog/node/{name}"), &[]).map_err(failed)?;
+        // This route also finds a node whose ID begins with the name.
+        let node = node.filter(|found| found.node.as_ref().is_some_and(|node| node.node.eq_ignore_ascii_case(name)));
         let operations = change(Known { record: record.transpose()?, node })?;
         match client.put("/v1/txn", &[], operations.to_string()) {
             Ok(_) => return Ok(()),

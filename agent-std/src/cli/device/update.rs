@@ -11,6 +11,7 @@ use agent_embedded::{
     report::BOARD,
     update::{Manifest, Order},
 };
+use agent_health::NodeKind;
 use agent_rollout::{Baseline, Boards, Goal, Plan, Rollout, Summary, Wanted};
 use clap::ArgMatches;
 use tokio::time::sleep;
@@ -114,7 +115,8 @@ impl Update {
 
     /// Returns the boards of this kind that `is_wanted`.
     fn of_kind(kind: &str, snapshot: &Snapshot, mut is_wanted: impl FnMut(&NodeInfo) -> bool) -> Boards {
-        let nodes = snapshot.nodes.iter().filter(|node| fleet::meta(node, BOARD) == Some(kind) && is_wanted(node));
+        let boards = snapshot.nodes.iter().filter(|node| NodeKind::of(&(*node).into()) == NodeKind::Board);
+        let nodes = boards.filter(|node| fleet::meta(node, BOARD) == Some(kind) && is_wanted(node));
         nodes.map(|node| (node.node.clone(), fleet::board(node, snapshot.findings_of(&node.node)))).collect()
     }
 

@@ -18,6 +18,7 @@ impl<'a> From<&'a NodeEntry> for NodeView<'a> {
             id: &node.id,
             name: &node.node,
             address: &node.address,
+            tagged_addresses: node.tagged_addresses.as_ref(),
             meta: node.meta.as_ref(),
             services: entry.services.iter().map(|service| &**service as ServiceView<'a>).collect(),
             checks: entry.checks.iter().map(|check| &**check as CheckView<'a>).collect(),

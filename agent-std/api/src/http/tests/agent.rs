@@ -193,7 +193,7 @@ async fn force_leave_only_deregisters_a_dead_board() {
         ("x", "board", "critical", denied(), 403, "Catalog.Deregister"),
         ("n2", "board", "critical", denied(), 200, "Catalog.Deregister"),
         ("x", "board", "passing", denied(), 500, "Health.NodeChecks"),
-        ("x", "rack", "critical", denied(), 500, "Catalog.NodeServices"),
+        ("x", "rack", "critical", denied(), 500, "Health.NodeChecks"),
     ] {
         let bench = Bench::start().await;
         bench.cluster.answer("Catalog.NodeServices", Ok(json!({"NodeServices": {"Node": {"Meta": {key: "a"}}}})));

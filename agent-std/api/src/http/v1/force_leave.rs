@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use agent_base::{
     model::{
-        CRITICAL, DeregisterRequest, Empty, HealthChecksReply, NodeRequest, NodeServicesReply, QueryOptions,
+        CRITICAL, DeregisterRequest, Empty, HealthChecksReply, NodeInfo, NodeRequest, NodeServicesReply, QueryOptions,
         SERF_HEALTH,
     },
     url,
 };
-use agent_health::{Awaited, registration::is_board};
+use agent_health::{Awaited, NodeKind};
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 
@@ -51,11 +51,13 @@ async fn is_dead_board(api: &Api, ask: &ApiRequest, node: &str) -> std::result::
     let options = QueryOptions { token: ask.token.clone(), ..QueryOptions::default() };
     let request = NodeRequest { datacenter: api.settings.datacenter.clone(), node: node.to_owned(), options };
     let found: NodeServicesReply = api.rpc.call("Catalog.NodeServices", &request).await?;
-    if !found.node_services.and_then(|found| found.node).is_some_and(|node| is_board(node.meta.as_ref())) {
+    let Some(node) = found.node_services.map(NodeInfo::from) else { return Ok(false) };
+    let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
+    let node = NodeInfo { checks: found.health_checks, ..node };
+    if NodeKind::of(&(&node).into()) != NodeKind::Board {
         return Ok(false);
     }
-    let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
-    let mut checks = found.health_checks.iter().flatten();
+    let mut checks = node.checks.iter().flatten();
     // `device provision -replace` makes the former board leave, and its node must stay.
     Ok(checks.any(|it| it.check_id == SERF_HEALTH && it.status == CRITICAL && Awaited::of(it) != Some(Awaited::Spare)))
 }

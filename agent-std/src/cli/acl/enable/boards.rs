@@ -1,6 +1,9 @@
 //! Tells boards from agents. They have the gossip tags of a client without ACLs, but get their tokens in another way.
 
-use agent_embedded::report::BOARD;
+use agent_base::model::NodeInfo;
+use agent_health::NodeKind;
+use serde::Deserialize as _;
+use serde_json::Value;
 
 use super::Member;
 use crate::cli::{
@@ -8,6 +11,11 @@ use crate::cli::{
     device::board_acls::policy_name,
     members::printable,
 };
+
+/// Returns the kind of a row of `/v1/catalog/nodes`. It has no services, so a server counts as a client.
+pub(super) fn kind_of(row: &Value) -> NodeKind {
+    NodeKind::of(&(&NodeInfo::deserialize(row).unwrap_or_default()).into())
+}
 
 /// Removes the members that have registered as boards, or that `device provision -cluster` has made a policy for.
 pub(super) fn leave_out(api: &Api, members: &mut Vec<Member>) -> Result<(), String> {
@@ -17,9 +25,13 @@ pub(super) fn leave_out(api: &Api, members: &mut Vec<Member>) -> Result<(), Stri
     let nodes = api.list("/v1/catalog/nodes", &[]).map_err(|error| format!("Error reading the catalog: {error}"))?;
     let policies = api.list(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
     members.retain(|member| {
-        let is_board = nodes.iter().any(|node| text(node, "Node") == member.name && node["Meta"].get(BOARD).is_some());
         let policy = policy_name(&member.name);
-        member.checks_tokens() || !is_board && policies.iter().all(|known| text(known, "Name") != policy)
+        match nodes.iter().find(|node| text(node, "Node") == member.name).map(kind_of) {
+            _ if member.checks_tokens() => true,
+            Some(NodeKind::Board) => false,
+            Some(kind) if kind.is_machine() => true,
+            _ => policies.iter().all(|known| text(known, "Name") != policy),
+        }
     });
     Ok(())
 }
@@ -29,7 +41,7 @@ pub(super) fn leave_out(api: &Api, members: &mut Vec<Member>) -> Result<(), Stri
 pub(super) fn refusals(api: &Api) -> Result<Option<String>, String> {
     let nodes = api.list("/v1/catalog/nodes", &[]).map_err(|error| format!("Error reading the catalog: {error}"))?;
     let policies = api.list(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
-    let boards = nodes.iter().filter(|node| node["Meta"].get(BOARD).is_some()).map(|node| text(node, "Node"));
+    let boards = nodes.iter().filter(|node| kind_of(node) == NodeKind::Board).map(|node| text(node, "Node"));
     let names: Vec<&str> =
         boards.filter(|name| policies.iter().all(|known| text(known, "Name") != policy_name(name))).collect();
     Ok((!names.is_empty()).then(|| {

@@ -296,8 +296,7 @@ fn machines(api: &Api, folder: &Path, members: &[Member]) -> Result<Vec<Machine>
     let servers = api.list("/v1/catalog/service/consul", &[]).map_err(failed)?;
     for node in api.list("/v1/catalog/nodes", &[]).map_err(failed)? {
         let name = text(&node, "Node");
-        // Boards and devices do not have this metadata.
-        if node["Meta"].get("consul-network-segment").is_some() && here(name).is_none() {
+        if boards::kind_of(&node).is_machine() && here(name).is_none() {
             let is_server = servers.iter().any(|server| text(server, "Node") == name);
             all.push(Machine { name: name.to_owned(), is_server, is_here: true });
         }
