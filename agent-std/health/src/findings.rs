@@ -15,7 +15,7 @@ use agent_base::{
 use agent_config::DeviceGateway;
 use serde::{Deserialize, Serialize};
 
-use crate::{Announced, Awaited, Denied, Node, ProblemKind, Severity, Silences, device, registration, updates};
+use crate::{Announced, Awaited, Denied, Node, NodeKind, ProblemKind, Severity, Silences, device, registration, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -180,7 +180,7 @@ impl<'a> Health<'a> {
         let by_name = LazyCell::new(|| self.by_name());
         let mut found = Vec::new();
         for node in &self.nodes {
-            let Some(meta) = node.meta.filter(|meta| meta.contains_key(device::DEVICE)) else { continue };
+            let Some(meta) = node.meta.filter(|_| NodeKind::of(node).is_device()) else { continue };
             let Some(gateway) = meta.get(device::GATEWAY) else { continue };
             // A gateway without the right to register its service still tracks its own devices.
             let is_heard = by_name.get(gateway.as_str()).map_or(self.is_partial, |gateway| works(gateway));
