@@ -437,7 +437,9 @@ impl Leader {
             self.unregistered().remove(&member.name);
             false
         };
-        registration::reported_problem(member.tag(registration::TAG))
+        let refused = self.server.shared.quotas.problem(&member.name);
+        refused
+            .or_else(|| registration::reported_problem(member.tag(registration::TAG)))
             .or_else(|| is_overdue.then(|| registration::UNKNOWN_PROBLEM.to_owned()))
     }
 

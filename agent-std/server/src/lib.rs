@@ -2,6 +2,7 @@
 
 pub mod acl;
 mod board_requests;
+mod board_writes;
 mod channel;
 pub mod client_limiter;
 pub mod endpoint;

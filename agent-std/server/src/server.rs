@@ -42,8 +42,8 @@ use tokio::sync::Semaphore;
 pub(crate) use self::outcome::{CallError, Freshness, Lock, Unanswered, outcome};
 use super::{endpoint, snapshot};
 use crate::{
-    acl::tokens::ServerTokens, board_requests::BoardRequests, leader::Members, remote::RemoteBoards,
-    session_expiry::SessionExpiry, signing::Signing, subscribe::view::FollowedServices,
+    acl::tokens::ServerTokens, board_requests::BoardRequests, board_writes::quota::Quotas, leader::Members,
+    remote::RemoteBoards, session_expiry::SessionExpiry, signing::Signing, subscribe::view::FollowedServices,
 };
 
 /// Sends a user event to the LAN pool: its name, and its payload as encoded by the agent that fires it. The error says
@@ -125,6 +125,8 @@ pub(super) struct Shared {
     pub remote: RemoteBoards,
     /// The requests of operators that wait for boards.
     pub board_requests: BoardRequests,
+    /// The quotas of boards. Used on the leader only.
+    pub quotas: Quotas,
     /// Health of the servers. Used on the leader only.
     pub health: Mutex<ServerHealthReply>,
     /// Names of members that differ only in upper and lower case from the name of another member, which owns the node.
@@ -154,6 +156,7 @@ impl Server {
                 sessions: SessionExpiry::default(),
                 remote: RemoteBoards::default(),
                 board_requests: BoardRequests::default(),
+                quotas: Quotas::default(),
                 health: Mutex::default(),
                 name_conflicts: Mutex::default(),
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),

@@ -265,6 +265,10 @@ pub struct RegisterRequest {
     pub checks: Option<Vec<HealthCheck>>,
     /// Whether an existing node stays as it is.
     pub skip_node_update: bool,
+    /// Whether it has come through the channel of a board, whose limits the leader then applies. Only Lictor's servers send
+    /// this, since 0.3. It is not written to the log.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub from_board: bool,
     /// Secret of the ACL token.
     pub token: String,
 }

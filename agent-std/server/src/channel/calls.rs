@@ -12,8 +12,7 @@ use agent_base::{
 use agent_core::wire::channel::Keys;
 use agent_rpc::{
     Reply,
-    args::Args,
-    exchange::{Exchange, MAX_REQUEST, MESSAGE_IDLE_TIMEOUT},
+    exchange::{Exchange, MESSAGE_IDLE_TIMEOUT},
     tls,
 };
 use tokio::{
@@ -39,8 +38,8 @@ use crate::{
     server::{CallError, Server},
 };
 
-/// Maximum size of a remote board's request, in bytes. Its firmware has buffers of a few KiB.
-const MAX_REMOTE_REQUEST: usize = 16 << 10;
+/// Maximum size of a board's request, in bytes. Its firmware has buffers of a few KiB.
+const MAX_REQUEST: usize = 16 << 10;
 /// The msgpack value with which a board ends a held heartbeat.
 const NIL: [u8; 1] = [0xc0];
 
@@ -109,7 +108,7 @@ impl<'a> Connection<'a> {
         while let Some((head, args)) = Box::pin(before(self.deadline, self.request())).await? {
             Count::RpcRequest.one();
             let result = match args {
-                Ok(args) if head.service_method == "Board.Heartbeat" => {
+                Ok(args) if head.service_method == heartbeat::METHOD => {
                     self.limit_as_remote()?;
                     self.heartbeat(args).await
                 }
@@ -128,10 +127,9 @@ impl<'a> Connection<'a> {
 
     /// Reads the next call, once the rate limits allow it. `None`: the board has closed the connection.
     async fn request(&mut self) -> io::Result<Option<(rpc_header::Request, Result<Vec<u8>, CallError>)>> {
-        let limit = if self.slot.is_some() { MAX_REMOTE_REQUEST } else { MAX_REQUEST };
-        let mut head = self.exchange.value(MAX_REMOTE_REQUEST).await?;
+        let mut head = self.exchange.value(MAX_REQUEST).await?;
         if head.as_ref().is_some_and(|head| *head == NIL) {
-            head = self.exchange.value(MAX_REMOTE_REQUEST).await?;
+            head = self.exchange.value(MAX_REQUEST).await?;
         }
         let Some(head) = head.filter(|head| *head != NIL) else { return Ok(None) };
         let head = msgpack::from_request(&head).map_err(io::Error::other)?;
@@ -141,7 +139,7 @@ impl<'a> Connection<'a> {
         if self.slot.is_some() {
             self.keys.remote_calls.next(self.key).await;
         }
-        let args = match self.exchange.value(limit).await {
+        let args = match self.exchange.value(MAX_REQUEST).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Some(Err(CallError::Fatal(error.to_string()))),
             args => args?.map(Ok),
         };
@@ -153,7 +151,7 @@ impl<'a> Connection<'a> {
         let caller = Caller { secret: &self.secret, is_public: self.rpc_caller.is_none(), heartbeat };
         let mut call = GivingWay::new(Box::pin(async {
             long_work::begins_with(args.len()).await;
-            let reply = board::dispatch(&self.server.shared, caller, method, Args::Msgpack(args)).await?;
+            let reply = board::dispatch(&self.server.shared, caller, method, args).await?;
             // Encoding a large reply has to give way, too.
             reply.into_bytes().map(Reply::from).map_err(|error| CallError::Fatal(error.to_string()))
         }));
@@ -166,7 +164,8 @@ impl<'a> Connection<'a> {
 
     async fn heartbeat(&mut self, args: Vec<u8>) -> Result<Reply, CallError> {
         let (arrived, restored_index) = (Instant::now(), self.server.store().state().restored_index());
-        let forwarded = heartbeat::parse(args, self.last.as_ref(), &self.secret, self.peer.ip())?;
+        let forwarded =
+            heartbeat::parse(args, self.last.as_ref(), &self.secret, self.server.datacenter(), self.peer.ip())?;
         let receipt = batch::forward(self.server, Arc::clone(&forwarded)).await?;
         let due = arrived + Duration::from_secs(forwarded.heartbeat.interval.into());
         self.deadline = Some(due + MARGIN);

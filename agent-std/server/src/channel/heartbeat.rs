@@ -3,11 +3,13 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use agent_base::{msgpack, name_case::fold};
+use agent_core::wire::rpc::fields;
 use agent_rpc::authorizer::{Access, Resource};
 use agent_store::state::{Interest, State, Topic};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
+    endpoint::board::Scope,
     remote::{
         catalog::live_index,
         messages::{Forwarded, Heartbeat, Receipt, WatchedKey},
@@ -15,6 +17,8 @@ use crate::{
     server::{CallError, Server},
 };
 
+/// The method's name.
+pub(super) const METHOD: &str = "Board.Heartbeat";
 /// Held replies are sent at multiples of this time, in nanoseconds. So the server wakes once for many boards, and their
 /// next heartbeats share a call to the leader.
 const GRID_NANOS: u32 = 500_000_000;
@@ -24,18 +28,26 @@ pub(super) fn parse(
     args: Vec<u8>,
     last: Option<&Arc<Forwarded>>,
     secret: &str,
+    datacenter: &str,
     source: IpAddr,
 ) -> Result<Arc<Forwarded>, CallError> {
     if args == msgpack::EMPTY_MAP {
         return last.cloned().ok_or_else(|| CallError::Fatal("the first heartbeat needs arguments".into()));
     }
-    let heartbeat: Heartbeat =
-        msgpack::from_request(&args).map_err(|error| CallError::Fatal(format!("invalid heartbeat: {error}")))?;
+    fields::check(METHOD, &args).map_err(invalid)?;
+    if !msgpack::from_request::<Scope>(&args).map_err(invalid)?.is_own(secret, datacenter) {
+        return Err(CallError::refused("Permission denied"));
+    }
+    let heartbeat: Heartbeat = msgpack::from_request(&args).map_err(invalid)?;
     heartbeat.validate().map_err(CallError::Fatal)?;
     if last.is_some_and(|last| last.heartbeat.node != heartbeat.node || last.heartbeat.id != heartbeat.id) {
         return Err(CallError::Fatal("the heartbeats of a connection must be for one node".into()));
     }
     Ok(Arc::new(Forwarded { heartbeat, token: secret.to_owned(), source: source.to_canonical().to_string() }))
+}
+
+fn invalid(error: impl std::fmt::Display) -> CallError {
+    CallError::Fatal(format!("invalid heartbeat: {error}"))
 }
 
 /// An accepted heartbeat that has not been answered yet.

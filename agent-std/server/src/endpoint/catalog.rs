@@ -6,30 +6,81 @@ use agent_base::metrics::by_service::{CATALOG, ServiceRead};
 use agent_store::state::command;
 
 use super::{permissions::Change, *};
-use crate::{endpoint::sort_by_distance::by_distance, leader::with_new_address};
+use crate::{
+    board_writes::{self, is_board_token, node_id, quota},
+    endpoint::sort_by_distance::by_distance,
+    leader::with_new_address,
+    server::Unanswered,
+};
 
 pub(super) async fn register(call: Call<'_>) -> CallResult {
     let args: &RegisterRequest = &*call.value()?;
     let local = || async move {
-        call.shared.propose_bytes(registration(&call, args)?).await?;
+        let request = checked(args, &call.shared.config.datacenter)?;
+        let may = call.shared.authorizer(&args.token)?;
+        if args.from_board || is_board_token(&call.shared.config.store.state(), &args.token, &*may) {
+            Box::pin(register_for_board(call, request, &*may)).await?;
+        } else {
+            let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
+            call.shared.propose_bytes(command).await?;
+        }
         Ok(Reply::new(Empty {}))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
 }
 
-/// Checks a registration and the rights of its sender, and returns the command that stores it.
-fn registration(call: &Call<'_>, args: &RegisterRequest) -> Result<Vec<u8>, CallError> {
-    let mut request = checked(args, &call.shared.config.datacenter)?;
-    let may = call.shared.authorizer(&args.token)?;
+/// Stores a registration within the limits of [`board_writes`].
+async fn register_for_board(
+    call: Call<'_>,
+    request: Cow<'_, RegisterRequest>,
+    may: &dyn Authorizer,
+) -> Result<(), Unanswered> {
+    board_writes::check_registration(&request)?;
+    let turn = call.shared.quotas.turn(&request.node).await;
+    // A new leader may not have applied all registrations yet.
+    call.shared.may_read(Freshness::Default).await?;
+    let request = authorized(&call, request, may)?.into_owned();
+    let state = call.shared.config.store.state();
+    if !node_id::is_from_gossip(&state, &request.node) {
+        node_id::check(&state, &request.node, &request.id)?;
+    }
+    let is_allowed = quota::allows(&state, &request)?;
+    let command = if is_allowed {
+        Some(Command::Register(Box::new(request)))
+    } else {
+        // A token that only has a service on this node must not give the node a warning.
+        let is_own = may.allows(Access::Write, Resource::Node(&request.node));
+        is_own.then(|| call.shared.quotas.refuse(&state, &request.node)).flatten()
+    };
+    drop(state);
+    if let Some(command) = command {
+        let shared = Arc::clone(call.shared);
+        // The turn must last until the command is applied, even if the caller hangs up.
+        let written = tokio::spawn(async move {
+            let outcome = shared.propose(command).await;
+            drop(turn);
+            outcome
+        });
+        written.await.map_err(|_| RpcError::NoLeader)??;
+    }
+    if is_allowed { Ok(()) } else { Err(CallError::refused(quota::EXCEEDED).into()) }
+}
+
+/// Checks the rights of a registration's sender, and returns what has to be stored.
+fn authorized<'a>(
+    call: &Call<'_>,
+    mut request: Cow<'a, RegisterRequest>,
+    may: &dyn Authorizer,
+) -> Result<Cow<'a, RegisterRequest>, CallError> {
     if call.shared.config.acls.is_some() {
         let state = call.shared.config.store.state();
-        let moved = with_new_address(&request, &state).filter(|moved| require_rights(&*may, moved, &state).is_ok());
+        let moved = with_new_address(&request, &state).filter(|moved| require_rights(may, moved, &state).is_ok());
         request = moved.map_or(request, Cow::Owned);
     }
     if !may.allows_all() {
-        require_rights(&*may, &request, &call.shared.config.store.state())?;
+        require_rights(may, &request, &call.shared.config.store.state())?;
     }
-    Ok(command::registration(&request).map_err(RpcError::from)?)
+    Ok(request)
 }
 
 /// Checks the rights that a registration needs. Agents register each service with the service's own token. Such a token
@@ -134,7 +185,11 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
         if args.node.is_empty() {
             return Err(CallError::refused("Must provide node"));
         }
-        require_right_to_remove(may, args, &call.shared.config.store.state())?;
+        let state = call.shared.config.store.state();
+        require_right_to_remove(may, args, &state)?;
+        if is_board_token(&state, &args.token, may) {
+            board_writes::check_removal(args)?;
+        }
         // An agent deregisters all services on its node that it does not know itself. But if another member's name
         // differs only in letter case, the node may belong to that member, and this agent must not change it.
         if call.shared.has_name_conflict(&args.node) {

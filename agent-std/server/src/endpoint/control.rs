@@ -25,16 +25,6 @@ struct PollReply {
     request: u64,
 }
 
-impl WriteArgs for Poll {
-    fn datacenter(&self) -> &str {
-        &self.datacenter
-    }
-
-    fn token(&self) -> &str {
-        &self.token
-    }
-}
-
 /// An operator's call. It returns when the board has answered.
 pub(super) async fn request(call: Call<'_>) -> CallResult {
     let args: &BoardRequest = &call.decode()?;

@@ -6,6 +6,7 @@ use super::{
     permissions::{Change, allows},
     *,
 };
+use crate::board_writes::is_board_token;
 
 /// 128 MiB: the limit for what a transaction reads, as JSON. Each of its operations can read all keys.
 const MAX_READ: usize = 128 << 20;
@@ -28,6 +29,13 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
         let may = &*call.shared.authorizer(&args.token)?;
         let mut errors = check(may, &ops, &call.shared.config.store.state(), MAX_READ_WITH_WRITES);
         errors.extend(repeated_tree(&ops));
+        if is_board_token(&call.shared.config.store.state(), &args.token, may) {
+            // Boards send no transactions, and these would get around their limits.
+            let write = ops.iter().position(changes_catalog);
+            errors.extend(write.map(|n| {
+                error(n, "Permission denied: a board's token cannot change the catalog in a transaction".into())
+            }));
+        }
         for (n, op) in ops.iter().enumerate().filter(|(_, op)| verb(op) == "lock") {
             let (key, session) = op.kv.as_ref().map_or(("", ""), |op| (&op.dir_ent.key, &op.dir_ent.session));
             // Only a lock delay is an error here. If another session holds the lock, an earlier operation of the
@@ -97,6 +105,10 @@ fn verb(op: &TxnOp) -> &str {
         TxnOp { check: Some(op), .. } => &op.verb,
         _ => "",
     }
+}
+
+fn changes_catalog(op: &TxnOp) -> bool {
+    op.kv.is_none() && !READS.contains(&verb(op))
 }
 
 /// Fills in the fields that the server sets.

@@ -4,10 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use agent_base::{
     log_seldom,
-    model::{
-        CRITICAL, DeregisterRequest, HealthCheck, PASSING, RegisterRequest, SERF_HEALTH, TxnCheckOp, TxnOp,
-        WARNING,
-    },
+    model::{CRITICAL, HealthCheck, PASSING, RegisterRequest, SERF_HEALTH, TxnCheckOp, TxnOp, WARNING},
     name_case::{fold, same},
 };
 use agent_health::{
@@ -26,6 +23,7 @@ use super::{
     record,
 };
 use crate::{
+    board_writes::node_id,
     channel::is_key,
     endpoint::permissions::{self, Change},
     leader::{LOG, serf_health},
@@ -102,10 +100,11 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
         server.shared.with_deadlines(|all| all.note_duplicate(&fold(node), *interval));
         return Err(RpcError::endpoint(why));
     }
+    node_id::check(&state, node, id)?;
     let known = state.node(node);
     if heartbeat.leaving {
-        let request = known.and_then(record).map(|_| DeregisterRequest { node: node.clone(), ..<_>::default() });
-        return Ok((Receipt::default(), request.map(Command::Deregister)));
+        let command = known.filter(|entry| record(entry).is_some()).map(|entry| node_id::leave(&entry.node));
+        return Ok((Receipt::default(), command));
     }
 
     let (name, sender) = (fold(node), Sender { node_id: id.as_str().into(), token: token.as_str().into() });
@@ -113,7 +112,7 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     let problem = if heard.is_duplicate {
         Some(DUPLICATE.to_owned())
     } else {
-        registration::reported_problem(Some(&heartbeat.problem))
+        server.shared.quotas.problem(node).or_else(|| registration::reported_problem(Some(&heartbeat.problem)))
     };
     let (status, output) = problem.as_deref().map_or((PASSING, ALIVE), |problem| (WARNING, problem));
     let is_in_place = known.is_some_and(|it| it.node.address == *address && it.node.id.eq_ignore_ascii_case(id));

@@ -95,6 +95,12 @@ impl From<CallError> for Unanswered {
     }
 }
 
+impl From<RpcError> for Unanswered {
+    fn from(error: RpcError) -> Self {
+        Unanswered::Failed(error.into())
+    }
+}
+
 impl From<ConsensusError> for Unanswered {
     fn from(error: ConsensusError) -> Self {
         match error {

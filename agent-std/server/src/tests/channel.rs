@@ -2,6 +2,7 @@
 //! keys with `ring`, so they share no code with the server.
 
 mod control;
+mod limits;
 mod liveness;
 mod remote;
 
@@ -229,7 +230,7 @@ async fn a_board_changes_only_its_own_node_whatever_token_a_call_has() {
     }
     let meta = json!({"device": "mqtt", "identifier": "0x02"});
     let device = json!({"Node": "oven", "Address": "10.0.0.1", "NodeMeta": meta, "Token": "Board"});
-    assert_eq!(board.call("Catalog.Register", device).await, "a board cannot have the node metadata of an MQTT device");
+    assert_eq!(board.call("Catalog.Register", device).await, "a board cannot have this node metadata: device");
     assert_eq!(site.server.store().state().catalog_index(), before);
     // A service may have a token of its own.
     let own = json!({"Node": "oven", "Address": "10.0.0.1", "Service": service, "Token": MASTER});
@@ -240,11 +241,12 @@ async fn a_board_changes_only_its_own_node_whatever_token_a_call_has() {
 async fn only_the_calls_of_boards_are_served() {
     let site = Site::start().await;
     site.set("board", true, None).await;
-    for method in Method::ALL {
+    for method in Method::ALL.into_iter().filter(|method| *method != Method::ServiceNodes) {
         let reply = site.admitted("board").await.call(method.name(), json!({"Token": MASTER})).await;
         assert!(!reply.to_string().contains("can't find"), "{method:?}: {reply}");
     }
-    for method in ["ACL.TokenList", "KVS.Apply", "Operator.RaftGetConfiguration", "AutoEncrypt.Sign", "Status.Peers"] {
+    let of_others = ["ACL.TokenList", "KVS.Apply", "Operator.RaftGetConfiguration", "AutoEncrypt.Sign", "Status.Peers"];
+    for method in of_others.into_iter().chain([Method::ServiceNodes.name()]) {
         let mut board = site.admitted("board").await;
         assert_eq!(board.call(method, json!({"Token": MASTER})).await, format!("rpc: can't find method {method}"));
         assert!(is_closed(&mut board.stream).await);

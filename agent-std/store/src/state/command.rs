@@ -206,10 +206,10 @@ impl Authority {
 /// # Errors
 /// The same as for [`Command::encode`].
 pub fn registration(request: &RegisterRequest) -> Result<Vec<u8>, msgpack::Error> {
-    if request.token.is_empty() {
+    if request.token.is_empty() && !request.from_board {
         return with(REGISTER, request);
     }
-    with(REGISTER, &RegisterRequest { token: String::new(), ..request.clone() })
+    with(REGISTER, &RegisterRequest { token: String::new(), from_board: false, ..request.clone() })
 }
 
 fn with<T: Serialize>(kind: u8, body: &T) -> Result<Vec<u8>, msgpack::Error> {

@@ -165,7 +165,8 @@ async fn restarts_are_no_conflict_but_boards_that_take_turns_are() {
     site.beat(json!({"Boot": 3})).await;
     assert!(site.health().output.starts_with("several boards"));
     pass(92).await;
-    assert_eq!(site.beat(json!({"ID": OTHER_ID})).await, "", "it replaces a dead board");
+    let derived = format!("{:08x}-6f72-8000-8000-020000ab0007", agent_core::wire::crc::checksum(b"oven"));
+    assert_eq!(site.beat(json!({"ID": derived})).await, "", "other hardware replaces a dead board");
     assert_eq!(site.health().status, PASSING);
 }
 

@@ -22,7 +22,7 @@ pub(super) fn heartbeat(changes: Value) -> Value {
 
 impl Site {
     /// A site whose boards connect to the board port. The token `board` may also read the keys `a` and `b`.
-    async fn public(descriptors: u64) -> Self {
+    pub(super) async fn public(descriptors: u64) -> Self {
         let (mut site, port) = (Site::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
         site.set("board", true, None).await;
         let rules = r#"key "a" { policy = "read" } key "b" { policy = "read" }"#.into();
@@ -36,7 +36,7 @@ impl Site {
     }
 
     /// A board whose first heartbeat was accepted.
-    async fn remote(&self, secret: &str) -> Board {
+    pub(super) async fn remote(&self, secret: &str) -> Board {
         let mut board = self.open(secret).await.unwrap();
         let reply = board.call(BEAT, heartbeat(json!({}))).await;
         assert!(reply.is_object(), "{reply}");
@@ -131,19 +131,21 @@ async fn a_remote_board_keeps_to_its_token_and_cannot_escape_its_deadline() {
     let mut board = site.remote("board").await;
     let own = |more| with(json!({"Node": "oven", "ID": ID, "Address": "10.0.0.1", "Token": "board"}), more);
     assert_eq!(board.call("Catalog.Register", own(json!({}))).await, json!({}));
-    for method in Method::ALL.into_iter().filter(|method| *method != Method::Ping) {
+    for method in Method::ALL.into_iter().filter(|method| *method != Method::ServiceNodes) {
         for more in [json!({"Token": MASTER}), json!({"Datacenter": "dc2"})] {
-            assert_eq!(board.call(method.name(), own(more)).await, "Permission denied", "{method:?}");
+            assert_eq!(board.call(method.name(), more).await, "Permission denied", "{method:?}");
         }
     }
     for (method, more) in [
-        ("Catalog.Register", json!({"Check": {"CheckID": SERF_HEALTH, "Status": PASSING}})),
+        ("Catalog.Register", json!({"Checks": [{"CheckID": SERF_HEALTH, "Status": PASSING}]})),
         ("Catalog.Register", json!({"Checks": [{"Name": SERF_HEALTH, "Status": PASSING}]})),
         ("Catalog.Register", json!({"ID": ""})),
-        ("Catalog.Deregister", json!({"CheckID": SERF_HEALTH})),
-        ("Catalog.Deregister", json!({})),
     ] {
         assert_eq!(board.call(method, own(more.clone())).await, "Permission denied", "{more}");
+    }
+    for check in [SERF_HEALTH, ""] {
+        let removal = json!({"Node": "oven", "CheckID": check, "Token": "board"});
+        assert_eq!(board.call("Catalog.Deregister", removal).await, "Permission denied", "{check}");
     }
     assert_eq!(board.call(BEAT, heartbeat(json!({"Leaving": true, "Wait": true}))).await, json!({}));
     assert_eq!(board.call("Catalog.Register", own(json!({}))).await, "the node is gone: send a heartbeat");
