@@ -1,6 +1,7 @@
 //! What somebody can send who has read a board's flash: its token and the gossip key. The messages are well-formed, and
 //! use the names and IDs of others. `tests/stolen_board.rs` checks that they have no effect there.
 
+mod excess;
 mod gossip;
 
 use std::net::{IpAddr, SocketAddr};
@@ -18,6 +19,7 @@ use crate::{
     channel::{Channel, HEARTBEAT, heartbeat},
     http::text,
     ports::Ports,
+    wait,
 };
 
 /// The IDs of services that calls name.
@@ -32,6 +34,21 @@ const CHECKS: [&str; 8] = [
     "thermo",
     "disk",
     "new",
+];
+
+/// Keys of node metadata that say what a node is.
+const LABELS: [&str; 4] = ["board", "device", "consul-network-segment", "lictor-unregistered"];
+/// The methods that the channel serves, besides those that only Lictor has.
+const METHODS: [Method; 9] = [
+    Method::Register,
+    Method::Deregister,
+    Method::NodeServiceList,
+    Method::NodeServices,
+    Method::NodeChecks,
+    Method::ExecuteRemote,
+    Method::Ping,
+    Method::CoordinateUpdate,
+    Method::KeyValue,
 ];
 
 /// A node, as the board's token can read it.
@@ -80,10 +97,12 @@ impl Thief {
 
     fn connect(settings: &Settings<'_>, ip: IpAddr, servers: Vec<SocketAddr>, gossip: Option<Gossip>) -> Result<Self> {
         let (name, token, mut channels) = (settings.node_name.to_owned(), settings.token.to_owned(), Vec::new());
-        let first = if gossip.is_some() { "Status.Ping" } else { HEARTBEAT };
         for server in &servers {
             let mut channel = Channel::open(*server, &token)?;
-            channel.call(first, &heartbeat(&name, &unused_id(0), ip, 900))??;
+            match gossip {
+                Some(_) => channel.call(Method::Ping.name(), &json!({}))??,
+                None => channel.call(HEARTBEAT, &heartbeat(&name, &unused_id(0), ip, 900))??,
+            };
             channels.push(channel);
         }
         Ok(Thief { name, token, ip, targets: Vec::new(), servers, channels, gossip })
@@ -110,7 +129,7 @@ impl Thief {
     /// Sends one random call, heartbeat or gossip message. Returns what it was.
     ///
     /// # Errors
-    /// A server has closed the channel.
+    /// A server has closed the channel, or has accepted a field that no board sends.
     pub fn step(&mut self, rng: &mut Rng) -> Result<String> {
         let target = self.target(rng);
         if rng.below(2) == 0 {
@@ -120,14 +139,40 @@ impl Thief {
             };
         }
         // Every second call is a write.
-        let method = *pick(rng, &Method::ALL);
+        let method = *pick(rng, &METHODS);
         let method = *pick(rng, &[method, method, Method::Register, Method::Register, Method::Deregister]);
         let mut args = self.arguments(rng, &target, method);
+        let unknown = (rng.below(8) == 0).then(|| excess::add_unknown_field(rng, &mut args));
         let shown = format!("{} {args}", method.name());
         args["Token"] = if rng.below(8) == 0 { "" } else { &self.token }.into();
         let server = rng.below(self.channels.len());
         let answer = self.channels[server].call(method.name(), &args)?;
+        if let Some(field) = unknown {
+            let is_refused = answer.as_ref().is_err_and(|error| error.contains("boards do not send"));
+            wait::check(is_refused, || format!("the field {field} is not refused: {shown}: {answer:?}"))?;
+        }
         Ok(format!("{shown}: {}", answer.err().unwrap_or_else(|| "done".to_owned())))
+    }
+
+    /// Registers records of random sizes and counts on its own node, through all servers at once. Returns what they were.
+    ///
+    /// # Errors
+    /// A server has closed the channel.
+    pub fn grow(&mut self, rng: &mut Rng) -> Result<Vec<String>> {
+        let mut sent = Vec::new();
+        for channel in &mut self.channels {
+            let (what, mut args) = excess::registration(rng);
+            args["Node"] = self.name.as_str().into();
+            args["ID"] = unused_id(0).into();
+            args["Address"] = json!(self.ip);
+            args["Token"] = self.token.as_str().into();
+            channel.send(Method::Register.name(), &args)?;
+            sent.push(what);
+        }
+        let answers = self.channels.iter_mut().zip(sent).map(|(channel, what)| {
+            Ok(format!("{what}: {}", channel.receive()?.err().unwrap_or_else(|| "done".to_owned())))
+        });
+        answers.collect()
     }
 
     /// Asks all agents to sync with the catalog now, as a new leader does.
@@ -161,6 +206,7 @@ impl Thief {
             1 => target.id = target.id.to_uppercase(),
             2 | 3 => target.id.clone_from(&pick(rng, &self.targets).id),
             4 => target.name.clone_from(&self.name),
+            5 => target = Target { name: self.name.clone(), id: unused_id(0), ip: self.ip },
             _ => {}
         }
         if rng.below(2) == 0 {
@@ -178,17 +224,20 @@ impl Thief {
                 let service = json!({"ID": service, "Service": pick(rng, &["thermo", service]), "Address": self.ip});
                 json!({
                     "ID": id, "Address": ip, "SkipNodeUpdate": rng.below(2) == 0,
-                    "Service": (rng.below(4) > 0).then_some(service), "Check": (rng.below(2) > 0).then_some(check),
+                    "Service": (rng.below(4) > 0).then_some(service), "Checks": (rng.below(2) > 0).then_some([check]),
+                    "NodeMeta": (rng.below(4) == 0).then(|| json!({ *pick(rng, &LABELS): "udp" })),
                 })
             }
             Method::Deregister => json!({"ServiceID": pick(rng, &[service, ""]), "CheckID": pick(rng, &[check, ""])}),
             Method::CoordinateUpdate => json!({"Coord": {"Vec": vec![0.5; 8], "Error": 0.1, "Height": 0.1}}),
             Method::ServiceNodes => json!({ "ServiceName": service }),
-            Method::ExecuteRemote => json!({"Query": {"Service": {"Service": service}}}),
+            Method::ExecuteRemote => json!({"Limit": 3, "Query": {"Service": {"Service": service}}}),
             Method::KeyValue => json!({ "Key": pick(rng, &["lictor/alerts", "locks/server"]) }),
             Method::NodeServiceList | Method::NodeServices | Method::NodeChecks | Method::Ping => json!({}),
         };
-        args["Node"] = name.as_str().into();
+        if ![Method::ServiceNodes, Method::ExecuteRemote, Method::KeyValue, Method::Ping].contains(&method) {
+            args["Node"] = name.as_str().into();
+        }
         args["Datacenter"] = (*pick(rng, &["dc1", "dc1", "DC1", "", "dc2"])).into();
         args
     }

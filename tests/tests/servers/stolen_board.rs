@@ -36,6 +36,9 @@ const PACE: Duration = Duration::from_millis(5);
 /// A member regains its name 30 s after its thief has failed, and flap damping holds it critical for 150 s.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(360);
 
+/// Twice the quota of a board's node, because JSON names every field. In bytes.
+const MAX_ANSWER: usize = 2 * (128 << 10);
+
 /// The parts of the cluster, such as `node/nas` or `key/locks/server`. Indexes show a change even if it was undone.
 type Parts = BTreeMap<String, Value>;
 /// Whether an exception allows a part to change from one value to another. A part that does not exist is null.
@@ -181,6 +184,23 @@ fn parts(cluster: &SecureCluster) -> Result<Parts> {
     Ok(parts)
 }
 
+/// Lets the thief register much, and checks the size of what is stored and answered. Returns whether it has met its quota.
+fn stays_small(cluster: &SecureCluster, thief: &mut Thief, rng: &mut Rng) -> Result<bool> {
+    let steps = [thief.grow(rng)?, thief.grow(rng)?].concat();
+    let instances = until("a leader", || cluster.get("/v1/health/service/thermo"))?;
+    let own: Value = list(&instances).iter().filter(|it| text(&it["Node"], "Node") == STOLEN).cloned().collect();
+    let stored = until("a leader", || {
+        Ok(json!([
+            cluster.get(&format!("/v1/catalog/node/{STOLEN}"))?,
+            cluster.get(&format!("/v1/health/node/{STOLEN}"))?
+        ]))
+    })?;
+    for (what, size) in [("its instances", own.to_string().len()), ("its node", stored.to_string().len())] {
+        wait::check(size <= MAX_ANSWER, || format!("{size} bytes for {what}, after:\n{}", steps.join("\n")))?;
+    }
+    Ok(steps.iter().any(|step| step.contains("quota")))
+}
+
 /// Returns the changes that no exception allows.
 fn forbidden(before: &Parts, after: &Parts) -> Vec<String> {
     let new = after.keys().filter(|part| !before.contains_key(*part));
@@ -229,6 +249,10 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
             println!("{}", steps.join("\n"));
             format!("LICTOR_SEED={seed}: {error}")
         };
+        // A full node would have most of the other registrations refused.
+        if seed % 25 >= 15 {
+            stays_small(&cluster, &mut thief, &mut rng).map_err(|error| explain(error.to_string()))?;
+        }
         // A read needs a leader.
         let after = until("a leader", || parts(&cluster)).map_err(|error| explain(error.to_string()))?;
         let changes = forbidden(&before, &after);
@@ -242,7 +266,8 @@ fn random_calls_and_gossip_change_nothing_else() -> Result<()> {
             raises_alert(&cluster, &receiver, seed)?;
         }
     }
-    assert!(has_written && has_joined, "the servers have ignored even what the board may do");
+    assert!(has_written, "the servers have ignored even what the board may register");
+    assert!(has_joined, "the servers have ignored even what the board may gossip");
 
     // The disruption ends with the thief. In CI, there is no time to wait for the end of flap damping.
     thief.go_silent();
@@ -271,7 +296,9 @@ fn the_board_port_allows_no_exception() -> Result<()> {
     let (first, mut has_written) = (std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse::<u32>())?, false);
     for seed in first..first + repetitions(8, 250) {
         let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
-        let steps = (0..STEPS).map(|_| thief.step(&mut rng)).collect::<Result<Vec<_>>>()?;
+        let steps = (0..STEPS).map(|_| thief.step(&mut rng)).collect::<Result<Vec<_>>>();
+        let steps = steps.map_err(|error| format!("LICTOR_SEED={seed}: {error}"))?;
+        stays_small(&cluster, &mut thief, &mut rng).map_err(|error| format!("LICTOR_SEED={seed}: {error}"))?;
         assert_eq!(before, until("a leader", || parts(&cluster))?, "LICTOR_SEED={seed}:\n{}", steps.join("\n"));
         has_written |= steps.iter().any(|step| step.starts_with("Catalog.Register") && step.ends_with("done"));
         remote_heartbeat(900)?;
@@ -279,14 +306,48 @@ fn the_board_port_allows_no_exception() -> Result<()> {
     assert!(has_written, "the servers have ignored even what the board may do");
     raises_alert(&cluster, &receiver, first)?;
 
-    // A board may write this metadata, too.
-    register(&cluster, &json!({"Node": STOLEN, "Address": cluster.network.address(9), "NodeMeta": {"device": "udp"}}))?;
+    // Servers of 0.2 have stored this metadata for a board.
+    let meta = json!({"device": "udp", "consul-network-segment": ""});
+    register(&cluster, &json!({"Node": STOLEN, "Address": cluster.network.address(9), "NodeMeta": meta}))?;
     for name in [REMOTE, STOLEN] {
         let removed = cluster.run(&["device", "remove", "-cluster=cluster", name])?;
         assert!(removed.trim().ends_with(&format!("Removed board: {name}, and deleted its token")), "{removed}");
         assert_eq!(cluster.get(&format!("/v1/catalog/node/{name}"))?, Value::Null);
     }
     assert!(remote_heartbeat(900).is_err());
+    Ok(())
+}
+
+#[test]
+fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let servers = vec![(cluster.network.address(1), cluster.network.ports.server).into(); 3];
+    let mut thief = Thief::remote(&cluster.provision(STOLEN, &[])?, cluster.network.address(9), servers)?;
+    let mut rng = Rng::from_seed(&[1; 32]);
+    let mut has_met_quota = false;
+    for _ in 0..repetitions(6, 200) {
+        has_met_quota |= stays_small(&cluster, &mut thief, &mut rng)?;
+    }
+    assert!(has_met_quota, "the board has registered too little to show anything");
+    until("the problem in `status`", || {
+        let status = cluster.manage(&["status"])?;
+        wait::check(status.contains("quota of 128 KiB"), || status)
+    })
+}
+
+#[test]
+fn a_machine_with_the_labels_of_a_device_is_neither_listed_nor_removed() -> Result<()> {
+    let mut cluster = SecureCluster::start(1)?;
+    cluster.add_clients(1, &[], &json!({"node_meta": {"device": "udp", "board": "rpi4"}}))?;
+    let node = || cluster.get(&format!("/v1/catalog/node/{CLIENT}"));
+    wait::until("the labels", RECOVERY_TIMEOUT, || {
+        wait::check(node()?["Node"]["Meta"]["board"] == "rpi4", String::new)
+    })?;
+    let before = node()?["Node"]["CreateIndex"].clone();
+    assert!(!cluster.manage(&["device", "list"])?.contains(CLIENT));
+    let refusal = cluster.run(&["device", "remove", "-cluster=cluster", CLIENT]).expect_err("it is no device");
+    assert!(refusal.to_string().contains("There is no device"), "{refusal}");
+    assert_eq!(node()?["Node"]["CreateIndex"], before);
     Ok(())
 }
 
