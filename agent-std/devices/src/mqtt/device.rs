@@ -196,6 +196,11 @@ impl Device {
         self.sleep.is_some() && !self.is_awake
     }
 
+    /// Whether it has announced a sleep during this connection to the broker.
+    fn has_live_sleep(&self) -> bool {
+        self.sleep.is_some_and(|(_, is_live)| is_live)
+    }
+
     fn is_available(&self) -> bool {
         self.health.as_ref().is_some_and(|health| health.status == Status::Passing)
     }
@@ -231,7 +236,7 @@ impl Device {
         let has_gone = !sources.is_empty() && self.read(now, heard, &sources, topics);
         if self.entities().any(|entity| entity.sleep.as_deref() == Some(filter)) {
             if let Some(within) = tasmota::sleep(payload.bytes()) {
-                self.sleep = Some((within, is_live));
+                self.sleep = Some((within, is_live || self.has_live_sleep()));
                 self.overslept = tasmota::overdue_since(payload.bytes(), payload.date()).filter(|_| !is_live);
                 // A retained message may be older than the time when the device was last online.
                 self.is_awake &= !is_live;
@@ -308,7 +313,8 @@ impl Device {
             self.doubtful_until = if has_changed { end } else { end.min(self.doubtful_until) };
         }
         self.is_confirmed &= !has_gone;
-        self.is_awake |= self.is_available();
+        // A retained "available" may arrive after a live sleep, although it is older.
+        self.is_awake |= self.is_available() && (heard.number.is_some() || !self.has_live_sleep());
         // The end of its connection does not count while it sleeps.
         if (has_changed || stale != self.readings.stale() || self.readings.is_in_doubt()) && !self.is_asleep() {
             self.add_news(heard.number.is_some() && self.promise.is_none());

@@ -204,6 +204,29 @@ fn an_earlier_sleep_revives_nothing() {
 }
 
 #[test]
+fn a_retained_online_does_not_end_a_live_sleep() {
+    for is_sleep_repeated in [false, true] {
+        let mut bench = Bench::new();
+        bench.write(DOOR, tasmota());
+        bench.write("tele/door/LWT", "Online");
+        bench.pass(2);
+        bench.kept.remove("tele/door/LWT");
+        bench.reconnect();
+        // The door goes to sleep while the broker answers the subscriptions.
+        bench.write("tele/door/DEEPSLEEP", DOOR_SLEEPS);
+        if is_sleep_repeated {
+            bench.tell("tele/door/DEEPSLEEP", DOOR_SLEEPS, true);
+        }
+        bench.tell("tele/door/LWT", "Online", true);
+        bench.write("tele/door/LWT", "Offline");
+        bench.pass(250);
+        assert_eq!(bench.nodes(), [("door", Passing, 300)]);
+        bench.pass(60);
+        assert_eq!(bench.status("door"), Some(Critical), "it has not woken up");
+    }
+}
+
+#[test]
 fn a_sleep_from_before_an_outage_stays_unknown_until_it_is_over() {
     for wakes_up in [false, true] {
         let mut bench = Bench::new();
