@@ -50,8 +50,10 @@ fn run_in_terminal(kind: &str, wifi: Option<&str>) -> Result<()> {
     }
     let (state, test) = (tempfile::tempdir()?, std::thread::current());
     let screen = state.path().join("screen");
+    // A script's background job ignores SIGINT, and its children would inherit that.
+    let command = r#"exec env --default-signal=INT "$PROGRAM" --nocapture --exact "$TEST""#;
     let mut terminal = Command::new("script")
-        .args(["--quiet", "--command", r#"exec "$PROGRAM" --nocapture --exact "$TEST""#, "/dev/null"])
+        .args(["--quiet", "--command", command, "/dev/null"])
         .envs([("PROGRAM", env::current_exe()?), ("LICTOR_BIN", Program::Lictor.program()?)])
         .envs([("TEST", test.name().unwrap()), ("SHELL", "/bin/sh"), ("ESPFLASH_PORT", "stand-in")])
         .envs([("STAND_IN_BOARD", state.path()), ("TMPDIR", state.path())])
