@@ -13,6 +13,8 @@ pub struct Usage {
     pub resident: f64,
     /// Resident memory in MiB that no other process shares.
     pub private: f64,
+    /// Resident memory in MiB that is not backed by a file: heap and stacks.
+    pub anonymous: f64,
     /// Number of threads.
     pub threads: f64,
     /// Context switches of all running threads since their start.
@@ -39,6 +41,7 @@ impl Usage {
             cpu: cpu(&fs::read_to_string(format!("/proc/{id}/stat"))?).ok_or("no processor time in /proc/ID/stat")?,
             resident: mib(&status, "VmRSS")?,
             private: mib(&rollup, "Private_Clean")? + mib(&rollup, "Private_Dirty")?,
+            anonymous: mib(&status, "RssAnon")?,
             threads: field(&status, "Threads")?,
             switches,
         })

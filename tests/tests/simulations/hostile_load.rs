@@ -27,7 +27,7 @@ const DATACENTER: &str = "dc9";
 const BOARD: &str = "board-load";
 /// Connections from other programs. An agent's gossip has room for 256.
 const STRANGERS: usize = 200;
-/// Memory in MiB that an agent may keep after the attack.
+/// Anonymous memory in MiB that an agent may keep after the attack. The pages of the program come and go by themselves.
 const KEPT: f64 = 4.0;
 
 #[test]
@@ -61,8 +61,7 @@ fn run() -> Result<()> {
     wait::until("the cluster", SETTLE_TIMEOUT, well)?;
 
     let agents = [&server, &client, &keyed];
-    let resident = || agents.map(|agent| Usage::of(agent.id()).map(|usage| usage.resident));
-    let before = resident();
+    let before = agents.map(|agent| Usage::of(agent.id()).map(|usage| usage.anonymous));
     let start = Instant::now();
     let victim = |agent: &Agent, key| Victim {
         name: agent.name.clone(),
@@ -99,9 +98,11 @@ fn run() -> Result<()> {
         })?;
     }
     for (at, agent) in agents.into_iter().enumerate() {
+        // A debug build only loses the task that has panicked.
+        wait::check(!agent.log().contains("panicked at"), || format!("{} has panicked", agent.name))?;
         let was = before[at].as_ref().map_err(ToString::to_string)?;
         wait::until("the memory to be given back", Duration::from_secs(90), || {
-            let now = Usage::of(agent.id())?.resident;
+            let now = Usage::of(agent.id())?.anonymous;
             println!("{}: {was:.1} MiB before, {now:.1} MiB now", agent.name);
             wait::check(now <= was + KEPT, || format!("{} has {now:.1} MiB, before {was:.1} MiB", agent.name))
         })?;
