@@ -10,18 +10,21 @@
 //!         └─> finds 100,000 keys ──> begins() ─ ─ ─ ─ ─ ─ ─> answer
 //!                                      └─ another thread takes over the other tasks
 //! ```
+//!
+//! Filters cost what their caller chooses, so they always work [`apart`]. As long as their data is small, they have turns of
+//! their own, and do not wait for large answers.
 
 use std::{
     cell::Cell,
     future::{Future, poll_fn},
     pin::Pin,
-    sync::{Arc, LazyLock},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Semaphore, SemaphorePermit},
     task::block_in_place,
 };
 
@@ -36,31 +39,59 @@ pub const LONG: usize = 500;
 /// A row of an answer has some hundred bytes.
 pub const UNIT: usize = 256;
 
-/// Whether the request that runs on this thread has much to do.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Load {
-    /// It was not wrapped, so it goes on as it is.
-    Unknown,
-    Little,
-    Much,
+/// How long a request that works [`apart`] goes on after its caller has closed its side of the connection. The caller may
+/// still read the answer.
+pub const WITHOUT_CALLER: Duration = Duration::from_secs(1);
+
+/// What is known about the work of a request.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Load {
+    /// It has called [`begins`].
+    is_large: bool,
+    /// It has called [`apart`].
+    is_apart: bool,
 }
 
 thread_local! {
-    static LOAD: Cell<Load> = const { Cell::new(Load::Unknown) };
+    /// The load of the request that runs on this thread. `None`: it was not wrapped, so it goes on as it is.
+    static LOAD: Cell<Option<Load>> = const { Cell::new(None) };
 }
 
-static FREE: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(TURNS)));
+static LARGE_TURNS: Semaphore = Semaphore::const_new(TURNS);
+static SMALL_TURNS: Semaphore = Semaphore::const_new(TURNS);
 
 /// Must be awaited before work of more than about a millisecond, by a request in [`GivingWay`]. Elsewhere, it changes
 /// nothing.
 pub async fn begins() {
-    let mut is_said = false;
+    raise(|load| Load { is_large: true, ..load }).await;
+}
+
+/// Keeps `work` off the threads that serve the other tasks, also if it is not part of a request in [`GivingWay`].
+pub async fn apart<F: Future>(work: F) -> F::Output {
+    let work = Box::pin(async {
+        raise(|load| Load { is_apart: true, ..load }).await;
+        work.await
+    });
+    if LOAD.get().is_some() { work.await } else { GivingWay::new(work).await }
+}
+
+/// Returns to [`GivingWay`] if the load changes, so that it can take the right turn.
+async fn raise(raised: impl Fn(Load) -> Load) {
+    let before = LOAD.get();
+    let after = before.map(raised);
+    if after != before {
+        LOAD.set(after);
+        pause().await;
+    }
+}
+
+/// Returns to whoever polls the request, who may drop it now. This also ends its turn.
+pub async fn pause() {
+    let mut has_paused = false;
     poll_fn(|cx| {
-        if is_said || LOAD.get() != Load::Little {
+        if std::mem::replace(&mut has_paused, true) {
             return Poll::Ready(());
         }
-        is_said = true;
-        LOAD.set(Load::Much);
         cx.waker().wake_by_ref();
         Poll::Pending
     })
@@ -74,24 +105,30 @@ pub async fn begins_with(bytes: usize) {
     }
 }
 
-/// A request that gives way to others as soon as it has called [`begins`].
+/// A request that gives way to others as soon as it has called [`begins`] or [`apart`].
 pub struct GivingWay<F> {
     request: F,
-    has_much: bool,
-    turn: Option<BoxFuture<'static, Option<OwnedSemaphorePermit>>>,
+    load: Load,
+    turn: Option<BoxFuture<'static, Option<SemaphorePermit<'static>>>>,
 }
 
 impl<F: Future + Unpin> GivingWay<F> {
     /// Wraps a request.
     pub fn new(request: F) -> Self {
-        GivingWay { request, has_much: false, turn: None }
+        GivingWay { request, load: Load::default(), turn: None }
     }
 
-    /// Lets the request work, and returns whether it has much to do.
-    fn work(&mut self, cx: &mut Context<'_>) -> (Poll<F::Output>, bool) {
-        let outside = LOAD.replace(if self.has_much { Load::Much } else { Load::Little });
+    /// Whether the request has called [`apart`]. If so, it must be dropped [`WITHOUT_CALLER`] after its caller has gone.
+    pub fn is_apart(&self) -> bool {
+        self.load.is_apart
+    }
+
+    /// Lets the request work, and notes what it finds out about its load.
+    fn work(&mut self, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let outside = LOAD.replace(Some(self.load));
         let polled = Pin::new(&mut self.request).poll(cx);
-        (polled, LOAD.replace(outside) == Load::Much)
+        self.load = LOAD.replace(outside).unwrap_or(self.load);
+        polled
     }
 }
 
@@ -100,17 +137,21 @@ impl<F: Future + Unpin> Future for GivingWay<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
-        if !this.has_much {
-            let (polled, has_much) = this.work(cx);
-            if polled.is_ready() || !has_much || !may_give_way() {
+        loop {
+            let load = this.load;
+            let polled = if load == Load::default() || !may_give_way() {
+                this.work(cx)
+            } else {
+                let turns = if load.is_large { &LARGE_TURNS } else { &SMALL_TURNS };
+                let turn = this.turn.get_or_insert_with(|| Box::pin(async { turns.acquire().await.ok() }));
+                let _turn = ready!(turn.as_mut().poll(cx));
+                this.turn = None;
+                block_in_place(|| this.work(cx))
+            };
+            if polled.is_ready() || this.load == load {
                 return polled;
             }
-            this.has_much = true;
         }
-        let free = || Box::pin(async { Arc::clone(&FREE).acquire_owned().await.ok() });
-        let _turn = ready!(this.turn.get_or_insert_with(|| free()).as_mut().poll(cx));
-        this.turn = None;
-        block_in_place(|| this.work(cx).0)
     }
 }
 
@@ -121,7 +162,7 @@ fn may_give_way() -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::mpsc, time::Duration};
+    use std::sync::mpsc;
 
     use super::*;
 
@@ -148,6 +189,18 @@ mod tests {
         assert!(!needs_the_other(false), "the test would not notice if it did not give way");
     }
 
+    #[test]
+    fn work_apart_needs_no_wrapper_and_no_turn_of_a_large_answer() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let (tell, told) = mpsc::channel();
+        let work = apart(async move {
+            tokio::spawn(async move { tell.send(()) });
+            told.recv_timeout(Duration::from_secs(60)).is_ok()
+        });
+        let _all = runtime.block_on(LARGE_TURNS.acquire_many(TURNS as u32)).unwrap();
+        assert!(runtime.block_on(runtime.spawn(work)).unwrap());
+    }
+
     #[tokio::test]
     async fn nothing_changes_for_others() {
         begins().await;
@@ -158,6 +211,6 @@ mod tests {
             7
         });
         assert_eq!(GivingWay::new(request).await, 7);
-        assert!(LOAD.get() == Load::Unknown);
+        assert!(LOAD.get().is_none());
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use agent_api::http::local::UserEvent;
-use agent_base::{model::ByteString, msgpack};
+use agent_base::{long_work, model::ByteString, msgpack};
 use agent_config::Settings;
 use agent_core::agent::Agent;
 use tokio::sync::broadcast::error::RecvError;
@@ -97,19 +97,31 @@ pub(super) async fn listen(handle: Handle<AgentKind>, shared: Arc<Shared>, confi
 /// Whether the event's filters select this agent. They are regular expressions for the node's name, for the ID of a
 /// service, and for a tag of the same service.
 async fn concerns(event: &EventMessage, node: &str, handle: &Handle<AgentKind>) -> bool {
-    // A missing filter matches everything, and so does an empty expression.
-    let filters =
-        [&event.node_filter, &event.service_filter, &event.tag_filter].map(|filter| filter_regex::compile(filter));
-    let [Some(node_filter), Some(service_filter), Some(tag_filter)] = filters else { return false };
-    if !node_filter.is_match(node.as_bytes()) {
-        return false;
+    if event.node_filter.is_empty() && event.service_filter.is_empty() && event.tag_filter.is_empty() {
+        return true;
     }
-    let (any_service, any_tag) = (event.service_filter.is_empty(), event.tag_filter.is_empty());
-    let offers = move |agent: &mut Agent<'_>, _| {
-        agent.local().services().any(|service| {
-            service_filter.is_match(service.id().as_bytes())
-                && (any_tag || service.tags().any(|tag| tag_filter.is_match(tag.as_bytes())))
-        })
+    long_work::apart(async {
+        // A missing filter matches everything, and so does an empty expression.
+        let filters =
+            [&event.node_filter, &event.service_filter, &event.tag_filter].map(|filter| filter_regex::compile(filter));
+        let [Some(node_filter), Some(service_filter), Some(tag_filter)] = filters else { return false };
+        if !node_filter.is_match(node.as_bytes()) {
+            return false;
+        }
+        let offers = |(id, tags): &(String, Vec<String>)| {
+            service_filter.is_match(id.as_bytes())
+                && (event.tag_filter.is_empty() || tags.iter().any(|tag| tag_filter.is_match(tag.as_bytes())))
+        };
+        event.service_filter.is_empty() || services(handle).await.iter().any(offers)
+    })
+    .await
+}
+
+/// Copies the ID and the tags of each service, so that gossip does not wait while they are searched.
+async fn services(handle: &Handle<AgentKind>) -> Vec<(String, Vec<String>)> {
+    let copy = |agent: &mut Agent<'_>, _| {
+        let services = agent.local().services();
+        services.map(|service| (service.id().to_owned(), service.tags().map(str::to_owned).collect())).collect()
     };
-    any_service || handle.with(offers).await.unwrap_or(false)
+    handle.with(copy).await.unwrap_or_default()
 }

@@ -248,7 +248,10 @@ async fn calls<S: AsyncRead + AsyncWrite + Unpin>(
             tokio::select! {
                 biased;
                 result = &mut call => result,
-                () = exchange.closed() => timeout(HALF_CLOSED_TIMEOUT, call).await?,
+                () = exchange.closed() => {
+                    let limit = if call.is_apart() { long_work::WITHOUT_CALLER } else { HALF_CLOSED_TIMEOUT };
+                    timeout(limit, call).await?
+                }
             }
         };
         let mut response =

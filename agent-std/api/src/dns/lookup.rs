@@ -241,7 +241,7 @@ impl RpcSource {
     }
 
     async fn service(&self, request: ServiceRequest) -> Result<Option<Vec<Row>>, RpcError> {
-        let request = |options| ServiceRequest { options, ..request.clone() };
+        let request = |options| ServiceRequest { options, brief: true, ..request.clone() };
         let reply: CheckServiceNodesReply =
             self.read("Health.ServiceNodes", request, |reply: &CheckServiceNodesReply| &reply.meta).await?;
         let rows: Vec<_> = reply.nodes.unwrap_or_default().into_iter().flat_map(instance_rows).collect();
@@ -257,6 +257,7 @@ impl RpcSource {
             query: query.into(),
             source: source.clone(),
             agent: self.options.agent.clone(),
+            brief: true,
             options,
             ..QueryExecuteRequest::default()
         };
@@ -558,6 +559,7 @@ mod tests {
         let calls = fake.calls.lock().unwrap();
         assert_eq!(calls[0].1["ServiceTags"], serde_json::json!(["v1"]));
         assert_eq!(calls[0].1["TagFilter"], true);
+        assert_eq!(calls[0].1["Brief"], true);
     }
 
     #[tokio::test]
@@ -577,6 +579,7 @@ mod tests {
         assert_eq!((rows[0].ttl, rows[0].datacenter.as_str()), (Some(12), "dc2"));
         let calls = fake.calls.lock().unwrap();
         assert_eq!(calls[0].1["QueryIDOrName"], "q");
+        assert_eq!(calls[0].1["Brief"], true);
         // `Agent` is for queries near `_agent`, and `Source` for those near `_ip`. Other queries are not sorted.
         assert_eq!(calls[0].1["Agent"]["Node"], "n1");
         assert_eq!(calls[0].1["Source"], serde_json::json!({"Ip": "10.0.0.9"}));

@@ -16,6 +16,8 @@
 //!
 //! A single write to the store may wake up all parked connections at once. So this module writes the answer itself, and
 //! hyper is only created again for the client's next request. Handlers do not notice any of this.
+//!
+//! hyper does not tell when a client has gone. So reads that may be expensive are parked, too.
 
 use std::{
     convert::Infallible,
@@ -29,6 +31,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use agent_base::long_work;
 use agent_rpc::{
     connections::CountedConnection,
     read_hook::{Hooked, ReadHook},
@@ -158,22 +161,22 @@ where
         }
         return None;
     }
-    let Waiting { handler, framing } = desk.waiting().take()?;
+    let Waiting { handler, framing, grace } = desk.waiting().take()?;
     let parts = connection.into_parts();
     let Hooked { stream, hook: Ahead { ahead, .. } } = parts.io.into_inner();
     // First come the bytes that hyper has read, and then those that it has not read yet. They are copied, because the
     // original would keep hyper's whole buffer in memory.
     let unread = [parts.read_buf, ahead].concat().into();
-    Some(Parked { stream, handler, framing, unread })
+    Some(Parked { stream, handler, framing, grace, unread })
 }
 
 /// Answers a request. The handler of a blocking read is stored in `desk`, from which [`talk`] takes it to park the
 /// connection.
 async fn respond(desk: &ConnectionState, api: &Api, request: Request<Incoming>) -> Result<Response<Sent>, Infallible> {
-    let mut answer = if may_wait(&request) {
+    let mut answer = if let Some(grace) = time_without_client(&request) {
         let framing = Framing::of(&request);
         let handler = Box::pin(answer(api.clone(), request));
-        *desk.waiting() = Some(Waiting { handler, framing });
+        *desk.waiting() = Some(Waiting { handler, framing, grace });
         std::future::poll_fn(|cx| desk.poll(cx)).await
     } else if request.method() != Method::GET && request.uri().path().starts_with("/v1/agent/") {
         // This must finish even if the client disconnects. Otherwise the agent and its files could contradict each
@@ -197,10 +200,18 @@ async fn respond(desk: &ConnectionState, api: &Api, request: Request<Incoming>) 
     })
 }
 
-/// Whether this is a blocking read without a body, so that nothing of the request is left to be read.
-fn may_wait(request: &Request<Incoming>) -> bool {
-    let names_index = request.uri().query().is_some_and(|query| query.contains("index=") || query.contains("hash="));
-    names_index && request.method() == Method::GET && request.body().is_end_stream()
+/// Returns how long a read goes on after its client has closed its sending side, if it is a blocking read, or may have a filter
+/// or a template. `None` for other requests, and for those with a body, of which something may be left to be read.
+fn time_without_client(request: &Request<Incoming>) -> Option<Duration> {
+    if request.method() != Method::GET || !request.body().is_end_stream() {
+        return None;
+    }
+    let query = request.uri().query().unwrap_or_default();
+    if query.contains("index=") || query.contains("hash=") {
+        return Some(Duration::ZERO);
+    }
+    let may_be_expensive = query.contains("filter=") || request.uri().path().starts_with("/v1/query/");
+    may_be_expensive.then_some(long_work::WITHOUT_CALLER)
 }
 
 /// State that [`talk`] shares with hyper's service and stream. All of them run in one task, so the lock is always free.
@@ -219,6 +230,7 @@ struct ConnectionState {
 struct Waiting {
     handler: Handler,
     framing: Framing,
+    grace: Duration,
 }
 
 impl ConnectionState {
@@ -292,6 +304,8 @@ struct Parked<S> {
     stream: S,
     handler: Handler,
     framing: Framing,
+    /// See [`time_without_client`].
+    grace: Duration,
     /// Data that the client has sent after its request. As long as there is any, no more is read.
     unread: Bytes,
 }
@@ -299,10 +313,18 @@ struct Parked<S> {
 impl<S: AsyncRead + Unpin> Parked<S> {
     /// Waits for the answer. Returns `None` if the client disconnects first.
     async fn wait(&mut self) -> Option<HttpResponse> {
+        let mut answer = self.wait_with_client().await;
+        if answer.is_none() && !self.grace.is_zero() {
+            answer = Box::pin(tokio::time::timeout(self.grace, &mut self.handler)).await.ok();
+        }
+        // Free what the handler holds.
+        self.handler = Box::pin(std::future::pending());
+        answer
+    }
+
+    async fn wait_with_client(&mut self) -> Option<HttpResponse> {
         std::future::poll_fn(|cx| {
             if let Poll::Ready(answer) = self.handler.as_mut().poll(cx) {
-                // Free what the handler holds.
-                self.handler = Box::pin(std::future::pending());
                 return Poll::Ready(Some(answer));
             }
             if !self.unread.is_empty() {

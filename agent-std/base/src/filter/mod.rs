@@ -1,17 +1,32 @@
 //! Boolean expressions of `?filter=` (http.md §1.4): `Service.Port == 80 and "v1" in Service.Tags`.
 //!
-//! [`Filter::new`] parses an expression and checks its selectors against the [`Shape`] of what will be filtered, so
-//! that a misspelt field is an error and not an empty answer. [`Filter::matches`] then tests values by their JSON form.
+//! An expression's selectors are checked against the [`Shape`] of what will be filtered, so that a misspelt field is an error
+//! and not an empty answer. Values are tested by their JSON form.
+//!
+//! What a caller sends goes through [`check`] and [`select`], which limit what it costs others (see [`effort`]).
 
 mod parse;
+mod rows;
 pub mod shape;
 
-use regex::Regex;
 use serde::Serialize;
 use serde_json::Value;
 
+pub use rows::Rows;
 pub use shape::Shape;
 
+use crate::{
+    BoxFuture,
+    effort::{self, Effort, TooSlow},
+    pattern::{self, Pattern},
+};
+
+/// Number of regular expressions that may each have the maximum size. If a filter contains more, the limit for each is
+/// lower, so that the total stays the same. A regular expression of a few bytes can take megabytes of memory.
+const FULL_SIZE_REGEXES: usize = 4;
+/// Steps that are counted for following a selector to a value, and for each element of a list. Both are also counted as bytes
+/// of a row.
+const VALUE_STEPS: usize = 16;
 /// Maximum length of an expression in bytes, which is far more than users type.
 const MAX_BYTES: usize = 8 << 10;
 
@@ -50,16 +65,22 @@ pub enum FilterError {
     /// The expression is longer or nested deeper than any reasonable one.
     #[error("the filter is too long or nested too deep")]
     TooLong,
+    /// The expression takes too long.
+    #[error(transparent)]
+    TooSlow(#[from] TooSlow),
 }
 
 /// A parsed expression.
 #[derive(Clone, Debug)]
-pub struct Filter(Node);
+pub struct Filter {
+    root: Node,
+    patterns: Vec<Pattern>,
+}
 
 #[derive(Clone, Debug)]
 enum Node {
-    And(Box<Node>, Box<Node>),
-    Or(Box<Node>, Box<Node>),
+    All(Vec<Node>),
+    Any(Vec<Node>),
     Not(Box<Node>),
     Test { path: Vec<String>, test: Test, negated: bool },
 }
@@ -72,46 +93,146 @@ enum Test {
     Empty,
     /// The field contains this: an element of a list, a key of a map, a piece of text.
     Has(Value),
-    Matches(Regex),
+    /// The field matches the filter's pattern with this number.
+    Matches(usize),
+}
+
+/// Checks a caller's expression for values of `shape`.
+///
+/// # Errors
+/// When `text` is not an expression, uses fields that `shape` does not have, or takes too long.
+pub async fn check(text: &str, shape: &Shape) -> Result<(), FilterError> {
+    effort::run(|mut effort| async move { Filter::compile(text, shape, &mut effort).await.map(drop) }).await?
+}
+
+/// Returns what `read` returns, without those of its `rows` that do not satisfy a caller's expression. An expensive
+/// expression does not keep them while it waits, so `read` is then called once more, with `true`.
+///
+/// # Errors
+/// Outside, those of [`check`]. Inside, that of `read`.
+pub async fn select<T, E, F: Future<Output = Result<T, E>>>(
+    text: &str,
+    shape: &Shape,
+    read: impl Fn(bool) -> F,
+    rows: fn(&mut T) -> Option<&mut dyn Rows>,
+) -> Result<Result<T, E>, FilterError> {
+    let read = &read;
+    effort::run(|mut effort| async move {
+        let mut all = match read(!effort.is_quick()).await {
+            Ok(all) => all,
+            Err(error) => return Ok(Err(error)),
+        };
+        if let Some(rows) = rows(&mut all) {
+            Filter::compile(text, shape, &mut effort).await?.retain(rows, &mut effort).await;
+        }
+        Ok(Ok(all))
+    })
+    .await?
 }
 
 impl Filter {
-    /// Parses `text` for values of `shape`.
+    /// Parses `text` for values of `shape`. This cannot be interrupted, so it is for expressions that an administrator wrote.
     ///
     /// # Errors
     /// When `text` is not an expression, or uses fields that `shape` does not have.
     pub fn new(text: &str, shape: &Shape) -> Result<Self, FilterError> {
+        effort::at_once(async |effort| Filter::compile(text, shape, effort).await)
+    }
+
+    /// Whether `value` satisfies the expression. This cannot be interrupted either.
+    pub fn matches<T: Serialize>(&self, value: &T) -> bool {
+        let Ok(value) = serde_json::to_value(value) else { return false };
+        effort::at_once(async |effort| self.holds(&self.root, &value, effort).await)
+    }
+
+    async fn compile(text: &str, shape: &Shape, effort: &mut Effort) -> Result<Self, FilterError> {
         if text.len() > MAX_BYTES {
             return Err(FilterError::TooLong);
         }
-        parse::expression(text, shape).map(Filter)
-    }
-
-    /// Whether `value` satisfies the expression.
-    pub fn matches<T: Serialize>(&self, value: &T) -> bool {
-        serde_json::to_value(value).is_ok_and(|value| self.0.holds(&value))
-    }
-}
-
-impl Node {
-    fn holds(&self, value: &Value) -> bool {
-        match self {
-            Node::And(a, b) => a.holds(value) && b.holds(value),
-            Node::Or(a, b) => a.holds(value) || b.holds(value),
-            Node::Not(a) => !a.holds(value),
-            Node::Test { path, test, negated } => reach(Some(value), path, test, *negated),
+        let (root, regexes) = parse::expression(text, shape)?;
+        let max_size = pattern::MAX_SIZE * FULL_SIZE_REGEXES / regexes.len().max(FULL_SIZE_REGEXES);
+        let mut patterns = Vec::new();
+        for parse::Regex { selector, value } in regexes {
+            let pattern = Pattern::new(&value, max_size, effort).await;
+            patterns.push(pattern.map_err(|what| FilterError::Value { value, selector, what })?);
         }
+        Ok(Filter { root, patterns })
+    }
+
+    async fn retain(&self, rows: &mut dyn Rows, effort: &mut Effort) {
+        let mut verdicts = Vec::new();
+        for value in rows.values() {
+            let size = value.as_ref().map_or(0, size);
+            effort.allow_for(size);
+            effort.spend(size).await;
+            verdicts.push(match &value {
+                Some(value) => self.holds(&self.root, value, effort).await,
+                None => false,
+            });
+        }
+        rows.keep(&verdicts);
+    }
+
+    fn holds<'a>(&'a self, node: &'a Node, value: &'a Value, effort: &'a mut Effort) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            match node {
+                Node::All(nodes) => !self.any_is(false, nodes, value, effort).await,
+                Node::Any(nodes) => self.any_is(true, nodes, value, effort).await,
+                Node::Not(node) => !self.holds(node, value, effort).await,
+                Node::Test { path, test, negated } => {
+                    let mut fields = Vec::new();
+                    reach(Some(value), path, &mut fields);
+                    effort.spend((1 + fields.len()) * VALUE_STEPS).await;
+                    // One matching element of a list is enough, as in Consul.
+                    for field in fields {
+                        if self.passes(test, field, effort).await != *negated {
+                            return true;
+                        }
+                    }
+                    false
+                }
+            }
+        })
+    }
+
+    async fn any_is(&self, wanted: bool, nodes: &[Node], value: &Value, effort: &mut Effort) -> bool {
+        for node in nodes {
+            if self.holds(node, value, effort).await == wanted {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn passes(&self, test: &Test, field: &Value, effort: &mut Effort) -> bool {
+        match (test, field) {
+            (Test::Matches(number), Value::String(text)) => return self.patterns[*number].is_match(text, effort).await,
+            (Test::Has(_), Value::String(_) | Value::Array(_)) => effort.spend(size(field) / 4).await,
+            _ => {}
+        }
+        test.holds(field)
     }
 }
 
-/// Follows `path` and tests the value there. One matching element of a list is enough, as in Consul.
-fn reach(value: Option<&Value>, path: &[String], test: &Test, negated: bool) -> bool {
+/// Collects the values at `path`, one for each element of the lists on the way.
+fn reach<'a>(value: Option<&'a Value>, path: &[String], fields: &mut Vec<&'a Value>) {
     match (value, path) {
-        (Some(Value::Array(items)), [_, ..]) => items.iter().any(|item| reach(Some(item), path, test, negated)),
-        (Some(Value::Object(map)), [first, rest @ ..]) => reach(map.get(first), rest, test, negated),
+        (Some(Value::Array(items)), [_, ..]) => items.iter().for_each(|item| reach(Some(item), path, fields)),
+        (Some(Value::Object(map)), [first, rest @ ..]) => reach(map.get(first), rest, fields),
         // A missing field equals zero, contains nothing and is empty.
-        (value, _) => test.holds(value.unwrap_or(&Value::Null)) != negated,
+        (value, _) => fields.push(value.unwrap_or(&Value::Null)),
     }
+}
+
+/// Returns about how many bytes a value has.
+fn size(value: &Value) -> usize {
+    let inside = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(map) => map.values().map(size).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    };
+    VALUE_STEPS + inside
 }
 
 impl Test {
@@ -129,7 +250,6 @@ impl Test {
             (Test::Has(wanted), Value::Array(items)) => items.contains(wanted),
             (Test::Has(Value::String(wanted)), Value::Object(map)) => map.contains_key(wanted),
             (Test::Has(Value::String(wanted)), Value::String(text)) => text.contains(wanted),
-            (Test::Matches(wanted), Value::String(text)) => wanted.is_match(text),
             (Test::Has(_) | Test::Matches(_), _) => false,
         }
     }

@@ -9,7 +9,6 @@
 //!         | value [ "not" ] "in" selector
 //! ```
 
-use regex::RegexBuilder;
 use serde_json::Value;
 
 use super::{FilterError, Node, Shape, Test};
@@ -17,11 +16,6 @@ use crate::text::parse_bool;
 
 /// Maximum depth of nesting. It is limited because the parser is recursive.
 const MAX_DEPTH: u32 = 64;
-/// Maximum size of a compiled regular expression in bytes of memory. This is the default of the library.
-const REGEX_SIZE: usize = 10 << 20;
-/// Number of regular expressions that may each have the maximum size. If a filter contains more, the limit for each is
-/// lower, so that the total stays the same. A regular expression of a few bytes can take megabytes of memory.
-const FULL_SIZE_REGEXES: usize = 4;
 const OPERATORS: &str = r#""!=", "==", "contains", "in", "is", "matches", "not" or [ \t\r\n]"#;
 const OPERANDS: &str = r#""(", "\"", "`", "not", [a-zA-Z] or [0-9]"#;
 
@@ -42,21 +36,24 @@ struct Parser<'a> {
     next: usize,
     end: usize,
     depth: u32,
-    /// Maximum size of each regular expression.
-    regex_size: usize,
+    regexes: Vec<Regex>,
     shape: &'a Shape,
 }
 
-pub(super) fn expression(text: &str, shape: &Shape) -> Result<Node, FilterError> {
-    let tokens = tokens(text)?;
-    let regexes = tokens.iter().filter(|(_, token)| matches!(token, Token::Word(word) if word == "matches")).count();
-    let regex_size = REGEX_SIZE * FULL_SIZE_REGEXES / regexes.max(FULL_SIZE_REGEXES);
-    let mut parser = Parser { tokens, next: 0, end: text.len(), depth: 0, regex_size, shape };
+/// A regular expression that is not compiled yet.
+pub(super) struct Regex {
+    pub selector: String,
+    pub value: String,
+}
+
+/// Returns the expression, and the regular expressions to which it refers by their position.
+pub(super) fn expression(text: &str, shape: &Shape) -> Result<(Node, Vec<Regex>), FilterError> {
+    let mut parser = Parser { tokens: tokens(text)?, next: 0, end: text.len(), depth: 0, regexes: Vec::new(), shape };
     let node = parser.or()?;
     if parser.next < parser.tokens.len() {
         return Err(parser.error(r#""and", "or", EOF or [ \t\r\n]"#));
     }
-    Ok(node)
+    Ok((node, parser.regexes))
 }
 
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, FilterError> {
@@ -143,19 +140,19 @@ impl Parser<'_> {
     }
 
     fn or(&mut self) -> Result<Node, FilterError> {
-        let mut node = self.and()?;
+        let mut nodes = vec![self.and()?];
         while self.word("or") {
-            node = Node::Or(Box::new(node), Box::new(self.and()?));
+            nodes.push(self.and()?);
         }
-        Ok(node)
+        Ok(if nodes.len() == 1 { nodes.remove(0) } else { Node::Any(nodes) })
     }
 
     fn and(&mut self) -> Result<Node, FilterError> {
-        let mut node = self.not()?;
+        let mut nodes = vec![self.not()?];
         while self.word("and") {
-            node = Node::And(Box::new(node), Box::new(self.not()?));
+            nodes.push(self.not()?);
         }
-        Ok(node)
+        Ok(if nodes.len() == 1 { nodes.remove(0) } else { Node::All(nodes) })
     }
 
     fn not(&mut self) -> Result<Node, FilterError> {
@@ -233,7 +230,13 @@ impl Parser<'_> {
         }
     }
 
-    fn build(&self, selector: &str, operator: &'static str, value: String, negated: bool) -> Result<Node, FilterError> {
+    fn build(
+        &mut self,
+        selector: &str,
+        operator: &'static str,
+        value: String,
+        negated: bool,
+    ) -> Result<Node, FilterError> {
         let no_selector = || FilterError::Selector(selector.to_owned());
         let path = path(selector).ok_or_else(no_selector)?;
         let shape = self.shape.at(&path).ok_or_else(no_selector)?;
@@ -247,12 +250,8 @@ impl Parser<'_> {
             ("in", Shape::Text | Shape::Map(_)) => Test::Has(Value::String(value)),
             ("in", Shape::List(inner)) => Test::Has(typed(value, inner, selector)?),
             ("matches", Shape::Text) => {
-                let regex = RegexBuilder::new(&value).size_limit(self.regex_size).build();
-                Test::Matches(regex.map_err(|error| FilterError::Value {
-                    value,
-                    selector: selector.to_owned(),
-                    what: error.to_string(),
-                })?)
+                self.regexes.push(Regex { selector: selector.to_owned(), value });
+                Test::Matches(self.regexes.len() - 1)
             }
             _ => return Err(no_operator()),
         };

@@ -319,6 +319,10 @@ pub struct ServiceRequest {
     /// Only services that an ingress gateway serves.
     #[serde(skip_serializing_if = "is_zero")]
     pub ingress: bool,
+    /// For DNS: an instance has no tags and no metadata, and a single check with nothing but the worst status. Servers before
+    /// 0.3 and Consul's ignore this, and send everything.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub brief: bool,
     /// Where the request comes from.
     #[serde(skip_serializing_if = "is_zero")]
     pub source: QuerySource,

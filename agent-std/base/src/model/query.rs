@@ -18,6 +18,9 @@ pub struct QueryExecuteRequest {
     /// Only instances that can be reached with the mesh's TLS.
     #[serde(skip_serializing_if = "is_zero")]
     pub connect: bool,
+    /// See [`ServiceRequest::brief`](super::ServiceRequest::brief).
+    #[serde(skip_serializing_if = "is_zero")]
+    pub brief: bool,
     /// Where the request comes from.
     #[serde(skip_serializing_if = "is_zero")]
     pub source: QuerySource,
@@ -42,6 +45,9 @@ pub struct QueryExecuteRemoteRequest {
     /// Only instances that can be reached with the mesh's TLS.
     #[serde(skip_serializing_if = "is_zero")]
     pub connect: bool,
+    /// See [`ServiceRequest::brief`](super::ServiceRequest::brief).
+    #[serde(skip_serializing_if = "is_zero")]
+    pub brief: bool,
     /// Options of the read.
     #[serde(flatten)]
     pub options: QueryOptions,

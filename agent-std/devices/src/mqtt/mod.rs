@@ -43,7 +43,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use agent_base::model::Map;
+use agent_base::{long_work, model::Map};
 use agent_config::Broker;
 use agent_rpc::tls::Security;
 use tokio::{
@@ -229,7 +229,9 @@ impl<'a> Reader<'a> {
                     update(problems, |it| it.is_lost = false);
                     self.gateway.begin_anew(self.start.elapsed());
                     let connected = Instant::now();
-                    let why = self.listen(connection, &mut announced, &broker.prefix, problems).await;
+                    // Whoever may publish chooses the templates, whose regular expressions can take seconds.
+                    let listening = self.listen(connection, &mut announced, &broker.prefix, problems);
+                    let why = long_work::apart(listening).await;
                     log::warn!("the connection to the MQTT broker {place} has ended: {why}");
                     last = Instant::now();
                     self.may_ask_uptime = connected.elapsed() >= OFFENCE_TIME;

@@ -20,17 +20,18 @@ impl Call<'_> {
     }
 
     /// Returns the result of `query` and its index, as soon as that is higher than the index in `options` or `deadline`
-    /// has passed. `interests` returns everything that can change the result.
+    /// has passed. Without a deadline it does not wait. `interests` returns everything that can change the result.
     pub(super) async fn block<R: ReadReply>(
-        &self,
+        self,
         options: &QueryOptions,
-        deadline: Instant,
+        deadline: Option<Instant>,
         freshness: Freshness,
         interests: impl Fn() -> Vec<Interest> + Sync,
         query: impl Fn(&ReadContext<'_>) -> Result<(u64, R), CallError> + Sync,
     ) -> Result<(u64, R), Unanswered> {
         let store = &self.shared.config.store;
-        let mut blocking = options.min_query_index > 0;
+        let mut blocking = options.min_query_index > 0 && deadline.is_some();
+        let deadline = deadline.unwrap_or_else(Instant::now);
         let restored = store.state().restored_index();
         let mut woken = false;
         loop {

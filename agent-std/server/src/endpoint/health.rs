@@ -73,7 +73,8 @@ pub(super) async fn service_nodes(call: Call<'_>) -> CallResult {
         }
         let (index, instances) = matching_instances(context.state, args);
         counted.answered(&args.service_name, args.service_tags.as_deref().unwrap_or_default(), !instances.is_empty());
-        let mut nodes = NodeEntry::instances(&instances);
+        let mut nodes =
+            if args.brief { NodeEntry::brief_instances(&instances) } else { NodeEntry::instances(&instances) };
         by_distance(context, &args.source, &mut nodes, |instance| &instance.node.node);
         Ok((index, CheckServiceNodesReply { nodes: Some(nodes), ..<_>::default() }))
     })

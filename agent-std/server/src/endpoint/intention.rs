@@ -31,8 +31,8 @@ impl ReadReply for IntentionsReply {
         &mut self.meta
     }
 
-    fn keep(&mut self, filter: &Filter) {
-        self.intentions.iter_mut().for_each(|all| all.retain(|intention| filter.matches(intention)));
+    fn rows(&mut self) -> Option<&mut dyn Rows> {
+        Some(self.intentions.as_mut()?)
     }
 }
 
@@ -200,17 +200,21 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
 }
 
 pub(super) async fn list(call: Call<'_>) -> CallResult {
-    call.read(interests, |context, args: &DcRequest| {
-        // Only what the caller gets counts for the limit. `Call::read` has refused a filter that is malformed.
-        let filter = Some(&args.options.filter).filter(|text| !text.is_empty());
-        let filter = filter.and_then(|text| Filter::new(text, &INTENTION).ok());
+    let query = |context: &ReadContext<'_>, args: &DcRequest| {
         let mut found = context.state.intentions();
         let meta = acl_filter::retain(&mut found, |rule| sees(context.may, rule));
-        found.retain(|rule| filter.as_ref().is_none_or(|filter| filter.matches(*rule)));
-        let intentions = Some(copied(found, &mut 0)?);
+        // Only what the caller gets counts for the limit, and a filter comes later.
+        if args.options.filter.is_empty() {
+            count(found.iter().copied(), &mut 0)?;
+        }
+        let intentions = Some(found.into_iter().map(copy).collect());
         Ok((context.state.intentions_index(), IntentionsReply { intentions, meta }))
-    })
-    .await
+    };
+    let finish = |reply: IntentionsReply| {
+        count(reply.intentions.iter().flatten(), &mut 0)?;
+        Ok(Reply::new(reply))
+    };
+    call.read_then(interests, query, finish).await
 }
 
 /// Returns the intentions that apply to each of the names. Agents judge callers with these.
@@ -247,13 +251,23 @@ pub(super) async fn matching(call: Call<'_>) -> CallResult {
 
 /// Copies intentions for an answer that has `bytes` so far, unless it would exceed [`MAX_ANSWER`].
 fn copied(found: Vec<&Intention>, bytes: &mut usize) -> Result<Vec<Intention>, CallError> {
-    *bytes += found.iter().map(|intention| size(intention)).sum::<usize>();
+    count(found.iter().copied(), bytes)?;
+    Ok(found.into_iter().map(copy).collect())
+}
+
+fn copy(intention: &Intention) -> Intention {
+    Intention { position: None, ..intention.clone() }
+}
+
+/// Adds the size of these intentions to the `bytes` of an answer, which is refused if they exceed the limit.
+fn count<'a>(found: impl Iterator<Item = &'a Intention>, bytes: &mut usize) -> Result<(), CallError> {
+    *bytes += found.map(size).sum::<usize>();
     if *bytes > MAX_ANSWER {
         let limit = MAX_ANSWER >> 20;
         let why = format!("{TOO_MANY_INTENTIONS}, more than {limit} MiB: ask for fewer names, or use a filter");
         return Err(CallError::refused(why));
     }
-    Ok(found.into_iter().map(|intention| Intention { position: None, ..intention.clone() }).collect())
+    Ok(())
 }
 
 /// Estimates the memory of a copy, in bytes.

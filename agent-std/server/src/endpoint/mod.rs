@@ -24,6 +24,7 @@ mod operator;
 pub(crate) mod permissions;
 mod query;
 mod query_template;
+mod service_names;
 mod session;
 mod silences;
 mod sort_by_distance;
@@ -33,12 +34,12 @@ mod txn;
 mod unsupported;
 mod validate;
 
-use std::{borrow::Cow, future::ready, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::HashSet, future::ready, sync::Arc, time::Duration};
 
 use agent_base::{
     BoxFuture,
     feature::Feature,
-    filter::{Filter, Shape, shape},
+    filter::{self, Filter, FilterError, Rows, Shape, shape},
     model::*,
     msgpack, name_case,
 };
@@ -95,7 +96,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Catalog.Deregister" => Box::pin(catalog::deregister(call)),
         "Catalog.ListDatacenters" => Box::pin(ready(catalog::list_datacenters(call))),
         "Catalog.ListNodes" => Box::pin(catalog::list_nodes(call)),
-        "Catalog.ListServices" => Box::pin(catalog::list_services(call)),
+        "Catalog.ListServices" => Box::pin(service_names::list(call)),
         "Catalog.ServiceList" => Box::pin(catalog::service_list(call)),
         "Catalog.ServiceNodes" => Box::pin(catalog::service_nodes(call)),
         "Catalog.NodeServices" => Box::pin(catalog::node_services(call)),
@@ -254,22 +255,41 @@ impl<'a> Call<'a> {
         interests: impl Fn(&A) -> Vec<Interest> + Sync,
         query: impl Fn(&ReadContext<'_>, &A) -> Result<(u64, R), CallError> + Sync,
     ) -> CallResult {
-        let args: &A = &*self.value()?;
+        self.read_then(interests, query, |result| Ok(Reply::new(result))).await
+    }
+
+    /// Like [`Call::read`]. `finish` creates the reply from what the caller's filter has left of the result.
+    async fn read_then<A: ReadArgs, R: ReadReply>(
+        self,
+        interests: impl Fn(&A) -> Vec<Interest> + Sync,
+        query: impl Fn(&ReadContext<'_>, &A) -> Result<(u64, R), CallError> + Sync,
+        finish: impl Fn(R) -> CallResult + Sync,
+    ) -> CallResult {
+        let args: &A = &A::without_repetitions(self.value()?);
         let options = args.options();
-        let filter = &R::SHAPE.map(|shape| filter_of(options, shape)).transpose()?.flatten();
+        let shape = R::SHAPE.filter(|_| !options.filter.is_empty());
+        if let Some(shape) = shape {
+            Box::pin(filter::check(&options.filter, shape)).await.map_err(unusable_filter)?;
+        }
         let freshness = self.shared.freshness(options);
-        let (interests, query) = (&interests, &query);
+        let (interests, query, finish) = (&interests, &query, &finish);
         // The read may have to start again, for example to fetch the caller's token once more. It still ends in time.
         let deadline = self.block_deadline(options);
+        let read = move |has_waited: bool| {
+            let deadline = (!has_waited).then_some(deadline);
+            self.block(options, deadline, freshness, move || interests(args), move |context| query(context, args))
+        };
         let local = || async move {
-            let (index, mut result) =
-                self.block(options, deadline, freshness, || interests(args), |context| query(context, args)).await?;
-            if let Some(filter) = filter {
-                result.keep(filter);
-            }
+            let (index, mut result) = match shape {
+                None => read(false).await?,
+                Some(shape) => {
+                    let selected = filter::select(&options.filter, shape, read, |(_, result)| result.rows());
+                    Box::pin(selected).await.map_err(unusable_filter)??
+                }
+            };
             let is_partial = result.meta().is_partial;
             *result.meta() = self.meta_of(index, options, is_partial);
-            Ok(Reply::new(result))
+            Ok(finish(result)?)
         };
         self.shared.answer(args.datacenter(), freshness, self.method, self.args, local).await
     }
@@ -310,7 +330,11 @@ impl<'a> Call<'a> {
 /// Parses the filter of a request, if it has one.
 fn filter_of(options: &QueryOptions, shape: &Shape) -> Result<Option<Filter>, CallError> {
     let filter = (!options.filter.is_empty()).then(|| Filter::new(&options.filter, shape)).transpose();
-    filter.map_err(|error| CallError::refused(format!("Failed to create boolean expression evaluator: {error}")))
+    filter.map_err(unusable_filter)
+}
+
+fn unusable_filter(error: FilterError) -> CallError {
+    CallError::refused(format!("Failed to create boolean expression evaluator: {error}"))
 }
 
 fn topic(topic: Topic) -> Interest {
@@ -334,6 +358,11 @@ fn has_meta(meta: Option<&Map<String>>, wanted: Option<&Map<String>>) -> bool {
 trait ReadArgs: DeserializeOwned + Clone + Sync + 'static {
     fn datacenter(&self) -> &str;
     fn options(&self) -> &QueryOptions;
+
+    /// Removes conditions that are repeated, because each would be tested for every row.
+    fn without_repetitions(args: Cow<'_, Self>) -> Cow<'_, Self> {
+        args
+    }
 }
 
 /// Arguments of a write.
@@ -349,8 +378,10 @@ trait ReadReply: Serialize + Send + AclFilter + 'static {
 
     fn meta(&mut self) -> &mut QueryMeta;
 
-    /// Drops the results that do not satisfy a filter.
-    fn keep(&mut self, _: &Filter) {}
+    /// Returns the results that a filter selects from.
+    fn rows(&mut self) -> Option<&mut dyn Rows> {
+        None
+    }
 }
 
 macro_rules! reads {
@@ -390,8 +421,8 @@ macro_rules! with_meta {
                 &mut self.meta
             }
 
-            $(fn keep(&mut self, filter: &Filter) {
-                self.$field$(.$inner)?.iter_mut().for_each(|all| all.retain(|item| filter.matches(item)));
+            $(fn rows(&mut self) -> Option<&mut dyn Rows> {
+                Some(self.$field$(.$inner)?.as_mut()?)
             })?
         }
     )*};
@@ -403,7 +434,6 @@ reads!(
     DcRequest,
     HistoryRequest,
     NodeRequest,
-    ServiceRequest,
     ChecksInStateRequest,
     KeyRequest,
     KeyListRequest,
@@ -465,8 +495,26 @@ impl ReadReply for NodeServicesReply {
         &mut self.meta
     }
 
-    fn keep(&mut self, filter: &Filter) {
-        let services = self.node_services.iter_mut().filter_map(|node| node.services.as_mut());
-        services.for_each(|all| all.retain(|_, service| filter.matches(service)));
+    fn rows(&mut self) -> Option<&mut dyn Rows> {
+        Some(self.node_services.as_mut()?.services.as_mut()?)
+    }
+}
+
+impl ReadArgs for ServiceRequest {
+    fn datacenter(&self) -> &str {
+        &self.datacenter
+    }
+
+    fn options(&self) -> &QueryOptions {
+        &self.options
+    }
+
+    fn without_repetitions(mut args: Cow<'_, Self>) -> Cow<'_, Self> {
+        if args.service_tags.as_ref().is_some_and(|tags| tags.len() > 1) {
+            let mut seen = HashSet::new();
+            let tags = args.to_mut().service_tags.get_or_insert_default();
+            tags.retain(|tag| seen.insert(tag.to_ascii_lowercase()));
+        }
+        args
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
         }
         if request.op != "delete" {
             check(&request.query).map_err(|why| CallError::refused(format!("Invalid prepared query: {why}")))?;
-            query_template::check(&request.query).map_err(CallError::refused)?;
+            query_template::check(&request.query).await.map_err(CallError::refused)?;
             if request.query.service.failover.has_targets() {
                 call.require_feature(Feature::FAILOVER_TARGETS)?;
             }
@@ -110,9 +110,10 @@ pub(super) async fn list(call: Call<'_>) -> CallResult {
 }
 
 /// Returns the stored query that `args` refer to, with its template filled in.
-fn resolved(state: &State, args: &QueryExecuteRequest) -> Result<PreparedQuery, CallError> {
-    let query = state.query_for(&args.query).ok_or_else(|| CallError::refused(NOT_FOUND))?;
-    query_template::filled(query, &args.query, &args.agent.segment).map_err(CallError::refused)
+async fn resolved(call: &Call<'_>, args: &QueryExecuteRequest) -> Result<PreparedQuery, CallError> {
+    let query = call.shared.config.store.state().query_for(&args.query).cloned();
+    let query = query.ok_or_else(|| CallError::refused(NOT_FOUND))?;
+    query_template::filled(&query, &args.query, &args.agent.segment).await.map_err(CallError::refused)
 }
 
 pub(super) async fn explain(call: Call<'_>) -> CallResult {
@@ -120,7 +121,7 @@ pub(super) async fn explain(call: Call<'_>) -> CallResult {
     let freshness = call.shared.freshness(&args.options);
     let local = || async move {
         call.shared.may_read(freshness).await?;
-        let mut query = resolved(&call.shared.config.store.state(), args)?;
+        let mut query = resolved(&call, args).await?;
         let may = &*call.shared.authorizer(&args.options.token)?;
         if !acl_filter::lists_query(may, &query) {
             return Err(CallError::refused(DENIED).into());
@@ -141,13 +142,13 @@ pub(super) async fn execute(call: Call<'_>) -> CallResult {
     let freshness = call.shared.freshness(&args.options);
     let local = || async move {
         call.shared.may_read(freshness).await?;
-        let state = call.shared.config.store.state();
-        let query = resolved(&state, args)?;
+        let query = resolved(&call, args).await?;
         call.shared.config.store.give_way(&[service_topic(&query.service.service)]).await;
+        let state = call.shared.config.store.state();
         let may = &*call.shared.authorizer(token_of(&query, &args.options))?;
         let context = ReadContext { state: &state, shared: call.shared, may };
-        let mut found =
-            found(&call, &context, &query, args.connect, args.limit, &near(&state, &query, args), &args.options);
+        let wish = Wish { connect: args.connect, limit: args.limit, brief: args.brief };
+        let mut found = found(&call, &context, &query, wish, &near(&state, &query, args), &args.options);
         if found.nodes.as_ref().is_none_or(|nodes| nodes.is_empty()) {
             fail_over(&call, &query, args, &mut found).await;
         }
@@ -190,6 +191,7 @@ async fn fail_over(call: &Call<'_>, query: &PreparedQuery, args: &QueryExecuteRe
             query: query.clone(),
             limit: args.limit,
             connect: args.connect,
+            brief: args.brief,
             options: args.options.clone(),
         };
         let reply = async {
@@ -222,9 +224,17 @@ pub(super) async fn execute_remote(call: Call<'_>) -> CallResult {
         let may = &*call.shared.authorizer(token_of(&args.query, &args.options))?;
         let context = ReadContext { state: &state, shared: call.shared, may };
         let near = QuerySource::default();
-        Ok(Reply::new(found(&call, &context, &args.query, args.connect, args.limit, &near, &args.options)))
+        let wish = Wish { connect: args.connect, limit: args.limit, brief: args.brief };
+        Ok(Reply::new(found(&call, &context, &args.query, wish, &near, &args.options)))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
+}
+
+/// What a request adds to its query. [`QueryExecuteRequest`] explains the fields.
+struct Wish {
+    connect: bool,
+    limit: i64,
+    brief: bool,
 }
 
 /// Executes a query. Returns the healthy instances that match, in random order or the nearest first. If the query or
@@ -233,8 +243,7 @@ fn found(
     call: &Call<'_>,
     context: &ReadContext<'_>,
     query: &PreparedQuery,
-    connect: bool,
-    limit: i64,
+    Wish { connect, limit, brief }: Wish,
     near: &QuerySource,
     options: &QueryOptions,
 ) -> QueryExecuteReply {
@@ -246,10 +255,11 @@ fn found(
     });
     let plain = mesh.is_none().then(|| context.state.instances(&service.service).1);
     let instances = mesh.into_iter().flatten().chain(plain.into_iter().flatten());
+    let conditions = Conditions::of(service);
     let mut instances: Vec<_> = instances
         .filter(|(node, instance)| {
-            is_healthy(node, instance, service)
-                && has_tags(instance, service)
+            conditions.is_healthy(node, instance)
+                && conditions.has_tags(instance)
                 && has_meta(node.node.meta.as_ref(), service.node_meta.as_ref())
                 && has_meta(instance.meta(), service.service_meta.as_ref())
         })
@@ -269,7 +279,7 @@ fn found(
     }
     QueryExecuteReply {
         service: service.service.clone(),
-        nodes: Some(instances.iter().map(|(node, instance)| node.instance(instance)).collect()),
+        nodes: Some(if brief { NodeEntry::brief_instances(&instances) } else { NodeEntry::instances(&instances) }),
         dns: query.dns.clone(),
         datacenter: call.shared.config.datacenter.clone(),
         failovers: 0,
@@ -277,17 +287,36 @@ fn found(
     }
 }
 
-fn is_healthy(node: &NodeEntry, service: &ServiceRecord, query: &ServiceQuery) -> bool {
-    node.checks_of(service.id()).all(|check| {
-        let ignored = query.ignore_check_ids.iter().flatten().any(|id| id == check.id());
-        ignored || (check.status() != CRITICAL && !(query.only_passing && check.status() != PASSING))
-    })
+/// The lists of a query as sets. So the time for an instance depends on its own size, and not on that of the query.
+struct Conditions<'a> {
+    only_passing: bool,
+    ignored_checks: HashSet<&'a str>,
+    /// Tags in lower case: those that an instance needs, and those that had `!` in front.
+    required: HashSet<String>,
+    forbidden: HashSet<String>,
 }
 
-/// Whether the service has all tags of the query, but none of those with `!` in front.
-fn has_tags(service: &ServiceRecord, query: &ServiceQuery) -> bool {
-    query.tags.iter().flatten().all(|tag| match tag.strip_prefix('!') {
-        Some(tag) => !service.has_tag(tag),
-        None => service.has_tag(tag),
-    })
+impl<'a> Conditions<'a> {
+    fn of(query: &'a ServiceQuery) -> Self {
+        let tags = || query.tags.iter().flatten();
+        Conditions {
+            only_passing: query.only_passing,
+            ignored_checks: query.ignore_check_ids.iter().flatten().map(String::as_str).collect(),
+            required: tags().filter(|tag| !tag.starts_with('!')).map(|tag| tag.to_ascii_lowercase()).collect(),
+            forbidden: tags().filter_map(|tag| tag.strip_prefix('!')).map(str::to_ascii_lowercase).collect(),
+        }
+    }
+
+    fn is_healthy(&self, node: &NodeEntry, service: &ServiceRecord) -> bool {
+        node.checks_of(service.id()).all(|check| {
+            let fails = check.status() == CRITICAL || self.only_passing && check.status() != PASSING;
+            !fails || self.ignored_checks.contains(check.id())
+        })
+    }
+
+    fn has_tags(&self, service: &ServiceRecord) -> bool {
+        let is_forbidden = |tag: &str| self.forbidden.contains(&tag.to_ascii_lowercase());
+        self.required.iter().all(|tag| service.has_tag(tag))
+            && (self.forbidden.is_empty() || !service.tags().any(is_forbidden))
+    }
 }

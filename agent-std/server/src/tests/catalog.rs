@@ -24,6 +24,68 @@ async fn services_are_found_by_their_address_alone() {
 }
 
 #[tokio::test]
+async fn answers_for_dns_have_the_worst_status_instead_of_checks_and_tags() {
+    let rpc = Rpc::new(fake_consensus::server().0);
+    let check = |id: &str, service: &str, status: &str| HealthCheck {
+        check_id: id.into(),
+        service_id: service.into(),
+        status: status.into(),
+        output: "a long text".into(),
+        ..<_>::default()
+    };
+    let other = NodeService { service: "db".into(), ..<_>::default() };
+    for (node, checks) in [
+        ("n1", vec![check("a", "web", PASSING), check("b", "db", CRITICAL)]),
+        ("n2", vec![check("a", "", WARNING), check("b", "web", PASSING)]),
+        ("n3", vec![check("a", "", WARNING), check("b", "web", CRITICAL), check("c", "web", WARNING)]),
+    ] {
+        let first = RegisterRequest { service: Some(other.clone()), ..web(node, "") };
+        for request in [first, RegisterRequest { checks: Some(checks), ..web(node, "v1") }] {
+            let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
+        }
+    }
+    let statuses = |nodes: Option<Vec<CheckServiceNode>>| {
+        let mut nodes = nodes.unwrap();
+        nodes.sort_by_key(|instance| instance.node.node.clone());
+        assert!(nodes.iter().all(|instance| instance.service.tags.is_none()));
+        Vec::from_iter(nodes.into_iter().map(|instance| instance.checks.unwrap()))
+    };
+    let wanted =
+        [PASSING, WARNING, CRITICAL].map(|status| vec![HealthCheck { status: status.into(), ..<_>::default() }]);
+    let request = ServiceRequest { brief: true, ..service("web") };
+    let reply: CheckServiceNodesReply = rpc.call("Health.ServiceNodes", &request).await.unwrap();
+    assert_eq!(statuses(reply.nodes), wanted);
+    let query = PreparedQuery { service: ServiceQuery { service: "web".into(), ..<_>::default() }, ..<_>::default() };
+    let request = QueryExecuteRemoteRequest { query, brief: true, ..<_>::default() };
+    let reply: QueryExecuteReply = rpc.call("PreparedQuery.ExecuteRemote", &request).await.unwrap();
+    assert_eq!(statuses(reply.nodes), wanted[..2]);
+}
+
+#[tokio::test]
+async fn look_ups_with_thousands_of_tags_find_the_right_instances() {
+    let rpc = Rpc::new(fake_consensus::server().0);
+    let tags = |form: fn(usize) -> String| Vec::from_iter((0..5000).map(form));
+    let mut request = web("n1", "");
+    request.service.as_mut().unwrap().tags = Some(tags(|n| format!("{}{n}", ["a", "B", "_"][n % 3])));
+    let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
+    let all = tags(|n| format!("{}{n}", ["A", "b", "_"][n % 3]));
+    let with = |tags: &[String], last: &str| [tags, &[last.to_owned()]].concat();
+    for (tags, count) in [(with(&all, "a0"), 1), (with(&all, "a1"), 0)] {
+        let request = ServiceRequest { service_tags: Some(tags), tag_filter: true, ..service("web") };
+        let reply: ServiceNodesReply = rpc.call("Catalog.ServiceNodes", &request).await.unwrap();
+        assert_eq!(reply.service_nodes.unwrap().len(), count);
+    }
+    let others = tags(|n| format!("!c{n}"));
+    for (tags, count) in [(with(&all, "!a1"), 1), (with(&all, "a1"), 0), (with(&others, "!b1"), 0)] {
+        let service = ServiceQuery { service: "web".into(), tags: Some(tags), ..<_>::default() };
+        let request =
+            QueryExecuteRemoteRequest { query: PreparedQuery { service, ..<_>::default() }, ..<_>::default() };
+        let reply: QueryExecuteReply = rpc.call("PreparedQuery.ExecuteRemote", &request).await.unwrap();
+        assert_eq!(reply.nodes.unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
 async fn no_gateway_serves_a_service() {
     let (server, _) = fake_consensus::server();
     let rpc = Rpc::new(server);

@@ -72,13 +72,18 @@ fn of_node(entry: &NodeEntry) -> usize {
     row(entry.node.meta.iter().flatten().map(|(key, value)| key.len() + value.len()).sum())
 }
 
+/// Each tag is copied by itself, however short it is.
+fn of_tags<'a>(tags: impl Iterator<Item = &'a str>) -> usize {
+    tags.map(|tag| size_of::<String>() + tag.len()).sum()
+}
+
 fn of_service(service: &ServiceRecord) -> usize {
     let meta = service.meta().into_iter().flatten().map(|(key, value)| key.len() + value.len());
-    row(meta.chain(service.tags().map(str::len)).sum())
+    row(meta.sum::<usize>() + of_tags(service.tags()))
 }
 
 fn of_check(check: &CheckRecord) -> usize {
-    row(check.output().len() + check.notes().len())
+    row(check.name().len() + check.output().len() + check.notes().len() + of_tags(check.service_tags()))
 }
 
 fn of_services(node: &NodeEntry) -> usize {

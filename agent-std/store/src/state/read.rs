@@ -7,7 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use agent_base::model::{CheckServiceNode, DirEntry, Map, NodeCoordinate, NodeInfo, ServiceNode, Session};
+use agent_base::model::{
+    CRITICAL, CheckServiceNode, DirEntry, HealthCheck, Map, NodeCoordinate, NodeInfo, PASSING, ServiceNode, Session,
+    WARNING,
+};
 
 use super::{
     kv::with_prefix,
@@ -209,6 +212,29 @@ impl NodeEntry {
             let instance =
                 |(_, service): &(_, &ServiceRecord)| node.instance_with(service, of("").chain(of(service.id())));
             instances.extend(neighbours.iter().map(instance));
+        }
+        instances
+    }
+
+    /// Like [`NodeEntry::instances`], but without tags and metadata of the services. Instead of its checks, an instance has
+    /// one with nothing but their worst status. An unknown status counts as a warning.
+    pub fn brief_instances(found: &[(&NodeEntry, &ServiceRecord)]) -> Vec<CheckServiceNode> {
+        const STATUSES: [&str; 3] = [PASSING, WARNING, CRITICAL];
+        let mut instances = Vec::with_capacity(found.len());
+        for neighbours in found.chunk_by(|(one, _), (other, _)| std::ptr::eq(*one, *other)) {
+            let node = neighbours[0].0;
+            // The worst position in `STATUSES` by the ID of the service, which is empty for the node.
+            let mut worst: HashMap<&str, usize> = HashMap::new();
+            for check in node.checks.iter().filter(|check| check.status() != PASSING) {
+                let rank = if check.status() == CRITICAL { 2 } else { 1 };
+                let known = worst.entry(check.service_id()).or_default();
+                *known = rank.max(*known);
+            }
+            instances.extend(neighbours.iter().map(|(_, service)| {
+                let rank = worst.get("").max(worst.get(service.id())).copied().unwrap_or_default();
+                let checks = Some(vec![HealthCheck { status: STATUSES[rank].into(), ..HealthCheck::default() }]);
+                CheckServiceNode { node: (*node.node).clone(), service: service.to_brief_model(), checks }
+            }));
         }
         instances
     }

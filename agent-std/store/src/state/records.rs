@@ -100,24 +100,46 @@ impl<const N: usize> Texts<N> {
 
 /// The tags of a service, which its checks share. `None` and an empty list are different.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tags(Option<Arc<[Box<str>]>>);
+pub(super) struct Tags(Option<Arc<[Tag]>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Tag {
+    text: Box<str>,
+    /// The position of the tag that would be here if they were sorted without regard to case.
+    sorted: usize,
+}
+
+fn compare_tags(one: &str, other: &str) -> Ordering {
+    let lower = |byte: u8| byte.to_ascii_lowercase();
+    one.bytes().map(lower).cmp(other.bytes().map(lower))
+}
 
 impl Tags {
     pub fn new(tags: Option<&[String]>) -> Self {
-        Tags(tags.map(|tags| tags.iter().map(|tag| tag.as_str().into()).collect()))
+        Tags(tags.map(|tags| {
+            let mut order = Vec::from_iter(0..tags.len());
+            order.sort_by(|one, other| compare_tags(&tags[*one], &tags[*other]));
+            tags.iter().zip(order).map(|(text, sorted)| Tag { text: text.as_str().into(), sorted }).collect()
+        }))
     }
 
     /// The same for all who share the list.
-    pub fn address(&self) -> Option<*const Box<str>> {
-        self.0.as_ref().map(|tags| tags.as_ptr())
+    pub fn address(&self) -> Option<*const ()> {
+        self.0.as_ref().map(|tags| tags.as_ptr().cast())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().flat_map(|tags| tags.iter()).map(|tag| &**tag)
+        self.0.iter().flat_map(|tags| tags.iter()).map(|tag| &*tag.text)
+    }
+
+    /// A service may have thousands of tags, and a look-up may ask for all of them.
+    fn has(&self, wanted: &str) -> bool {
+        let tags = self.0.as_deref().unwrap_or_default();
+        tags.binary_search_by(|tag| compare_tags(&tags[tag.sorted].text, wanted)).is_ok()
     }
 
     fn to_model(&self) -> Option<Vec<String>> {
-        self.0.as_ref().map(|tags| tags.iter().map(|tag| tag.to_string()).collect())
+        self.0.as_ref().map(|tags| tags.iter().map(|tag| tag.text.to_string()).collect())
     }
 
     fn is(&self, model: Option<&Vec<String>>) -> bool {
@@ -223,7 +245,7 @@ impl ServiceRecord {
 
     /// Returns whether the service has this tag. The case does not matter.
     pub fn has_tag(&self, tag: &str) -> bool {
-        self.tags().any(|own| own.eq_ignore_ascii_case(tag))
+        self.tags.has(tag)
     }
 
     /// [`NodeService::meta`]
@@ -243,16 +265,21 @@ impl ServiceRecord {
 
     /// Converts the record to the form that is sent.
     pub fn to_model(&self) -> NodeService {
+        NodeService { tags: self.tags.to_model(), meta: self.meta.as_deref().cloned(), ..self.to_brief_model() }
+    }
+
+    /// Like [`ServiceRecord::to_model`], without tags and metadata.
+    pub(super) fn to_brief_model(&self) -> NodeService {
         let Rare { proxy, connect, locally_registered_as_sidecar, later } =
             self.rare.as_deref().cloned().unwrap_or_default();
         NodeService {
             kind: self.kind().into(),
             id: self.id().into(),
             service: self.name().into(),
-            tags: self.tags.to_model(),
+            tags: None,
             address: self.address().into(),
             tagged_addresses: self.tagged_addresses.as_deref().cloned(),
-            meta: self.meta.as_deref().cloned(),
+            meta: None,
             port: self.port,
             weights: Some(self.weights),
             enable_tag_override: self.enable_tag_override,
@@ -374,6 +401,11 @@ impl CheckRecord {
     /// [`HealthCheck::service_name`]
     pub fn service_name(&self) -> &str {
         self.texts.get(4)
+    }
+
+    /// [`HealthCheck::service_tags`]
+    pub(super) fn service_tags(&self) -> impl Iterator<Item = &str> {
+        self.service_tags.iter()
     }
 
     /// [`HealthCheck::kind`]

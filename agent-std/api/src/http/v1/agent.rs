@@ -8,7 +8,8 @@ use agent_rpc::acl::own_tokens::Purpose;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance, checks::filter, enable};
+use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance, checks::filtered, enable};
+use crate::http::local::Member;
 use crate::http::{
     body,
     log_stream::{Right, Wanted},
@@ -56,12 +57,13 @@ pub(super) async fn members(api: &Api, ask: &ApiRequest) -> Result {
     if wan && !api.settings.server {
         return Ok(Reply::json(&Value::Null));
     }
-    let (filter, may) = (filter(ask, &shape::MEMBER)?, api.authorizer(ask).await?);
-    let mut members = api.local.members(wan).await;
-    let all = members.len();
-    members.retain(|member| may.reads(Resource::Node(&member.name)));
-    let is_partial = members.len() < all;
-    members.retain(|member| filter.as_ref().is_none_or(|filter| filter.matches(member)));
+    let may = api.authorizer(ask).await?;
+    let sees = |members: &mut Vec<Member>| {
+        let all = members.len();
+        members.retain(|member| may.reads(Resource::Node(&member.name)));
+        members.len() == all
+    };
+    let (members, is_partial) = filtered(ask, &shape::MEMBER, || api.local.members(wan), sees).await?;
     Ok(Reply::json(&members).partial(ask, is_partial))
 }
 

@@ -1,8 +1,11 @@
 //! `/v1/agent/check…` (http.md §5).
 
+use std::convert::Infallible;
+
 use agent_base::{
-    filter::{Filter, Shape, shape},
-    model::HealthCheck,
+    BoxFuture,
+    filter::{self, Rows, Shape, shape},
+    model::{HealthCheck, Map},
 };
 use agent_config::{
     definition::{Check, CheckError, RawCheck, remote_scripts_off},
@@ -19,12 +22,13 @@ use crate::http::body;
 const OUTPUT_LIMIT: usize = 4096;
 
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
-    let (filter, may) = (filter(ask, &shape::CHECK)?, api.authorizer(ask).await?);
-    let mut checks = api.local.checks().await;
-    let all = checks.len();
-    checks.retain(|_, check| may.reads(owner(check)));
-    let is_partial = checks.len() < all;
-    checks.retain(|_, check| filter.as_ref().is_none_or(|filter| filter.matches(check)));
+    let may = api.authorizer(ask).await?;
+    let sees = |checks: &mut Map<HealthCheck>| {
+        let all = checks.len();
+        checks.retain(|_, check| may.reads(owner(check)));
+        checks.len() == all
+    };
+    let (mut checks, is_partial) = filtered(ask, &shape::CHECK, || api.local.checks(), sees).await?;
     for check in checks.values_mut() {
         check.for_json();
     }
@@ -54,14 +58,26 @@ async fn may_change(api: &Api, ask: &ApiRequest) -> std::result::Result<(), Http
     }
 }
 
-/// Returns the filter from `?filter=`, for a list that this agent itself answers.
-pub(super) fn filter(ask: &ApiRequest, shape: &Shape) -> std::result::Result<Option<Filter>, HttpError> {
-    match ask.params.first("filter") {
-        "" => Ok(None),
-        text => Filter::new(text, shape)
-            .map(Some)
-            .map_err(|error| HttpError::new(500, format!("Failed to create boolean expression evaluator: {error}"))),
-    }
+/// Reads a list that this agent itself answers, and applies `?filter=`. Before that, `sees` removes what the token may not
+/// read, and returns whether it may read everything. Also returns whether something is hidden.
+pub(super) async fn filtered<'a, T: Rows>(
+    ask: &ApiRequest,
+    shape: &Shape,
+    read: impl Fn() -> BoxFuture<'a, T>,
+    sees: impl Fn(&mut T) -> bool,
+) -> std::result::Result<(T, bool), HttpError> {
+    let visible = |_| async {
+        let mut rows = read().await;
+        let is_partial = !sees(&mut rows);
+        Ok::<_, Infallible>((rows, is_partial))
+    };
+    let Ok(selected) = match ask.params.first("filter") {
+        "" => visible(false).await,
+        text => Box::pin(filter::select(text, shape, visible, |(rows, _)| Some(rows)))
+            .await
+            .map_err(|error| HttpError::new(500, format!("Failed to create boolean expression evaluator: {error}")))?,
+    };
+    Ok(selected)
 }
 
 pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {

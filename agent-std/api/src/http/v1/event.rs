@@ -1,16 +1,20 @@
 //! `/v1/event`: user events (http.md §8).
 
 use agent_base::{
+    effort,
     model::{ByteString, QueryMeta},
+    pattern::{self, Pattern},
     text::format_uuid,
 };
-use regex::Regex;
 
 use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, named};
 use crate::http::{
     local::{REMOTE_EXEC_EVENT, UserEvent},
     read,
 };
+
+/// Maximum length of a filter in bytes. No event is that long.
+const MAX_FILTER: usize = 9 << 10;
 
 pub(super) async fn fire(api: &Api, ask: &ApiRequest) -> Result {
     let name = named(ask, "Missing name")?.to_owned();
@@ -31,14 +35,25 @@ pub(super) async fn fire(api: &Api, ask: &ApiRequest) -> Result {
     for (kind, pattern) in
         [("node", &event.node_filter), ("service", &event.service_filter), ("tag", &event.tag_filter)]
     {
-        if let Err(error) = Regex::new(pattern) {
-            let text = error.to_string();
-            let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            return Err(HttpError::new(500, format!("Invalid {kind} filter: error parsing regexp: {why}")));
-        }
+        check_filter(pattern).await.map_err(|why| HttpError::new(500, format!("Invalid {kind} filter: {why}")))?;
     }
     api.local.fire(event.clone(), api.datacenter(ask), ask.token.clone()).await?;
     Ok(Reply::json(&event))
+}
+
+/// Returns why `filter` is not a regular expression.
+async fn check_filter(filter: &str) -> std::result::Result<(), String> {
+    if filter.is_empty() {
+        return Ok(());
+    }
+    if filter.len() > MAX_FILTER {
+        return Err(format!("it is longer than {MAX_FILTER} bytes"));
+    }
+    let compiled = effort::run(|mut effort| async move { Pattern::new(filter, pattern::MAX_SIZE, &mut effort).await });
+    compiled.await.map_err(|error| error.to_string())?.map(drop).map_err(|text| {
+        let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        format!("error parsing regexp: {why}")
+    })
 }
 
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {

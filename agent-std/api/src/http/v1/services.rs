@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     Access, Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance,
-    checks::{filter, warn_of_obstacle},
+    checks::{filtered, warn_of_obstacle},
     enable,
     rights::may_write,
 };
@@ -83,12 +83,13 @@ impl From<NodeService> for Shown {
 }
 
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
-    let (filter, may) = (filter(ask, &shape::SERVICE)?, api.authorizer(ask).await?);
-    let mut services = api.local.services().await;
-    let all = services.len();
-    services.retain(|_, service| may.reads(Resource::Service(&service.service)));
-    let is_partial = services.len() < all;
-    services.retain(|_, service| filter.as_ref().is_none_or(|filter| filter.matches(service)));
+    let may = api.authorizer(ask).await?;
+    let sees = |services: &mut Map<NodeService>| {
+        let all = services.len();
+        services.retain(|_, service| may.reads(Resource::Service(&service.service)));
+        services.len() == all
+    };
+    let (services, is_partial) = filtered(ask, &shape::SERVICE, || api.local.services(), sees).await?;
     let services: Map<Shown> = services.into_iter().map(|(id, service)| (id, service.into())).collect();
     Ok(Reply::json(&services).partial(ask, is_partial))
 }

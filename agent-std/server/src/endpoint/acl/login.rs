@@ -1,5 +1,6 @@
 //! Logins. A client that an auth method can identify gets a token.
 
+use agent_base::long_work;
 use agent_rpc::acl::NOT_FOUND;
 use agent_store::state::AclGone;
 
@@ -35,7 +36,7 @@ pub(super) async fn login(acls: AclCall<'_>) -> CallResult {
             Ok((method.clone(), whom, values))
         })
     };
-    acls.carry_out_after(&args.datacenter, identify, |state, (method, whom, values)| {
+    let login = acls.carry_out_after(&args.datacenter, identify, |state, (method, whom, values)| {
         let acl = state.acl();
         if acl.auth_method(&method.name).is_none_or(|current| current.modify_index != method.modify_index) {
             return Err(CallError::refused("the auth method has changed during the login: try again"));
@@ -46,8 +47,9 @@ pub(super) async fn login(acls: AclCall<'_>) -> CallResult {
             token.description += &format!(": {}", serde_json::json!(meta));
         }
         put(acls.supported(checked(token, true, Some(&method), acl)?)?)
-    })
-    .await
+    });
+    // The selectors of binding rules are filters.
+    long_work::apart(login).await
 }
 
 /// Returns the token that the binding rules of a method give to an identified client. `values` replace the variables in

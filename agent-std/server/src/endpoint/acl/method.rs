@@ -155,7 +155,7 @@ pub(super) async fn list_rules(acls: AclCall<'_>) -> CallResult {
 pub(super) async fn set_rule(acls: AclCall<'_>) -> CallResult {
     let args: AclSetRequest = acls.call.decode()?;
     acls.require_tokens(&args.datacenter)?;
-    acls.change(&args, |state| {
+    let change = acls.change(&args, |state| {
         let rule = checked_rule(args.binding_rule.clone().unwrap_or_default(), state.acl())?;
         if rule.has_later_type() {
             acls.call.require_feature(Feature::BIND_TYPES)?;
@@ -164,8 +164,9 @@ pub(super) async fn set_rule(acls: AclCall<'_>) -> CallResult {
         let stored =
             move |state: &State| state.acl().binding_rule(&id).map(|rule| (**rule).clone()).unwrap_or_default();
         Ok((AclChange { binding_rules: vec![rule], ..<_>::default() }, stored))
-    })
-    .await
+    });
+    // The rule's selector is a filter.
+    agent_base::long_work::apart(change).await
 }
 
 /// Checks a binding rule and returns it as it will be stored.
