@@ -9,6 +9,7 @@ mod alerts;
 mod answers;
 mod current_client;
 mod current_consul;
+mod expensive_reads;
 mod history;
 mod mixed_pools;
 mod serve_stale;
@@ -19,6 +20,7 @@ mod server_recovery;
 #[cfg(feature = "long")]
 mod soak;
 mod stolen_board;
+mod strangers;
 mod subscribe;
 #[cfg(feature = "long")]
 mod upgrade;

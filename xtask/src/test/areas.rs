@@ -78,6 +78,7 @@ pub const MODULES: &[Module] = &[
     module("current_client", Servers, 10),
     module("current_consul", Servers, 30),
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
+    module("expensive_reads", Servers, 15),
     module("fleet", Boards, 150),
     module("history", Servers, 20),
     // Its peer has 800 MB, and is only downloaded with `--long`.
@@ -100,6 +101,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     module("status", Cli, 20),
     module("stolen_board", Servers, 100),
+    module("strangers", Servers, 30),
     module("subscribe", Servers, 20),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
