@@ -45,7 +45,7 @@ impl Connection {
     pub fn request(&mut self, method: &str, path: &str, body: impl AsRef<[u8]>) -> Result<()> {
         self.bytes.clear();
         let length = body.as_ref().len();
-        write!(self.bytes, "{method} {path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n")?;
+        write!(self.bytes, "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n")?;
         self.bytes.extend_from_slice(body.as_ref());
         self.stream.write_all(&self.bytes)?;
         self.bytes.clear();

@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod failover;
 pub mod gossip;
 pub mod history;
+pub mod hostile_board;
 pub mod idle;
 pub mod kv;
 pub mod lists;
@@ -56,6 +57,8 @@ pub struct Plan {
     pub members: u8,
     /// Number of remote boards.
     pub boards: usize,
+    /// How long a hostile board does its worst.
+    pub hostile: Duration,
 }
 
 impl Plan {
@@ -68,6 +71,7 @@ impl Plan {
         watchers: 1000,
         members: 8,
         boards: 300,
+        hostile: Duration::from_secs(20),
     };
     /// This takes about ten minutes.
     pub const FULL: Plan = Plan {
@@ -78,6 +82,7 @@ impl Plan {
         watchers: 5000,
         members: 50,
         boards: 10_000,
+        hostile: Duration::from_secs(300),
     };
 }
 

@@ -1,19 +1,19 @@
 //! Benchmarks Lictor beside the real Consul in one run. Run it as `cargo xtask bench`, which builds the programs.
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use agent_tests::{
     Result,
     bench::{
-        Plan, catalog, failover, gossip, history, idle, kv, lists, proxy, reads, remote, restore, services, start,
-        table::Table, watch,
+        Plan, catalog, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote, restore,
+        services, start, table::Table, watch,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 15] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -28,6 +28,7 @@ const PARTS: [Part; 14] = [
     ("proxy", |table, plan| proxy::run(table, plan.load)),
     ("gossip", |table, plan| gossip::run(table, plan.members, plan.idle, plan.rounds)),
     ("remote", |_, plan| remote::run(plan.boards, plan.idle)),
+    ("hostile", |_, plan| hostile_board::run(plan.hostile)),
 ];
 
 fn main() -> ExitCode {
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let mut plan = Plan::FULL;
-    let (mut wanted, mut boards) = (Vec::new(), None);
+    let (mut wanted, mut boards, mut seconds) = (Vec::new(), None, None);
     for arg in std::env::args().skip(1) {
         match arg.as_str() {
             "--quick" => plan = Plan::QUICK,
@@ -51,10 +52,14 @@ fn run() -> Result<()> {
                 let count = arg["--boards=".len()..].parse().ok().filter(|count| *count > 0);
                 boards = Some(count.ok_or("--boards needs a positive number")?);
             }
+            _ if arg.starts_with("--seconds=") => {
+                let count = arg["--seconds=".len()..].parse().ok().filter(|count| *count > 0);
+                seconds = Some(count.ok_or("--seconds needs a positive number")?);
+            }
             name if PARTS.iter().any(|part| part.0 == name) => wanted.push(arg),
             other => {
                 return Err(format!(
-                    "{other}: neither --quick, --boards=N nor one of {}",
+                    "{other}: neither --quick, --boards=N, --seconds=N nor one of {}",
                     PARTS.map(|part| part.0).join(", ")
                 )
                 .into());
@@ -62,6 +67,7 @@ fn run() -> Result<()> {
         }
     }
     plan.boards = boards.unwrap_or(plan.boards);
+    plan.hostile = seconds.map_or(plan.hostile, Duration::from_secs);
     let mut table = Table::default();
     for (name, part) in PARTS {
         // Heartbeats cannot be hurried, so a quick run has remote boards only on request.
@@ -71,7 +77,8 @@ fn run() -> Result<()> {
             part(&mut table, plan)?;
         }
     }
-    if wanted != ["remote"] {
+    // These two print tables of their own.
+    if wanted.is_empty() || wanted.iter().any(|name| name != "remote" && name != "hostile") {
         println!("{table}");
     }
     Ok(())

@@ -1,0 +1,216 @@
+//! One remote board does its worst to three servers with TLS and ACLs, while other clients go on. Consul has nothing to compare.
+
+mod board;
+
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    thread::{self, sleep},
+    time::{Duration, Instant},
+};
+
+use serde_json::json;
+
+use super::{load::Connection, millis, proc::Usage};
+use crate::{
+    Result,
+    cluster::SETTLE_TIMEOUT,
+    dns::{self, RecordType},
+    http::{list, text},
+    ports::Network,
+    secure_cluster::SecureCluster,
+    wait,
+};
+use board::Board;
+
+/// The most that a server may grow, in MiB.
+const MAX_GROWTH: f64 = 50.0;
+/// The most that the 99th percentile of other clients may grow, as a factor.
+const MAX_SLOWDOWN: f64 = 2.0;
+/// A client's pause between two requests.
+const PAUSE: Duration = Duration::from_millis(10);
+/// Time between two looks at the servers' memory.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What other clients do, each at all servers in turn.
+#[derive(Clone, Copy)]
+enum Request {
+    /// Its method and path.
+    Http(&'static str, &'static str),
+    Dns(&'static str),
+}
+
+const CLIENTS: [(&str, Request); 4] = [
+    ("write a key", Request::Http("PUT", "/v1/kv/bench")),
+    ("read a service's health", Request::Http("GET", "/v1/health/service/web")),
+    ("DNS for another service", Request::Dns("web.service.consul")),
+    ("DNS for the board's service", Request::Dns("thermo.service.consul")),
+];
+
+/// What one client has seen.
+#[derive(Default)]
+struct Times {
+    /// Milliseconds of all requests, including those that have failed.
+    all: Vec<f64>,
+    /// The errors of those that have failed.
+    failures: Vec<String>,
+}
+
+/// What happened during one span.
+struct Observed {
+    clients: Vec<Times>,
+    /// The most anonymous memory of each server, in MiB. `None`: it has ended.
+    peaks: Vec<Option<f64>>,
+}
+
+/// Measures the cluster without the board for half of `span`, and with it for `span`. Prints a table.
+///
+/// # Errors
+///
+/// When the cluster does not come up, a request fails without the board, or the board cannot register anything.
+pub fn run(span: Duration) -> Result<()> {
+    let port = Network::free(1)?.ports.server;
+    let settings = json!({"log_level": "warn", "performance": {"raft_multiplier": 5}, "lictor": {"board_port": port}});
+    let mut cluster = SecureCluster::create(3, &[], &settings)?;
+    cluster.enable_acls()?;
+    let ports = (1..=3).map(|host| SocketAddr::new(cluster.network.address(host), port)).collect();
+    let board = Arc::new(Board::new(ports, provision(&cluster)?));
+    register_others(&cluster)?;
+
+    eprintln!("  {:?} without the board", span / 2);
+    let without = observe(&cluster, span / 2);
+    if let Some(error) = without.first_failure() {
+        return Err(format!("a request has failed without the board: {error}").into());
+    }
+    let (before, first_term) = (memory(&cluster), term(&cluster));
+    eprintln!("  {span:?} with the board");
+    Board::start(&board);
+    let with = observe(&cluster, span);
+    let last_term = term(&cluster);
+    board.stop();
+    wait::check(board.has_registered(), || "no registration of the board was accepted".to_owned())?;
+
+    let row = |what: &str, value: String, limit: f64, is_met: bool| {
+        println!("| {what} | {value} | {limit} | {} |", if is_met { "yes" } else { "NO" });
+    };
+    println!("| one hostile board for {span:?} | measured | limit | met |\n| --- | --- | --- | --- |");
+    for (number, (before, peak)) in (1..).zip(before.into_iter().zip(with.peaks.iter().copied())) {
+        let growth = before.zip(peak).map(|(before, peak)| peak - before);
+        let value = growth.map_or("it has ended".to_owned(), |growth| format!("{growth:.1}"));
+        let is_met = growth.is_some_and(|growth| growth <= MAX_GROWTH);
+        row(&format!("server-{number}: peak growth of anonymous memory (MiB)"), value, MAX_GROWTH, is_met);
+    }
+    let elections = first_term.zip(last_term).map(|(first, last)| last - first);
+    let value = elections.map_or("unknown: a server does not answer".to_owned(), |count| count.to_string());
+    row("changes of leader (Raft terms)", value, 0.0, elections == Some(0));
+    for ((what, _), (without, with)) in CLIENTS.iter().zip(without.clients.iter().zip(&with.clients)) {
+        let [before, after] = [without, with].map(Times::percentile_99);
+        let value = format!("{:.2} ({after:.2} ms / {before:.2} ms)", after / before);
+        row(&format!("{what}: 99th percentile, with / without"), value, MAX_SLOWDOWN, after <= before * MAX_SLOWDOWN);
+    }
+    let failures = with.clients.iter().map(|times| times.failures.len()).sum::<usize>();
+    let requests = with.clients.iter().map(|times| times.all.len()).sum::<usize>();
+    row(&format!("failed requests of other clients, of {requests}"), failures.to_string(), 0.0, failures == 0);
+    println!("\n{}", board.summary(span));
+    if let Some(error) = with.first_failure() {
+        println!("A failed request: {error}\n");
+    }
+    Ok(())
+}
+
+/// Returns the token of a new board.
+fn provision(cluster: &SecureCluster) -> Result<String> {
+    cluster.provision(board::NAME, &[])?;
+    let tokens = cluster.get("/v1/acl/tokens")?;
+    let own = list(&tokens).iter().find(|token| text(token, "Description").ends_with(board::NAME));
+    let token = cluster.get(&format!("/v1/acl/token/{}", text(own.ok_or("the board has no token")?, "AccessorID")))?;
+    Ok(text(&token, "SecretID").to_owned())
+}
+
+/// Registers ten instances of the board's service and of another one, and waits until all servers have them in DNS.
+fn register_others(cluster: &SecureCluster) -> Result<()> {
+    for service in ["web", board::SERVICE] {
+        for number in 1..=10 {
+            let node = json!({
+                "Node": format!("{service}-{number}"), "Address": format!("127.0.9.{number}"),
+                "Service": {"Service": service, "Port": 80},
+                "Check": {"Name": "up", "ServiceID": service, "Status": "passing"},
+            });
+            cluster.request("PUT", "/v1/catalog/register", &node.to_string())?;
+        }
+    }
+    let is_known = |server| wait::until("DNS", SETTLE_TIMEOUT, || resolve(server, "thermo.service.consul"));
+    cluster.servers.iter().map(|server| server.dns).try_for_each(is_known)
+}
+
+fn resolve(server: SocketAddr, name: &str) -> Result<()> {
+    let answer = dns::ask(server, name, RecordType::A)?;
+    wait::check(!answer.records.is_empty(), || format!("{name}: {answer:?}"))
+}
+
+fn memory(cluster: &SecureCluster) -> Vec<Option<f64>> {
+    cluster.servers.iter().map(|server| Some(Usage::of(server.process.id()).ok()?.anonymous)).collect()
+}
+
+/// Returns the highest Raft term, if all servers answer. Every election raises it.
+fn term(cluster: &SecureCluster) -> Option<u64> {
+    cluster.servers.iter().try_fold(0, |highest, server| {
+        let own = server.request("GET", "/v1/agent/self", &cluster.token, "").ok()?;
+        Some(text(&own["Stats"]["raft"], "term").parse::<u64>().ok()?.max(highest))
+    })
+}
+
+fn observe(cluster: &SecureCluster, span: Duration) -> Observed {
+    let end = Instant::now() + span;
+    thread::scope(|scope| {
+        let clients = CLIENTS.map(|(_, request)| scope.spawn(move || ask_until(cluster, request, end)));
+        let mut peaks = memory(cluster);
+        while Instant::now() < end {
+            sleep(SAMPLE_INTERVAL);
+            for (peak, now) in peaks.iter_mut().zip(memory(cluster)) {
+                *peak = peak.zip(now).map(|(peak, now)| peak.max(now));
+            }
+        }
+        Observed { clients: clients.map(|client| client.join().expect("a client does not panic")).into(), peaks }
+    })
+}
+
+fn ask_until(cluster: &SecureCluster, request: Request, end: Instant) -> Times {
+    let mut connections = Vec::from_iter(cluster.servers.iter().map(|_| None));
+    let mut times = Times::default();
+    while Instant::now() < end {
+        let at = times.all.len() % connections.len();
+        let (server, since) = (&cluster.servers[at], Instant::now());
+        let result = match request {
+            Request::Dns(name) => resolve(server.dns, name),
+            Request::Http(method, path) => {
+                // A connection is only used again after a success.
+                let open = connections[at].take().map_or_else(|| Connection::open(server.http.address()), Ok);
+                open.and_then(|mut connection| {
+                    let body = if method == "PUT" { times.all.len().to_string() } else { String::new() };
+                    connection.request(method, &format!("{path}?token={}", cluster.token), body)?;
+                    connections[at] = Some(connection);
+                    Ok(())
+                })
+            }
+        };
+        times.all.push(millis(since));
+        times.failures.extend(result.err().map(|error| error.to_string()));
+        sleep(PAUSE);
+    }
+    times
+}
+
+impl Observed {
+    fn first_failure(&self) -> Option<&String> {
+        self.clients.iter().find_map(|times| times.failures.first())
+    }
+}
+
+impl Times {
+    fn percentile_99(&self) -> f64 {
+        let mut sorted = self.all.clone();
+        sorted.sort_by(f64::total_cmp);
+        sorted.get(sorted.len() * 99 / 100).copied().unwrap_or(f64::NAN)
+    }
+}
