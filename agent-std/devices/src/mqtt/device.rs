@@ -26,6 +26,8 @@ use crate::catalog::{About, Entry};
 
 /// A broker that is stopped writes the last wills of all devices just before it ends the connections.
 const LAST_WILL_TIME: Duration = Duration::from_secs(2);
+/// A device goes off within this time after it has announced its sleep.
+const FALLING_ASLEEP_TIME: Duration = Duration::from_secs(3);
 /// The last will of a device's old connection arrives within this time after a rename. A broker notices a dead
 /// connection after 1.5 times the keepalive, which is up to two minutes on common devices.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
@@ -120,6 +122,8 @@ pub(super) struct Device {
     overslept: Option<SystemTime>,
     /// It was online after its last sleep, so it must announce the next one.
     is_awake: bool,
+    /// Only a retained "available" says that it is awake. If it goes off before this time, a retained sleep was the newer one.
+    may_fall_asleep_until: Duration,
 }
 
 impl Device {
@@ -308,18 +312,34 @@ impl Device {
             }
         }
         let has_changed = self.judge(topics);
+        self.follow_sleep(now, heard.number.is_some(), has_gone);
         if heard.number.is_some() && !self.is_available() && !self.is_asleep() {
             let end = now + LAST_WILL_TIME;
             self.doubtful_until = if has_changed { end } else { end.min(self.doubtful_until) };
         }
         self.is_confirmed &= !has_gone;
-        // A retained "available" may arrive after a live sleep, although it is older.
-        self.is_awake |= self.is_available() && (heard.number.is_some() || !self.has_live_sleep());
         // The end of its connection does not count while it sleeps.
         if (has_changed || stale != self.readings.stale() || self.readings.is_in_doubt()) && !self.is_asleep() {
             self.add_news(heard.number.is_some() && self.promise.is_none());
         }
         has_gone && !self.is_asleep()
+    }
+
+    /// Decides after a message on an availability topic whether the device is awake. A device announces its sleep while it is
+    /// still available, and the subscriptions may be made at just that moment.
+    fn follow_sleep(&mut self, now: Duration, is_live: bool, has_gone: bool) {
+        if !self.is_available() {
+            if has_gone && now < self.may_fall_asleep_until && self.sleep.is_some() && self.overslept.is_none() {
+                self.is_awake = false;
+                self.add_news(false);
+            }
+        } else if is_live {
+            self.is_awake = true;
+            self.may_fall_asleep_until = Duration::ZERO;
+        } else if !self.is_awake && !self.has_live_sleep() {
+            self.is_awake = true;
+            self.may_fall_asleep_until = now + FALLING_ASLEEP_TIME;
+        }
     }
 
     /// Evaluates anew after its announcements have changed. Other devices may have the same topics, so the broker does not

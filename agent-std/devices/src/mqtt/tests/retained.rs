@@ -227,6 +227,26 @@ fn a_retained_online_does_not_end_a_live_sleep() {
 }
 
 #[test]
+fn a_reconnection_between_a_sleep_and_its_last_will_is_no_failure() {
+    for (seconds_awake, status) in [(0, Passing), (10, Critical)] {
+        let mut bench = Bench::new();
+        bench.write(DOOR, tasmota());
+        bench.write("tele/door/LWT", "Online");
+        bench.pass(2);
+        bench.kept.remove("tele/door/LWT");
+        bench.kept.insert("tele/door/DEEPSLEEP".to_owned(), DOOR_SLEEPS.to_owned());
+        bench.reconnect();
+        bench.tell("tele/door/LWT", "Online", true);
+        bench.pass(seconds_awake);
+        bench.write("tele/door/LWT", "Offline");
+        bench.pass(100);
+        assert_eq!(bench.status("door"), Some(status), "after {seconds_awake} s");
+        bench.pass(210);
+        assert_eq!(bench.status("door"), Some(Critical), "it has not woken up");
+    }
+}
+
+#[test]
 fn a_sleep_from_before_an_outage_stays_unknown_until_it_is_over() {
     for wakes_up in [false, true] {
         let mut bench = Bench::new();
