@@ -26,7 +26,12 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
         }
         Ok(Reply::new(Empty {}))
     };
-    call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
+    let answer = call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await;
+    // A registration may be repeated. Agents, also released firmware, take any other error for a rejection of their node.
+    answer.map_err(|error| match error {
+        CallError::Refused(RpcError::Broken(why)) => CallError::refused(format!("{}: {why}", RpcError::NoLeader)),
+        error => error,
+    })
 }
 
 /// Stores a registration within the limits of [`board_writes`].
