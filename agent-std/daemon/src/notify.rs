@@ -7,7 +7,7 @@
 //!
 //! A server has two [`Outbox`]es:
 //!
-//! - That of the cluster belongs to the leader, and is stored by raft. A change is stored before it is sent, and removed
+//! - That of the [`cluster`] belongs to the leader, and is stored by raft. A change is stored before it is sent, and removed
 //!   when the receiver confirms it. So the next leader loses none.
 //! - Its own one is for what no leader can report: that there is none, or that it has no receiver. It is stored in a file.
 //!   Every server sends these itself. Choosing one would need gossip, which any member can forge.
@@ -15,6 +15,7 @@
 mod alert;
 mod alertmanager;
 mod backlog;
+mod cluster;
 mod deliver;
 mod format;
 mod heartbeat;
@@ -23,34 +24,32 @@ mod record;
 mod sender;
 #[cfg(test)]
 mod simulation;
+mod symptoms;
 mod tracker;
 
-use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{future::poll_fn, path::PathBuf, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use agent_base::{
-    listed::NodeView,
-    log_seldom,
-    model::{ByteString, DirEntry, KvsRequest, Silence},
+    clock::{self, Clock},
+    long_work::GivingWay,
     time::unix_millis,
     whole_file,
 };
-use agent_config::{AlertFormat, Notify, Receiver, Settings};
+use agent_config::{Notify, Receiver, Settings};
 use agent_health::{Absence, Announced, Delivery, DeliveryError, Finding, Health, ProblemKind, Symptom};
-use agent_rpc::{authorizer::ALERTS_KEY, tls::Security};
-use agent_server::server::{Findings, Server};
-use agent_store::{
-    raft::Raft,
-    state::{State, command::Command},
-};
+use agent_rpc::tls::Security;
+use agent_server::server::Server;
+use agent_store::raft::Raft;
 use tokio::{
     sync::watch,
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 pub(crate) use self::deliver::test;
 use self::{
-    alert::{Alert, Now, service_name},
+    alert::{Alert, Now},
+    cluster::{ClusterAlerts, is_confirmed},
     format::Style,
     outbox::{Delivered, Outbox},
     record::Record,
@@ -67,8 +66,10 @@ use crate::{
 const LOG: &str = "agent.notify";
 /// Time between two looks at the symptoms.
 const TICK: Duration = Duration::from_millis(500);
-/// Timeout for a write or a barrier of raft.
-const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A delivery of the cluster's alerts is given up if no majority has answered for this long.
+const LONGEST_ABSENCE: Duration = Duration::from_secs(5);
+/// The longest time for which a server that has found a leader again waits for the history of its absence.
+const CATCH_UP: Duration = Duration::from_secs(10);
 /// The same cause of failed deliveries is logged once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// The file of the server's own outbox in `data_dir`.
@@ -81,7 +82,6 @@ pub(crate) struct Parts {
     pub server: Server,
     pub raft: Raft,
     pub members: Members,
-    pub findings: Findings,
     pub handle: Handle<AgentKind>,
     pub security: Security,
 }
@@ -90,28 +90,19 @@ pub(crate) struct Parts {
 pub(crate) async fn run(parts: Parts, settings: watch::Receiver<Arc<Settings>>) {
     let is_failing = watch::Sender::new(false);
     let heartbeat = heartbeat::run(&parts, settings.clone(), is_failing.subscribe());
-    tokio::join!(heartbeat, Notifier::new(parts.clone()).run(settings, is_failing));
+    let clock = clock::system();
+    tokio::join!(heartbeat, Notifier::new(parts.clone(), &clock).run(settings, is_failing));
 }
 
-/// The outbox of the cluster, while this server leads.
-struct Leading {
-    outbox: Outbox,
-    /// The receiver that has got its alerts.
-    receiver: Receiver,
-    term: u64,
-    /// The index of the key when it was last read or written. 0 if it did not exist.
-    index: u64,
-    /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
-    may_send: bool,
-    /// The symptoms are only computed again if the catalog's index, the findings or the silences have changed.
-    seen: Option<(u64, Vec<Finding>, Vec<Silence>)>,
-}
-
-struct Notifier {
+struct Notifier<'a> {
     parts: Parts,
-    start: Instant,
+    clock: Clock<'a>,
+    cluster: ClusterAlerts,
     own: Outbox,
-    leading: Option<Leading>,
+    /// The receiver that has got the alerts so far.
+    receiver: Option<Receiver>,
+    /// When this server last had no leader.
+    leaderless_at: Duration,
     /// At most one delivery.
     sending: JoinSet<Delivered>,
     /// The style of the last delivery, and the ID of its message unless that is a repeat.
@@ -120,19 +111,28 @@ struct Notifier {
     logged: Option<(DeliveryError, Instant)>,
 }
 
-impl Notifier {
-    fn new(parts: Parts) -> Self {
+impl<'a> Notifier<'a> {
+    fn new(parts: Parts, clock: Clock<'a>) -> Self {
         let stored = file(&parts).and_then(|file| std::fs::read(file).ok());
-        let (start, own) = (Instant::now(), Outbox::new(read(stored.as_deref(), FILE)));
-        Notifier { parts, start, own, leading: None, sending: JoinSet::new(), sent: None, logged: None }
+        Notifier {
+            cluster: ClusterAlerts::new(parts.server.clone()),
+            own: Outbox::new(Record::read(stored.as_deref(), FILE)),
+            parts,
+            clock,
+            receiver: None,
+            leaderless_at: Duration::ZERO,
+            sending: JoinSet::new(),
+            sent: None,
+            logged: None,
+        }
     }
 
     fn now(&self) -> Now {
-        Now { elapsed: self.start.elapsed(), unix_millis: unix_millis() }
+        (self.clock)()
     }
 
     fn outboxes(&mut self) -> impl Iterator<Item = &mut Outbox> {
-        self.leading.iter_mut().map(|leading| &mut leading.outbox).chain([&mut self.own])
+        self.cluster.outbox().into_iter().chain([&mut self.own])
     }
 
     async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>, is_failing: watch::Sender<bool>) {
@@ -144,12 +144,12 @@ impl Notifier {
                 Some((notify, receiver)) => {
                     self.follow_cluster(notify, receiver).await;
                     self.follow_leader(notify.after).await;
-                    self.send_next(notify, receiver);
+                    self.send_next(notify, receiver).await;
                     let cause = self.outboxes().find_map(|outbox| outbox.sender.failing());
                     Some(cause.map_or(Delivery::Works, Delivery::Failing))
                 }
                 None => {
-                    self.leading = None;
+                    self.cluster.stop();
                     None
                 }
             };
@@ -172,68 +172,19 @@ impl Notifier {
 
     /// Follows all symptoms while this server leads.
     async fn follow_cluster(&mut self, notify: &Notify, receiver: &Receiver) {
-        let Parts { server, findings, .. } = &self.parts;
-        let view = server.consensus().view();
-        self.leading.take_if(|leading| !view.is_leader || leading.term != view.term);
-        let index = |state: &State| state.kv(ALERTS_KEY).1.map_or(0, |entry| entry.modify_index);
-        let record = |state: &State| {
-            read(state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..])), ALERTS_KEY)
-        };
-        if self.leading.is_none() && view.is_leader && is_confirmed(server).await {
-            let state = server.store().state();
-            let mut outbox = Outbox::new(record(&state));
-            // The server that has reported a lost quorum may be gone. Only Alertmanager takes a reset silently.
-            if notify.format == AlertFormat::Alertmanager {
-                outbox.start_over(self.now());
-            }
-            let (term, index, receiver) = (view.term, index(&state), receiver.clone());
-            self.leading = Some(Leading { outbox, receiver, term, index, may_send: false, seen: None });
-        }
         let now = self.now();
-        let Some(leading) = &mut self.leading else { return };
-        {
-            let (findings, state) = (findings(), server.store().state());
-            leading.outbox.follow_restores(state.restored_index(), || record(&state), now);
-            let silences = state.history().silences(now.unix_millis);
-            let seen = (state.catalog_index().max(state.restored_index()), findings, silences);
-            if leading.seen.as_ref() != Some(&seen) {
-                observe(&mut leading.outbox, &state, seen.1.clone(), seen.2.clone(), now);
-                leading.seen = Some(seen);
-            }
-            if std::mem::replace(&mut leading.receiver, receiver.clone()) != *receiver
-                && leading.outbox.tracker.open().next().is_some()
-            {
-                leading.outbox.start_over(now);
-            }
-            leading.outbox.advance(now, notify.after);
-            // Alerts that have ended make room for those above the limit.
-            leading.seen.take_if(|_| leading.outbox.is_changed());
-            // A user may have replaced the key. What this leader has sent is still true.
-            if index(&state) != leading.index {
-                leading.outbox.set_changed(true);
+        if self.receiver.as_ref() != Some(receiver) {
+            self.receiver = Some(receiver.clone());
+            if let Some(outbox) = self.cluster.outbox().filter(|outbox| outbox.tracker.open().next().is_some()) {
+                outbox.start_over(now);
             }
         }
-        leading.may_send = !leading.outbox.is_changed();
-        if leading.may_send {
-            return;
-        }
-        let value = Some(ByteString(leading.outbox.encode(now)));
-        let dir_ent = DirEntry { key: ALERTS_KEY.to_owned(), value, ..DirEntry::default() };
-        let command = Command::Kvs(KvsRequest { op: "set".to_owned(), dir_ent, ..KvsRequest::default() });
-        if let Ok(Ok(_)) = timeout(RAFT_TIMEOUT, server.propose(command)).await {
-            leading.index = index(&server.store().state());
-            leading.outbox.set_changed(false);
-            leading.may_send = true;
-        } else if is_confirmed(server).await {
-            // The disks are full, for example, and somebody must be told.
-            log_seldom!(warn, "alerts cannot be stored, so a change of leader may repeat them with other IDs");
-            leading.may_send = true;
-        }
+        GivingWay::new(Box::pin(self.cluster.follow(notify.format, notify.after, self.clock))).await;
     }
 
     /// Follows what no leader can report.
     async fn follow_leader(&mut self, after: Duration) {
-        let Parts { config, raft, members, findings, .. } = &self.parts;
+        let Parts { config, raft, members, server, .. } = &self.parts;
         let (status, now) = (raft.status(), self.now());
         let lacks_receiver = |name: &str| {
             let servers = members.servers(&config.datacenter);
@@ -242,6 +193,7 @@ impl Notifier {
         let mut outage = String::new();
         let found = match &status.leader {
             None => {
+                self.leaderless_at = now.elapsed;
                 let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
                 finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
                 // Servers that cannot reach each other report the same outage, with the same ID.
@@ -254,19 +206,24 @@ impl Notifier {
             }
             Some(leader) if lacks_receiver(&leader.name) => {
                 let is_it = |it: &Finding| it.kind == ProblemKind::Alerts && it.node == leader.name;
-                findings().into_iter().filter(is_it).collect()
+                server.findings(now.unix_millis).into_iter().filter(is_it).collect()
             }
             Some(_) => Vec::new(),
         };
         let health = Health::new(&[], found, false);
         let alert = |symptom: &Symptom<'_>| Alert { outage: outage.clone(), ..Alert::new(symptom, now.unix_millis) };
         let present = health.symptoms().iter().map(alert).collect();
-        self.own.tracker.observe(present, now.unix_millis, |_| Absence::Recovered, |_| false);
+        self.own.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
         self.own.advance(now, after);
+        if self.unsent_outage().is_some_and(|since| unrecorded_time(server, since).is_some_and(|time| time < after)) {
+            // Only this server was cut off, and the leader has reported that.
+            self.own = Outbox::new(Record::default());
+            self.own.set_changed(true);
+        }
         if self.own.is_changed()
             && let Some(file) = file(&self.parts)
         {
-            let bytes = self.own.encode(now);
+            let bytes = self.own.record().encode(now.unix_millis);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
                 log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
             }
@@ -274,20 +231,32 @@ impl Notifier {
         self.own.set_changed(false);
     }
 
+    /// If this server has a leader again, and could not report that it had none: since when, in Unix milliseconds.
+    fn unsent_outage(&self) -> Option<u64> {
+        let outage = self.own.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
+        (self.own.is_unsent() && self.parts.raft.status().leader.is_some()).then_some(outage.since)
+    }
+
     /// Begins the next delivery, unless one is under way.
-    fn send_next(&mut self, notify: &Notify, receiver: &Receiver) {
+    async fn send_next(&mut self, notify: &Notify, receiver: &Receiver) {
         if !self.sending.is_empty() {
             return;
         }
-        let (style, now) =
-            (Style { format: notify.format, datacenter: self.parts.config.datacenter.clone() }, self.now());
-        let of_cluster = self.leading.iter_mut().filter(|leading| leading.may_send).map(|leading| &mut leading.outbox);
-        let Some(message) = [&mut self.own].into_iter().chain(of_cluster).find_map(|it| it.next(&style, now)) else {
-            return;
-        };
+        let style = Style { format: notify.format, datacenter: self.parts.config.datacenter.clone() };
+        let server = self.parts.server.clone();
+        let now = self.now();
+        let is_undecided = self.unsent_outage().is_some_and(|since| unrecorded_time(&server, since).is_none());
+        let own =
+            if is_undecided && now.elapsed < self.leaderless_at + CATCH_UP { None } else { self.own.next(&style, now) };
+        let is_own = own.is_some();
+        let message = if is_own { own } else { self.cluster.next(&style, self.clock).await };
+        let Some(message) = message else { return };
         self.sent = Some((style.clone(), (!message.is_repeat).then(|| message.id())));
         let (receiver, security) = (receiver.clone(), self.parts.security.clone());
-        self.sending.spawn(async move { deliver::send(&receiver, &style, &message, &security).await });
+        self.sending.spawn(async move {
+            let delivery = deliver::send(&receiver, &style, &message, &security);
+            if is_own { delivery.await } else { while_leading(&server, delivery).await }
+        });
     }
 
     fn end_delivery(&mut self, delivered: &Delivered) {
@@ -309,48 +278,29 @@ impl Notifier {
     }
 }
 
-/// Passes the symptoms of the catalog and the `findings` to the outbox.
-fn observe(outbox: &mut Outbox, state: &State, findings: Vec<Finding>, silences: Vec<Silence>, now: Now) {
-    let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
-    let health = Health::new(&nodes, findings, false).with_silences(agent_health::Silences::new(silences));
-    let alert = |symptom: &Symptom<'_>| {
-        let since = symptom.check.map(|check| agent_server::check_since(state, check).unix_millis);
-        Alert::new(symptom, since.filter(|since| *since > 0).unwrap_or(now.unix_millis))
-    };
-    // A message about a receiver that is down would only arrive after the end of that problem. A board that
-    // has never joined may be in a drawer.
-    let is_wanted = |symptom: &&Symptom<'_>| {
-        let quiet = [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined];
-        !symptom.is_planned() && !quiet.contains(&symptom.kind)
-    };
-    let present = health.symptoms().iter().filter(is_wanted).map(alert).collect();
-    let names: HashSet<&str> = nodes.iter().flat_map(|node| &node.services).map(|service| service.name()).collect();
-    let services: HashSet<String> = names.into_iter().map(service_name).collect();
-    let is_extinct = |alert: &Alert| {
-        !alert.service.is_empty() && !services.contains(&alert.service) && state.node(&alert.node).is_some()
-    };
-    let absence = health.absence();
-    let silenced = |outbox: &Outbox| outbox.tracker.open().filter(|alert| alert.is_silenced).count();
-    let before = silenced(outbox);
-    outbox.tracker.observe(present, now.unix_millis, |alert| absence(&alert.node, &alert.check), is_extinct);
-    if silenced(outbox) > before {
-        outbox.silence();
-    }
+/// Gives a delivery up as soon as another server may lead, for example after a pause while it was connecting.
+async fn while_leading(server: &Server, delivery: impl Future<Output = Delivered>) -> Delivered {
+    let mut delivery = pin!(delivery);
+    poll_fn(|context| {
+        let view = server.consensus().view();
+        if view.is_leader && view.last_contact.is_none_or(|age| age < LONGEST_ABSENCE) {
+            return delivery.as_mut().poll(context);
+        }
+        let text = "this server may no longer be the leader".to_owned();
+        Poll::Ready(Err(Failure { cause: DeliveryError::Unknown, text, is_sent: false, retry_after: None }))
+    })
+    .await
 }
 
-/// Whether a majority follows this server, and its store has all that earlier leaders have written.
-async fn is_confirmed(server: &Server) -> bool {
-    matches!(timeout(RAFT_TIMEOUT, server.consensus().read_barrier()).await, Ok(Ok(())))
+/// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
+fn unrecorded_time(server: &Server, since: u64) -> Option<Duration> {
+    let state = server.store().state();
+    let timeline = state.history().timeline();
+    let lengths =
+        timeline.gaps().iter().map(|gap| timeline.shown(gap.end).saturating_sub(timeline.shown(gap.start).max(since)));
+    (state.history().term() == server.consensus().view().term).then(|| Duration::from_millis(lengths.sum()))
 }
 
 fn file(parts: &Parts) -> Option<PathBuf> {
     parts.config.data_dir.as_ref().map(|folder| folder.join(FILE))
-}
-
-/// Reads what was stored in `place`. Alerts go on without it if it cannot be read.
-fn read(stored: Option<&[u8]>, place: &str) -> Record {
-    stored.map(Record::decode).transpose().map(Option::unwrap_or_default).unwrap_or_else(|why| {
-        log::error!(target: LOG, "{place} is replaced, and open alerts are sent again: {why}");
-        Record::default()
-    })
 }

@@ -183,7 +183,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     let all: leader::Members = Arc::new(move || list.records());
     let findings = trouble::findings(config.clone(), raft.clone(), store.clone(), members.clone());
     let server = Server::new(ServerConfig {
-        findings: findings.clone(),
+        findings,
         datacenter: config.datacenter.clone(),
         store,
         consensus: Arc::new(raft.clone()),
@@ -242,7 +242,6 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         server: server.clone(),
         raft: raft.clone(),
         members: members.clone(),
-        findings,
         handle: handle.clone(),
         security: security.clone(),
     };
@@ -269,7 +268,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), handle.clone()));
     tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
-    tasks.spawn(trouble::announce(raft.clone(), members.clone(), handle.clone()));
+    tasks.spawn(trouble::announce(server.clone(), raft.clone(), members.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));

@@ -2,20 +2,18 @@
 //! token, a full disk or a lost quorum may prevent a write to the catalog.
 
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, HashMap},
     time::Duration,
 };
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{GoTime, PASSING, is_zero},
+    model::{GoTime, is_zero},
     peer::Peer,
 };
-use agent_config::DeviceGateway;
 use serde::{Deserialize, Serialize};
 
-use crate::{Announced, Awaited, Denied, Node, NodeKind, ProblemKind, Severity, Silences, device, registration, updates};
+use crate::{Announced, Awaited, Denied, Gateway, Node, ProblemKind, Severity, Silences, registration, updates};
 
 /// A certificate is a problem from this time before its end.
 const CERTIFICATE_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -120,8 +118,16 @@ pub struct Health<'a> {
 impl<'a> Health<'a> {
     /// `is_partial`: the reader may not see all nodes and services.
     pub fn new(nodes: &'a [NodeView<'a>], findings: Vec<Finding>, is_partial: bool) -> Self {
-        let (all, silences) = (nodes.iter().map(Node::new).collect(), Silences::default());
-        let mut health = Health { nodes: all, findings: BTreeMap::new(), is_partial, silences };
+        let mut health = Health { is_partial, ..Health::of_part(nodes, findings) };
+        health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
+        health
+    }
+
+    /// Like [`Health::new`] for only some nodes. The caller adds [`Finding::unheard`], which depends on the others.
+    pub fn of_part(nodes: &'a [NodeView<'a>], findings: Vec<Finding>) -> Self {
+        let all = nodes.iter().map(Node::new).collect();
+        let mut health =
+            Health { nodes: all, findings: BTreeMap::new(), is_partial: false, silences: Silences::default() };
         findings.into_iter().for_each(|finding| health.add(finding));
         for node in nodes {
             // The leader has written the tag into the catalog, or has found that a board registers nothing.
@@ -135,7 +141,6 @@ impl<'a> Health<'a> {
             }
             updates::findings(node).into_iter().for_each(|finding| health.add(finding));
         }
-        health.unheard_devices().into_iter().for_each(|finding| health.add(finding));
         // A crash loop names the release, so it says more about the same restarts.
         for own in health.findings.values_mut().filter(|own| own.iter().any(|it| it.kind == ProblemKind::CrashLoop)) {
             own.retain(|finding| finding.kind != ProblemKind::Restarts);
@@ -168,28 +173,17 @@ impl<'a> Health<'a> {
         self.findings.values().flatten()
     }
 
-    /// Finds the passing devices whose deadlines nobody tracks, because no gateway works. They would pass for ever.
+    /// Finds the passing devices whose deadlines nobody tracks, because no gateway works.
     fn unheard_devices(&self) -> Vec<Finding> {
-        let is_gateway = |node: &&Node<'_>| node.services.iter().any(|it| it.name() == DeviceGateway::SERVICE);
-        let works = |node: &Node<'_>| {
-            !node.has_failed && !self.of(node.name).iter().filter_map(|it| it.denied.as_ref()).any(|it| it.gateway)
-        };
-        if self.nodes.iter().filter(is_gateway).any(works) {
+        let devices = self.nodes.iter().filter_map(|node| Some((node.name, Gateway::of_passing_device(node)?)));
+        let devices: Vec<_> = devices.collect();
+        let gateway = |node: &Node<'_>| Gateway::of(node, self.of(node.name));
+        if devices.is_empty() || self.nodes.iter().map(gateway).any(|it| it.works && it.has_service) {
             return Vec::new();
         }
-        let by_name = LazyCell::new(|| self.by_name());
-        let mut found = Vec::new();
-        for node in &self.nodes {
-            let Some(meta) = node.meta.filter(|_| NodeKind::of(node).is_device()) else { continue };
-            let Some(gateway) = meta.get(device::GATEWAY) else { continue };
-            // A gateway without the right to register its service still tracks its own devices.
-            let is_heard = by_name.get(gateway.as_str()).map_or(self.is_partial, |gateway| works(gateway));
-            if !is_heard && node.checks.iter().any(|check| check.id() == device::CHECK && check.status() == PASSING) {
-                let text = "unknown: no gateway for devices works, so a failure of the device would not be noticed";
-                found.push(Finding::new(ProblemKind::Unheard, node.name, text));
-            }
-        }
-        found
+        let works: HashMap<&str, bool> = self.nodes.iter().map(|node| (node.name, gateway(node).works)).collect();
+        let unheard = devices.into_iter().filter(|(_, gateway)| !works.get(gateway).unwrap_or(&self.is_partial));
+        unheard.map(|(device, _)| Finding::unheard(device)).collect()
     }
 }
 

@@ -10,7 +10,7 @@ use agent_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Counts, Day, Health, MOST_ROWS,
+    Counts, Day, Health, MOST_ROWS, ProblemKind,
     kinds::Kinds,
     map::Map,
     problems::{Problem, problems},
@@ -128,5 +128,13 @@ impl<'a> Overview<'a> {
         self.problems.sort_by_key(|it| Reverse((it.status, it.dated.is_empty(), it.down > 0, it.since)));
         self.problems.truncate(self.most);
         self.changes = changes;
+    }
+
+    /// Dates the problems that no check shows. `since` returns when a node's problem of some kind began, in Unix milliseconds.
+    pub fn date_findings(&mut self, since: impl Fn(&str, ProblemKind) -> Option<u64>) {
+        for problem in self.problems.iter_mut().filter(|problem| problem.dated.is_empty()) {
+            let nodes = if problem.nodes.is_empty() { &[""][..] } else { &problem.nodes };
+            problem.since = nodes.iter().filter_map(|node| since(node, problem.kind)).min().unwrap_or(0);
+        }
     }
 }

@@ -4,7 +4,9 @@
 //! Members use gossip, because a refused token, a full disk or a lost quorum may prevent a write to the catalog. A tag is
 //! missing unless its problem exists. Older agents read these tags too, so their names and values never change.
 
-use agent_base::{member::MemberInfo, model::GoTime, name_case::same};
+use std::time::Duration;
+
+use agent_base::{member::MemberInfo, model::GoTime, name_case::same, time::span};
 use agent_embedded::core::agent::SyncProblem;
 use serde::{Deserialize, Serialize, de::value};
 
@@ -24,6 +26,8 @@ pub enum ProblemKind {
     Split,
     /// The disk of a server is full.
     Disk,
+    /// The clock of a server differs from those of the others.
+    Clock,
     /// Nodes cannot register.
     Registration,
     /// ACLs refuse some services or checks of a node.
@@ -96,6 +100,7 @@ impl ProblemKind {
             ProblemKind::Servers => "servers",
             ProblemKind::Split => "split cluster",
             ProblemKind::Disk => "disk full",
+            ProblemKind::Clock => "clock",
             ProblemKind::Registration => "registration",
             ProblemKind::Refused => "token refused",
             ProblemKind::Config => "config file",
@@ -138,6 +143,8 @@ pub enum Announced {
     Notify(Delivery),
     /// A server has had no leader for some time.
     NoLeader,
+    /// By how many seconds a server's clock is ahead of the other servers'.
+    ClockOff(i64),
     /// Why a board cannot register: the name of a [`SyncProblem`], or of one that only later firmware has.
     CannotRegister(String),
     /// Why the agent of a machine cannot update the catalog: the name of a [`SyncProblem`]. Unlike
@@ -174,6 +181,7 @@ impl Announced {
                 }
                 "notify" => Self::Notify(Delivery::Works),
                 "no_leader" => Self::NoLeader,
+                "clock_off" => Self::ClockOff(value.parse().ok()?),
                 registration::TAG => Self::CannotRegister(value.to_owned()),
                 "unsynced" => Self::Unsynced(value.to_owned()),
                 "acl_denied" => Self::Denied(Denied::parse(value)),
@@ -206,6 +214,7 @@ impl Announced {
                 tag("notify", "failing").into_iter().chain(cause.value().map(|it| ("notify_error", it))).collect()
             }
             Self::NoLeader => tag("no_leader", YES),
+            Self::ClockOff(seconds) => tag("clock_off", &seconds.to_string()),
             Self::CannotRegister(reason) => tag(registration::TAG, reason),
             Self::Unsynced(reason) => tag("unsynced", reason),
             Self::Denied(denied) => tag("acl_denied", &denied.to_string()),
@@ -237,7 +246,13 @@ impl Announced {
     pub(crate) fn is_of_server(&self) -> bool {
         matches!(
             self,
-            Self::Split | Self::DiskFull | Self::Notify(_) | Self::NoLeader | Self::NoHeartbeat(_) | Self::MeshOff(_)
+            Self::Split
+                | Self::DiskFull
+                | Self::Notify(_)
+                | Self::NoLeader
+                | Self::ClockOff(_)
+                | Self::NoHeartbeat(_)
+                | Self::MeshOff(_)
         )
     }
 
@@ -269,6 +284,15 @@ impl Announced {
             Self::NoLeader => new(ProblemKind::Servers, {
                 "this server has no contact with a leader. Check that the servers reach each other at port 8300, and its log"
             }),
+            Self::ClockOff(seconds) => {
+                let direction = if seconds > 0 { "ahead of" } else { "behind" };
+                let text = format!(
+                    "its clock is {} {direction} the other servers'. Set it, for example with NTP: silences, tokens and \
+                     certificates end by the leader's clock",
+                    span(Duration::from_secs(seconds.unsigned_abs()))
+                );
+                new(ProblemKind::Clock, &text)
+            }
             Self::CannotRegister(why) => new(ProblemKind::Registration, &registration::reported_problem(Some(&why))?),
             Self::Unsynced(why) => new(ProblemKind::Registration, &unsynced_text(&why)),
             Self::Denied(denied) => {
@@ -313,7 +337,7 @@ mod tests {
     use super::*;
 
     /// Tags as releases write them. Never rewrite these.
-    const RELEASED: [(&str, &str); 16] = [
+    const RELEASED: [(&str, &str); 17] = [
         ("split", "1"),
         ("disk_full", "1"),
         ("cert_ends", "2027-01-15T08:00:00Z"),
@@ -322,6 +346,7 @@ mod tests {
         ("notify", "1"),
         ("notify", "failing"),
         ("no_leader", "1"),
+        ("clock_off", "-90"),
         ("sync", "denied"),
         ("unsynced", "rejected"),
         ("acl_denied", "device-gateway,service:web,check:disk and 2 more"),

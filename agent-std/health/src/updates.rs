@@ -40,7 +40,7 @@ pub(crate) fn findings(node: &NodeView<'_>) -> Vec<Finding> {
 }
 
 /// The release that each kind of board should run.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct WantedReleases(BTreeMap<String, u32>);
 
 impl WantedReleases {

@@ -8,9 +8,11 @@ pub mod client_limiter;
 pub mod endpoint;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_consensus;
+mod findings;
 pub mod history;
 pub mod leader;
 pub mod listener;
+pub mod observer;
 pub mod primary_tokens;
 pub mod remote;
 pub mod server;

@@ -13,7 +13,7 @@ pub(crate) mod messages;
 mod simulation;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -24,11 +24,14 @@ use agent_base::{
 };
 use agent_health::{Finding, ProblemKind, remote::Remote};
 use agent_rpc::Rpc;
-use agent_store::state::{CheckRecord, NodeEntry, State};
+use agent_store::state::{CheckRecord, NodeEntry, Nodes, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::{deadlines::Deadlines, messages::LateReply};
-use crate::server::{Server, Shared};
+use crate::{
+    observer::NodeKey,
+    server::{Server, Shared},
+};
 
 /// Time between two questions to the leader about late boards, and the timeout of one.
 const LATE_INTERVAL: Duration = Duration::from_secs(3);
@@ -42,8 +45,8 @@ pub(crate) struct RemoteBoards {
     /// Used on the leader only.
     leadership: Mutex<Option<Leadership>>,
     waiting: batch::Waiting,
-    /// The leader's last [`LateReply`].
-    late: Mutex<HashSet<u64>>,
+    /// The boards in the leader's last [`LateReply`], with the indexes of their records.
+    late: Mutex<Vec<(NodeKey, u64)>>,
 }
 
 /// The deadlines of one term. A restore replaces them, too.
@@ -92,21 +95,26 @@ pub(crate) fn live_record(entry: &NodeEntry) -> Option<(&CheckRecord, Remote)> {
 
 /// Followers need the late boards too, because `status` and the web UI read from any server.
 async fn follow_late(server: &Server) {
-    let (rpc, mut seen, mut has_boards) = (Rpc::new(server.clone()), None, false);
+    let rpc = Rpc::new(server.clone());
+    let mut nodes = Nodes::default();
+    // The index of each live board's record, by which the leader names it.
+    let mut boards: BTreeMap<NodeKey, u64> = BTreeMap::new();
     loop {
         sleep(LATE_INTERVAL).await;
-        {
-            let state = server.store().state();
-            let indexes = (state.checks_index(), state.restored_index());
-            if seen.replace(indexes) != Some(indexes) {
-                has_boards = state.nodes().any(|entry| live_record(entry).is_some());
-            }
+        for (key, entry) in nodes.advance(&server.store().state()) {
+            match entry.as_deref().and_then(live_record) {
+                Some((check, _)) => boards.insert(key, check.modify_index),
+                None => boards.remove(&key),
+            };
         }
         // Without a leader, the last answer stays.
-        if has_boards
+        if !boards.is_empty()
             && let Ok(Ok(LateReply { checks })) = timeout(LATE_INTERVAL, rpc.call("Board.Late", &Empty {})).await
         {
-            *server.shared.remote.late.lock().unwrap_or_else(PoisonError::into_inner) = checks.into_iter().collect();
+            let checks: HashSet<u64> = checks.into_iter().collect();
+            let late =
+                boards.iter().filter(|(_, index)| checks.contains(index)).map(|(key, index)| (key.clone(), *index));
+            *server.shared.remote.late.lock().unwrap_or_else(PoisonError::into_inner) = late.collect();
         }
     }
 }
@@ -136,10 +144,11 @@ impl Shared {
     pub(crate) fn late_boards(&self, state: &State) -> Vec<Finding> {
         const TEXT: &str = "the heartbeat of this remote board is overdue, so its state may be out of date";
         let late = self.remote.late.lock().unwrap_or_else(PoisonError::into_inner);
-        if late.is_empty() {
-            return Vec::new();
-        }
-        let is_late = |entry: &&NodeEntry| live_record(entry).is_some_and(|(it, _)| late.contains(&it.modify_index));
-        state.nodes().filter(is_late).map(|entry| Finding::new(ProblemKind::Late, &entry.node.node, TEXT)).collect()
+        let finding = |(key, index): &(NodeKey, u64)| {
+            let entry = state.node(key)?;
+            (live_record(entry)?.0.modify_index == *index)
+                .then(|| Finding::new(ProblemKind::Late, &entry.node.node, TEXT))
+        };
+        late.iter().filter_map(finding).collect()
     }
 }

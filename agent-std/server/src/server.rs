@@ -15,10 +15,9 @@ use agent_base::{
     config_entry::ConfigEntry,
     member::MemberInfo,
     model::{
-        AutopilotConfig, CoordinateRequest, KeyringRequest, KeyringResponse, QueryMeta, ServerHealthReply,
+        AutopilotConfig, CoordinateRequest, KeyringRequest, KeyringResponse, QueryMeta, Recorded, ServerHealthReply,
         SnapshotRequest,
     },
-    number::AtomicU64,
 };
 use agent_config::{Mesh, secret::Secret};
 use agent_rpc::{
@@ -57,7 +56,7 @@ pub type Keyring = Arc<dyn Fn(KeyringRequest, bool) -> BoxFuture<'static, Keyrin
 /// Sends a wake-up to the gossiping board with this name.
 pub type WakeBoard = Arc<dyn Fn(&str) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Returns the problems that this server knows of, and that are not in the catalog.
+/// Returns the problems that gossip and Raft show.
 pub type Findings = Arc<dyn Fn() -> Vec<agent_health::Finding> + Send + Sync>;
 
 /// Returns a server's own record in the LAN pool. `None`: it is still starting.
@@ -79,7 +78,7 @@ pub struct ServerConfig {
     pub members: Members,
     /// Returns this server's own record in the LAN pool.
     pub own_member: OwnMember,
-    /// Lists the problems that are not in the catalog.
+    /// Lists the problems that gossip and Raft show. Only [`Server::findings`] calls it.
     pub findings: Findings,
     /// Sends user events.
     pub fire_event: FireEvent,
@@ -138,8 +137,12 @@ pub(super) struct Shared {
     pub snapshots: snapshot::SnapshotSlots,
     /// Tells the leader's task that this server has restored an archive.
     pub restored: tokio::sync::Notify,
-    /// The last time at which this server saw a leader record the history, in Unix milliseconds.
-    pub recorded_until: AtomicU64,
+    /// How far a leader is known to have recorded the history.
+    pub recorded: Mutex<Recorded>,
+    /// See [`Server::clock_error`].
+    pub clock_error: Mutex<Option<i64>>,
+    /// The boards that lag behind their wanted release.
+    pub lagging: Mutex<crate::findings::Lagging>,
     /// The services to which agents have subscribed.
     pub followed: FollowedServices,
     /// The certificates that this server has signed.
@@ -162,7 +165,9 @@ impl Server {
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
                 restored: tokio::sync::Notify::new(),
-                recorded_until: AtomicU64::default(),
+                recorded: Mutex::default(),
+                clock_error: Mutex::default(),
+                lagging: Mutex::default(),
                 followed: FollowedServices::default(),
                 signing: Signing::default(),
             }),

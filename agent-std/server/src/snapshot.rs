@@ -168,7 +168,7 @@ impl Server {
         };
         // Agents replace their own certificates by themselves. Only for the mesh is the key worth the risk.
         let state = if self.shared.config.mesh.enabled { state } else { state.without_authorities().into() };
-        let state = state.recorded_until(self.shared.recorded_until.load(std::sync::atomic::Ordering::Relaxed));
+        let state = state.with_recorded_until(self.shared.recorded_until(&state));
         let written = tokio::task::spawn_blocking(move || {
             let mut out = Spool::new()?;
             archive::write(meta, now.as_secs(), |to| state.write_consul(index, to), &mut out)?;

@@ -5,11 +5,14 @@ use std::fs;
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
-    cluster::SETTLE_TIMEOUT,
+    clock::Clock,
+    cluster::{Agent, Own, Role, SETTLE_TIMEOUT},
     dns::{self, RecordType},
     http::{list, text},
+    ports::Network,
     receiver::Receiver,
     secure_cluster::SecureCluster,
+    subject::Program,
     wait,
 };
 use serde_json::{Value, json};
@@ -205,4 +208,56 @@ fn a_sleeping_device_has_never_joined_until_its_first_report() {
     cluster.manage(&["device", "remove", "smoke"]).unwrap();
     cluster.manage(&["device", "add", "smoke"]).unwrap();
     prints(&cluster, &["status"], "never joined");
+}
+
+#[test]
+fn a_leader_whose_clock_is_a_year_ahead_is_a_warning_and_costs_the_history_nothing() {
+    const YEAR: i64 = 365 * 86_400_000;
+    let network = Network::free(3).unwrap();
+    let start = |host| {
+        let own = Own { clock: Some(Clock::new().unwrap()), name: None };
+        Agent::start_by(own, network, host, Program::Lictor, Role::Server(3), &json!({})).unwrap()
+    };
+    let mut servers = [1, 2, 3].map(start);
+    servers.iter_mut().for_each(|server| server.ready().unwrap());
+    let address = servers[0].http.get("/v1/status/leader").unwrap();
+    let leads = |server: &&Agent| address == format!("{}:{}", server.gossip().ip(), network.ports.server);
+    let leader = servers.iter().find(leads).unwrap();
+    // Returns the history of the node when it has this many outages, all of them over.
+    let outage = |count: usize| {
+        let mut history = Value::Null;
+        for (status, open) in [("critical", 1), ("passing", 0)] {
+            let request =
+                json!({"Node": "oven", "Address": "10.0.0.1", "Check": {"CheckID": "fuse", "Status": status}});
+            until("a write", || leader.http.put("/v1/catalog/register", &request.to_string()));
+            history = until("the outage", || {
+                let history = leader.http.get("/v1/health/history?node=oven")?;
+                let problems = || list(&history["Entries"]).iter().filter(|entry| entry["Type"] == "problem");
+                let numbers = (problems().count(), problems().filter(|entry| entry["End"] == 0).count());
+                wait::check(numbers == (count, open), || history.to_string())?;
+                Ok(history)
+            });
+        }
+        history
+    };
+    let warned = |expected: &[&str]| {
+        until("the warnings", || {
+            let findings = leader.http.get("/v1/internal/ui/list/findings")?;
+            let clocks = list(&findings["Findings"]).iter().filter(|finding| finding["Kind"] == "clock");
+            wait::check(clocks.map(|finding| text(finding, "Node")).eq(expected.iter().copied()), || {
+                findings.to_string()
+            })
+        });
+    };
+    let down = |history: &Value| history["Availability"][0]["Down"].as_u64().unwrap();
+
+    let first = outage(1);
+    leader.set_clock(YEAR).unwrap();
+    warned(&[text(&leader.http.get("/v1/agent/self").unwrap()["Config"], "NodeName")]);
+    leader.set_clock(0).unwrap();
+    warned(&[]);
+    let second = outage(2);
+    assert!(down(&second) > down(&first), "{first} {second}");
+    let now = second["Now"].as_u64().unwrap();
+    assert!(list(&second["Entries"]).iter().all(|entry| entry["End"].as_u64().unwrap() <= now), "{second}");
 }

@@ -53,7 +53,7 @@ pub struct HistoryEntry<S = String> {
     pub effect: Effect,
     /// The name of the check, or a title.
     pub name: S,
-    /// The node. It is not stored, and is empty for the cluster and for a service as a whole.
+    /// The node. It is empty for the cluster and for a service as a whole. Only the entry of a lost service stores one.
     pub node: S,
     /// The name of the service, if it concerns one.
     pub service: S,
@@ -61,17 +61,18 @@ pub struct HistoryEntry<S = String> {
     pub check: S,
     /// The first output of the check, the reason of a restart, and the like.
     pub cause: S,
-    /// In Unix milliseconds, by the leader's clock.
+    /// In Unix milliseconds. A stored entry has the history's own time, which never goes back.
     pub start: u64,
     /// 0 while it goes on, and the same as `start` for an event.
     pub end: u64,
 }
 
 impl HistoryEntry {
-    /// Approximately the memory that it takes, in bytes.
+    /// Approximately the memory that it takes, in bytes. It is the same on all processors.
     pub fn size(&self) -> usize {
-        let texts = [&self.kind, &self.name, &self.service, &self.check, &self.cause];
-        size_of::<Self>() + texts.iter().map(|text| text.len().next_multiple_of(16)).sum::<usize>()
+        const FIELDS: usize = 168;
+        let texts = [&self.kind, &self.name, &self.node, &self.service, &self.check, &self.cause];
+        FIELDS + texts.iter().map(|text| text.len().next_multiple_of(16)).sum::<usize>()
     }
 
     /// Borrows its texts.

@@ -38,6 +38,28 @@ impl From<MemberInfo> for MemberReply {
     }
 }
 
+/// `Status.Time`, which only Lictor's servers ask each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TimeReply {
+    /// The server's clock.
+    pub unix_millis: u64,
+    /// How far it knows the history to be recorded.
+    pub recorded: Recorded,
+}
+
+/// A leader has recorded all changes until some time. It writes nothing while nothing changes, so the log cannot show that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Recorded {
+    /// That leader's Raft term.
+    pub term: u64,
+    /// The index of the last restore before it.
+    pub restored: u64,
+    /// In the history's own time, in milliseconds.
+    pub until: u64,
+}
+
 /// `Status.TokenIndex`, which only Lictor's servers ask each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

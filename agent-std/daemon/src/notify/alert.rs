@@ -1,8 +1,10 @@
 //! Alerts, and the messages that report them.
 
-use std::time::Duration;
-
-use agent_base::{model::is_zero, text::hex};
+pub(super) use agent_base::clock::Now;
+use agent_base::{
+    model::{HistoryEntry, is_zero},
+    text::hex,
+};
 use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -12,15 +14,6 @@ pub(super) const MAX_OUTPUT: usize = 400;
 const MAX_NAME: usize = 128;
 /// Length of a name in the short form, in bytes.
 const SHORT_NAME: usize = 40;
-
-/// The current time, by two clocks.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Now {
-    /// Monotonic, for all timers.
-    pub elapsed: Duration,
-    /// The wall clock, for what messages show.
-    pub unix_millis: u64,
-}
 
 /// A symptom, as alerts follow it. It is stored, see [`super::record`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +60,9 @@ pub(super) struct Alert {
     /// If several servers report it: a text that they agree on, from which the IDs of its messages derive.
     #[serde(skip_serializing_if = "is_zero")]
     pub outage: String,
+    /// Its check only waits for its first result.
+    #[serde(skip)]
+    pub is_waiting: bool,
 }
 
 /// What tells alerts apart: kind, node and check.
@@ -79,11 +75,26 @@ impl Alert {
             kind: symptom.kind,
             node: symptom.node.to_owned(),
             check: check.map_or("", |check| check.id()).to_owned(),
-            service: service_name(symptom.service),
+            service: cut(symptom.service, MAX_NAME),
             name: cut(&without_secrets(symptom.name), MAX_NAME),
             output: cut(&without_secrets(symptom.output.trim()), MAX_OUTPUT),
             is_critical: symptom.status == Severity::Critical,
             is_silenced: symptom.silenced_until > 0,
+            since,
+            ..Alert::default()
+        }
+    }
+
+    /// Creates one from an entry of the history, which began at the Unix time `since`.
+    pub fn recorded(kind: ProblemKind, node: &str, entry: HistoryEntry<&str>, since: u64) -> Self {
+        Alert {
+            kind,
+            node: node.to_owned(),
+            check: if kind == ProblemKind::Check { entry.check.to_owned() } else { String::new() },
+            service: cut(entry.service, MAX_NAME),
+            name: cut(&without_secrets(entry.name), MAX_NAME),
+            output: without_secrets(entry.cause),
+            is_critical: entry.status == Severity::Critical,
             since,
             ..Alert::default()
         }
@@ -97,11 +108,6 @@ impl Alert {
     pub fn key(&self) -> Key {
         (self.kind, self.node.clone(), self.check.clone())
     }
-}
-
-/// Returns the name of a service as [`Alert::service`] has it.
-pub(super) fn service_name(name: &str) -> String {
-    cut(name, MAX_NAME)
 }
 
 /// Cuts `text` after `limit` bytes, and marks the cut.

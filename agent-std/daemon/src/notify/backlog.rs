@@ -52,12 +52,16 @@ pub(super) struct Backlog {
     refused: BTreeSet<Key>,
     /// The changes that were refused, and are offered again now and then. They are not stored.
     set_aside: BTreeMap<Key, (Status, Alert)>,
+    /// The beginnings that wait for others of the same outage. They are stored, but not sent yet.
+    pub held: BTreeSet<Key>,
     /// Number of changes that were given up, and that no message has counted yet.
     pub skipped: u64,
     /// Since when the receiver may have open alerts that are unknown here, in Unix milliseconds.
     pub reset: Option<u64>,
-    /// Whether it differs from what is stored.
+    /// Whether it differs from what is stored, by more than confirmations.
     pub is_changed: bool,
+    /// Whether what is stored has changes that the receiver has confirmed since.
+    pub has_confirmed: bool,
 }
 
 impl Backlog {
@@ -159,7 +163,7 @@ impl Backlog {
         for alert in alerts {
             let id = (status, alert.key());
             if self.changes.get(&id).is_some_and(|change| change.alert.changed == alert.changed) {
-                self.is_changed |= self.take(status, alert).is_some();
+                self.has_confirmed |= self.take(status, alert).is_some();
                 self.set_aside.remove(&id.1);
                 let has_returned = self.changes.contains_key(&(Status::Firing, alert.key()));
                 if status == Status::Resolved && !has_returned && self.recent.len() < MAX_ENDS {
@@ -206,10 +210,12 @@ impl Backlog {
         self.changes.is_empty()
     }
 
-    /// Returns the changes that may be sent now, the most urgent first. A beginning waits for the end before it.
+    /// Returns the changes that may be sent now, the most urgent first. A beginning waits for the end before it, and
+    /// while it is held.
     pub fn sorted(&self) -> impl Iterator<Item = &Change> {
         let waits = |change: &Change| {
-            change.status == Status::Firing && self.changes.contains_key(&(Status::Resolved, change.alert.key()))
+            let is_behind = |key: Key| self.held.contains(&key) || self.changes.contains_key(&(Status::Resolved, key));
+            change.status == Status::Firing && is_behind(change.alert.key())
         };
         let mut all: Vec<&Change> = self.changes.values().filter(|change| !waits(change)).collect();
         all.sort_by_key(|change| change.rank());

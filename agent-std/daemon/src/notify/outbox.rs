@@ -15,7 +15,7 @@ use super::{
     format::Style,
     record::Record,
     sender::{Failure, Sender},
-    tracker::Tracker,
+    tracker::{Due, Tracker},
 };
 
 /// Time after which Alertmanager gets the open alerts again, because it forgets them when it restarts.
@@ -23,6 +23,11 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The first and the longest time after which skipped alerts are offered again. The refusal may have been chance.
 const RETRY_REFUSED: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
+
+/// Each write has all open alerts. From this number of them on, confirmations wait for the next change, but at most for
+/// [`CONFIRMATION_DELAY`]. A new leader repeats those messages.
+const MANY_OPEN: usize = 50;
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(60);
 
 /// The result of a delivery. For a [`Topic::Reset`], Alertmanager returns the alerts that it has open.
 pub(super) type Delivered = Result<Vec<Alert>, Failure>;
@@ -39,6 +44,10 @@ pub(super) struct Outbox {
     backoff: Backoff,
     /// See [`Record::restored`].
     restored: Option<u64>,
+    /// When confirmations are stored at the latest.
+    store_at: Option<Duration>,
+    /// Whether the receiver may have seen one of the open alerts.
+    may_have_arrived: bool,
 }
 
 impl Outbox {
@@ -48,10 +57,11 @@ impl Outbox {
         (backlog.skipped, backlog.reset) = (record.skipped, record.reset);
         backlog.load(record.queue);
         backlog.is_changed = false;
-        let (tracker, sender) = (Tracker::new(record.open), Sender::default());
         Outbox {
-            tracker,
-            sender,
+            may_have_arrived: !record.open.is_empty(),
+            store_at: None,
+            tracker: Tracker::new(record.open),
+            sender: Sender::default(),
             backlog,
             sending: None,
             repeat_at: Duration::ZERO,
@@ -62,11 +72,12 @@ impl Outbox {
     }
 
     /// Takes the store's index of its last restore. After a restore, the receiver may know of alerts that no server does,
-    /// so it gets a reset. `stored` returns the record from the snapshot.
-    pub fn follow_restores(&mut self, index: u64, stored: impl FnOnce() -> Record, now: Now) {
+    /// so it gets a reset. `stored` returns the record from the snapshot. Returns whether there was a restore.
+    pub fn follow_restores(&mut self, index: u64, stored: impl FnOnce() -> Record, now: Now) -> bool {
         let before = self.restored.replace(index);
         self.backlog.is_changed |= before != Some(index);
-        if before.is_some_and(|before| before != index) {
+        let is_restored = before.is_some_and(|before| before != index);
+        if is_restored {
             // On empty disks, only the snapshot knows what the receiver had, and what it had missed.
             let (Record { open, mut queue, .. }, known) = (stored(), self.tracker.open().map(Alert::key));
             let known: BTreeSet<Key> = known.collect();
@@ -75,14 +86,45 @@ impl Outbox {
             self.tracker.adopt(open);
             self.backlog.reset = Some(now.unix_millis);
         }
+        is_restored
+    }
+
+    /// Lets `observe` pass symptoms to the tracker.
+    pub fn observe(&mut self, observe: impl FnOnce(&mut Tracker)) {
+        let silenced = |tracker: &Tracker| tracker.open().filter(|alert| alert.is_silenced).count();
+        let before = silenced(&self.tracker);
+        observe(&mut self.tracker);
+        // The next leader must repeat such an alert after the silence, and Alertmanager must end it now.
+        if silenced(&self.tracker) > before {
+            self.backlog.is_changed = true;
+            self.repeat_at = Duration::ZERO;
+        }
     }
 
     /// Lets the time pass, see [`Tracker::advance`].
     pub fn advance(&mut self, now: Now, after: Duration) {
-        for (status, alerts) in self.tracker.advance(now, after) {
-            self.backlog.add(status, alerts, now.unix_millis);
+        let Due { ends, beginnings, is_waiting, has_moved } = self.tracker.advance(now, after);
+        self.backlog.held.extend(beginnings.iter().map(Alert::key));
+        for (status, alerts) in [(Status::Resolved, ends), (Status::Firing, beginnings)] {
+            if !alerts.is_empty() {
+                self.backlog.add(status, alerts, now.unix_millis);
+            }
+        }
+        if !is_waiting {
+            self.backlog.held.clear();
         }
         self.backlog.expire(now);
+        self.backlog.is_changed |= has_moved;
+        if self.backlog.has_confirmed {
+            let delay = if self.tracker.open().count() < MANY_OPEN { Duration::ZERO } else { CONFIRMATION_DELAY };
+            self.backlog.is_changed |= now.elapsed >= *self.store_at.get_or_insert(now.elapsed + delay);
+        }
+        self.may_have_arrived &= self.tracker.open().next().is_some() || !self.backlog.is_empty();
+    }
+
+    /// Whether no message about its open alerts can have reached the receiver.
+    pub fn is_unsent(&self) -> bool {
+        self.sending.is_none() && !self.may_have_arrived
     }
 
     /// Whether it differs from what is stored. It must be stored before the next message is sent, so that the next leader
@@ -93,25 +135,22 @@ impl Outbox {
 
     pub fn set_changed(&mut self, is_changed: bool) {
         self.backlog.is_changed = is_changed;
+        self.backlog.has_confirmed = false;
+        self.store_at = None;
     }
 
     /// Returns the record to store.
-    pub fn encode(&self, now: Now) -> Vec<u8> {
+    pub fn record(&self) -> Record {
         let [ends, beginnings] = [Status::Resolved, Status::Firing].map(|status| self.backlog.unconfirmed(status));
         let mut record = Record::new(self.tracker.open().cloned().collect(), &ends, &beginnings);
         (record.skipped, record.reset, record.restored) = (self.backlog.skipped, self.backlog.reset, self.restored);
-        record.encode(now.unix_millis)
+        record
     }
 
     /// Ends all waits, because the receiver may be another one now.
     pub fn restart(&mut self) {
         self.sender.restart();
         (self.repeat_at, self.retry_at) = (Duration::ZERO, Duration::ZERO);
-    }
-
-    /// An open alert was silenced. The next leader must repeat it after the silence, and Alertmanager must end it now.
-    pub fn silence(&mut self) {
-        (self.backlog.is_changed, self.repeat_at) = (true, Duration::ZERO);
     }
 
     /// Sends a reset, because the receiver may have other open alerts than this outbox.
@@ -140,6 +179,7 @@ impl Outbox {
 
     /// Takes the result of the message that is under way. It does nothing if that was another outbox's.
     pub fn finish(&mut self, delivered: &Delivered, style: &Style, now: Now) {
+        self.may_have_arrived |= self.sending.is_some() && delivered.as_ref().err().is_none_or(|it| it.is_sent);
         match (self.sending.take(), delivered) {
             (None, Ok(_)) => {}
             (None, Err(failure)) => self.sender.respect(failure, now),

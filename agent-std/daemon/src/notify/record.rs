@@ -6,7 +6,10 @@
 use agent_base::model::is_zero;
 use serde::{Deserialize, Serialize};
 
-use super::alert::{Alert, Message, Status, Topic};
+use super::{
+    LOG,
+    alert::{Alert, Message, Status, Topic},
+};
 
 /// The version of the stored format.
 const FORMAT: u32 = 1;
@@ -18,7 +21,7 @@ const MAX_BATCH: usize = 250;
 /// What must survive a restart or a change of leader.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    format: u32,
+    pub format: u32,
     /// The alerts that have begun and not ended. They have no output.
     pub open: Vec<Alert>,
     /// The beginnings and ends that the receiver has not confirmed.
@@ -32,6 +35,9 @@ pub(super) struct Record {
     /// The store's index of its last restore, when this was written. Another one shows that this is from a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<u64>,
+    /// The history's own time when this was written. What has ended later is not in this record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_time: Option<u64>,
 }
 
 /// Beginnings or ends.
@@ -81,6 +87,14 @@ impl Record {
         }
     }
 
+    /// Reads what was stored in `place`. Alerts go on without it if it cannot be read.
+    pub fn read(stored: Option<&[u8]>, place: &str) -> Self {
+        stored.map(Record::decode).transpose().map(Option::unwrap_or_default).unwrap_or_else(|why| {
+            log::error!(target: LOG, "{place} is replaced, and open alerts are sent again: {why}");
+            Record::default()
+        })
+    }
+
     /// # Errors
     /// It is damaged, or from a later version.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
@@ -102,10 +116,12 @@ pub(super) mod tests {
     const SECOND: &str = r#"{"format":1,"open":[{"kind":"alerts","node":"","name":"too many problems","is_critical":true,"since":5,"changed":6,"hidden":3}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"no-leader","node":"","name":"no leader","is_critical":true,"since":7,"is_missed":true,"changed":9,"outage":"x"}]}],"skipped":2,"reset":8,"restored":40}"#;
     /// Format 1 with a silenced alert, and the duration of an end. Never rewrite this text.
     const THIRD: &str = r#"{"format":1,"open":[{"kind":"restarts","node":"oven","name":"keeps restarting","is_critical":false,"since":5,"is_silenced":true}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"failed","node":"n","name":"no answer","is_critical":true,"since":7,"lasted":750,"changed":9}]}]}"#;
+    /// Format 1 with the history's time. Never rewrite this text.
+    const FOURTH: &str = r#"{"format":1,"open":[{"kind":"clock","node":"s1","name":"clock","is_critical":false,"since":5}],"queue":[],"restored":0,"history_time":8}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND, THIRD] {
+        for stored in [FIRST, SECOND, THIRD, FOURTH] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);

@@ -3,8 +3,11 @@
 //! For half an hour, checks fail and recover, leaders change, snapshots are restored, and the receiver fails in all the ways
 //! of [`Mood`]. Then it works, within its permanent limits. Two minutes later, it must have the cluster's open alerts, and
 //! must have heard of every critical problem. `LICTOR_SEEDS=3,7` runs other seeds.
+//!
+//! This one tries the receiver with hundreds of alerts. [`site`] adds the history, silences and faults of the servers.
 
 mod receiver;
+mod site;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -113,11 +116,11 @@ impl World {
         self.outbox.follow_restores(self.store.restored, || self.store.record(), now);
         if !std::mem::replace(&mut self.is_observed, true) {
             let present = self.store.catalog.values().cloned().collect();
-            self.outbox.tracker.observe(present, now.unix_millis, |_| Absence::Recovered, |_| false);
+            self.outbox.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
         }
         self.outbox.advance(now, AFTER);
         if self.outbox.is_changed() {
-            self.store.record = Some(self.outbox.encode(now));
+            self.store.record = Some(self.outbox.record().encode(now.unix_millis));
             self.outbox.set_changed(false);
             self.critical.extend(self.outbox.tracker.open().filter(|it| it.is_critical).map(|it| it.node.clone()));
         }
@@ -186,10 +189,18 @@ fn simulate(seed: u64) -> usize {
     world.receiver.accepted.len()
 }
 
+/// The seeds of `LICTOR_SEEDS`, such as `3,7` or `10..20`, or else the `default` ones.
+fn seeds(default: std::ops::Range<u64>) -> Vec<u64> {
+    let Ok(given) = std::env::var("LICTOR_SEEDS") else { return default.collect() };
+    let number = |text: &str| text.parse::<u64>().unwrap();
+    let range = |part: &str| {
+        part.split_once("..").map_or_else(|| number(part)..number(part) + 1, |(first, end)| number(first)..number(end))
+    };
+    given.split(',').flat_map(range).collect()
+}
+
 fn simulate_all(default: std::ops::Range<u64>) {
-    let given = std::env::var("LICTOR_SEEDS").map(|seeds| seeds.split(',').map(|seed| seed.parse().unwrap()).collect());
-    let seeds: Vec<u64> = given.unwrap_or_else(|_| default.collect());
-    assert!(seeds.into_iter().map(simulate).sum::<usize>() > 0);
+    assert!(seeds(default).into_iter().map(simulate).sum::<usize>() > 0);
 }
 
 #[test]

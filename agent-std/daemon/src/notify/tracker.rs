@@ -5,12 +5,12 @@
 //! - A symptom is due when it has lasted that long. Time without it counts against that by half, so a check that fails
 //!   more than a third of the time is reported, too.
 //! - Its end is due after a third of `after`. That time grows if the symptom returns, see [`Entry::hold`].
-//! - A message waits while more symptoms of the same kind are about to be due, so that one outage is one message.
+//! - A message waits while more symptoms of the same kind are about to be due, so that one outage is one message. A beginning
+//!   is handed out at once all the same, so that it is stored while it waits.
 //!
 //! A silenced symptom is not reported. If its alert is open already, that stays open, and is sent again after the silence.
 //!
-//! Alerts follow services: a failing check continues the entry of a removed one with the same node and service, and a
-//! service whose last instance was removed while it failed is still a symptom.
+//! Alerts follow services: a failing check continues the entry of a removed one with the same node and service.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,21 +18,17 @@ use std::{
 };
 
 use agent_health::{Absence, ProblemKind};
+use agent_server::observer::FIRST_RESULT;
 
 use super::alert::{Alert, Key, Now, Status};
 
 /// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many. One more
 /// alert stands for all others.
 pub(super) const MAX_WARNINGS: usize = 2000;
-/// `deregister_critical_service_after` is at least a minute, of which the catalog may have seen a little less. A service
-/// that was critical for a shorter time was deregistered on purpose.
-const DEREGISTERED_AFTER: Duration = Duration::from_secs(45);
-/// The alert of a service without instances ends after this time, because nothing else would end it.
-const EXTINCT_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A longer time between two steps does not count, because nothing was observed in it.
 const LONGEST_STEP: Duration = Duration::from_secs(5);
-/// A new leader observes an old symptom for this long before it reports it.
-const CONFIRMATION: Duration = Duration::from_secs(3);
+/// An end names no longer duration than this, in milliseconds, unless this leader has measured it. One of the clocks was wrong.
+const MAX_LASTED: u64 = 364 * 24 * 3600 * 1000;
 /// A symptom that returns within this multiple of `after` is flapping.
 const MEMORY: u32 = 20;
 /// From this number of due symptoms on, a message waits for all that have begun. Gossip finds failed members one by one.
@@ -43,9 +39,27 @@ const LONGEST_WAIT: u32 = 4;
 #[derive(Default)]
 pub(super) struct Tracker {
     entries: BTreeMap<Key, Entry>,
-    last_step: Option<Duration>,
+    last_step: Option<Now>,
     /// Since when a message about beginnings waits, and one about ends.
     waiting: [Option<Duration>; 2],
+}
+
+/// What one step has found.
+pub(super) struct Due {
+    pub ends: Vec<Alert>,
+    pub beginnings: Vec<Alert>,
+    /// Whether these and earlier beginnings wait for others.
+    pub is_waiting: bool,
+    /// Whether the starts of open alerts have moved, because the clock was set.
+    pub has_moved: bool,
+}
+
+/// A problem that the history has from before this leader.
+pub(super) struct Earlier {
+    pub alert: Alert,
+    /// Without the time in a silence.
+    pub lasted: Duration,
+    pub has_ended: bool,
 }
 
 #[derive(Default)]
@@ -54,16 +68,24 @@ struct Entry {
     alert: Alert,
     /// `None` while the symptom is there.
     absence: Option<Absence>,
-    /// For how long it had lasted when it was first observed. The next step adds that to `lasted`.
-    age: Option<Duration>,
+    /// Whether no step has passed since it was first observed. The time until the next one does not count.
+    is_new: bool,
+    /// Its presence, minus half of its absence. It is due when this reaches `after`.
     lasted: Duration,
+    /// For how long it has been critical, and absent, without a break.
     critical_for: Duration,
     absent_for: Duration,
-    /// For how long its service has had no instance.
-    extinct_for: Duration,
-    /// It has lasted long enough, and is reported even if it ends while its message waits.
+    /// For how long its check and those that it continues have waited for a first result.
+    waited: Duration,
+    /// The monotonic time since its beginning, if this leader has seen that.
+    age: Option<Duration>,
+    /// Its beginning is reported by the next step.
     is_due: bool,
-    /// What the receiver knows. `None` if it is not open.
+    /// It was critical for long enough under the previous leader.
+    was_critical: bool,
+    /// Its beginning waits for others. Its end waits for that.
+    is_held: bool,
+    /// What the receiver knows or will know. `None` if it is not open.
     reported: Option<Alert>,
     /// How often it has ended within [`MEMORY`].
     ends: u8,
@@ -80,23 +102,21 @@ impl Entry {
     }
 
     fn pass(&mut self, time: Duration, after: Duration) {
-        if let Some(age) = self.age.take() {
-            self.lasted = age.min(after.saturating_sub(CONFIRMATION));
+        if std::mem::take(&mut self.is_new) {
             return;
-        }
-        if self.absence.is_none() && self.alert.is_removed {
-            self.extinct_for += time;
-            self.absence = (self.extinct_for > EXTINCT_FOR).then_some(Absence::Removed);
         }
         match self.absence {
             None if self.alert.is_silenced => {
-                (self.critical_for, self.absent_for, self.is_due) = (Duration::ZERO, Duration::ZERO, false);
+                self.critical_for = Duration::ZERO;
+                self.absent_for = Duration::ZERO;
             }
             None => {
                 self.lasted = (self.lasted + time).min(after);
                 self.critical_for = if self.alert.is_critical { self.critical_for + time } else { Duration::ZERO };
                 self.absent_for = Duration::ZERO;
+                self.waited = if self.alert.is_waiting { self.waited + time } else { Duration::ZERO };
                 self.is_due |= match &self.reported {
+                    _ if !self.wait_left().is_zero() => false,
                     None => self.lasted >= after,
                     Some(reported) if reported.is_silenced => true,
                     Some(reported) if self.alert.is_removed && !reported.is_removed => true,
@@ -106,7 +126,8 @@ impl Entry {
                 };
             }
             Some(Absence::Unknown) => {
-                (self.lasted, self.critical_for, self.is_due) = (Duration::ZERO, Duration::ZERO, false);
+                self.lasted = Duration::ZERO;
+                self.critical_for = Duration::ZERO;
                 self.absent_for = if self.reported.is_some() { Duration::ZERO } else { self.absent_for + time };
             }
             Some(Absence::Recovered | Absence::Removed) => {
@@ -116,65 +137,94 @@ impl Entry {
         }
     }
 
+    /// For how much longer its check may wait for a first result.
+    fn wait_left(&self) -> Duration {
+        let longest = if self.alert.is_waiting { Duration::from_millis(FIRST_RESULT) } else { Duration::ZERO };
+        longest.saturating_sub(self.waited)
+    }
+
     /// The time until a message with this status is due. `None` if none is to be expected.
     fn due_in(&self, status: Status, after: Duration) -> Option<Duration> {
         match (status, self.absence, &self.reported) {
-            (Status::Firing, ..) if self.is_due => Some(Duration::ZERO),
-            (Status::Firing, None, None) => Some(after.saturating_sub(self.lasted).max(Duration::from_millis(1))),
-            (Status::Resolved, Some(Absence::Recovered | Absence::Removed), Some(_)) if !self.is_due => {
+            (Status::Firing, ..) if self.is_held => Some(Duration::ZERO),
+            (Status::Firing, None, None) => {
+                Some(after.saturating_sub(self.lasted).max(self.wait_left()).max(Duration::from_millis(1)))
+            }
+            (Status::Resolved, Some(Absence::Recovered | Absence::Removed), Some(_))
+                if !self.is_due && !self.is_held =>
+            {
                 Some(self.hold(after).saturating_sub(self.absent_for))
             }
             _ => None,
         }
     }
 
-    fn report(&mut self, status: Status, changed: u64) -> Option<Alert> {
-        if status == Status::Firing {
-            let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
-            if let Some(reported) = self.reported.take() {
-                // It was critical for long enough, even if it is a warning again by now.
-                alert.is_critical |= reported.is_critical || !reported.is_silenced;
-                alert.was_warning = alert.is_critical && (reported.was_warning || !reported.is_critical);
-                (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
-            }
-            (self.is_due, self.critical_for) = (false, Duration::ZERO);
-            self.reported = Some(alert);
-            return self.reported.clone();
+    /// Opens its alert, or repeats it. `changed` is the time, in Unix milliseconds.
+    fn begin(&mut self, changed: u64) -> Alert {
+        let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
+        alert.is_critical |= std::mem::take(&mut self.was_critical);
+        if let Some(reported) = self.reported.take() {
+            // It was critical for long enough, even if it is a warning again by now.
+            alert.is_critical |= reported.is_critical || !reported.is_silenced;
+            alert.was_warning = alert.is_critical && (reported.was_warning || !reported.is_critical);
+            (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
         }
-        let ended = changed.saturating_sub(self.absent_for.as_millis() as u64);
-        (self.lasted, self.absent_for, self.ends) = (Duration::ZERO, Duration::ZERO, self.ends.saturating_add(1));
-        let is_removed = self.absence == Some(Absence::Removed);
-        let alert = self.reported.take()?;
-        let lasted = ended.saturating_sub(alert.since).div_ceil(1000);
-        Some(Alert { is_removed, is_flapping: false, is_silenced: false, lasted, changed, ..alert })
+        self.is_due = false;
+        self.is_held = true;
+        self.critical_for = Duration::ZERO;
+        self.reported = Some(alert.clone());
+        alert
     }
 
-    /// Its symptom is there.
-    fn see(&mut self, alert: Alert) {
-        let goes_on = self.reported.is_some() || !self.lasted.is_zero();
+    fn end(&mut self, changed: u64) -> Option<Alert> {
+        let alert = self.reported.take()?;
+        let by_clocks = || changed.checked_sub(alert.since).filter(|age| *age < MAX_LASTED).map(Duration::from_millis);
+        let lasted = self.age.take().or_else(by_clocks).unwrap_or_default().saturating_sub(self.absent_for);
+        self.lasted = Duration::ZERO;
+        self.absent_for = Duration::ZERO;
+        self.ends = self.ends.saturating_add(1);
+        Some(Alert {
+            is_removed: self.absence == Some(Absence::Removed),
+            is_flapping: false,
+            is_silenced: false,
+            lasted: (lasted.as_millis() as u64).div_ceil(1000),
+            changed,
+            ..alert
+        })
+    }
+
+    /// Its symptom is there, at the Unix time `now`.
+    fn see(&mut self, alert: Alert, now: u64) {
+        let goes_on = self.reported.is_some() || self.is_due || !self.lasted.is_zero();
         let since = if goes_on { self.alert.since } else { alert.since };
+        if !goes_on && (self.is_new || self.absence.is_some()) {
+            // The start of an older symptom may be from another clock.
+            self.age = Some(Duration::from_millis(now.abs_diff(since))).filter(|age| *age <= LONGEST_STEP);
+        }
         if let Some(reported) = &mut self.reported {
             reported.output.clone_from(&alert.output);
             reported.is_silenced |= alert.is_silenced;
             reported.hidden = reported.hidden.min(alert.hidden);
         }
-        if !alert.is_removed {
-            self.extinct_for = Duration::ZERO;
-        }
-        (self.alert, self.absence) = (Alert { since, ..alert }, None);
+        self.alert = Alert { since, ..alert };
+        self.absence = None;
     }
 
-    /// Its symptom is not there. `is_extinct`: its service has no instance.
-    fn miss(&mut self, absence: Absence, is_extinct: bool, unix_millis: u64) {
-        let lasted = Duration::from_millis(unix_millis.saturating_sub(self.alert.since));
-        let has_failed_last = self.absence.is_none() && self.alert.is_critical;
-        if absence == Absence::Removed && is_extinct && has_failed_last && lasted >= DEREGISTERED_AFTER {
-            let output = "the service has no instance left: the last one was deregistered while it failed".to_owned();
-            return self.see(Alert { is_removed: true, output, ..self.alert.clone() });
+    /// Its symptom is not there.
+    fn miss(&mut self, absence: Absence) {
+        if absence == Absence::Recovered && self.alert.is_waiting {
+            self.lasted = Duration::ZERO;
+            self.waited = Duration::ZERO;
         }
-        let is_back = self.absence.is_none() && self.alert.is_removed && !is_extinct;
-        let has_recovered = is_back || self.absence == Some(Absence::Recovered);
-        self.absence = Some(if absence == Absence::Removed && has_recovered { Absence::Recovered } else { absence });
+        let has_recovered = absence == Absence::Removed && self.absence == Some(Absence::Recovered);
+        self.absence = Some(if has_recovered { Absence::Recovered } else { absence });
+    }
+
+    /// Dates its beginning by the clock that now shows `unix_millis`. Returns whether that changes an open alert.
+    fn follow_clock(&mut self, unix_millis: u64) -> bool {
+        let Some(age) = self.age else { return false };
+        self.alert.since = unix_millis.saturating_sub(age.as_millis() as u64);
+        self.reported.as_mut().map(|reported| reported.since = self.alert.since).is_some()
     }
 }
 
@@ -202,16 +252,48 @@ impl Tracker {
         self.entries.values().filter_map(|entry| entry.reported.as_ref())
     }
 
-    /// Takes all symptoms that exist now. For an earlier one, `absence` says why it is not there, and `is_extinct` whether
-    /// its node is still in the catalog while its service has no instance anywhere.
-    pub fn observe(
-        &mut self,
-        present: Vec<Alert>,
-        unix_millis: u64,
-        absence: impl Fn(&Alert) -> Absence,
-        is_extinct: impl Fn(&Alert) -> bool,
-    ) {
-        let is_first = self.last_step.is_none();
+    /// Returns what was last observed of each symptom that it follows, and whether that was there.
+    pub fn followed(&self) -> impl Iterator<Item = (&Alert, bool)> {
+        self.entries.values().map(|entry| (&entry.alert, entry.absence.is_none()))
+    }
+
+    /// Lets the time under the previous leader count. It follows the first [`Tracker::observe`], and another one must follow.
+    pub fn take_over(&mut self, earlier: Vec<Earlier>, after: Duration) {
+        // An open alert may have another key than the check that continues it.
+        let keys: BTreeMap<Key, Key> = self.entries.iter().map(|(key, it)| (it.alert.key(), key.clone())).collect();
+        let continued =
+            self.entries.values().filter(|entry| entry.absence.is_some() && !entry.alert.service.is_empty());
+        let continued: BTreeSet<_> =
+            continued.map(|entry| (entry.alert.node.clone(), entry.alert.service.clone())).collect();
+        let mut room = MAX_WARNINGS;
+        for Earlier { alert, lasted, has_ended } in earlier {
+            let is_long = lasted >= after;
+            let is_new =
+                has_ended && is_long && room > 0 && !continued.contains(&(alert.node.clone(), alert.service.clone()));
+            let entry = match keys.get(&alert.key()).and_then(|key| self.entries.get_mut(key)) {
+                Some(entry) => entry,
+                None if is_new => {
+                    room -= 1;
+                    let key = alert.key();
+                    self.entries.entry(key).or_insert_with(|| Entry { alert: alert.clone(), ..Entry::default() })
+                }
+                None => continue,
+            };
+            if entry.alert.is_silenced || entry.alert.is_waiting {
+                continue;
+            }
+            entry.lasted = entry.lasted.max(lasted.min(after));
+            if is_long && entry.reported.as_ref().is_none_or(|reported| alert.is_critical && !reported.is_critical) {
+                entry.was_critical |= alert.is_critical;
+                entry.is_due = true;
+            } else if alert.is_critical && !has_ended {
+                entry.critical_for = lasted;
+            }
+        }
+    }
+
+    /// Takes all symptoms that exist now. For an earlier one, `absence` says why it is not there.
+    pub fn observe(&mut self, present: Vec<Alert>, unix_millis: u64, absence: impl Fn(&Alert) -> Absence) {
         let mut present: BTreeMap<Key, Alert> = present.into_iter().map(|alert| (alert.key(), alert)).collect();
         self.follow_services(&mut present, &absence);
         present.retain(|key, alert| {
@@ -222,19 +304,14 @@ impl Tracker {
             !is_quiet
         });
         self.limit(&mut present, unix_millis);
-        let failing: BTreeSet<&str> = present.values().map(|alert| alert.service.as_str()).collect();
         for (_, entry) in self.entries.iter_mut().filter(|(key, _)| !present.contains_key(key)) {
-            if is_first && entry.alert.is_removed {
-                entry.extinct_for = Duration::from_millis(unix_millis.saturating_sub(entry.alert.changed));
-            }
-            // An instance that fails on another node is no recovery.
-            let still_fails = entry.alert.is_removed && failing.contains(entry.alert.service.as_str());
-            entry.miss(absence(&entry.alert), still_fails || is_extinct(&entry.alert), unix_millis);
+            entry.miss(absence(&entry.alert));
         }
         for (key, alert) in present {
-            // The time under the previous leader counts, too.
-            let age = Duration::from_millis(if is_first { unix_millis.saturating_sub(alert.since) } else { 0 });
-            self.entries.entry(key).or_insert_with(|| Entry { age: Some(age), ..Entry::default() }).see(alert);
+            self.entries
+                .entry(key)
+                .or_insert_with(|| Entry { is_new: true, ..Entry::default() })
+                .see(alert, unix_millis);
         }
     }
 
@@ -294,9 +371,16 @@ impl Tracker {
     }
 
     /// Lets the time pass until `now`, and returns the ends and the beginnings that are due.
-    pub fn advance(&mut self, now: Now, after: Duration) -> Vec<(Status, Vec<Alert>)> {
-        let time = self.last_step.replace(now.elapsed).map_or(Duration::ZERO, |last| now.elapsed.saturating_sub(last));
+    pub fn advance(&mut self, now: Now, after: Duration) -> Due {
+        let last = self.last_step.replace(now).unwrap_or(now);
+        let time = now.elapsed.saturating_sub(last.elapsed);
+        let has_stepped = now.has_stepped_since(last);
+        let mut has_moved = false;
         self.entries.retain(|_, entry| {
+            if !entry.is_new {
+                entry.age = entry.age.map(|age| age + time);
+            }
+            has_moved |= has_stepped && entry.follow_clock(now.unix_millis);
             entry.pass(time.min(LONGEST_STEP), after);
             let is_remembered = entry.absent_for < if entry.ends > 0 { after * MEMORY } else { after };
             entry.absence.is_none()
@@ -305,11 +389,22 @@ impl Tracker {
                 || !entry.lasted.is_zero()
                 || is_remembered
         });
-        let statuses = [Status::Resolved, Status::Firing].into_iter();
-        statuses.filter_map(|status| Some((status, self.message(status, now, after)?))).collect()
+        let mut ends = Vec::new();
+        if !self.must_wait(Status::Resolved, now, after) {
+            let due = self.entries.values_mut().filter(|it| it.due_in(Status::Resolved, after) == Some(Duration::ZERO));
+            ends.extend(due.filter_map(|entry| entry.end(now.unix_millis)));
+        }
+        let due = self.entries.values_mut().filter(|entry| entry.is_due);
+        let beginnings = due.map(|entry| entry.begin(now.unix_millis)).collect();
+        let is_waiting = self.must_wait(Status::Firing, now, after);
+        if !is_waiting {
+            self.entries.values_mut().for_each(|entry| entry.is_held = false);
+        }
+        Due { ends, beginnings, is_waiting, has_moved }
     }
 
-    fn message(&mut self, status: Status, now: Now, after: Duration) -> Option<Vec<Alert>> {
+    /// Whether the message with this status waits for more symptoms.
+    fn must_wait(&mut self, status: Status, now: Now, after: Duration) -> bool {
         let coming = || self.entries.values().filter_map(|it| Some((it.alert.kind, it.due_in(status, after)?)));
         let mut due: BTreeMap<ProblemKind, usize> = BTreeMap::new();
         coming().filter(|(_, time)| time.is_zero()).for_each(|(kind, _)| *due.entry(kind).or_default() += 1);
@@ -320,12 +415,10 @@ impl Tracker {
         let must_wait = coming().any(is_near);
         let waiting = &mut self.waiting[usize::from(status == Status::Resolved)];
         if must_wait && now.elapsed < *waiting.get_or_insert(now.elapsed) + after * LONGEST_WAIT {
-            return None;
+            return true;
         }
         *waiting = None;
-        let entries = self.entries.values_mut().filter(|entry| entry.due_in(status, after) == Some(Duration::ZERO));
-        let alerts: Vec<Alert> = entries.filter_map(|entry| entry.report(status, now.unix_millis)).collect();
-        (!alerts.is_empty()).then_some(alerts)
+        false
     }
 }
 

@@ -1,15 +1,12 @@
-//! The problems that a server knows of, and that are not in the catalog.
+//! The problems that gossip and Raft show, and those that a server announces about itself.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use agent_base::{
-    model::{GoTime, SERF_HEALTH},
-    time::unix_millis,
-};
+use agent_base::model::SERF_HEALTH;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
-use agent_health::{Announced, Delivery, Finding, ProblemKind, updates::WantedReleases};
-use agent_server::server::Findings;
+use agent_health::{Announced, Delivery, Finding, ProblemKind};
+use agent_server::server::{Findings, Server};
 use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;
 
@@ -24,8 +21,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of looks without a leader that no election explains.
 const LOOKS_WITHOUT_LEADER: u32 = 15;
 
-/// Returns the function that gathers the findings of all members, and those of the cluster as a whole. Commands, the web UI
-/// and alerts all get them from here.
+/// Returns the function that gathers the findings of all members, and those of the cluster as a whole.
+/// [`Server::findings`] adds those of the store.
 pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
     Arc::new(move || {
         let servers = raft.servers();
@@ -50,16 +47,6 @@ pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         }
         found.extend(members.unproved());
         found.extend(super::unreported::findings(&state));
-        found.extend(agent_server::history::restarting(&state, unix_millis()));
-        let (_, wanted) = state.kv_tree(&WantedReleases::prefix());
-        let wanted = wanted.iter().filter_map(|entry| Some((&*entry.key, &entry.value.as_ref()?.0[..])));
-        found.extend(WantedReleases::read(wanted).lagging(state.nodes().map(Into::into)));
-        let end = state.authorities().first().map(|authority| authority.ends);
-        let root = end.and_then(|end| Finding::certificate(ProblemKind::Root, "", "the root", end, GoTime::now()));
-        found.extend(root.map(|mut finding| {
-            finding.text += ". `lictor connect ca set-config` replaces it";
-            finding
-        }));
         found
     })
 }
@@ -87,16 +74,18 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
     found
 }
 
-/// Announces a full disk and a lost leader for as long as they last. In gossip, such a server looks healthy. It also
+/// Announces a full disk, a lost leader and a wrong clock for as long as they last. In gossip, such a server looks healthy. It also
 /// keeps the voters in `members` up to date.
-pub(super) async fn announce(raft: Raft, members: Members, handle: Handle<AgentKind>) {
+pub(super) async fn announce(server: Server, raft: Raft, members: Members, handle: Handle<AgentKind>) {
     let announcer = Announcer::new(&handle);
     let mut looks: u32 = 0;
     loop {
         members.set_voters(&raft.servers());
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
         let disk = raft.is_disk_full().then_some(Announced::DiskFull);
-        announcer.set(disk.into_iter().chain((looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader))).await;
+        let leader = (looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader);
+        let clock = server.clock_error().map(Announced::ClockOff);
+        announcer.set([disk, leader, clock].into_iter().flatten()).await;
         sleep(LOOK_INTERVAL).await;
     }
 }

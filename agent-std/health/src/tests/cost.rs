@@ -79,7 +79,6 @@ fn work(shape: Shape, count: usize) -> u64 {
     let health = Health::new(&nodes, Finding::announced("host", [("acl_denied", "check:x")].into_iter(), true), false);
     let overview = Overview::new(&health, &ListingRequest { by: Some("auto".into()), ..<_>::default() });
     assert!(overview.problem_count > 1);
-    Day::ending(1).add(&nodes[0], |_| [(0, Some("critical"))]);
     for list in ["nodes", "services"] {
         let request = ListingRequest { list: list.into(), ..<_>::default() };
         Page::new(&health, &ListingQuery::new(&request).unwrap());

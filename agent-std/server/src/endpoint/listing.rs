@@ -6,7 +6,7 @@ use agent_base::{
     time::unix_millis,
 };
 use agent_health::{
-    CHANGES, Day, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
+    CHANGES, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
     metrics,
 };
 
@@ -18,14 +18,13 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
     call.read(interests, |context, args| {
         let mut is_partial = false;
         let nodes: Vec<_> = context.state.nodes().filter_map(|node| seen(context.may, node, &mut is_partial)).collect();
-        let mut findings = (context.shared.config.findings)();
+        let mut findings = context.shared.findings(unix_millis());
         // This server may be the agent that asks.
         let observed = args.observed.iter().map(|(node, text)| Finding::new(ProblemKind::Gossip, node, text));
         let observed: Vec<_> = observed.take(MAX_OBSERVED).collect();
         findings.retain(|finding| !observed.contains(finding));
         // A board that has become remote is still a failed member for some days.
         findings.extend(observed.into_iter().filter(|it| !crate::remote::is_remote(context.state, &it.node)));
-        findings.extend(context.shared.late_boards(context.state));
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
         let since = |check: CheckView<'_>| since(context.state, check);
         let health = |findings| {
@@ -41,8 +40,9 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
             let health = health(findings);
             let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
+            overview.date_findings(|node, kind| super::history::open_since(context.state, node, kind));
             if args.by.is_some() {
-                overview.day = Some(day(context.state, &nodes));
+                overview.day = Some(super::history::day(context.state, context.may, unix_millis()));
             }
             serde_json::to_string(&overview)
         } else {
@@ -63,26 +63,15 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
 
 /// Returns since when a check has its status.
 pub fn since(state: &State, check: CheckView<'_>) -> Since {
-    let Some(node) = state.node(check.node()) else { return Since::default() };
-    match node.transitions(check.id()).last() {
-        Some(change) => Since { unix_millis: change.unix_millis, registered: false },
-        None => {
-            Since { unix_millis: node.checks.get(check.id()).map_or(0, |check| check.registered), registered: true }
-        }
-    }
+    state.node(check.node()).map_or_else(Since::default, |node| since_of(node, check.id()))
 }
 
-/// Counts the nodes with problems in the last 24 hours.
-fn day(state: &State, nodes: &[NodeView<'_>]) -> Day {
-    let mut day = Day::ending(unix_millis());
-    for node in nodes {
-        let Some(entry) = state.node(node.name) else { continue };
-        // Most nodes have never had a problem.
-        if entry.has_changed() || node.checks.iter().any(|check| check.status() != PASSING) {
-            day.add(node, |check| entry.checks.get(check.id()).into_iter().flat_map(|check| entry.periods(check)));
-        }
+/// The same for a check of `node`. The time is 0 if there is no such check.
+pub(crate) fn since_of(node: &NodeEntry, check_id: &str) -> Since {
+    match node.transitions(check_id).last() {
+        Some(change) => Since { unix_millis: change.unix_millis, registered: false },
+        None => Since { unix_millis: node.checks.get(check_id).map_or(0, |check| check.registered), registered: true },
     }
-    day
 }
 
 /// Returns what the caller may read of a node. `None` if the caller may not even read the node itself. Sets `is_partial`

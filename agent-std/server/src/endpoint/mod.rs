@@ -60,6 +60,7 @@ pub(crate) use catalog::{matching_instances, service_interests};
 pub(crate) use intention::by_default as default_verdict;
 pub(crate) use intention_entry::command as intention_entry_command;
 pub use listing::since as check_since;
+pub(crate) use listing::since_of;
 use unsupported::EmptyField;
 
 use super::server::{CallError, Freshness, Lock, Shared};
@@ -86,6 +87,7 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Status.Peers" => Box::pin(status::peers(call)),
         "Status.RaftStats" => Box::pin(ready(status::raft_stats(call))),
         "Status.Member" => Box::pin(ready(status::member(call))),
+        "Status.Time" => Box::pin(ready(status::time(call))),
         "Status.TokenIndex" => Box::pin(status::token_index(call)),
         "Board.Heartbeats" => Box::pin(heartbeats::batch(call)),
         "Board.Late" => Box::pin(heartbeats::late(call)),

@@ -48,7 +48,7 @@ fn checked(call: &Call<'_>, args: &SilenceRequest, may: &dyn Authorizer) -> Resu
     crate::support::feature(&call.shared.config, Feature::HISTORY)?;
     let mut is_partial = false;
     let nodes: Vec<_> = state.nodes().filter_map(|node| listing::seen(may, node, &mut is_partial)).collect();
-    let mut findings = (call.shared.config.findings)();
+    let mut findings = call.shared.findings(now);
     findings.retain(|finding| finding.node.is_empty() || may.reads(Resource::Node(&finding.node)));
     stored.retain(|silence| sees(may, &state, silence));
     let health = Health::new(&nodes, findings, is_partial).with_silences(Silences::new(stored));

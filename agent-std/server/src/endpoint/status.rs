@@ -2,7 +2,8 @@
 
 use agent_base::{
     go_duration,
-    model::{DcRequest, Empty, MemberReply, Nanos, RaftStats, TokenIndexReply},
+    model::{DcRequest, Empty, MemberReply, Nanos, RaftStats, TimeReply, TokenIndexReply},
+    time::unix_millis,
 };
 
 use agent_rpc::RpcError;
@@ -47,6 +48,11 @@ pub(super) fn raft_stats(call: Call<'_>) -> CallResult {
 pub(super) fn member(call: Call<'_>) -> CallResult {
     let own = (call.shared.config.own_member)().ok_or_else(|| CallError::refused("this server is starting"))?;
     Ok(Reply::new(MemberReply::from(own)))
+}
+
+/// Returns this server's clock, and how far it knows the history to be recorded.
+pub(super) fn time(call: Call<'_>) -> CallResult {
+    Ok(Reply::new(TimeReply { unix_millis: unix_millis(), recorded: call.shared.recorded() }))
 }
 
 /// Returns the index up to which a server must have applied the log before it may call a token unknown.

@@ -22,21 +22,20 @@ use super::changes::shorten;
 const MAX_VALUE: usize = 96;
 
 /// Returns a finding for each board that keeps restarting. `now` is in Unix milliseconds.
-pub fn restarting(state: &State, now: u64) -> Vec<Finding> {
-    let boards = state.history().records().filter_map(|record| Some((record, record.board.as_deref()?)));
-    let found = boards.filter_map(|(record, marks)| {
-        let mut finding = restarts::finding(&marks.restarts, &marks.reason, now)?;
+pub(crate) fn restarting(state: &State, now: u64) -> Vec<Finding> {
+    let table = state.history();
+    let found = table.restarted_boards().filter_map(|record| {
+        let marks = record.board.as_deref()?;
+        let times: Vec<u64> = marks.restarts.iter().map(|time| table.timeline().shown(*time)).collect();
+        let mut finding = restarts::finding(&times, &marks.reason, now)?;
         finding.node.clone_from(&state.node(&record.name)?.node.node);
         Some(finding)
     });
     found.collect()
 }
 
-/// Adds the events of a node to `update`, and brings its marks up to date. `earlier` is the node at the last pass.
+/// Adds the events of a node to `update`, and brings its marks up to date. `earlier` is its version before.
 pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mut Update, now: u64) {
-    if earlier.is_some_and(|earlier| std::ptr::eq(earlier, entry)) {
-        return;
-    }
     let (node, mut marks) = (NodeView::from(entry), update.board.take().unwrap_or_default());
     let mut add = |what, name, status, cause: &str| {
         update.ended.push(HistoryEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());

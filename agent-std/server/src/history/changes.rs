@@ -1,114 +1,199 @@
-//! Compares the history with the problems that exist now. It has no clock and no I/O.
+//! Turns each change of the catalog and of the findings into entries of the history. It has no clock and no I/O.
 //!
-//! The symptoms say what is wrong, as they do for alerts. The stored transitions of checks give the exact times, and the
-//! problems that began and ended between two passes.
+//! All times are stored times, see [`agent_store::state::history::Timeline`].
 
-use std::{borrow::Cow, collections::HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
-use agent_base::{
-    listed::NodeView,
-    model::{Effect, EntryType, HistoryEntry, PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
-    name_case::fold,
-};
-use agent_health::{Finding, Health, Item, ListingKind, ProblemKind, Severity, Symptom};
+use agent_base::model::{Effect, EntryType, HistoryEntry, SERF_HEALTH};
+use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
-    HasId as _, NodeEntry, State, Transition,
-    history::{Record, Scope, Update},
+    NodeEntry, NodeVersion, Nodes, State,
+    history::{HistoryTable, Scope, Update},
 };
 
-use super::boards;
+use super::{boards, drafts::Drafts, services::Services};
+use crate::{
+    endpoint::since_of,
+    observer::{FIRST_RESULT, Moment, NodeKey, Observer, key_of},
+};
 
 /// Longer causes lose their middle, because errors often end with what matters. In bytes.
 const MAX_CAUSE: usize = 240;
 /// The same for the names and IDs of checks.
 const MAX_NAME: usize = 128;
-/// A check is critical, without an output, until its first result. That is no problem for this many milliseconds.
-const FIRST_RESULT: u64 = 30_000;
+/// Each change of a node reads all its checks and services. One pass reads about this many of them, and leaves out changes in
+/// between if there would be more.
+const MAX_READS: usize = 20_000;
 
-/// What exists now, with its problems.
-type Present<'a> = HashMap<(Scope, Cow<'a, str>), (&'a str, Vec<HistoryEntry>)>;
-
-/// Returns what differs from the history in `state`, and whether a check still waits for its first result. `before` is the
-/// state of the last pass, if there was one.
-pub(super) fn find(state: &State, before: Option<&State>, findings: Vec<Finding>, now: u64) -> (Vec<Update>, bool) {
-    let nodes: Vec<NodeView<'_>> = state.nodes().map(Into::into).collect();
-    let (health, history) = (Health::new(&nodes, findings, false), state.history());
-    let mut present = Present::with_capacity(nodes.len() + 1);
-    present.insert((Scope::Cluster, "".into()), ("", Vec::new()));
-    present.extend(nodes.iter().map(|node| ((Scope::Node, fold(node.name)), (node.name, Vec::new()))));
-    for symptom in health.symptoms().iter().filter(|symptom| symptom.kind != ProblemKind::NoLeader) {
-        let scope = if symptom.node.is_empty() { Scope::Cluster } else { Scope::Node };
-        let start = symptom.check.map(|check| crate::check_since(state, check).unix_millis).filter(|it| *it > 0);
-        let own = present.entry((scope, fold(symptom.node))).or_insert((symptom.node, Vec::new()));
-        own.1.push(problem(symptom, start.unwrap_or(now)));
-    }
-    for service in health.items(ListingKind::Services) {
-        // Names that differ only in case are one service in DNS, which is up if any of them is.
-        let outage = Vec::from_iter(outage(&service, now));
-        let own = present.entry((Scope::Service, fold(service.name))).or_insert((service.name, outage.clone()));
-        own.1.truncate(outage.len());
-    }
-    for record in history.records() {
-        let (what, status, effect) = (EntryType::Removed, Severity::Warning, Effect::Unknown);
-        let removed = HistoryEntry { what, status, effect, name: "not in the catalog", start: now, ..<_>::default() };
-        present.entry((record.scope, fold(&record.name))).or_insert_with(|| (&record.name, vec![removed.owned()]));
-    }
-    let (room, mut is_waiting, mut updates) = (history.share() / 2, false, Vec::new());
-    for ((scope, _), (name, mut problems)) in present {
-        let record = history.record(scope, name);
-        let node = state.node(name).filter(|_| scope == Scope::Node);
-        let earlier = node.and(before).and_then(|before| before.node(name));
-        let mut update = Update { scope, name: name.to_owned(), ..Update::default() };
-        update.board = record.and_then(|record| record.board.clone());
-        if let Some(node) = node {
-            boards::follow(node, earlier, &mut update, now);
-            if earlier.is_none_or(|earlier| !std::ptr::eq(earlier, node)) && before.is_some() {
-                update.ended.extend(short_problems(node, earlier));
-            }
-            let started = update.board.as_ref().map_or(0, |marks| marks.started);
-            let is_first = |entry: &HistoryEntry| awaits_first_result(entry, node, started, now);
-            update.ended.retain(|entry| !is_first(entry));
-            is_waiting |= problems.iter().any(is_first);
-            problems.retain(|entry| !is_first(entry));
-        }
-        limit(&mut update.ended, room);
-        limit(&mut problems, room);
-        compare(record, problems, node, &mut update, now);
-        if record.is_none_or(|it| it.open != update.open || it.board != update.board || !update.ended.is_empty()) {
-            updates.push(update);
-        }
-    }
-    (updates, is_waiting)
+/// What one command has done to the catalog, and when.
+pub(super) struct Step {
+    pub time: u64,
+    pub nodes: Vec<NodeVersion>,
 }
 
-/// Ends the entries of `record` that are not among the `problems`, and opens those that are new.
-fn compare(record: Option<&Record>, problems: Vec<HistoryEntry>, node: Option<&NodeEntry>, to: &mut Update, now: u64) {
-    let is_same = |one: &HistoryEntry, other: &HistoryEntry| identity(one) == identity(other);
-    let mut covered_until = 0;
-    for entry in record.into_iter().flat_map(|record| &record.open) {
-        if problems.iter().any(|problem| is_same(problem, entry)) {
-            to.open.push(entry.clone());
-            continue;
+/// When the changes have happened that are being recorded.
+#[derive(Clone, Copy)]
+pub(super) struct When {
+    pub now: u64,
+    /// They may be as old as this. Then the times of their checks decide.
+    earliest: u64,
+}
+
+/// What the leader knows of the present stretch.
+#[derive(Default)]
+pub(super) struct Changes {
+    observer: Observer,
+    services: Services,
+}
+
+impl Changes {
+    /// Compares the whole catalog with the history, after a gap that has begun at `gap_start`.
+    pub fn begin(state: &State, findings: Vec<Finding>, gap_start: u64, now: u64) -> (Self, Vec<Update>) {
+        let table = state.history();
+        let mut changes = Changes::default();
+        let mut drafts = Drafts::new(table);
+        let moment = Moment { time: now, first_unix_millis: Some(now.saturating_sub(table.lag())) };
+        changes.set_nodes(Nodes::default().advance(state), moment, &mut drafts);
+        changes.observer.set_findings(findings);
+        // What is only in the history has been removed.
+        let mut nodes = changes.observer.take_changed();
+        for record in table.records().filter(|record| record.removed_since().is_none()) {
+            match record.scope {
+                Scope::Service => changes.services.mark(&record.name),
+                Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name)),
+            }
         }
-        let changes = node.map_or(&[][..], |node| node.transitions(&entry.check));
-        let change = changes.iter().find(|change| change.unix_millis > entry.start);
-        let end = change.map_or(now, |change| change.unix_millis).max(entry.start);
-        to.ended.push(HistoryEntry { end, ..entry.clone() });
-        if entry.check == SERF_HEALTH || is_maintenance(&entry.check) {
-            covered_until = covered_until.max(end);
+        changes.record(nodes, When { now, earliest: gap_start.min(now) }, &mut drafts);
+        (changes, drafts.finish())
+    }
+
+    /// Returns what has changed since the last call. `table` has all earlier updates.
+    pub fn follow(&mut self, table: &HistoryTable, steps: Vec<Step>, findings: Vec<Finding>, now: u64) -> Vec<Update> {
+        let mut drafts = Drafts::new(table);
+        for Step { time, nodes } in thin_out(steps) {
+            self.set_nodes(nodes, Moment { time, first_unix_millis: None }, &mut drafts);
+            self.record_changed(When { now: time, earliest: time }, &mut drafts);
+        }
+        self.observer.set_findings(findings);
+        self.services.mark_due(table, &self.observer, now);
+        self.record_changed(When { now, earliest: now }, &mut drafts);
+        // A check that never got a result has failed from the start.
+        self.observer.expire_waits(now);
+        self.record_changed(When { now, earliest: now.saturating_sub(2 * FIRST_RESULT) }, &mut drafts);
+        drafts.finish()
+    }
+
+    fn set_nodes(&mut self, nodes: Vec<NodeVersion>, moment: Moment, drafts: &mut Drafts<'_>) {
+        for (key, entry) in nodes {
+            let earlier = self.observer.set_node(&key, entry.clone(), moment);
+            if let Some(entry) = entry {
+                let update = drafts.of(Scope::Node, &entry.node.node, moment.time);
+                boards::follow(&entry, earlier.as_deref(), update, moment.time);
+            }
+        }
+    }
+
+    fn record_changed(&mut self, when: When, drafts: &mut Drafts<'_>) {
+        let nodes = self.observer.take_changed();
+        self.record(nodes, when, drafts);
+    }
+
+    fn record(&mut self, nodes: BTreeSet<NodeKey>, when: When, drafts: &mut Drafts<'_>) {
+        for key in nodes {
+            self.record_node(&key, when, drafts);
+        }
+        self.services.record(&self.observer, when, drafts);
+    }
+
+    fn record_node(&mut self, key: &NodeKey, when: When, drafts: &mut Drafts<'_>) {
+        let node = self.observer.node(key);
+        let lag = drafts.table().lag();
+        let changed = |check_id: &str| {
+            let since = node.map_or(0, |node| since_of(node, check_id).unix_millis);
+            if since == 0 { when.now } else { since.saturating_add(lag).clamp(when.earliest, when.now) }
+        };
+        let mut name = node.map(|node| node.node.node.clone());
+        let mut problems = self.observer.with_health(key, |health| {
+            self.services.set_instances(key, &health, &self.observer);
+            let mut symptoms = health.symptoms();
+            symptoms.retain(|symptom| symptom.kind != ProblemKind::NoLeader);
+            symptoms.retain(|symptom| !symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id())));
+            name = name.take().or_else(|| Some(symptoms.first()?.node.to_owned()));
+            let start = |symptom: &Symptom<'_>| symptom.check.map_or(when.now, |check| changed(check.id()));
+            symptoms.iter().map(|symptom| problem(symptom, start(symptom))).collect::<Vec<_>>()
+        });
+        let scope = if key.is_empty() { Scope::Cluster } else { Scope::Node };
+        if scope == Scope::Node && name.is_none() {
+            if !drafts.exists(scope, key) {
+                return;
+            }
+            problems.push(removed(when.now));
+        }
+        limit(&mut problems, drafts.table().share() / 2);
+        let update = drafts.of(scope, name.as_deref().unwrap_or(key), when.now);
+        for entry in replace_open(update, problems, |entry| changed(&entry.check)) {
+            if node.is_some_and(|node| is_removed_check(&entry, node)) {
+                self.services.note_removed(&update.name, entry);
+            }
+        }
+    }
+}
+
+/// Whether `entry` is about a critical check of a service, and `node` no longer has that check.
+fn is_removed_check(entry: &HistoryEntry, node: &NodeEntry) -> bool {
+    entry.status == Severity::Critical && !entry.service.is_empty() && !node.checks.contains(entry.check.as_str())
+}
+
+/// Leaves out versions of the nodes that are too large for the number of their changes. The last one always stays.
+fn thin_out(mut steps: Vec<Step>) -> Vec<Step> {
+    let mut reads: BTreeMap<NodeKey, usize> = BTreeMap::new();
+    for (key, entry) in steps.iter().flat_map(|step| &step.nodes) {
+        *reads.entry(key.clone()).or_default() += entry.as_ref().map_or(0, |it| it.checks.len() + it.services.len());
+    }
+    let mut later: BTreeMap<NodeKey, usize> = BTreeMap::new();
+    for step in steps.iter_mut().rev() {
+        step.nodes.retain(|(key, _)| {
+            let every = reads.get(key).map_or(1, |reads| reads.div_ceil(MAX_READS));
+            if every <= 1 {
+                return true;
+            }
+            let count = later.entry(key.clone()).or_default();
+            *count += 1;
+            (*count - 1).is_multiple_of(every)
+        });
+    }
+    steps
+}
+
+/// Ends the open entries that are not among the `problems`, and opens those that are new. Returns those that have ended.
+pub(super) fn replace_open(
+    update: &mut Update,
+    problems: Vec<HistoryEntry>,
+    end_of: impl Fn(&HistoryEntry) -> u64,
+) -> Vec<HistoryEntry> {
+    let is_among = |all: &[HistoryEntry], entry: &HistoryEntry| all.iter().any(|it| identity(it) == identity(entry));
+    let mut ended: Vec<HistoryEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
+    let mut covered_until = 0;
+    for entry in &mut ended {
+        entry.end = end_of(entry).max(entry.start);
+        if entry.what == EntryType::Removed || entry.check == SERF_HEALTH {
+            covered_until = covered_until.max(entry.end);
         }
     }
     for problem in problems {
-        if !to.open.iter().any(|entry| is_same(entry, &problem)) {
-            // A failed node or a maintenance has explained the check until now.
-            to.open.push(HistoryEntry { start: problem.start.max(covered_until), ..problem });
+        if !is_among(&update.open, &problem) {
+            // A failed node has explained its checks until now.
+            let start = if problem.check.is_empty() { problem.start } else { problem.start.max(covered_until) };
+            update.open.push(HistoryEntry { start, ..problem });
         }
     }
+    update.ended.extend(ended.iter().filter(|entry| entry.end > entry.start).cloned());
+    ended
 }
 
 /// What tells problems apart. Outputs change too often for that.
-fn identity(entry: &HistoryEntry) -> (EntryType, &str, Severity, &str, &str) {
-    (entry.what, &entry.kind, entry.status, &entry.service, &entry.check)
+fn identity(entry: &HistoryEntry) -> (EntryType, &str, Severity, Effect, [&str; 3]) {
+    (entry.what, &entry.kind, entry.status, entry.effect, [&entry.node, &entry.service, &entry.check])
 }
 
 /// Keeps the most important entries that fit into `room` bytes. One more entry stands for all others.
@@ -136,55 +221,28 @@ fn problem(symptom: &Symptom<'_>, start: u64) -> HistoryEntry {
         effect,
         name: shorten(symptom.name, MAX_NAME),
         service: symptom.service.to_owned(),
-        check: shorten(symptom.check.map_or("", |check| check.id()), MAX_NAME),
+        check: stored_id(symptom.check.map_or("", |check| check.id())),
         cause: shorten(symptom.output, MAX_CAUSE),
         start,
         ..HistoryEntry::default()
     }
 }
 
-/// Returns the entry of a service that has no instance that is known to be healthy.
-fn outage(service: &Item<'_>, start: u64) -> Option<HistoryEntry> {
-    let status = service.status();
-    let (effect, name, cause) = match status {
-        _ if service.healthy > 0 => return None,
-        Severity::Maintenance => (Effect::Planned, "maintenance", "all instances are in maintenance"),
-        Severity::Critical => (Effect::Down, "down", "no instance is healthy"),
-        _ => (Effect::Unknown, "unknown", "the states of its instances cannot be updated"),
-    };
-    let service = service.name;
-    Some(HistoryEntry { kind: name, status, effect, name, service, cause, start, ..<_>::default() }.owned())
-}
-
-/// Returns the problems of checks that have begun and ended since `earlier`.
-fn short_problems(node: &NodeEntry, earlier: Option<&NodeEntry>) -> Vec<HistoryEntry> {
-    let mut found = Vec::new();
-    for check in &node.checks {
-        let (all, seen) = (node.transitions(check.id()), earlier.and_then(|it| it.transitions(check.id()).last()));
-        let new = &all[all.iter().rposition(|change| Some(change) == seen).map_or(0, |at| at + 1)..];
-        for (Transition { to, output, unix_millis, .. }, end) in new.iter().zip(new.iter().skip(1)) {
-            let (kind, name, output) = match (check.id(), Severity::parse(to)) {
-                _ if to == PASSING => continue,
-                (SERF_HEALTH, Severity::Critical) => {
-                    (ProblemKind::Failed, ProblemKind::Failed.title(), output.trim_start_matches(UNREACHABLE))
-                }
-                (SERF_HEALTH, _) => (ProblemKind::Registration, ProblemKind::Registration.title(), &**output),
-                (id, _) => (ProblemKind::Check, if check.name().is_empty() { id } else { check.name() }, &**output),
-            };
-            let symptom = Symptom::of(kind, Severity::parse(to), &**check, name, output);
-            found.push(HistoryEntry { end: end.unix_millis.max(*unix_millis), ..problem(&symptom, *unix_millis) });
-        }
+/// The entry of a node or service that is not in the catalog.
+pub(super) fn removed(start: u64) -> HistoryEntry {
+    HistoryEntry {
+        what: EntryType::Removed,
+        status: Severity::Warning,
+        effect: Effect::Unknown,
+        name: "not in the catalog".to_owned(),
+        start,
+        ..HistoryEntry::default()
     }
-    found
 }
 
-/// Whether the check only fails because it is new, or because its board has `started` just now.
-fn awaits_first_result(entry: &HistoryEntry, node: &NodeEntry, started: u64, now: u64) -> bool {
-    let is_silent = entry.cause.is_empty() && entry.status == Severity::Critical && entry.what == EntryType::Problem;
-    is_silent
-        && entry.check != SERF_HEALTH
-        && now.abs_diff(entry.start) < FIRST_RESULT
-        && (node.transitions(&entry.check).is_empty() || started.abs_diff(entry.start) < FIRST_RESULT)
+/// Returns the ID of a check as entries have it.
+pub fn stored_id(id: &str) -> String {
+    shorten(id, MAX_NAME)
 }
 
 /// Trims a text, and removes its middle if it has more than about `limit` bytes.

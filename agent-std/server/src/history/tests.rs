@@ -1,19 +1,26 @@
-use agent_base::model::{DeregisterRequest, History, HistoryReply, HistoryRequest, RegisterRequest};
+use std::sync::Arc;
+
+use agent_base::model::{DeregisterRequest, History, HistoryRequest, RegisterRequest};
 use agent_health::Awaited;
-use agent_rpc::{
-    Rpc,
-    authorizer::{Access, AllowAll, Authorizer, Resource},
+use agent_rpc::authorizer::{Access, AllowAll, Authorizer, Resource};
+use agent_store::state::{
+    Store,
+    command::Command,
+    history::{FORMAT, HistoryChange},
 };
-use agent_store::state::Store;
 use serde_json::{Value, json};
 
-use super::*;
+use super::{
+    changes::{Changes, Step},
+    drafts::batches,
+    *,
+};
 
-/// A store with the leader's passes, in virtual seconds.
+/// A store with the leader's passes, in virtual seconds. The simulation of a site in `agent-daemon` tests the recorder itself.
 #[derive(Default)]
 struct Site {
-    store: Store,
-    before: Option<Arc<State>>,
+    store: Arc<Store>,
+    changes: Option<Changes>,
     index: u64,
     second: u64,
 }
@@ -22,6 +29,19 @@ impl Site {
     fn apply(&mut self, command: Command) {
         self.index += 1;
         self.store.apply(self.index, self.second * 1000, &command.encode().unwrap());
+    }
+
+    fn deregister(&mut self, second: u64, service_id: &str) -> &mut Self {
+        self.second = second;
+        let request = DeregisterRequest { node: "pi".into(), service_id: service_id.into(), ..<_>::default() };
+        self.apply(Command::Deregister(request));
+        self
+    }
+
+    /// The milliseconds of the last day in which it was up, and down.
+    fn times(&self, name: &str) -> (u64, u64) {
+        let day = self.read(name, &AllowAll).unwrap().availability[0];
+        (day.up, day.down)
     }
 
     fn register(&mut self, second: u64, mut request: Value) -> &mut Self {
@@ -33,6 +53,7 @@ impl Site {
 
     fn check(&mut self, second: u64, node: &str, id: &str, status: &str, output: &str) -> &mut Self {
         let mut request = json!({"Node": node, "Check": {"CheckID": id, "Status": status, "Output": output}});
+        request["Check"]["Type"] = if id == "http" { "http" } else { "ttl" }.into();
         if id == "http" {
             (request["Service"], request["Check"]["ServiceID"]) =
                 (json!({"ID": "web", "Service": "web"}), "web".into());
@@ -47,12 +68,25 @@ impl Site {
 
     /// Returns the number of batches.
     fn pass(&mut self, second: u64) -> usize {
-        let (state, now) = (self.store.state(), second * 1000);
-        let all = batches(changes::find(&state, self.before.as_deref(), restarting(&state, now), now).0);
-        (self.second, self.before) = (second, Some(state));
+        let now = second * 1000;
+        self.second = second;
+        let change = HistoryChange { format: FORMAT, term: 1, until: now, ..HistoryChange::default() };
+        let findings = restarting(&self.store.state(), now);
+        let updates = if let Some(changes) = &mut self.changes {
+            let (steps, state) = self.store.take_journal().unwrap();
+            let steps = steps.into_iter().map(|step| Step { time: step.unix_millis, nodes: step.nodes }).collect();
+            changes.follow(state.history(), steps, findings, now)
+        } else {
+            let gap_start = self.store.state().history().until();
+            self.apply(Command::History(Box::new(HistoryChange { gap_since: Some(gap_start), ..change.clone() })));
+            let (changes, updates) = Changes::begin(&self.store.begin_journal(), findings, gap_start, now);
+            self.changes = Some(changes);
+            updates
+        };
+        let all = batches(updates);
         let count = all.len();
         for updates in all {
-            self.apply(Command::History(Box::new(HistoryChange { updates, ..<_>::default() })));
+            self.apply(Command::History(Box::new(HistoryChange { updates, ..change.clone() })));
         }
         count
     }
@@ -83,8 +117,6 @@ fn problems_have_the_times_of_their_transitions_and_a_failed_node_covers_its_che
     site.check(120, "pi", "http", "warning", "429").pass(122);
     assert_eq!(site.check(125, "pi", "http", "warning", "429 again").pass(126), 0);
     site.check(130, "pi", "serfHealth", "critical", "no heartbeat").pass(130);
-    // Another leader continues.
-    site.before = None;
     site.check(150, "pi", "serfHealth", "passing", "").pass(152);
     let of_node = [
         "110-111 pi critical http: 500",
@@ -93,16 +125,15 @@ fn problems_have_the_times_of_their_transitions_and_a_failed_node_covers_its_che
         "150-0 pi warning http: 429 again",
     ];
     assert_eq!([site.lines("PI"), site.lines("")], [of_node; 2]);
-    assert_eq!(site.lines("web")[2], "130-152  critical down: no instance is healthy");
-    assert_eq!(site.lines("web").len(), 5);
-    let day = site.read("pi", &AllowAll).unwrap().availability[0];
-    assert_eq!((day.up, day.down, day.unknown), (32_000, 20_000, 86_348_000));
+    assert_eq!(site.lines("web")[3], "130-150  critical down: no instance is healthy");
+    assert_eq!([site.times("pi"), site.times("web")], [(32_000, 20_000), (31_000, 21_000)]);
 
-    site.second = 160;
-    site.apply(Command::Deregister(DeregisterRequest { node: "pi".into(), ..<_>::default() }));
-    assert_eq!([site.pass(160), site.pass(200)], [1, 0]);
+    assert_eq!([site.deregister(160, "").pass(161), site.pass(200)], [1, 0]);
     assert_eq!(site.lines("pi")[3..], ["150-160 pi warning http: 429 again", "160-0 pi warning not in the catalog: "]);
-    assert_eq!(site.read("pi", &AllowAll).unwrap().availability[0].up, 40_000);
+    assert_eq!(site.times("pi").0, 40_000);
+    let recent = HistoryRequest { within: 10_000, ..HistoryRequest::default() };
+    let recent = crate::endpoint::history::select(&site.store.state(), &AllowAll, &recent, 200_000, None).unwrap();
+    assert_eq!(recent.entries, [], "the removal is no news any more");
 }
 
 #[test]
@@ -113,6 +144,68 @@ fn a_check_that_waits_for_its_first_result_is_no_problem_unless_that_takes_long(
     site.check(110, "pi", "quick", "critical", "").pass(110);
     site.pass(131);
     assert_eq!(site.lines("pi"), ["100-0 pi critical never: ", "110-0 pi critical quick: "]);
+}
+
+#[test]
+fn a_service_whose_check_waits_is_unknown_unless_it_was_down_or_the_wait_takes_long() {
+    let mut site = Site::default();
+    site.check(100, "pi", "http", "critical", "").pass(100);
+    site.check(108, "pi", "http", "passing", "200").pass(108);
+    // Its agent restarts, once while it is healthy and once while it is not.
+    site.check(110, "pi", "http", "critical", "").check(112, "pi", "http", "passing", "200").pass(112);
+    assert_eq!(site.times("web"), (2000, 0));
+    site.check(120, "pi", "http", "critical", "500").check(121, "pi", "http", "critical", "").pass(121);
+    site.check(125, "pi", "http", "passing", "200").pass(125);
+    assert_eq!(site.times("web"), (10_000, 5000));
+    site.check(130, "pi", "http", "critical", "").pass(130);
+    site.pass(170);
+    assert_eq!(site.times("web"), (15_000, 45_000));
+}
+
+#[test]
+fn a_service_that_is_removed_while_it_fails_stays_down_for_a_day_and_in_the_chart() {
+    let down_after = |failed_for: u64, seconds: u64| {
+        let mut site = Site::default();
+        site.check(100, "pi", "http", "critical", "500").pass(100);
+        site.deregister(100 + failed_for, "web").pass(100 + failed_for);
+        let day = crate::endpoint::history::day(&site.store.state(), &AllowAll, (100 + failed_for) * 1000);
+        assert_eq!(
+            serde_json::to_value(day).unwrap()["Critical"].as_array().unwrap().iter().filter(|it| **it == 1).count(),
+            1
+        );
+        site.pass(100 + failed_for + seconds);
+        (
+            site.read("web", &AllowAll).unwrap().availability[1].down / 1000,
+            site.store.state().history().lost_services().count(),
+        )
+    };
+    assert_eq!(down_after(60, 3600), (3660, 1));
+    assert_eq!(down_after(60, 86_400), (86_460, 0));
+    assert_eq!(down_after(20, 3600), (20, 0), "it was deregistered on purpose");
+}
+
+#[test]
+fn devices_are_unknown_while_no_gateway_works() {
+    let mut site = Site::default();
+    let meta = json!({agent_health::device::DEVICE: agent_health::device::UDP, agent_health::device::GATEWAY: "pi"});
+    let check = json!({"CheckID": agent_health::device::CHECK, "Status": "passing"});
+    site.check(100, "pi", "serfHealth", "passing", "");
+    site.register(100, json!({"Node": "door", "NodeMeta": meta, "Check": check})).pass(100);
+    site.check(110, "pi", "serfHealth", "critical", "").check(120, "pi", "serfHealth", "passing", "").pass(130);
+    assert_eq!(site.times("door"), (20_000, 0));
+}
+
+#[test]
+fn a_large_node_that_changes_all_the_time_ends_in_its_last_state() {
+    let mut site = Site::default();
+    let checks: Vec<Value> =
+        (0..2000).map(|number| json!({"CheckID": number.to_string(), "Status": "passing"})).collect();
+    site.register(100, json!({"Node": "pi", "Checks": checks})).pass(100);
+    for number in 0..101 {
+        site.check(101, "pi", "disk", ["critical", "passing"][number % 2], "full");
+    }
+    site.pass(102);
+    assert_eq!(site.lines("pi"), ["101-0 pi critical disk: full"]);
 }
 
 #[test]
@@ -182,26 +275,26 @@ fn an_outage_of_ten_thousand_nodes_is_written_in_a_few_batches() {
 }
 
 #[tokio::test]
-async fn a_new_term_and_a_jump_of_the_clock_are_gaps() {
+async fn the_present_is_unknown_while_nobody_records_and_the_file_keeps_the_last_time() {
     let (server, consensus) = crate::fake_consensus::server_of("dc1");
-    consensus.view.send_modify(|view| view.last_contact = Some(Duration::ZERO));
-    let (mut recorder, gaps) = (Recorder::new(server.clone()), || server.store().state().history().gaps());
+    consensus.view.send_modify(|view| view.term = 1);
     // The store's time is one second for each index.
-    let mut at = async |second: u64| {
-        consensus.index.store(second - 1, Ordering::Relaxed);
-        recorder.step(second * 1000).await;
-    };
-    at(100).await;
-    at(110).await;
-    consensus.view.send_modify(|view| view.term += 1);
-    at(115).await;
-    at(120).await;
-    at(500).await;
-    assert_eq!(gaps(), [110_000..115_000, 120_000..500_000, 0..100_000]);
+    consensus.index.store(99, std::sync::atomic::Ordering::Relaxed);
+    let mut recorder = Recorder::new(server.clone());
+    let folder = tempfile::tempdir().unwrap();
+    let file = TimeFile::open(folder.path(), server.clone());
+    for second in [100, 103] {
+        recorder.step(&|| clock::Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 }).await;
+    }
+    drop(file);
+    assert_eq!(std::fs::read_to_string(folder.path().join("history-time")).unwrap(), "1 0 103000\n");
 
     // By the real clock, nobody has recorded for decades.
+    let restarted = Server::new(crate::fake_consensus::beside(&server, Arc::new(AllowAll)));
+    let _file = TimeFile::open(folder.path(), restarted.clone());
     let request = HistoryRequest { datacenter: "dc1".into(), ..<_>::default() };
-    let reply: HistoryReply = Rpc::new(server.clone()).call("Internal.History", &request).await.unwrap();
+    let reply: agent_base::model::HistoryReply =
+        agent_rpc::Rpc::new(restarted).call("Internal.History", &request).await.unwrap();
     let entries = reply.history.unwrap().entries;
-    assert_eq!(entries.iter().map(|it| (&*it.name, it.start, it.end)).collect::<Vec<_>>(), [("no data", 500_000, 0)]);
+    assert_eq!(entries.iter().map(|it| (&*it.name, it.start, it.end)).collect::<Vec<_>>(), [("no data", 103_000, 0)]);
 }

@@ -157,6 +157,7 @@ const OPEN: &[&str] = &[
     "Status.Member",
     "Status.Ping",
     "Status.RaftStats",
+    "Status.Time",
     "Status.TokenIndex",
 ];
 

@@ -221,7 +221,9 @@ fn devices(health: &Health<'_>) -> Vec<Device> {
     let mut causes_of = |name: &str| causes.remove(name).unwrap_or_default();
     let mut devices: Vec<_> = all.values().filter_map(|item| device(item, causes_of(item.name))).collect();
     let nodes = health.items(ListingKind::Nodes);
-    for item in nodes.iter().filter(|item| item.meta(UNREGISTERED).is_some() && !all.contains_key(item.name)) {
+    for item in
+        nodes.iter().filter(|item| NodeKind::of_item(item) == Some(NodeKind::Board) && !all.contains_key(item.name))
+    {
         devices.extend(device(item, causes_of(item.name)).map(|board| Device { status: JOINING.to_owned(), ..board }));
     }
     // A sleeping device has no node before its first report.

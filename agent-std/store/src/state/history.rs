@@ -4,20 +4,27 @@
 //! they know, and that have no effect without their other fields, see [`Carrier`]. Such a server forgets it, and after its
 //! upgrade has the history from some later time on. That is safe because an [`Update`] does not depend on earlier ones.
 
+mod format_1;
+mod limits;
 mod record;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use std::{ops::Range, sync::Arc};
 
 use agent_base::{
-    model::{Effect, EntryType, HistoryEntry, Silence},
+    model::{Effect, EntryType, HistoryEntry, Recorded, Silence, is_zero},
     severity::Severity,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-pub use self::record::{BoardMarks, Record, Scope};
+use self::{limits::Summary, timeline::Lag};
+pub use self::{
+    record::{BoardMarks, Record, Scope},
+    timeline::Timeline,
+};
 use super::{
     Refusal,
     tables::{Change, Name, State, fold},
@@ -26,22 +33,26 @@ use super::{
 
 /// A day in milliseconds.
 pub const DAY: u64 = 24 * 3600 * 1000;
-/// How long an entry stays after its end, in milliseconds.
+/// How long an entry is shown after its end, in milliseconds.
 pub const MAX_AGE: u64 = 30 * DAY;
-/// The memory that the nodes and services in the catalog share equally, in bytes. So none can push out another.
-const LIVE_BYTES: usize = 36_000_000;
-/// The smallest and the largest share, in bytes. The largest one holds about 1,500 outages.
-const SHARE: (usize, usize) = (1500, 64_000);
-/// The memory for those that were removed from the catalog, in bytes. The first to be removed are forgotten first.
-const REMOVED_BYTES: usize = 4_000_000;
+/// The format in which stored times never go back, see [`Timeline`]. Format 1 has no number.
+pub const FORMAT: u8 = 2;
 /// Maximum number of silences.
 const MAX_SILENCES: usize = 1000;
+/// A silence that has ended is kept for this much recorded time, in milliseconds, because the clock may be ahead.
+const SILENCE_KEPT: u64 = DAY;
+
+/// The scope of a record, and its name in lower case.
+type Key = (Scope, Name);
 
 /// The history of a datacenter. Cloning it is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistoryTable {
-    records: OrdMap<(Scope, Name), Arc<Record>>,
+    records: OrdMap<Key, Arc<Record>>,
     head: Arc<Head>,
+    summary: Summary,
+    /// It follows from the gaps in the cluster's record, and from [`Head::lags`].
+    timeline: Arc<Timeline>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -49,11 +60,20 @@ pub struct HistoryTable {
 pub(super) struct Head {
     /// The index of the last change.
     index: u64,
-    /// The Raft term of the last leader that has recorded.
+    /// The Raft term of the last leader that has recorded. 0 after a restore.
     term: u64,
-    /// Everything before this time is recorded, or is marked as a gap. In Unix milliseconds.
+    /// Everything before this stored time is recorded, or is marked as a gap.
     until: u64,
-    silences: Vec<Silence>,
+    silences: Arc<Vec<Silence>>,
+    /// That of the last batch.
+    format: u8,
+    /// Empty as long as no leader's clock has been behind the history.
+    lags: Vec<Lag>,
+    /// Whether nothing was recorded since a restore.
+    is_restored: bool,
+    /// When the limits were last applied to all records, and the bytes that were left.
+    swept: u64,
+    swept_bytes: u64,
 }
 
 /// A command that changes the history or a silence.
@@ -62,12 +82,16 @@ pub(super) struct Head {
 pub struct HistoryChange {
     /// Replaces the silence with the same target. One whose time is over only removes that. The other fields are empty then.
     pub silence: Option<Silence>,
+    /// [`FORMAT`], or 0 from a leader of 0.2.0.
+    pub format: u8,
     /// The leader's Raft term.
     pub term: u64,
     /// [`State::restored_index`] of the state that the updates were derived from. After another restore, they are ignored.
     pub restored: u64,
-    /// If nothing was recorded until now: the last time at which a leader is known to have recorded.
+    /// Begins a new stretch at the time of this command: the last stored time until which a leader is known to have recorded.
     pub gap_since: Option<u64>,
+    /// The stored time of the pass that has found the updates.
+    pub until: u64,
     pub updates: Vec<Update>,
 }
 
@@ -77,6 +101,9 @@ pub struct HistoryChange {
 pub struct Update {
     pub scope: Scope,
     pub name: String,
+    /// When recording began, if it has no record yet. 0 means the time of the batch.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub since: u64,
     /// Replaces the entries that go on.
     pub open: Vec<HistoryEntry>,
     /// Entries to add.
@@ -109,16 +136,52 @@ impl HistoryTable {
         self.head.index
     }
 
-    /// The Raft term of the last leader that has recorded.
+    /// The Raft term of the last leader that has recorded, or 0 if none has since a restore.
     pub fn term(&self) -> u64 {
         self.head.term
     }
 
-    /// Returns the gap that goes on if nobody has recorded after this time, in Unix milliseconds.
-    pub fn open_gap(&self, since: u64) -> HistoryEntry<&'static str> {
-        let (what, status, effect) = (EntryType::Unknown, Severity::Warning, Effect::Unknown);
-        let (name, cause) = ("no data", "the cluster had no leader, or one that did not record");
-        HistoryEntry { what, status, effect, name, cause, start: since.max(self.head.until), ..<_>::default() }
+    /// Whether the last leader that has recorded is of 0.2.0.
+    pub fn is_format_1(&self) -> bool {
+        self.head.format < FORMAT
+    }
+
+    /// The stored time until which the last batch has recorded.
+    pub fn until(&self) -> u64 {
+        self.head.until
+    }
+
+    /// By how many milliseconds the leader's clock is behind the stored times.
+    pub fn lag(&self) -> u64 {
+        self.head.lags.last().map_or(0, |lag| lag.by)
+    }
+
+    /// The stored time of the present, if the leader's clock shows `unix_millis`.
+    pub fn now(&self, unix_millis: u64) -> u64 {
+        let now = unix_millis.saturating_add(self.lag());
+        if self.is_format_1() { now } else { now.max(self.head.until) }
+    }
+
+    /// The recorded times, and when they are shown.
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    /// Returns the gap that goes on if nobody has recorded after this stored time.
+    pub fn open_gap(&self, start: u64) -> HistoryEntry<&'static str> {
+        let cause = match self.head.is_restored {
+            true => "a backup of the earlier state was restored",
+            false => "the cluster had no leader, or one that did not record",
+        };
+        HistoryEntry {
+            what: EntryType::Unknown,
+            status: Severity::Warning,
+            effect: Effect::Unknown,
+            name: "no data",
+            cause,
+            start,
+            ..HistoryEntry::default()
+        }
     }
 
     /// The record of a node or service. That of the cluster has an empty name.
@@ -131,20 +194,24 @@ impl HistoryTable {
         self.records.values().map(|record| &**record)
     }
 
+    /// The records of the boards that have had more than one unplanned restart.
+    pub fn restarted_boards(&self) -> impl Iterator<Item = &Record> {
+        self.summary.restarted.iter().filter_map(|name| self.record(Scope::Node, name))
+    }
+
+    /// The records with a [`Record::lost_instance`].
+    pub fn lost_services(&self) -> impl Iterator<Item = &Record> {
+        self.summary.lost.iter().filter_map(|name| self.record(Scope::Service, name))
+    }
+
     /// The silences that have not ended at this time, in Unix milliseconds.
     pub fn silences(&self, now: u64) -> Vec<Silence> {
         self.head.silences.iter().filter(|silence| silence.until > now).cloned().collect()
     }
 
-    /// The memory that each record may take now, in bytes.
-    pub fn share(&self) -> usize {
-        let live = self.records().filter(|record| record.removed_since().is_none()).count();
-        (LIVE_BYTES / live.max(1)).clamp(SHARE.0, SHARE.1)
-    }
-
-    /// The times in which nothing was recorded, or of which the gaps are forgotten.
-    pub fn gaps(&self) -> Vec<Range<u64>> {
-        self.record(Scope::Cluster, "").map_or_else(Vec::new, Record::gaps)
+    /// All stored silences. Some may have ended. Each change of them creates a new list.
+    pub fn stored_silences(&self) -> &Arc<Vec<Silence>> {
+        &self.head.silences
     }
 
     /// Returns the records for a snapshot or archive.
@@ -155,49 +222,126 @@ impl HistoryTable {
 
     /// Loads one of [`HistoryTable::parts`].
     pub(super) fn load(&mut self, Part { head, record }: Part) {
-        self.head = head.unwrap_or_else(|| Arc::clone(&self.head));
-        self.records.extend(record.map(|record| ((record.scope, fold(&record.name)), record)));
-    }
-
-    /// Continues the history of an archive in place of `former`. What has happened since the backup is unknown.
-    pub(super) fn resume(&mut self, former: &HistoryTable, now: u64) {
-        self.add_gap(HistoryEntry { cause: "a backup of the earlier state was restored", ..self.open_gap(0) }, now);
-        Arc::make_mut(&mut self.head).term = former.term();
-    }
-
-    fn add_gap(&mut self, gap: HistoryEntry<&str>, now: u64) {
-        if self.head.until > 0 && gap.start < now {
-            self.record_mut(Scope::Cluster, "", gap.start).append([HistoryEntry { end: now, ..gap }]);
-            Arc::make_mut(&mut self.head).until = now;
+        let changes_timeline = head.is_some() || record.as_ref().is_some_and(|record| record.scope == Scope::Cluster);
+        if let Some(head) = head {
+            self.head = head;
+        }
+        if let Some(mut record) = record {
+            Arc::make_mut(&mut record).loaded();
+            self.insert((record.scope, fold(&record.name)), record);
+        }
+        if changes_timeline {
+            self.update_timeline();
         }
     }
 
-    fn record_mut(&mut self, scope: Scope, name: &str, now: u64) -> &mut Record {
-        let record = self.records.entry((scope, fold(name)));
-        Arc::make_mut(record.or_insert_with(|| Arc::new(Record::new(scope, name, now))))
+    /// This history is from an archive. What has happened since the backup becomes a gap with the next batch.
+    pub(super) fn mark_restored(&mut self) {
+        let head = Arc::make_mut(&mut self.head);
+        head.term = 0;
+        head.is_restored = true;
     }
 
-    /// Applies the limits of age and size.
-    fn trim(&mut self, now: u64) {
-        let (share, cutoff) = (self.share(), now.saturating_sub(MAX_AGE));
-        let share_of = |record: &Record| if record.scope == Scope::Cluster { SHARE.1 } else { share };
-        let due = self.records.iter().filter(|(_, record)| record.exceeds(share_of(record), cutoff));
-        let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
-        let gaps = if due.is_empty() { Vec::new() } else { self.gaps() };
-        for key in due {
-            if let Some(record) = self.records.get_mut(&key).map(Arc::make_mut) {
-                record.trim(share_of(record), cutoff..now, &gaps);
+    /// Applies a batch of the leader. `unix_millis` is the time of its log entry.
+    fn apply(&mut self, change: HistoryChange, unix_millis: u64) {
+        let gap_since = change.gap_since.or(self.head.is_restored.then_some(0));
+        match gap_since {
+            _ if change.format < FORMAT => self.advance_format_1(gap_since, unix_millis),
+            Some(since) => self.begin_stretch(since, unix_millis),
+            // Its leader was paused, and another one has recorded since.
+            None if change.term != self.head.term => return,
+            None => Arc::make_mut(&mut self.head).until = self.head.until.max(change.until),
+        }
+        let head = Arc::make_mut(&mut self.head);
+        head.term = change.term;
+        head.format = change.format;
+        head.is_restored = false;
+
+        let mut changed = vec![self.create(Scope::Cluster, "", self.head.until)];
+        for Update { scope, name, since, open, ended, board } in change.updates {
+            let key = self.create(scope, &name, if since > 0 { since } else { self.head.until });
+            self.edit(&key, |record| {
+                record.append(ended.iter().map(HistoryEntry::as_ref));
+                record.open = open;
+                record.board = board;
+            });
+            changed.push(key);
+        }
+        self.apply_limits(changed);
+    }
+
+    /// Continues at the leader's time `unix_millis`, after a gap from the stored time `since` on.
+    fn begin_stretch(&mut self, since: u64, unix_millis: u64) {
+        if self.is_format_1() {
+            self.migrate();
+        }
+        let start = since.max(self.head.until);
+        // Even a clock that has gone back leaves a gap, which separates the stretches.
+        let end = unix_millis.max(start + 1);
+        let lag = Lag { from: end, by: end - unix_millis };
+        if lag.by != self.lag() {
+            Arc::make_mut(&mut self.head).lags.push(lag);
+        }
+        self.add_gap(start..end);
+        Arc::make_mut(&mut self.head).until = end;
+    }
+
+    /// The time before the first batch needs no entry.
+    fn add_gap(&mut self, time: Range<u64>) {
+        if self.head.until > 0 {
+            let gap = HistoryEntry { end: time.end, ..self.open_gap(time.start) };
+            let key = self.create(Scope::Cluster, "", time.start);
+            self.edit(&key, |record| record.append([gap]));
+            self.update_timeline();
+        }
+    }
+
+    fn update_timeline(&mut self) {
+        let gaps = self.record(Scope::Cluster, "").map_or_else(Vec::new, Record::gaps);
+        self.timeline = Arc::new(Timeline::new(gaps, &self.head.lags));
+    }
+
+    /// Creates a record unless it exists, and returns its key.
+    fn create(&mut self, scope: Scope, name: &str, since: u64) -> Key {
+        let key = (scope, fold(name));
+        if !self.records.contains_key(&key) {
+            self.insert(key.clone(), Arc::new(Record::new(scope, name, since)));
+            if scope == Scope::Cluster {
+                self.update_timeline();
             }
         }
-        let removed = self.records.iter().filter_map(|(key, it)| Some((it.removed_since()?, key.clone(), it.size())));
-        let (mut removed, mut total) = (removed.collect::<Vec<_>>(), 0);
-        removed.sort_unstable();
-        for (since, key, size) in removed.into_iter().rev() {
-            total += size;
-            if total > REMOVED_BYTES || since < cutoff {
-                self.records.remove(&key);
-            }
+        key
+    }
+
+    fn insert(&mut self, key: Key, record: Arc<Record>) {
+        if let Some(former) = self.records.get(&key) {
+            self.summary.remove(&key, former);
         }
+        self.summary.add(&key, &record);
+        self.records.insert(key, record);
+    }
+
+    fn edit(&mut self, key: &Key, change: impl FnOnce(&mut Record)) {
+        if let Some(record) = self.records.get_mut(key).map(Arc::make_mut) {
+            self.summary.remove(key, record);
+            change(record);
+            self.summary.add(key, record);
+        }
+    }
+
+    /// Replaces or removes the silence with the same target. `now` is in Unix milliseconds.
+    fn set_silence(&mut self, silence: Silence, now: u64) -> Result<(), Refusal> {
+        let mut all = Vec::clone(&self.head.silences);
+        all.retain(|known| !known.has_target_of(&silence));
+        all.extend((silence.until > now).then_some(Silence { since: now, ..silence }));
+        let long_ago = self.timeline.shown(self.timeline.recorded_before(self.head.until, SILENCE_KEPT)).min(now);
+        let ended_before = if all.len() > MAX_SILENCES { now } else { long_ago };
+        all.retain(|known| known.until > ended_before);
+        if all.len() > MAX_SILENCES {
+            return Err(Refusal(format!("there are {MAX_SILENCES} silences already: end some of them first")));
+        }
+        Arc::make_mut(&mut self.head).silences = Arc::new(all);
+        Ok(())
     }
 }
 
@@ -207,41 +351,29 @@ impl State {
         &self.history
     }
 
-    /// Returns a copy for a backup that knows that a leader has recorded until this time, in Unix milliseconds. Otherwise
-    /// all the time since the last change would be unknown after a restore.
-    pub fn recorded_until(&self, until: u64) -> State {
+    /// The stored time until which the history is complete. `known` counts if it is about the present stretch.
+    pub fn recorded_until(&self, known: Recorded) -> u64 {
+        let is_current = known.term == self.history.term() && known.restored == self.restored_index();
+        self.history.until().max(if is_current && known.term > 0 { known.until } else { 0 })
+    }
+
+    /// Returns a copy for a backup, with the result of [`State::recorded_until`]. Otherwise all the time since the last change
+    /// would be unknown after a restore.
+    pub fn with_recorded_until(&self, until: u64) -> State {
         let mut state = self.clone();
-        let head = Arc::make_mut(&mut state.history.head);
-        head.until = head.until.max(until);
+        Arc::make_mut(&mut state.history.head).until = until;
         state
     }
 }
 
 impl Change {
     /// Applies a batch of the leader, or changes a silence.
-    pub fn history(&mut self, change: HistoryChange) -> Result<(), Refusal> {
-        let (table, now) = (&mut self.state.history, self.unix_millis);
-        if let Some(silence) = change.silence {
-            let mut all = table.silences(now);
-            all.retain(|known| !known.has_target_of(&silence));
-            all.extend((silence.until > now).then_some(Silence { since: now, ..silence }));
-            if all.len() > MAX_SILENCES {
-                return Err(Refusal(format!("there are {MAX_SILENCES} silences already: end some of them first")));
-            }
-            Arc::make_mut(&mut table.head).silences = all;
+    pub fn history(&mut self, mut change: HistoryChange) -> Result<(), Refusal> {
+        let table = &mut self.state.history;
+        if let Some(silence) = change.silence.take() {
+            table.set_silence(silence, self.unix_millis)?;
         } else if change.restored == self.state.indexes.restored {
-            if let Some(since) = change.gap_since {
-                table.add_gap(table.open_gap(since), now);
-            }
-            table.record_mut(Scope::Cluster, "", now);
-            for Update { scope, name, open, ended, board } in change.updates {
-                let record = table.record_mut(scope, &name, now);
-                record.append(ended.iter().map(HistoryEntry::as_ref));
-                (record.open, record.board) = (open, board);
-            }
-            table.trim(now);
-            let head = Arc::make_mut(&mut table.head);
-            (head.term, head.until) = (change.term, now);
+            table.apply(change, self.unix_millis);
         }
         Arc::make_mut(&mut table.head).index = self.index;
         self.touch(Topic::History);

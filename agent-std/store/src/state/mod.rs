@@ -10,7 +10,7 @@
 //!   by name, and `transitions` has earlier statuses of checks. `history` keeps the problems of 30 days.
 //! - Writes: `catalog`, `kv`, `session`, `coordinate`, `query`, `config_entry`, `autopilot`, `acl`,
 //!   `authority`, `intention` and `txn`.
-//! - Reads: `read` and `watch`. `size` measures what a node adds to their answers.
+//! - Reads: `read`, `watch` and `journal`. `size` measures what a node adds to their answers.
 //! - Formats: `command` is the content of the log, `persist` the snapshot, and `consul` the content of Consul's
 //!   archives. `restore` replaces the state with an archive. `persist` and `command` also read the formats of earlier
 //!   versions, so no stored file has to be upgraded.
@@ -26,6 +26,7 @@ mod coordinate;
 pub mod history;
 mod instances;
 mod intention;
+mod journal;
 mod kv;
 mod listed;
 mod load;
@@ -53,6 +54,7 @@ use agent_base::{
 pub use authority::AuthorityChange;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
+pub use journal::{CatalogStep, NodeVersion, Nodes};
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
 pub use restore::RestorePiece;
@@ -95,6 +97,7 @@ pub struct Store {
     lock_delays: session::LockDelays,
     /// The archive that is being restored.
     ahead: read_ahead::ReadAhead,
+    journal: Mutex<journal::Journal>,
 }
 
 impl Store {
@@ -110,7 +113,7 @@ impl Store {
     /// [`CommandError::Unknown`]. A damaged command is refused instead, because every server does the same with it.
     fn carry_out(&self, index: u64, unix_millis: u64, command: &[u8]) -> Result<(Outcome, Concerned), CommandError> {
         match Command::decode(command) {
-            Ok(command) => self.run(index, unix_millis, command),
+            Ok(decoded) => self.run(index, unix_millis, decoded, command.len()),
             Err(error @ CommandError::Unknown { .. }) => Err(error),
             Err(error) => Ok((Outcome::refused(format!("log entry {index}: {error}")), Concerned::default())),
         }
@@ -124,7 +127,13 @@ impl Store {
         outcome.encode()
     }
 
-    fn run(&self, index: u64, unix_millis: u64, command: Command) -> Result<(Outcome, Concerned), CommandError> {
+    fn run(
+        &self,
+        index: u64,
+        unix_millis: u64,
+        command: Command,
+        bytes: usize,
+    ) -> Result<(Outcome, Concerned), CommandError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.state();
         let mut change = Change::new(&state, index + state.indexes.offset, unix_millis);
@@ -169,8 +178,15 @@ impl Store {
         self.lock_delays.begin(std::mem::take(&mut change.released));
         let touched = std::mem::take(&mut change.touched);
         let new = Arc::new(change.state);
+        let mut journal = self.journal();
+        if everything {
+            journal.end();
+        }
+        let nodes = touched.iter().filter_map(|topic| if let Topic::Node(key) = topic { Some(key) } else { None });
+        journal.add(&new, nodes, unix_millis, bytes);
         // The old state is freed after this line, when readers can go on.
         let old = std::mem::replace(&mut *self.state.write().unwrap_or_else(PoisonError::into_inner), new);
+        drop(journal);
         if everything || touched.len() > FREED_HERE || !change.deleted_trees.is_empty() {
             drop(state);
             free(old);
@@ -239,6 +255,7 @@ impl Store {
     pub fn restore(&self, from: &mut dyn std::io::Read) -> Result<(), RestoreError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let state = snapshot_format::read(from)?;
+        self.end_journal();
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
         self.watches.all().wake();
         Ok(())

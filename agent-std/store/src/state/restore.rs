@@ -73,7 +73,7 @@ impl Change {
         state.indexes.offset = index - raft_index;
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
-        state.history.resume(&self.state.history, self.unix_millis);
+        state.history.mark_restored();
         self.keep_authorities(&mut state);
         self.state = state;
         Ok(Ok(true))

@@ -9,40 +9,44 @@ fn alert(node: impl ToString, is_critical: bool) -> Alert {
     Alert { node: node.to_string(), is_critical, ..Alert::default() }
 }
 
-/// Runs for an hour. Returns the second, the status and the alerts of each message.
-fn run(
+/// A tracker whose beginnings wait, as they do in the outbox.
+#[derive(Default)]
+struct Waiting {
     tracker: Tracker,
-    present: impl Fn(u64) -> Vec<Alert>,
-    absence: impl Fn(u64) -> Absence,
-) -> Vec<(u64, Status, Vec<Alert>)> {
-    run_until(3600, tracker, present, absence, |_| false)
+    held: Vec<Alert>,
 }
 
-fn at(second: u64) -> Now {
-    Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 }
-}
-
-fn run_until(
-    end: u64,
-    mut tracker: Tracker,
-    present: impl Fn(u64) -> Vec<Alert>,
-    absence: impl Fn(u64) -> Absence,
-    is_extinct: impl Fn(u64) -> bool,
-) -> Vec<(u64, Status, Vec<Alert>)> {
-    let mut messages = Vec::new();
-    for second in 0..end {
-        tracker.observe(present(second), second * 1000, |_| absence(second), |_| is_extinct(second));
-        messages
-            .extend(tracker.advance(at(second), AFTER).into_iter().map(|(status, alerts)| (second, status, alerts)));
+impl Waiting {
+    fn observe(&mut self, present: Vec<Alert>, second: u64, absence: impl Fn(&Alert) -> Absence) {
+        self.tracker.observe(present, second * 1000, absence);
     }
-    assert!(tracker.entries.is_empty(), "what has ended long ago is forgotten");
+
+    /// Returns the messages of this second.
+    fn advance(&mut self, second: u64) -> Vec<(u64, Status, Vec<Alert>)> {
+        let now = Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 };
+        let Due { ends, beginnings, is_waiting, .. } = self.tracker.advance(now, AFTER);
+        self.held.extend(beginnings);
+        let beginnings = if is_waiting { Vec::new() } else { std::mem::take(&mut self.held) };
+        [(second, Resolved, ends), (second, Firing, beginnings)].into_iter().filter(|it| !it.2.is_empty()).collect()
+    }
+}
+
+/// Runs for an hour. Returns the second, the status and the alerts of each message.
+fn run(present: impl Fn(u64) -> Vec<Alert>, absence: impl Fn(u64) -> Absence) -> Vec<(u64, Status, Vec<Alert>)> {
+    let mut waiting = Waiting::default();
+    let mut messages = Vec::new();
+    for second in 0..3600 {
+        waiting.observe(present(second), second, |_| absence(second));
+        messages.extend(waiting.advance(second));
+    }
+    assert!(waiting.tracker.entries.is_empty(), "what has ended long ago is forgotten");
     messages
 }
 
 /// The messages about one check that fails in these seconds.
 fn of_one(fails: impl Fn(u64) -> bool) -> Vec<(u64, Status)> {
     let present = |second| fails(second).then(|| alert("a", true)).into_iter().collect();
-    run(Tracker::default(), present, |_| Absence::Recovered).into_iter().map(|it| (it.0, it.1)).collect()
+    run(present, |_| Absence::Recovered).into_iter().map(|it| (it.0, it.1)).collect()
 }
 
 #[test]
@@ -64,7 +68,7 @@ fn flapping_is_reported_but_does_not_flood() {
 fn two_hundred_failures_within_100_seconds_are_one_message() {
     let present =
         |second| (0..200).filter(|n| (n / 2..500 + n / 4).contains(&second)).map(|n| alert(n, true)).collect();
-    let messages = run(Tracker::default(), present, |_| Absence::Recovered);
+    let messages = run(present, |_| Absence::Recovered);
     let sizes: Vec<_> = messages.iter().map(|(_, status, alerts)| (*status, alerts.len())).collect();
     assert_eq!(sizes, [(Firing, 200), (Resolved, 200)]);
 }
@@ -73,14 +77,14 @@ fn two_hundred_failures_within_100_seconds_are_one_message() {
 fn an_unrelated_problem_delays_no_message() {
     let present =
         |second| [0, 20].into_iter().filter(|n| (*n..100).contains(&second)).map(|n| alert(n, true)).collect();
-    let times: Vec<u64> = run(Tracker::default(), present, |_| Absence::Recovered).iter().map(|it| it.0).collect();
+    let times: Vec<u64> = run(present, |_| Absence::Recovered).iter().map(|it| it.0).collect();
     assert_eq!(times, [30, 50, 109]);
 }
 
 #[test]
 fn a_warning_that_becomes_critical_is_reported_once_more() {
     let present = |second| (second < 500).then(|| alert("a", second % 200 >= 100)).into_iter().collect();
-    let messages = run(Tracker::default(), present, |_| Absence::Removed);
+    let messages = run(present, |_| Absence::Removed);
     let shown = |(second, _, alerts): &(u64, Status, Vec<Alert>)| {
         (*second, alerts[0].is_critical, alerts[0].was_warning, alerts[0].is_removed)
     };
@@ -94,30 +98,59 @@ fn a_warning_that_becomes_critical_is_reported_once_more() {
 fn a_maintenance_or_a_failed_node_ends_nothing() {
     let present = |second| matches!(second, 0..100 | 1000..1100).then(|| alert("a", true)).into_iter().collect();
     let absence = |second| if second < 2000 { Absence::Unknown } else { Absence::Recovered };
-    let times: Vec<u64> = run(Tracker::default(), present, absence).iter().map(|it| it.0).collect();
+    let times: Vec<u64> = run(present, absence).iter().map(|it| it.0).collect();
     assert_eq!(times, [30, 2009]);
 }
 
 #[test]
-fn a_new_leader_continues() {
-    let mut tracker = Tracker::new(vec![alert("open", true), alert("ended", true)]);
-    let present = vec![alert("open", true), Alert { since: 80_000, ..alert("young", true) }];
-    tracker.observe(present, 100_000, |_| Absence::Recovered, |_| false);
-    let messages = (0..100).flat_map(|second| {
-        let due = tracker.advance(at(second), AFTER);
-        due.into_iter().map(move |(status, alerts)| (second, status, alerts[0].node.clone(), alerts.len()))
+fn a_new_leader_continues_and_reports_what_has_ended_during_the_election() {
+    let mut waiting =
+        Waiting { tracker: Tracker::new(vec![alert("open", true), alert("ended", true)]), held: Vec::new() };
+    let present = vec![alert("open", true), alert("young", true)];
+    waiting.observe(present.clone(), 100, |_| Absence::Recovered);
+    let earlier = [("young", 10, false), ("long", 31, true), ("short", 29, true)].map(|(node, seconds, has_ended)| {
+        Earlier { alert: alert(node, true), lasted: Duration::from_secs(seconds), has_ended }
     });
-    assert_eq!(messages.collect::<Vec<_>>(), [(10, Resolved, "ended".into(), 1), (10, Firing, "young".into(), 1)]);
+    waiting.tracker.take_over(earlier.into(), AFTER);
+    waiting.observe(present, 100, |_| Absence::Recovered);
+    let messages = (0..100).flat_map(|second| waiting.advance(second));
+    let shown = messages.map(|(second, status, alerts)| format!("{second} {status:?} {}", alerts.len()));
+    assert_eq!(shown.collect::<Vec<_>>(), ["0 Firing 1", "10 Resolved 2", "20 Firing 1"]);
+}
+
+#[test]
+fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is() {
+    let first_due = |waits_until: u64| {
+        let mut tracker = Tracker::default();
+        (0..60).find(|second| {
+            let present = (*second < waits_until).then(|| Alert { is_waiting: true, ..alert("a", true) });
+            tracker.observe(Vec::from_iter(present), 0, |_| Absence::Recovered);
+            let now = Now { elapsed: Duration::from_secs(*second), unix_millis: second * 1000 };
+            !tracker.advance(now, Duration::from_secs(2)).beginnings.is_empty()
+        })
+    };
+    assert_eq!([20, 50].map(first_due), [None, Some(30)]);
+}
+
+#[test]
+fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
+    let mut tracker = Tracker::default();
+    let ends = (0..200).flat_map(|second| {
+        let unix_millis = second * 1000 + if second >= 50 { 1_800_000_000_000 } else { 0 };
+        tracker.observe(Vec::from_iter((second < 100).then(|| alert("a", true))), unix_millis, |_| Absence::Recovered);
+        tracker.advance(Now { elapsed: Duration::from_secs(second), unix_millis }, AFTER).ends
+    });
+    assert_eq!(ends.map(|alert| (alert.lasted, alert.since)).collect::<Vec<_>>(), [(99, 1_800_000_000_000)]);
 }
 
 #[test]
 fn no_number_of_problems_hides_a_new_critical_one() {
-    let (mut tracker, mut present, mut seconds) = (Tracker::default(), Vec::new(), (0..).step_by(5));
+    let (mut waiting, mut present, mut seconds) = (Waiting::default(), Vec::new(), (0..).step_by(5));
     let mut add = |name: &str, count: usize, is_critical| {
         present.extend((0..count).map(|n| alert(format!("{name}{n}"), is_critical)));
-        tracker.observe(present.clone(), 0, |_| Absence::Recovered, |_| false);
-        let due = seconds.by_ref().take(9).flat_map(|second| tracker.advance(at(second), AFTER));
-        let firing = due.inspect(|(status, _)| assert_eq!(*status, Firing)).flat_map(|(_, alerts)| alerts);
+        waiting.observe(present.clone(), 0, |_| Absence::Recovered);
+        let due = seconds.by_ref().take(9).flat_map(|second| waiting.advance(second));
+        let firing = due.inspect(|(_, status, _)| assert_eq!(*status, Firing)).flat_map(|(_, _, alerts)| alerts);
         firing.collect::<Vec<Alert>>()
     };
     let alerts = add("battery", MAX_WARNINGS + 7, false);
@@ -149,13 +182,13 @@ fn a_service_that_restarts_with_new_ids_is_one_alert() {
         let last = 600 / starts_every;
         let lives =
             |second: u64| (0..=last).filter(move |n| (n * starts_every..n * starts_every + 8).contains(&second));
-        let (mut tracker, mut messages) = (Tracker::default(), Vec::new());
+        let (mut waiting, mut messages) = (Waiting::default(), Vec::new());
         for second in 0..700 {
             let absence =
                 |it: &Alert| if *it.check == instance(last).check { Absence::Recovered } else { Absence::Removed };
             let present = lives(second).map(|n| Alert { since: second * 1000, ..instance(n) }).collect();
-            tracker.observe(present, second * 1000, absence, |_| false);
-            messages.extend(tracker.advance(at(second), AFTER).into_iter().map(|it| (second, it.0, it.1)));
+            waiting.observe(present, second, absence);
+            messages.extend(waiting.advance(second));
         }
         assert_eq!(shown(&messages), [(firing.0, Firing, firing.1, false), (617, Resolved, firing.1, false)]);
     }
@@ -164,22 +197,8 @@ fn a_service_that_restarts_with_new_ids_is_one_alert() {
 #[test]
 fn a_new_id_at_every_observation_is_one_alert_too() {
     let present = |second| (second < 100).then(|| instance(second)).into_iter().collect();
-    let messages = run(Tracker::default(), present, |_| Absence::Removed);
+    let messages = run(present, |_| Absence::Removed);
     assert_eq!(shown(&messages), [(30, Firing, "shop-30", false), (109, Resolved, "shop-30", true)]);
-}
-
-#[test]
-fn a_service_that_loses_its_last_instance_has_not_recovered() {
-    let of = |removed: u64, returns: u64, end| {
-        let present = |second| (second < removed).then(|| instance(1)).into_iter().collect();
-        run_until(end, Tracker::default(), present, |_| Absence::Removed, |second| (removed..returns).contains(&second))
-    };
-    let began = [(30, Firing, "shop-1", false), (60, Firing, "shop-1", true)];
-    assert_eq!(shown(&of(60, 2000, 3600)), [&began[..], &[(2009, Resolved, "shop-1", false)]].concat());
-    assert_eq!(shown(&of(60, u64::MAX, 88_000)), [&began[..], &[(86_469, Resolved, "shop-1", true)]].concat());
-    // `deregister_critical_service_after` waits longer, so these were deregistered on purpose.
-    assert_eq!(shown(&of(35, u64::MAX, 3600)), [began[0], (44, Resolved, "shop-1", true)]);
-    assert_eq!(shown(&of(5, u64::MAX, 3600)), []);
 }
 
 #[test]
@@ -187,7 +206,7 @@ fn a_silence_holds_alerts_back_and_a_problem_that_outlasts_it_is_reported() {
     let messages = |fails: std::ops::Range<u64>, silence: std::ops::Range<u64>| -> Vec<_> {
         let one = |second| Alert { is_silenced: silence.contains(&second), since: 10_000, ..alert("a", false) };
         let present = |second| fails.contains(&second).then(|| one(second)).into_iter().collect();
-        let all = run(Tracker::default(), present, |_| Absence::Recovered).into_iter();
+        let all = run(present, |_| Absence::Recovered).into_iter();
         all.map(|(second, status, alerts)| (second, status, alerts[0].is_critical, alerts[0].lasted)).collect()
     };
     assert_eq!(messages(10..200, 20..300), []);

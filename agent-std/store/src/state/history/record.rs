@@ -8,10 +8,12 @@ use std::{
 use agent_base::model::{Availability, ByteString, Effect, EntryType, HistoryEntry};
 use serde::{Deserialize, Serialize};
 
-use super::DAY;
+use super::{DAY, Timeline};
 
-/// What the table and the allocator add to each record, in bytes.
-const OVERHEAD: usize = 160;
+/// The memory of an empty record in the table, of a board's marks without their texts, and of a [`Day`], in bytes.
+const RECORD_BYTES: usize = 312;
+const MARKS_BYTES: usize = 216;
+const DAY_BYTES: usize = 24;
 
 /// What a record is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -31,7 +33,7 @@ pub enum Scope {
 pub struct BoardMarks {
     /// What tells its latest start from others.
     pub start: String,
-    /// When that was noticed, in Unix milliseconds.
+    /// When that was noticed.
     pub started: u64,
     /// The times of its last few unplanned restarts, oldest first.
     pub restarts: Vec<u64>,
@@ -45,7 +47,7 @@ pub struct BoardMarks {
     pub is_replaced: bool,
 }
 
-/// The history of a node, a service or the cluster. All times are Unix milliseconds.
+/// The history of a node, a service or the cluster. All times are stored times in milliseconds, see [`Timeline`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -62,6 +64,9 @@ pub struct Record {
     ended: ByteString,
     /// The earliest end in `ended`.
     first_end: u64,
+    /// The latest one.
+    #[serde(skip)]
+    last_end: u64,
     /// From this time on, the availability follows from the entries. Before, it follows from `days`.
     exact_since: u64,
     days: Vec<Day>,
@@ -87,15 +92,28 @@ impl Record {
         decode(&self.ended.0).map(|(entry, _)| entry).chain(self.open.iter().map(HistoryEntry::as_ref))
     }
 
+    /// The entries that go on, or have ended after this time.
+    pub fn entries_after(&self, time: u64) -> impl Iterator<Item = HistoryEntry<&str>> {
+        let ended = decode(if self.last_end > time { &self.ended.0 } else { &[] });
+        let ended = ended.map(|(entry, _)| entry).filter(move |entry| entry.end > time);
+        ended.chain(self.open.iter().map(HistoryEntry::as_ref))
+    }
+
     /// Since when it has not been in the catalog.
     pub fn removed_since(&self) -> Option<u64> {
         self.open.first().filter(|entry| entry.what == EntryType::Removed).map(|entry| entry.start)
     }
 
-    /// How the last `days` before `now` were spent. `gaps` are the times in which nothing was recorded.
-    pub fn availability(&self, days: u64, now: u64, gaps: &[Range<u64>]) -> Availability {
-        let start = now.saturating_sub(days * DAY);
-        let [mut up, mut down, mut planned] = self.measure(start.max(self.exact_since)..now, gaps);
+    /// For a service that is down because its last instance was removed while it failed: the entry that names the node and
+    /// the check of that instance.
+    pub fn lost_instance(&self) -> Option<&HistoryEntry> {
+        self.open.first().filter(|entry| self.scope == Scope::Service && !entry.node.is_empty())
+    }
+
+    /// How the last `days` before `now` were spent. Nothing is known after `recorded`.
+    pub fn availability(&self, days: u64, now: u64, recorded: u64, timeline: &Timeline) -> Availability {
+        let start = timeline.shown_before(now, days * DAY);
+        let [mut up, mut down, mut planned] = self.measure(start.max(self.exact_since)..recorded, timeline.gaps());
         // Nobody knows how the sums of a day that begins earlier are divided, so that day is unknown.
         for day in self.days.iter().filter(|day| (start..now).contains(&day.start)) {
             up += u64::from(day.up);
@@ -105,12 +123,37 @@ impl Record {
         Availability { days, up, down, planned, unknown: (days * DAY).saturating_sub(up + down + planned) }
     }
 
-    /// Approximately the memory that it takes, in bytes.
+    /// Approximately the memory that it takes, in bytes. It is the same on all processors.
     pub fn size(&self) -> usize {
-        let marks = |it: &BoardMarks| size_of::<BoardMarks>() + 96 + it.reason.len() + it.update.len();
+        let marks = self.board.as_deref().map_or(0, |marks| MARKS_BYTES + marks.reason.len() + marks.update.len());
         let open: usize = self.open.iter().map(HistoryEntry::size).sum();
-        let lists = self.ended.0.len() + size_of_val(&self.days[..]) + open;
-        size_of::<Self>() + OVERHEAD + 2 * self.name.len() + self.board.as_deref().map_or(0, marks) + lists
+        RECORD_BYTES + 2 * self.name.len() + marks + open + self.ended.0.len() + self.days.len() * DAY_BYTES
+    }
+
+    /// Restores what is not stored.
+    pub(super) fn loaded(&mut self) {
+        self.last_end = decode(&self.ended.0).map(|(entry, _)| entry.end).max().unwrap_or(0);
+    }
+
+    /// The times at which something was recorded in it.
+    pub(super) fn times(&self) -> impl Iterator<Item = u64> {
+        let own = [self.since, self.complete_since, self.exact_since];
+        self.entries().flat_map(|entry| [entry.start, entry.end]).chain(own)
+    }
+
+    /// Replaces all its times.
+    pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+        let ended = std::mem::take(&mut self.ended);
+        self.last_end = 0;
+        self.append(decode(&ended.0).map(|(entry, _)| {
+            let start = moved(entry.start);
+            HistoryEntry { start, end: moved(entry.end).max(start), ..entry }
+        }));
+        self.days.retain(|day| moved(day.start) == day.start);
+        let starts = self.open.iter_mut().map(|entry| &mut entry.start);
+        let restarts = self.board.iter_mut().flat_map(|marks| &mut marks.restarts);
+        let own = [&mut self.since, &mut self.complete_since, &mut self.exact_since];
+        starts.chain(restarts).chain(own).for_each(|time| *time = moved(*time));
     }
 
     /// For the record of the cluster: the times in which nothing was recorded, or of which the gaps are forgotten.
@@ -122,6 +165,7 @@ impl Record {
     pub(super) fn append<'a>(&mut self, entries: impl IntoIterator<Item = HistoryEntry<&'a str>>) {
         for entry in entries {
             self.first_end = if self.ended.0.is_empty() { entry.end } else { self.first_end.min(entry.end) };
+            self.last_end = self.last_end.max(entry.end);
             self.ended.0.extend(postcard::to_stdvec(&entry).unwrap_or_default());
         }
         self.ended.0.shrink_to_fit();
@@ -161,13 +205,20 @@ impl Record {
         self.sum_up(self.exact_since.max(kept.start)..exact_since, gaps);
         self.days.retain(|day| day.start >= kept.start);
         self.days.shrink_to_fit();
-        (self.exact_since, self.ended) = (exact_since, ByteString::default());
+        self.exact_since = exact_since;
+        self.ended = ByteString::default();
+        self.last_end = 0;
         self.append(entries.iter().zip(is_kept).filter(|(_, is_kept)| *is_kept).map(|((entry, _), _)| *entry));
     }
 
     /// Adds a time to the sums of its days.
     fn sum_up(&mut self, Range { mut start, end }: Range<u64>, gaps: &[Range<u64>]) {
         while start < end {
+            // A wrong clock leaves a gap of decades.
+            if let Some(gap) = gaps.iter().find(|gap| gap.contains(&start)) {
+                start = gap.end;
+                continue;
+            }
             let stop = end.min((start / DAY + 1).saturating_mul(DAY));
             let [up, down, planned] = self.measure(start..stop, gaps).map(|millis| millis as u32);
             let day = self.days.pop_if(|day| day.start / DAY == start / DAY).unwrap_or(Day { start, ..Day::default() });

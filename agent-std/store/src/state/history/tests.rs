@@ -3,7 +3,10 @@ use agent_base::{
     msgpack,
 };
 
-use super::*;
+use super::{
+    limits::{LIVE_BYTES, MAX_RECORD, REMOVED_BYTES},
+    *,
+};
 use crate::state::{Store, command::Command, tables::Indexes};
 
 const HOUR: u64 = DAY / 24;
@@ -19,13 +22,25 @@ fn node(name: &str, ended: Vec<HistoryEntry>) -> Update {
     Update { scope: Scope::Node, name: name.to_owned(), ended, ..Update::default() }
 }
 
-fn write(store: &Store, now: u64, gap_since: Option<u64>, updates: Vec<Update>) {
-    let change = HistoryChange { term: 2, gap_since, updates, ..HistoryChange::default() };
+fn apply(store: &Store, now: u64, change: HistoryChange) {
     store.apply(store.state().history().index() + 1, now, &Command::History(Box::new(change)).encode().unwrap());
 }
 
-fn availability(state: &State, name: &str, days: u64, now: u64) -> Availability {
-    state.history().record(Scope::Node, name).unwrap().availability(days, now, &state.history().gaps())
+/// Writes a batch. The first one begins a stretch, as a leader's does.
+fn write(store: &Store, now: u64, gap_since: Option<u64>, updates: Vec<Update>) {
+    let gap_since = gap_since.or((store.state().history().term() == 0).then_some(0));
+    apply(store, now, HistoryChange { format: FORMAT, term: 2, gap_since, until: now, updates, ..<_>::default() });
+}
+
+/// Writes one as a leader of 0.2.0 does.
+fn write_format_1(store: &Store, now: u64, gap_since: Option<u64>, updates: Vec<Update>) {
+    apply(store, now, HistoryChange { term: 2, gap_since, updates, ..HistoryChange::default() });
+}
+
+fn availability(state: &State, name: &str, days: u64, unix_millis: u64) -> Availability {
+    let table = state.history();
+    let now = table.now(unix_millis);
+    table.record(Scope::Node, name).unwrap().availability(days, now, now, table.timeline())
 }
 
 #[test]
@@ -62,7 +77,7 @@ fn a_flapping_check_pushes_out_neither_other_nodes_nor_outages_and_the_availabil
     let state = store.state();
     let [calm, flaps] = ["calm", "flaps"].map(|name| state.history().record(Scope::Node, name).unwrap());
     assert_eq!((calm.entries().count(), calm.complete_since), (1, BEGIN));
-    assert!(flaps.size() <= SHARE.1 && flaps.complete_since > BEGIN + 8 * DAY, "{}", flaps.size());
+    assert!(flaps.size() <= MAX_RECORD && flaps.complete_since > BEGIN + 8 * DAY, "{}", flaps.size());
     assert_eq!(flaps.entries().filter(|entry| entry.kind == "failed").count(), 1);
     let month = availability(&state, "flaps", 30, BEGIN + 10 * DAY);
     assert_eq!((month.up, month.down, month.unknown), (9 * DAY - 5, DAY + 5, 20 * DAY));
@@ -78,15 +93,86 @@ fn entries_and_removed_nodes_expire_and_many_removed_ones_take_no_room_from_othe
     write(&store, BEGIN, None, vec![node("oven", vec![entry("failed", Effect::Down, BEGIN..BEGIN + 5)])]);
     write(&store, BEGIN, None, (0..20_000).map(|number| removed(format!("job-{number}"))).collect());
     let size: usize = store.state().history().records().map(Record::size).sum();
-    assert!((REMOVED_BYTES * 9 / 10..REMOVED_BYTES + 2000).contains(&size), "{size}");
-    assert_eq!(store.state().history().share(), SHARE.1);
+    assert!((REMOVED_BYTES * 9 / 10..REMOVED_BYTES).contains(&(size as u64)), "{size}");
+    assert_eq!(store.state().history().share(), MAX_RECORD);
     write(&store, BEGIN + MAX_AGE + 6, None, Vec::new());
     let state = store.state();
     let left: Vec<_> = state.history().records().map(|it| (&*it.name, it.entries().count())).collect();
     assert_eq!(left, [("", 0), ("oven", 0)]);
 }
 
-/// A store with something in every field of the history.
+/// Outages of a second, with causes of 200 bytes.
+fn outages(count: u64) -> Vec<HistoryEntry> {
+    let outage = |n: u64| HistoryEntry {
+        cause: "x".repeat(200),
+        ..entry("check", Effect::Down, BEGIN + n * 2000..BEGIN + n * 2000 + 1000)
+    };
+    (0..count).map(outage).collect()
+}
+
+/// The numbers must be the same on processors with 32 and with 64 bits, or their servers would store different entries.
+#[test]
+fn records_are_only_cut_to_their_share_while_the_history_is_full() {
+    let store = Store::default();
+    let kept =
+        || store.state().history().record(Scope::Node, "oven").map(|it| (it.entries().count(), it.size())).unwrap();
+    write(&store, BEGIN, None, vec![node("oven", Vec::new())]);
+    write(&store, BEGIN + HOUR / 2, None, vec![node("oven", outages(300))]);
+    assert_eq!(kept(), (252, 59_816));
+    write(&store, BEGIN + HOUR / 2, None, (0..10_000).map(|n| node(&format!("job-{n}"), Vec::new())).collect());
+    assert_eq!(kept(), (252, 59_816));
+    write(&store, BEGIN + HOUR / 2, None, (0..600).map(|n| node(&format!("job-{n}"), outages(250))).collect());
+    assert_eq!(kept(), (12, 3176));
+    assert!(store.state().history().records().map(|it| it.size() as u64).sum::<u64>() < LIVE_BYTES);
+}
+
+#[test]
+fn a_clock_that_is_years_ahead_drops_neither_entries_nor_silences() {
+    let store = Store::default();
+    let silence = |node: &str, now: u64| {
+        let silence = Silence { node: node.into(), until: now + DAY, ..Silence::default() };
+        apply(&store, now, HistoryChange { silence: Some(silence), ..HistoryChange::default() });
+    };
+    write(&store, BEGIN, None, vec![node("oven", Vec::new())]);
+    write(&store, BEGIN + HOUR, None, vec![node("oven", outages(3))]);
+    silence("oven", BEGIN + HOUR);
+    write(&store, BEGIN + 4000 * DAY, Some(BEGIN + HOUR), Vec::new());
+    silence("lamp", BEGIN + 4000 * DAY);
+    write(&store, BEGIN + HOUR + 3000, Some(BEGIN + 4000 * DAY + 3000), Vec::new());
+    let Availability { up, down, .. } = availability(&store.state(), "oven", 1, BEGIN + 2 * HOUR);
+    assert_eq!((up, down), (2 * HOUR - 3000, 3000));
+    assert_eq!(store.state().history().silences(BEGIN + 2 * HOUR).len(), 2);
+}
+
+#[test]
+fn a_history_of_format_1_with_a_gap_in_the_future_counts_its_outages_again() {
+    // Never rewrite this file. The clock of a server of 0.2.0 was a year ahead for some seconds, and then `oven` had an outage.
+    let archive = include_bytes!("format-1-future-gap.archive");
+    let mut table = State::read_consul(&mut &archive[..], 0).unwrap().0.history;
+    let outage = table.record(Scope::Node, "oven").unwrap().entries().last().unwrap().owned();
+    let now = table.until() + 5000;
+    assert!(table.timeline().gaps().iter().any(|gap| gap.contains(&outage.start) && gap.end > now + 300 * DAY));
+    let count = |table: &HistoryTable| table.records().flat_map(Record::entries).count();
+    let before = count(&table);
+
+    table.apply(HistoryChange { format: FORMAT, term: 9, gap_since: Some(0), ..<_>::default() }, now);
+    assert_eq!((table.lag(), count(&table)), (0, before + 1));
+    let day = table.record(Scope::Node, "oven").unwrap().availability(1, now + 1000, now + 1000, table.timeline());
+    assert_eq!(day.down, outage.end - outage.start);
+    assert!(table.records().flat_map(Record::times).all(|time| time <= now));
+}
+
+#[test]
+fn a_history_of_format_1_whose_clock_is_behind_keeps_its_time() {
+    let store = Store::default();
+    write_format_1(&store, BEGIN, Some(0), vec![node("oven", Vec::new())]);
+    write_format_1(&store, BEGIN + HOUR, None, vec![node("oven", outages(3))]);
+    write_format_1(&store, 5000, Some(0), Vec::new());
+    write(&store, BEGIN + 2 * HOUR, Some(0), Vec::new());
+    assert_eq!(availability(&store.state(), "oven", 1, BEGIN + 2 * HOUR).down, 3000);
+}
+
+/// A store with something in every field of format 1.
 fn filled() -> Store {
     let store = Store::default();
     let (what, status, effect) = (EntryType::Restart, Severity::Warning, Effect::Planned);
@@ -97,30 +183,61 @@ fn filled() -> Store {
     let marks =
         BoardMarks { start, started: 5, restarts: vec![4], reason, release: Some(0), update, is_replaced: true };
     let (open, board) = (vec![HistoryEntry { end: 0, ..entry("failed", Effect::Down, 8..9) }], Some(Box::new(marks)));
-    write(&store, 10, None, vec![Update { open, board, ..node("Oven", vec![full]) }]);
-    write(&store, 20, Some(15), Vec::new());
+    write_format_1(&store, 10, None, vec![Update { open, board, ..node("Oven", vec![full]) }]);
+    write_format_1(&store, 20, Some(15), Vec::new());
     let silence = Silence { node: "oven".into(), until: 99, reason: "fuse".into(), ..Silence::default() };
     let change = HistoryChange { silence: Some(silence), ..HistoryChange::default() };
     store.apply(3, 30, &Command::History(Box::new(change)).encode().unwrap());
     store
 }
 
+/// Returns the history from a snapshot, and from an archive.
+fn read(snapshot: &[u8], archive: &[u8]) -> [HistoryTable; 2] {
+    let copy = Store::default();
+    copy.restore(&mut &*snapshot).unwrap();
+    let (state, idle) = State::read_consul(&mut &*archive, 0).unwrap();
+    assert_eq!(idle, <_>::default());
+    [copy.state().history().clone(), state.history]
+}
+
 #[test]
-fn snapshots_and_archives_have_the_history_and_stored_ones_are_read_whole() {
-    let (state, mut snapshot, mut archive) = (filled().state(), Vec::new(), Vec::new());
-    state.write_snapshot(&mut snapshot).unwrap();
-    state.write_consul(3, &mut archive).unwrap();
+fn the_files_of_format_1_are_read_whole() {
+    let mut expected = filled().state().history().clone();
     // Never rewrite these files.
-    let stored = [&include_bytes!("format-1.snapshot")[..], include_bytes!("format-1.archive")];
-    for [snapshot, archive] in [[&snapshot[..], &archive[..]], stored] {
-        let copy = Store::default();
-        copy.restore(&mut &*snapshot).unwrap();
-        assert_eq!(copy.state().history(), state.history());
-        let (copy, idle) = State::read_consul(&mut &*archive, 0).unwrap();
-        assert_eq!((copy.history(), idle), (state.history(), <_>::default()));
+    for table in read(include_bytes!("format-1.snapshot"), include_bytes!("format-1.archive")) {
+        let Head { index, term, until, silences, .. } = Head::clone(&table.head);
+        expected.head = Arc::new(Head { index, term, until, silences, ..Head::default() });
+        assert_eq!(table, expected);
+        assert_eq!((index, term, until), (3, 2, 20));
+        assert_eq!(
+            table.silences(98).iter().map(|it| (&*it.node, it.since, &*it.reason)).collect::<Vec<_>>(),
+            [("oven", 30, "fuse")]
+        );
+        assert_eq!(table.silences(99), []);
     }
-    assert_eq!(state.history().silences(98)[0].since, 30);
-    assert_eq!(state.history().silences(99), []);
+}
+
+#[test]
+fn snapshots_and_archives_have_the_history_and_those_of_format_2_are_read_whole() {
+    let store = filled();
+    let lost = HistoryEntry { node: "oven".into(), check: "c".into(), end: 0, ..entry("down", Effect::Down, 8..9) };
+    let service = Update { scope: Scope::Service, name: "web".into(), since: 6, open: vec![lost], ..Update::default() };
+    write(&store, 2 * HOUR, Some(40), vec![service]);
+    write(&store, HOUR, Some(2 * HOUR + 9), Vec::new());
+    let state = store.state();
+    assert_eq!((state.history().lag(), state.history().lost_services().count()), (HOUR + 10, 1));
+    let mut snapshot = Vec::new();
+    let mut archive = Vec::new();
+    state.write_snapshot(&mut snapshot).unwrap();
+    state.write_consul(5, &mut archive).unwrap();
+    let expected = state.history();
+    assert_eq!(read(&snapshot, &archive), [expected.clone(), expected.clone()]);
+    // Never rewrite these files.
+    for table in read(include_bytes!("format-2.snapshot"), include_bytes!("format-2.archive")) {
+        assert_eq!(*table.head, Head { swept_bytes: table.head.swept_bytes, ..Head::clone(&expected.head) });
+        assert_eq!(table.timeline, expected.timeline);
+        assert!(table.records().skip(1).eq(expected.records().skip(1)), "{table:?}");
+    }
 }
 
 #[test]
@@ -137,7 +254,10 @@ fn older_versions_read_the_history_as_nothing() {
 
 #[test]
 fn the_time_between_a_backup_and_its_restore_is_unknown() {
-    let mut restored = filled().state().recorded_until(40).history;
-    restored.resume(&HistoryTable::default(), 100);
-    assert_eq!(restored.gaps(), [15..20, 40..100, 0..10]);
+    let mut restored = filled().state().with_recorded_until(40).history;
+    restored.mark_restored();
+    restored.apply(HistoryChange { format: FORMAT, term: 1, gap_since: Some(0), ..<_>::default() }, 100);
+    assert_eq!(restored.timeline().gaps(), [0..10, 15..20, 40..100]);
+    let gap = restored.record(Scope::Cluster, "").unwrap().entries().last().unwrap();
+    assert_eq!(gap.cause, "a backup of the earlier state was restored");
 }

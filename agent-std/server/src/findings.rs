@@ -1,0 +1,67 @@
+//! The one source of findings for `status`, the web UI, silences, alerts and the history.
+
+use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+
+use agent_base::model::GoTime;
+use agent_health::{Finding, ProblemKind, updates::WantedReleases};
+use agent_store::state::{Nodes, State};
+
+use crate::{
+    observer::NodeKey,
+    server::{Server, Shared},
+};
+
+/// The boards that lag behind their wanted release. Only nodes that have changed are read again.
+#[derive(Default)]
+pub(crate) struct Lagging {
+    wanted: WantedReleases,
+    nodes: Nodes,
+    found: BTreeMap<NodeKey, Finding>,
+}
+
+impl Server {
+    /// Returns all problems that no check shows, at the time `unix_millis`.
+    pub fn findings(&self, unix_millis: u64) -> Vec<Finding> {
+        self.shared.findings(unix_millis)
+    }
+}
+
+impl Shared {
+    /// See [`Server::findings`].
+    pub(crate) fn findings(&self, unix_millis: u64) -> Vec<Finding> {
+        let mut found = (self.config.findings)();
+        let state = self.config.store.state();
+        found.extend(crate::history::restarting(&state, unix_millis));
+        found.extend(self.lagging.lock().unwrap_or_else(PoisonError::into_inner).find(&state));
+        found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
+        found.extend(self.late_boards(&state));
+        found
+    }
+}
+
+impl Lagging {
+    fn find(&mut self, state: &State) -> Vec<Finding> {
+        let (_, keys) = state.kv_tree(&WantedReleases::prefix());
+        let wanted = WantedReleases::read(keys.iter().filter_map(|it| Some((&*it.key, &it.value.as_ref()?.0[..]))));
+        if wanted != self.wanted {
+            *self = Lagging { wanted, ..Lagging::default() };
+        }
+        if self.wanted == WantedReleases::default() {
+            return Vec::new();
+        }
+        for (key, entry) in self.nodes.advance(state) {
+            match self.wanted.lagging(entry.as_deref().map(Into::into).into_iter()).pop() {
+                Some(finding) => self.found.insert(key, finding),
+                None => self.found.remove(&key),
+            };
+        }
+        self.found.values().cloned().collect()
+    }
+}
+
+fn root_certificate(state: &State, now: GoTime) -> Option<Finding> {
+    let end = state.authorities().first()?.ends;
+    let mut finding = Finding::certificate(ProblemKind::Root, "", "the root", end, now)?;
+    finding.text += ". `lictor connect ca set-config` replaces it";
+    Some(finding)
+}

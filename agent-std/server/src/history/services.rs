@@ -1,0 +1,222 @@
+//! The outages of services as a whole. Each node counts with its best instance, so a change never reads other nodes.
+//!
+//! | the service | its open entry |
+//! | --- | --- |
+//! | has a healthy instance | none |
+//! | has one whose state cannot be updated | `unknown` |
+//! | has one that waits for its first result | `waiting`. It stays `down` if it was, and becomes so if the wait is too long |
+//! | has only instances in maintenance | `maintenance` |
+//! | has only other ones | `down` |
+//! | has none | not in the catalog. It is *lost*, and stays `down`, if the last one was removed while it failed |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use agent_base::model::{CRITICAL, Effect, HistoryEntry};
+use agent_health::{Health, Item, ListingKind, Severity};
+use agent_store::state::{
+    HasId as _,
+    history::{DAY, HistoryTable, Scope},
+};
+
+use super::{
+    changes::{When, removed, replace_open},
+    drafts::Drafts,
+};
+use crate::observer::{FIRST_RESULT, NodeKey, Observer, key_of};
+
+/// `deregister_critical_service_after` is at least a minute, of which the catalog may have seen a little less. A service that
+/// was critical for fewer milliseconds was deregistered on purpose.
+const DEREGISTERED_AFTER: u64 = 45_000;
+/// A service counts as lost for this much recorded time, in milliseconds, because nothing else may ever end that.
+pub const LOST_FOR: u64 = DAY;
+/// Maximum number of lost services: as many as there can be alerts. Further ones are only not in the catalog.
+const MAX_LOST: usize = 4000;
+/// The name of the entry of a service that waits for its first result.
+const WAITING: &str = "waiting";
+
+/// The state of the instances on one node, or of a whole service. The best comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    Up,
+    Unknown,
+    Waiting,
+    Down,
+    Planned,
+}
+
+/// A service in lower case. Names that differ only in case are one service in DNS.
+type ServiceKey = NodeKey;
+
+#[derive(Default)]
+pub(super) struct Services {
+    by_node: BTreeMap<NodeKey, Vec<(ServiceKey, Standing)>>,
+    by_name: BTreeMap<ServiceKey, Service>,
+    changed: BTreeSet<ServiceKey>,
+    /// The start of each open entry [`WAITING`].
+    waiting: BTreeMap<ServiceKey, u64>,
+    /// The critical checks that have just been removed, with their nodes.
+    removed: BTreeMap<ServiceKey, HistoryEntry>,
+    lost: BTreeSet<ServiceKey>,
+}
+
+struct Service {
+    name: String,
+    /// The number of nodes in each state. None is 0.
+    nodes: BTreeMap<Standing, usize>,
+}
+
+impl Services {
+    /// Takes the instances of one node from its `health`.
+    pub fn set_instances(&mut self, node: &NodeKey, health: &Health<'_>, observer: &Observer) {
+        let failing = observer.has_waits(node).then(|| failing_instances(node, observer));
+        let mut own = Vec::new();
+        for item in health.items(ListingKind::Services) {
+            let standing = standing(&item, failing.as_ref());
+            let key =
+                self.by_name.get_key_value(&key_of(item.name)).map_or_else(|| key_of(item.name), |it| it.0.clone());
+            let new = || Service { name: item.name.to_owned(), nodes: BTreeMap::new() };
+            *self.by_name.entry(key.clone()).or_insert_with(new).nodes.entry(standing).or_default() += 1;
+            own.push((key, standing));
+        }
+        let earlier = self.by_node.remove(node).unwrap_or_default();
+        for (key, standing) in &earlier {
+            self.uncount(key, *standing);
+        }
+        let [before, after] = [&earlier, &own].map(BTreeSet::from_iter);
+        self.changed.extend(before.symmetric_difference(&after).map(|(key, _)| key.clone()));
+        if !own.is_empty() {
+            own.shrink_to_fit();
+            self.by_node.insert(node.clone(), own);
+        }
+    }
+
+    fn uncount(&mut self, key: &ServiceKey, standing: Standing) {
+        let Some(service) = self.by_name.get_mut(key) else { return };
+        service.nodes.entry(standing).and_modify(|count| *count -= 1);
+        service.nodes.retain(|_, count| *count > 0);
+        if service.nodes.is_empty() {
+            self.by_name.remove(key);
+        }
+    }
+
+    /// Has the next [`Services::record`] compare a service with its record.
+    pub fn mark(&mut self, name: &str) {
+        self.changed.insert(key_of(name));
+    }
+
+    /// Marks the services that have waited or been lost for too long, and the lost ones whose node is gone.
+    pub fn mark_due(&mut self, table: &HistoryTable, observer: &Observer, now: u64) {
+        let overdue = self.waiting.iter().filter(|(_, since)| now >= **since + FIRST_RESULT);
+        self.changed.extend(overdue.map(|(key, _)| key.clone()));
+        for record in table.lost_services() {
+            if record.lost_instance().is_some_and(|entry| !is_still_lost(entry, table, observer, now)) {
+                self.mark(&record.name);
+            }
+        }
+    }
+
+    /// A critical check has been removed from `node`, which is still in the catalog.
+    pub fn note_removed(&mut self, node: &str, check: HistoryEntry) {
+        let key = key_of(&check.service);
+        if self.removed.get(&key).is_none_or(|other| check.start < other.start) {
+            self.removed.insert(key, HistoryEntry { node: node.to_owned(), ..check });
+        }
+    }
+
+    /// Updates the records of the services that have changed.
+    pub fn record(&mut self, observer: &Observer, when: When, drafts: &mut Drafts<'_>) {
+        let table = drafts.table();
+        let now = when.now;
+        for key in std::mem::take(&mut self.changed) {
+            let service = self.by_name.get(&key);
+            if service.is_none() && !drafts.exists(Scope::Service, &key) {
+                continue;
+            }
+            let standing = service.and_then(|service| service.nodes.keys().next().copied());
+            let update = drafts.of(Scope::Service, service.map_or(&*key, |service| &service.name), now);
+            let name = update.name.clone();
+            if let Some(open) = update.open.first_mut()
+                && open.name == WAITING
+                && matches!(standing, Some(Standing::Waiting | Standing::Down))
+                && now >= open.start + FIRST_RESULT
+            {
+                *open = outage(Standing::Down, &name, open.start);
+            }
+            let open = update.open.first();
+            let down = open.filter(|entry| entry.effect == Effect::Down);
+            let lost = down.filter(|entry| !entry.node.is_empty() && is_still_lost(entry, table, observer, now));
+            let entry = match standing {
+                Some(Standing::Up) => None,
+                Some(Standing::Planned) => Some(outage(Standing::Planned, &name, now)),
+                _ if lost.is_some() => lost.cloned(),
+                Some(Standing::Waiting) if down.is_some() => Some(outage(Standing::Down, &name, now)),
+                Some(standing) => Some(outage(standing, &name, now)),
+                None => Some(self.loss(&key, down, now).unwrap_or_else(|| removed(now))),
+            };
+            replace_open(update, Vec::from_iter(entry), |_| now);
+            match update.open.first().filter(|entry| entry.name == WAITING) {
+                Some(entry) => self.waiting.insert(key.clone(), entry.start),
+                None => self.waiting.remove(&key),
+            };
+            match update.open.first().is_some_and(|entry| !entry.node.is_empty()) {
+                true => self.lost.insert(key),
+                false => self.lost.remove(&key),
+            };
+        }
+        self.removed.clear();
+    }
+
+    /// Returns the entry of a service that has just lost its last instance while that failed. `down` is its outage until now.
+    fn loss(&self, key: &ServiceKey, down: Option<&HistoryEntry>, now: u64) -> Option<HistoryEntry> {
+        let check = self.removed.get(key).filter(|_| self.lost.len() < MAX_LOST)?;
+        let since = check.start.min(down?.start);
+        (now >= since + DEREGISTERED_AFTER).then(|| HistoryEntry {
+            name: check.name.clone(),
+            node: check.node.clone(),
+            check: check.check.clone(),
+            cause: "the service has no instance left: the last one was deregistered while it failed".to_owned(),
+            ..outage(Standing::Down, &check.service, now)
+        })
+    }
+}
+
+fn is_still_lost(entry: &HistoryEntry, table: &HistoryTable, observer: &Observer, now: u64) -> bool {
+    observer.node(&key_of(&entry.node)).is_some() && entry.start > table.timeline().recorded_before(now, LOST_FOR)
+}
+
+/// Returns the IDs of the instances on a node that have a critical check with a result. The empty one stands for all.
+fn failing_instances<'a>(key: &NodeKey, observer: &'a Observer) -> BTreeSet<&'a str> {
+    let checks = observer.node(key).into_iter().flat_map(|node| &node.checks);
+    let failing = checks.filter(|check| check.status() == CRITICAL && !observer.is_waiting(key, check.id()));
+    failing.map(|check| check.service_id()).collect()
+}
+
+/// `failing` is only known if some checks of the node wait.
+fn standing(item: &Item<'_>, failing: Option<&BTreeSet<&str>>) -> Standing {
+    let only_waits = |failing: &BTreeSet<&str>| {
+        !failing.contains("") && item.instances.iter().any(|(_, instance)| !failing.contains(instance.id()))
+    };
+    match item.status() {
+        _ if item.healthy > 0 => Standing::Up,
+        _ if item.unknown > 0 => Standing::Unknown,
+        Severity::Maintenance => Standing::Planned,
+        _ if failing.is_some_and(only_waits) => Standing::Waiting,
+        _ => Standing::Down,
+    }
+}
+
+/// Returns the entry of a service that is not up.
+fn outage(standing: Standing, service: &str, start: u64) -> HistoryEntry {
+    let (kind, status, effect) = match standing {
+        Standing::Planned => ("maintenance", Severity::Maintenance, Effect::Planned),
+        Standing::Down => ("down", Severity::Critical, Effect::Down),
+        Standing::Up | Standing::Unknown | Standing::Waiting => ("unknown", Severity::Warning, Effect::Unknown),
+    };
+    let (name, cause) = match standing {
+        Standing::Planned => (kind, "all instances are in maintenance"),
+        Standing::Down => (kind, "no instance is healthy"),
+        Standing::Waiting => (WAITING, "its checks have no result yet"),
+        Standing::Up | Standing::Unknown => (kind, "the states of its instances cannot be updated"),
+    };
+    HistoryEntry { kind, status, effect, name, service, cause, start, ..HistoryEntry::default() }.owned()
+}
