@@ -4,6 +4,7 @@
 //! take turns or run at the same time, and only the ratio counts, never a single figure.
 
 pub mod catalog;
+pub mod changes;
 pub mod failover;
 pub mod gossip;
 pub mod history;

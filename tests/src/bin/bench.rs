@@ -5,15 +5,15 @@ use std::{process::ExitCode, time::Duration};
 use agent_tests::{
     Result,
     bench::{
-        Plan, catalog, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote, restore,
-        services, start, table::Table, watch,
+        Plan, catalog, changes, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote,
+        restore, services, start, table::Table, watch,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 16] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -22,6 +22,7 @@ const PARTS: [Part; 15] = [
     ("catalog", |table, plan| catalog::run(table, plan.nodes)),
     ("services", |table, plan| services::run(table, plan.nodes)),
     ("lists", |table, plan| lists::run(table, plan.nodes)),
+    ("changes", |table, plan| changes::run(table, plan.nodes, plan.idle)),
     ("history", |table, plan| history::run(table, plan.nodes)),
     ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
