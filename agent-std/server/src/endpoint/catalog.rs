@@ -231,37 +231,22 @@ pub(super) fn wanted_nodes<'a>(
 }
 
 pub(super) async fn list_services(call: Call<'_>) -> CallResult {
-    let is_selective = |args: &DcRequest| args.node_meta_filters.is_some() || !args.options.filter.is_empty();
+    let is_selective = |args: &DcRequest| args.node_meta_filters.is_some();
     let interests = |args: &DcRequest| {
         let nodes = is_selective(args).then_some(topic(Topic::Nodes));
         [topic(Topic::Services)].into_iter().chain(nodes).collect()
     };
     call.read(interests, |context, args| {
-        let ReadContext { state, may, .. } = *context;
+        let state = context.state;
         if !is_selective(args) {
             return Ok((state.services_index(), ServicesReply { services: Some(state.services()), ..<_>::default() }));
         }
-        let (filter, mut meta) = (filter_of(&args.options, &shape::SERVICE_NODE)?, QueryMeta::default());
-        let mut matches = |filter: &Filter, entry: &NodeEntry, service: &ServiceRecord| {
-            // A filter must not reveal what the token may not read. Such services are removed from the answer later.
-            if !may.reads(Resource::Service(service.name())) {
-                return true;
-            }
-            let sees_node = may.reads(Resource::Node(&entry.node.node));
-            meta.is_partial |= !sees_node;
-            filter.matches(&ServiceNode::new(if sees_node { &entry.node } else { &NO_NODE }, service.to_model()))
-        };
-        let services = state.services_of(|entry, service| {
-            has_meta(entry.node.meta.as_ref(), args.node_meta_filters.as_ref())
-                && filter.as_ref().is_none_or(|filter| matches(filter, entry, service))
-        });
-        Ok((state.node_services_index(), ServicesReply { services: Some(services), meta }))
+        let services =
+            state.services_of(|entry, _| has_meta(entry.node.meta.as_ref(), args.node_meta_filters.as_ref()));
+        Ok((state.node_services_index(), ServicesReply { services: Some(services), ..<_>::default() }))
     })
     .await
 }
-
-/// What a filter sees of a node that the token may not read.
-static NO_NODE: LazyLock<Node> = LazyLock::new(Node::default);
 
 pub(super) async fn service_list(call: Call<'_>) -> CallResult {
     let interests = |_: &DcRequest| vec![topic(Topic::Services)];

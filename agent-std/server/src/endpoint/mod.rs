@@ -329,12 +329,6 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Parses the filter of a request, if it has one.
-fn filter_of(options: &QueryOptions, shape: &Shape) -> Result<Option<Filter>, CallError> {
-    let filter = (!options.filter.is_empty()).then(|| Filter::new(&options.filter, shape)).transpose();
-    filter.map_err(unusable_filter)
-}
-
 fn unusable_filter(error: FilterError) -> CallError {
     CallError::refused(format!("Failed to create boolean expression evaluator: {error}"))
 }

@@ -83,7 +83,7 @@ fn of_service(service: &ServiceRecord) -> usize {
 }
 
 fn of_check(check: &CheckRecord) -> usize {
-    row(check.name().len() + check.output().len() + check.notes().len() + of_tags(check.service_tags()))
+    row(check.name().len() + check.output().len() + check.notes().len() + of_tags(check.service_tags().iter()))
 }
 
 fn of_services(node: &NodeEntry) -> usize {

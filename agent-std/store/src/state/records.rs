@@ -403,11 +403,6 @@ impl CheckRecord {
         self.texts.get(4)
     }
 
-    /// [`HealthCheck::service_tags`]
-    pub(super) fn service_tags(&self) -> impl Iterator<Item = &str> {
-        self.service_tags.iter()
-    }
-
     /// [`HealthCheck::kind`]
     pub fn kind(&self) -> &str {
         self.texts.get(5)
