@@ -89,7 +89,7 @@ fn silences(table: &mut Table, server: &Agent, nodes: usize) -> Result<()> {
     let until = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as u64 + 3_600_000;
     for service in &services {
         let silence = json!({"Service": service, "Until": until, "Reason": "benchmark"});
-        connection.request("PUT", "/v1/operator/silences", &silence.to_string())?;
+        connection.request("PUT", "/v1/operator/silences", silence.to_string())?;
     }
     let with = overview(&mut connection)?;
     table.put("overview with a failing check on each node", "ms", Program::Lictor, without);

@@ -1,7 +1,5 @@
 //! The RPC methods of `Catalog`.
 
-use std::sync::LazyLock;
-
 use agent_base::metrics::by_service::{CATALOG, ServiceRead};
 use agent_store::state::command;
 

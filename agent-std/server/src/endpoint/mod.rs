@@ -39,7 +39,7 @@ use std::{borrow::Cow, collections::HashSet, future::ready, sync::Arc, time::Dur
 use agent_base::{
     BoxFuture,
     feature::Feature,
-    filter::{self, Filter, FilterError, Rows, Shape, shape},
+    filter::{self, FilterError, Rows, Shape, shape},
     model::*,
     msgpack, name_case,
 };

@@ -222,9 +222,9 @@ impl Observations {
 
     /// `longest` is the number of ticks for which a critical problem may last without a message.
     fn judge_alerts(&self, longest: usize) {
-        for node in 0..SERVICES.len() {
+        for (node, service) in SERVICES.into_iter().enumerate() {
             let critical = |of: fn(&Node) -> bool| self.ticks.iter().map(|tick| of(&tick.nodes[node])).collect();
-            let service = self.of_service(SERVICES[node]);
+            let service = self.of_service(service);
             let is_lost = |(tick, was): (&Tick, Was)| was == Was::Lost(node) && !tick.nodes[node].is_service_silenced;
             let problems: [(Subject, bool, Vec<bool>); 4] = [
                 (Subject::Agent, false, critical(|it| it.has_failed && !it.is_silenced)),
