@@ -141,7 +141,7 @@ impl<'a> Parts<'a> {
     /// Without a date, it is the nearest such time in `direction`, which may be today.
     fn civil(&self, now: Timestamp, zone: &TimeZone, direction: Direction) -> Result<DateTime, Refusal> {
         let now = zone.to_datetime(now);
-        let clock = self.clock.unwrap_or(Time::midnight());
+        let clock = self.clock.unwrap_or_default();
         let after = |days: i8| Some(now.date().checked_add(Span::new().days(days)).ok()?.to_datetime(clock));
         let has_weekday = |time: &DateTime| self.weekday.is_none_or(|weekday| time.date().weekday() == weekday);
         let time = match self.day {
