@@ -33,7 +33,9 @@ const LOG: &str = "agent.history";
 /// Time between two passes.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two writes of the file. A power cut of all servers makes up to this much more time unknown.
-const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The same while nothing is down, which spares SD cards.
+const CALM_SAVE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Runs for ever. `is_disk_full` says whether this server cannot write its log.
 pub async fn run(server: Server, data_dir: Option<PathBuf>, is_disk_full: impl Fn() -> bool) {
@@ -46,7 +48,9 @@ pub async fn run(server: Server, data_dir: Option<PathBuf>, is_disk_full: impl F
             if !is_disk_full() {
                 GivingWay::new(Box::pin(recorder.step(&clock))).await;
             }
-            if let Some(file) = file.as_ref().filter(|_| saved.elapsed() >= SAVE_INTERVAL) {
+            let interval =
+                if server.store().state().history().is_anything_down() { SAVE_INTERVAL } else { CALM_SAVE_INTERVAL };
+            if let Some(file) = file.as_ref().filter(|_| saved.elapsed() >= interval) {
                 file.save();
                 saved = Instant::now();
             }
@@ -101,6 +105,11 @@ impl Shared {
         state.recorded_until(known)
     }
 
+    fn set_recorded(&self, recorded: Recorded) {
+        *self.recorded.lock().unwrap_or_else(PoisonError::into_inner) = recorded;
+    }
+
+    /// Takes `recorded` if it is news.
     fn note_recorded(&self, recorded: Recorded) {
         let term = self.view().term;
         let mut known = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);

@@ -79,12 +79,14 @@ impl ClusterAlerts {
     /// Returns the message to send now. A server that was paused may still believe that it leads, so it makes sure.
     pub async fn next(&mut self, style: &Style, clock: Clock<'_>) -> Option<Message> {
         let leading = self.leading.as_mut().filter(|leading| leading.may_send)?;
+        let message = leading.outbox.next(style, clock())?;
         let consensus = self.server.consensus();
         let leads = matches!(timeout(RAFT_TIMEOUT, consensus.lease_read()).await, Ok(Ok(())));
         if !leads || consensus.view().term != leading.term {
+            leading.outbox.cancel();
             return None;
         }
-        leading.outbox.next(style, clock())
+        Some(message)
     }
 }
 
@@ -112,7 +114,10 @@ impl Leading {
             long_work::begins().await;
             self.symptoms = Symptoms::default();
         }
-        self.symptoms.update(state, server.findings(now.unix_millis), now);
+        if self.symptoms.update(state, server.findings(now.unix_millis), now) {
+            // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
+            self.outbox.set_changed(true);
+        }
         if self.symptoms.work() >= long_work::LONG {
             long_work::begins().await;
         }

@@ -177,6 +177,11 @@ impl Outbox {
         self.sending.clone()
     }
 
+    /// The last message of [`Outbox::next`] is not sent after all.
+    pub fn cancel(&mut self) {
+        self.sending = None;
+    }
+
     /// Takes the result of the message that is under way. It does nothing if that was another outbox's.
     pub fn finish(&mut self, delivered: &Delivered, style: &Style, now: Now) {
         self.may_have_arrived |= self.sending.is_some() && delivered.as_ref().err().is_none_or(|it| it.is_sent);

@@ -8,14 +8,17 @@ use std::{
 
 use agent_base::{
     clock::Now,
-    model::{Effect, EntryType, Silence},
+    model::{EntryType, Silence},
 };
 use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom};
 use agent_server::{
     history::{LOST_FOR, stored_id},
     observer::{Moment, NodeKey, Observer, key_of},
 };
-use agent_store::state::{Nodes, State, history::Scope};
+use agent_store::state::{
+    Nodes, State,
+    history::{ELECTION, Scope},
+};
 
 use super::{
     alert::{Alert, Key},
@@ -49,8 +52,8 @@ pub(super) struct Symptoms {
 }
 
 impl Symptoms {
-    /// Takes the present state and findings.
-    pub fn update(&mut self, state: &State, findings: Vec<Finding>, now: Now) {
+    /// Takes the present state and findings. Returns whether other silences apply than before.
+    pub fn update(&mut self, state: &State, findings: Vec<Finding>, now: Now) -> bool {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
         let time = now.elapsed.as_millis() as u64;
         let moment = Moment { time, first_unix_millis: is_first.then_some(now.unix_millis) };
@@ -80,6 +83,7 @@ impl Symptoms {
             self.lost = lost;
         }
         self.is_changed |= is_first;
+        has_other_silences
     }
 
     /// Has the next [`Symptoms::pass_to`] observe, even if no symptom has changed.
@@ -135,7 +139,9 @@ impl Symptoms {
         let timeline = table.timeline();
         let ended_after = stored.map_or(u64::MAX, |stored| stored.max(timeline.recorded_before(recorded, HANDOVER)));
         let all_silences = Silences::new(table.stored_silences().to_vec());
-        let present = timeline.shown(table.now(now.unix_millis));
+        // The history may not have its gap for this election yet.
+        let present =
+            Some(table.now(now.unix_millis)).filter(|now| now.abs_diff(recorded) <= ELECTION).unwrap_or(recorded);
         let mut found = Vec::new();
         for record in table.records().filter(|record| record.scope != Scope::Service) {
             let entries = record.entries_after(ended_after);
@@ -145,9 +151,10 @@ impl Symptoms {
                 let since = timeline.shown(entry.start);
                 let alert = Alert::recorded(kind, node, entry, since);
                 let id = if kind == ProblemKind::Check { entry.check } else { entry.kind };
-                let start = since.max(all_silences.until_of_removed(node, entry.service, id, entry.name));
-                let end = if entry.end == 0 { present } else { timeline.shown(entry.end) };
-                let lasted = Duration::from_millis(end.saturating_sub(start));
+                let silence = all_silences.until_of_removed(node, entry.service, id, entry.name);
+                let end = if entry.end == 0 { present } else { entry.end };
+                let lasted = timeline.lasted(entry.start..end).min(timeline.shown(end).saturating_sub(silence));
+                let lasted = Duration::from_millis(lasted);
                 let is_it = |it: &&Alert| {
                     it.kind == kind && (kind != ProblemKind::Check || stored_id(&it.check) == entry.check)
                 };
@@ -223,7 +230,7 @@ fn may_be_lost(alert: &Alert, state: &State, now: Now) -> bool {
         return false;
     }
     match record.removed_since() {
-        None => record.lost_instance().is_none() && record.open.iter().any(|entry| entry.effect == Effect::Down),
+        None => record.lost_instance().is_none() && record.is_down(),
         Some(removed) => {
             let is_from_that_removal = table.timeline().shown(removed) <= alert.changed + HANDOVER;
             alert.is_removed && is_from_that_removal && now.unix_millis < alert.changed + LOST_FOR

@@ -275,7 +275,11 @@ impl Tracker {
                 None if is_new => {
                     room -= 1;
                     let key = alert.key();
-                    self.entries.entry(key).or_insert_with(|| Entry { alert: alert.clone(), ..Entry::default() })
+                    self.entries.entry(key).or_insert_with(|| Entry {
+                        alert: alert.clone(),
+                        age: Some(lasted),
+                        ..Entry::default()
+                    })
                 }
                 None => continue,
             };

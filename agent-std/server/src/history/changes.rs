@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_base::model::{Effect, EntryType, HistoryEntry, SERF_HEALTH};
+use agent_base::model::{CRITICAL, Effect, EntryType, HistoryEntry, SERF_HEALTH, is_maintenance};
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
-    NodeEntry, NodeVersion, Nodes, State,
+    HasId as _, NodeEntry, NodeVersion, Nodes, State,
     history::{HistoryTable, Scope, Update},
 };
 
@@ -89,7 +89,22 @@ impl Changes {
             if let Some(entry) = entry {
                 let update = drafts.of(Scope::Node, &entry.node.node, moment.time);
                 boards::follow(&entry, earlier.as_deref(), update, moment.time);
+                if let Some(earlier) = earlier {
+                    self.note_removed_checks(&earlier, &entry, drafts.table().lag());
+                }
             }
+        }
+    }
+
+    /// The entries of a node with very many problems do not name each check, so its versions are compared.
+    fn note_removed_checks(&mut self, earlier: &NodeEntry, node: &NodeEntry, lag: u64) {
+        let critical =
+            earlier.checks.iter().filter(|check| check.status() == CRITICAL && !check.service_id().is_empty());
+        for check in critical.filter(|check| !is_maintenance(check.id()) && !node.checks.contains(check.id())) {
+            let name = if check.name().is_empty() { check.id() } else { check.name() };
+            let symptom = Symptom::of(ProblemKind::Check, Severity::Critical, &**check, name, "");
+            let since = since_of(earlier, check.id()).unix_millis.saturating_add(lag);
+            self.services.note_removed(&node.node.node, problem(&symptom, since));
         }
     }
 

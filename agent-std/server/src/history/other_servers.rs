@@ -44,7 +44,10 @@ pub(super) async fn run(server: &Server) {
 async fn ask(server: Server, address: std::net::SocketAddr) -> Option<i64> {
     let asked = Instant::now();
     let reply = timeout(INTERVAL, call(server.pool(), address)).await.ok()??;
-    server.shared.note_recorded(reply.recorded);
+    // Under a leader of 0.2.0, that is only the other server's clock.
+    if !server.store().state().history().is_format_1() {
+        server.shared.note_recorded(reply.recorded);
+    }
     // After a pause of this process, an old answer may be waiting.
     (asked.elapsed() <= INTERVAL).then(|| (unix_millis() as i64).saturating_sub_unsigned(reply.unix_millis) / 1000)
 }

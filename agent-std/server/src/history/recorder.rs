@@ -64,11 +64,14 @@ impl Recorder {
         if self.stretch.is_none() {
             self.server.store().end_journal();
         }
-        // A leader of 0.2.0 does not say how far it has recorded, and one before it does not write its term.
+        // A leader of 0.2.0 does not say how far it has recorded, so this server's own clock must do. One before it does not
+        // write its term.
         let state = self.server.store().state();
-        if let Some(age) = view.last_contact.filter(|_| !view.is_leader && state.history().is_format_1()) {
+        let history = state.history();
+        let has_old_leader = !view.is_leader && history.is_format_1() && history.term() == view.term && view.term > 0;
+        if let Some(age) = view.last_contact.filter(|_| has_old_leader && self.server.clock_error().is_none()) {
             let until = clock().unix_millis.saturating_sub(age.as_millis() as u64);
-            self.server.shared.note_recorded(Recorded { term: view.term, restored: state.restored_index(), until });
+            self.server.shared.set_recorded(Recorded { term: view.term, restored: state.restored_index(), until });
         }
     }
 
@@ -114,9 +117,13 @@ impl Recorder {
         let store = self.server.store();
         let state = store.state();
         let restored = state.restored_index();
-        let gap_start = self.server.shared.recorded_until(&state);
-        drop(state);
         let before = clock();
+        let mut gap_start = self.server.shared.recorded_until(&state);
+        if state.history().is_format_1() {
+            // It may be from a time when this server's clock was ahead.
+            gap_start = gap_start.min(before.unix_millis);
+        }
+        drop(state);
         self.propose(HistoryChange { format: FORMAT, term, restored, gap_since: Some(gap_start), ..<_>::default() })
             .await?;
         store.give_way(&[Interest::Topic(Topic::Checks)]).await;

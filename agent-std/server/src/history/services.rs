@@ -151,7 +151,7 @@ impl Services {
                 _ if lost.is_some() => lost.cloned(),
                 Some(Standing::Waiting) if down.is_some() => Some(outage(Standing::Down, &name, now)),
                 Some(standing) => Some(outage(standing, &name, now)),
-                None => Some(self.loss(&key, down, now).unwrap_or_else(|| removed(now))),
+                None => Some(self.loss(&key, down, table, now).unwrap_or_else(|| removed(now))),
             };
             replace_open(update, Vec::from_iter(entry), |_| now);
             match update.open.first().filter(|entry| entry.name == WAITING) {
@@ -167,10 +167,16 @@ impl Services {
     }
 
     /// Returns the entry of a service that has just lost its last instance while that failed. `down` is its outage until now.
-    fn loss(&self, key: &ServiceKey, down: Option<&HistoryEntry>, now: u64) -> Option<HistoryEntry> {
+    fn loss(
+        &self,
+        key: &ServiceKey,
+        down: Option<&HistoryEntry>,
+        table: &HistoryTable,
+        now: u64,
+    ) -> Option<HistoryEntry> {
         let check = self.removed.get(key).filter(|_| self.lost.len() < MAX_LOST)?;
         let since = check.start.min(down?.start);
-        (now >= since + DEREGISTERED_AFTER).then(|| HistoryEntry {
+        (table.timeline().lasted(since..now) >= DEREGISTERED_AFTER).then(|| HistoryEntry {
             name: check.name.clone(),
             node: check.node.clone(),
             check: check.check.clone(),

@@ -185,6 +185,22 @@ fn a_service_that_is_removed_while_it_fails_stays_down_for_a_day_and_in_the_char
 }
 
 #[test]
+fn a_service_is_lost_also_among_very_many_failing_checks_but_not_after_a_gap() {
+    let is_lost = |others: usize, has_gap: bool| {
+        let mut site = Site::default();
+        let checks = Value::from_iter((0..others).map(|id| json!({"CheckID": id.to_string(), "Status": "critical"})));
+        site.register(100, json!({"Node": "pi", "Checks": checks}))
+            .check(100, "pi", "http", "critical", "500")
+            .pass(100);
+        site.changes.take_if(|_| has_gap);
+        site.pass(160);
+        site.deregister(161, "web").pass(161);
+        site.store.state().history().lost_services().count() == 1
+    };
+    assert_eq!([is_lost(500, false), is_lost(0, true)], [true, false]);
+}
+
+#[test]
 fn devices_are_unknown_while_no_gateway_works() {
     let mut site = Site::default();
     let meta = json!({agent_health::device::DEVICE: agent_health::device::UDP, agent_health::device::GATEWAY: "pi"});

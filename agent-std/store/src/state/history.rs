@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use self::{limits::Summary, timeline::Lag};
 pub use self::{
     record::{BoardMarks, Record, Scope},
-    timeline::Timeline,
+    timeline::{ELECTION, Timeline},
 };
 use super::{
     Refusal,
@@ -199,6 +199,11 @@ impl HistoryTable {
         self.summary.restarted.iter().filter_map(|name| self.record(Scope::Node, name))
     }
 
+    /// Whether any node or service is down.
+    pub fn is_anything_down(&self) -> bool {
+        self.summary.down > 0
+    }
+
     /// The records with a [`Record::lost_instance`].
     pub fn lost_services(&self) -> impl Iterator<Item = &Record> {
         self.summary.lost.iter().filter_map(|name| self.record(Scope::Service, name))
@@ -273,7 +278,7 @@ impl HistoryTable {
     /// Continues at the leader's time `unix_millis`, after a gap from the stored time `since` on.
     fn begin_stretch(&mut self, since: u64, unix_millis: u64) {
         if self.is_format_1() {
-            self.migrate();
+            self.migrate(unix_millis);
         }
         let start = since.max(self.head.until);
         // Even a clock that has gone back leaves a gap, which separates the stretches.

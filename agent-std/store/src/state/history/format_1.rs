@@ -1,8 +1,11 @@
 //! The history of 0.2.0, whose stored times are the leader's clock even if that has gone back.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use super::{HistoryTable, Record, Scope};
+
+/// A clock that shows a time before 2020 is certainly wrong. In Unix milliseconds.
+const YEAR_2020: u64 = 1_577_836_800_000;
 
 impl HistoryTable {
     /// Takes the time of a batch from such a leader. `gap_since` is set if nothing was recorded until `now`.
@@ -19,12 +22,13 @@ impl HistoryTable {
 
     /// Makes sure that no stored time is after the end of the recording.
     ///
-    /// If that end lies in a gap, a clock was ahead and has returned. The gap then ends with the first thing that was recorded
+    /// If that end and the present lie in one gap, a clock was ahead and has returned. The gap then ends with the first thing that was recorded
     /// in it, and what was recorded under the wrong clock moves there. Otherwise the clock is behind, and the end moves.
-    pub(super) fn migrate(&mut self) {
+    pub(super) fn migrate(&mut self, unix_millis: u64) {
         let until = self.head.until;
         let times = || self.records().flat_map(Record::times);
-        let Some(gap) = self.timeline.gaps().iter().skip(1).find(|gap| gap.contains(&until)) else {
+        let has_returned = |gap: &&Range<u64>| until > YEAR_2020 && gap.contains(&until) && unix_millis < gap.end;
+        let Some(gap) = self.timeline.gaps().iter().find(has_returned) else {
             Arc::make_mut(&mut self.head).until = times().fold(until, u64::max);
             return;
         };

@@ -27,6 +27,8 @@ pub(super) struct Summary {
     live: u64,
     live_bytes: u64,
     removed_bytes: u64,
+    /// The number of nodes and services that are down.
+    pub down: u64,
     /// The boards that have had unplanned restarts.
     pub restarted: OrdSet<Name>,
     /// See [`Record::lost_instance`].
@@ -40,6 +42,7 @@ impl Summary {
             return;
         }
         self.live += 1;
+        self.down += u64::from(record.is_down());
         self.live_bytes += record.size() as u64;
         if let Some(set) = self.set_of(record) {
             set.insert(Arc::clone(name));
@@ -52,6 +55,7 @@ impl Summary {
             return;
         }
         self.live -= 1;
+        self.down -= u64::from(record.is_down());
         self.live_bytes -= record.size() as u64;
         if let Some(set) = self.set_of(record) {
             set.remove(name);

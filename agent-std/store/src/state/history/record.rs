@@ -104,6 +104,11 @@ impl Record {
         self.open.first().filter(|entry| entry.what == EntryType::Removed).map(|entry| entry.start)
     }
 
+    /// Whether it is down now.
+    pub fn is_down(&self) -> bool {
+        self.open.iter().any(|entry| entry.effect == Effect::Down)
+    }
+
     /// For a service that is down because its last instance was removed while it failed: the entry that names the node and
     /// the check of that instance.
     pub fn lost_instance(&self) -> Option<&HistoryEntry> {

@@ -172,6 +172,15 @@ fn a_history_of_format_1_whose_clock_is_behind_keeps_its_time() {
     assert_eq!(availability(&store.state(), "oven", 1, BEGIN + 2 * HOUR).down, 3000);
 }
 
+#[test]
+fn a_history_of_format_1_that_began_with_a_clock_ahead_counts_its_later_outages() {
+    let store = Store::default();
+    write_format_1(&store, BEGIN + 365 * DAY, Some(0), vec![node("oven", Vec::new())]);
+    write_format_1(&store, BEGIN + HOUR, Some(0), vec![node("oven", outages(3))]);
+    write(&store, BEGIN + 2 * HOUR, Some(0), Vec::new());
+    assert_eq!(availability(&store.state(), "oven", 1, BEGIN + 2 * HOUR).down, 3000);
+}
+
 /// A store with something in every field of format 1.
 fn filled() -> Store {
     let store = Store::default();

@@ -19,6 +19,9 @@ use serde::{Deserialize, Serialize};
 
 use super::MAX_AGE;
 
+/// A gap of up to this many milliseconds is a change of leader, through which a problem most likely goes on.
+pub const ELECTION: u64 = 15_000;
+
 /// From the stored time `from` on, the leader's clock is `by` milliseconds behind the stored times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -96,6 +99,15 @@ impl Timeline {
         let own = &self.stretches[next.saturating_sub(1)];
         let stored = own.stored.start.saturating_add_signed(time - own.shown);
         stored.min(self.stretches.get(next).map_or(u64::MAX, |next| next.stored.start))
+    }
+
+    /// For how many milliseconds a problem is known to have lasted in this stored time. Gaps longer than an [`ELECTION`] do not
+    /// count.
+    pub fn lasted(&self, time: Range<u64>) -> u64 {
+        let later = &self.gaps[self.gaps.partition_point(|gap| gap.end <= time.start)..];
+        let long = later.iter().filter(|gap| gap.end - gap.start > ELECTION);
+        let unknown: u64 = long.map(|gap| gap.end.min(time.end).saturating_sub(gap.start.max(time.start))).sum();
+        time.end.saturating_sub(time.start) - unknown
     }
 
     /// The stored time from which `millis` were recorded until `now`, or 0. Gaps do not count, so a wrong clock makes nothing
@@ -212,6 +224,12 @@ mod tests {
     #[test]
     fn a_clock_that_was_always_ahead_is_corrected_for_the_past_too() {
         assert_eq!(errors(&[(0, DAY, 400 * DAY as i64), (DAY, 10, 0)]), [0, 0]);
+    }
+
+    #[test]
+    fn a_problem_lasts_through_an_election_but_not_through_a_power_cut() {
+        let timeline = Timeline::new(vec![0..1000, 2000..9000, 10_000..90_000], &[]);
+        assert_eq!([1500..9500, 1500..50_000, 1500..91_000].map(|time| timeline.lasted(time)), [8000, 8500, 9500]);
     }
 
     #[test]
