@@ -18,6 +18,8 @@ pub const MAX_SIZE: usize = 10 << 20;
 const PARSE_STEPS: usize = 100;
 /// Steps that are counted for a class that ignores case, because the library may visit every character in it.
 const FOLD_STEPS: usize = effort::STEPS / 8;
+/// Maximum number of such classes in an expression. Parsing them cannot be interrupted.
+const MAX_FOLDED: usize = 100;
 
 /// A compiled regular expression.
 #[derive(Clone, Debug)]
@@ -44,7 +46,11 @@ impl Pattern {
     }
 
     async fn compile(text: &str, max_size: usize, groups: WhichCaptures, effort: &mut Effort) -> Result<Self, String> {
-        effort.spend(parse_steps(text)).await;
+        let folded = folded_classes(text);
+        if folded > MAX_FOLDED {
+            return Err(format!("the expression has more than {MAX_FOLDED} classes that ignore case"));
+        }
+        effort.spend(text.len().saturating_mul(PARSE_STEPS).saturating_add(folded * FOLD_STEPS)).await;
         let parsed = syntax::parse(text).map_err(|error| error.to_string())?;
         // Compiling cannot be interrupted. It takes about a step for each byte of the result.
         let limit = if effort.is_quick() { max_size.min(effort::STEPS) } else { max_size };
@@ -141,16 +147,19 @@ impl Pattern {
     }
 }
 
-/// Estimates the cost of parsing, which cannot be interrupted. It is rather too high than too low.
-fn parse_steps(text: &str) -> usize {
+/// Estimates for how many classes the parser adds the other cases. It is rather too high than too low.
+fn folded_classes(text: &str) -> usize {
     // With the flag `x`, spaces may hide an `i`.
     let sets_case = |group: &str| {
         let mut flags = group.chars().take_while(|flag| flag.is_ascii_alphabetic() || *flag == '-');
         flags.any(|flag| flag == 'i' || flag == 'x')
     };
-    let classes = ["[", r"\p", r"\P"].iter().map(|class| text.matches(class).count()).sum();
-    let folded: usize = if text.split("(?").skip(1).any(sets_case) { classes } else { 0 };
-    text.len().saturating_mul(PARSE_STEPS).saturating_add(folded.saturating_mul(FOLD_STEPS))
+    if !text.split("(?").skip(1).any(sets_case) {
+        return 0;
+    }
+    let count = |signs: &[&str]| signs.iter().map(|sign| text.matches(sign).count()).sum::<usize>();
+    // It does so for both operands of an intersection or a difference.
+    count(&["[", r"\p", r"\P"]) + 2 * count(&["&&", "--", "~~"])
 }
 
 #[cfg(test)]
@@ -184,9 +193,12 @@ mod tests {
         for usual in [r"^(web|db)-\d+$", r"(?i)[a-z]+-[0-9]+", r".*timeout.*", r"\w+\.\w+"] {
             assert!(is_cheap(usual, &text).await, "{usual}");
         }
-        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\w{200}", &r"(?i)\pL".repeat(50)] {
+        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\w{200}", &r"(?i)\pL".repeat(50), r"(?i)[\S&&\S--\S~~\S&&\S]"] {
             assert!(!is_cheap(costly, &text).await, "{costly}");
         }
+        let endless = format!(r"(?i)[{}\S]", r"\S&&".repeat(2000));
+        let refused = at_once(async |effort| Pattern::new(&endless, MAX_SIZE, effort).await);
+        assert!(refused.unwrap_err().contains("classes that ignore case"));
     }
 
     fn expression() -> impl Strategy<Value = String> {
