@@ -71,7 +71,7 @@ impl Agent<'_> {
 
     /// Like [`Command::Register`], for a service that takes part in the service mesh. `fields` is a msgpack map with
     /// any of `Kind`, `Proxy`, `Connect` and `LocallyRegisteredAsSidecar`, as `Catalog.Register` carries them. Servers
-    /// refuse these fields on the channel of boards.
+    /// accept only `Connect.Native` of them on the channel of boards.
     ///
     /// # Errors
     /// See [`CommandError`]. Nothing was changed.

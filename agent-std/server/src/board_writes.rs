@@ -4,7 +4,7 @@
 pub(crate) mod node_id;
 pub(crate) mod quota;
 
-use agent_base::model::{CRITICAL, DeregisterRequest, PASSING, RegisterRequest, SERF_HEALTH, WARNING};
+use agent_base::model::{CRITICAL, DeregisterRequest, NODE_MAINTENANCE, PASSING, RegisterRequest, SERF_HEALTH, WARNING};
 use agent_health::{NodeKind, SERVER_SERVICE};
 use agent_rpc::{
     RpcError,
@@ -31,8 +31,9 @@ pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), RpcErr
         return Err(RpcError::endpoint("a board cannot have the service of servers"));
     }
     for check in request.check.iter().chain(request.checks.iter().flatten()) {
-        // Only the leader says whether a board is alive.
-        if (if check.check_id.is_empty() { &check.name } else { &check.check_id }) == SERF_HEALTH {
+        // Only the leader says whether a board is alive, and a maintenance would hide that.
+        let id = if check.check_id.is_empty() { &check.name } else { &check.check_id };
+        if [SERF_HEALTH, NODE_MAINTENANCE].contains(&id.as_str()) {
             return Err(denied());
         }
         // Lists would show the check as one of that service.

@@ -29,6 +29,7 @@ const TOKEN: (&str, Shape) = ("Token", Scalar);
 
 const SERVICE: Shape = Struct(&[
     ("Address", Scalar),
+    ("Connect", Struct(&[("Native", Scalar)])),
     ("EnableTagOverride", Scalar),
     ("ID", Scalar),
     ("Meta", Map(&Scalar)),

@@ -3,7 +3,7 @@
 //!
 //! While it has a node, its ID is there. When it leaves, the leader writes the ID to a key.
 
-use agent_base::model::{ByteString, DirEntry, Node, SERF_HEALTH, TxnKvOp, TxnNodeOp, TxnOp};
+use agent_base::{member::MemberInfo, model::{ByteString, DirEntry, Node, SERF_HEALTH, TxnKvOp, TxnNodeOp, TxnOp}, name_case::same};
 use agent_core::wire::crc;
 use agent_health::{
     Awaited,
@@ -25,9 +25,10 @@ pub(crate) fn check(state: &State, node: &str, id: &str) -> Result<(), RpcError>
 }
 
 /// Whether the node is that of a gossip member. It gets its ID from gossip, where any member can claim any ID.
-pub(crate) fn is_from_gossip(state: &State, node: &str) -> bool {
+pub(crate) fn is_from_gossip(state: &State, node: &str, members: &[MemberInfo]) -> bool {
     let check = state.node(node).and_then(|entry| entry.checks.get(SERF_HEALTH));
     check.is_some_and(|check| Remote::of(&**check).is_none() && Awaited::of(&**check).is_none())
+        && members.iter().any(|member| same(&member.name, node))
 }
 
 /// Returns the command that removes the node of a board that leaves, and keeps its ID.

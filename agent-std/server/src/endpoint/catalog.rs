@@ -44,8 +44,10 @@ async fn register_for_board(
     call.shared.may_read(Freshness::Default).await?;
     let request = authorized(&call, request, may)?.into_owned();
     let state = call.shared.config.store.state();
-    if !node_id::is_from_gossip(&state, &request.node) {
-        node_id::check(&state, &request.node, &request.id)?;
+    if let Err(refusal) = node_id::check(&state, &request.node, &request.id)
+        && !node_id::is_from_gossip(&state, &request.node, &(call.shared.config.members)())
+    {
+        return Err(refusal.into());
     }
     let is_allowed = quota::allows(&state, &request)?;
     let command = if is_allowed {

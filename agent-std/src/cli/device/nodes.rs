@@ -94,6 +94,7 @@ impl Nodes {
             "Check": awaited.check(),
         });
         admin.put("/v1/catalog/register", &node)?;
+        forget_id(admin, name)?;
         self.member(name).map_or(Ok(()), |member| prune(admin, member))
     }
 
@@ -124,11 +125,7 @@ impl Nodes {
             Err(ClientError::Status { status: 403, .. }) if known.is_none() => {}
             removed => drop(removed.map_err(failed)?),
         }
-        match admin.delete(&format!("/v1/kv/{}", escape_path(&id_key(name)))) {
-            // The key only exists after a leave, and does not matter to a board that is provisioned again.
-            Ok(()) | Err(ClientError::Status { status: 403, .. }) => Ok(()),
-            Err(error) => Err(failed(error)),
-        }
+        forget_id(admin, name).map_err(failed)
     }
 
     fn member(&self, name: &str) -> Option<&Member> {
@@ -161,6 +158,15 @@ fn kind_of(client: &Client, found: NodeServices) -> Result<NodeKind, ClientError
         Err(error) => return Err(error),
     }
     Ok(NodeKind::of(&(&node).into()))
+}
+
+/// Deletes the key with the node ID of a board that has left, so that the next one may have another.
+fn forget_id(admin: &Admin, name: &str) -> Result<(), ClientError> {
+    match admin.delete(&format!("/v1/kv/{}", escape_path(&id_key(name)))) {
+        // The key only exists after a leave, and only counts while the node is missing.
+        Ok(()) | Err(ClientError::Status { status: 403, .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Removes a member from the member lists of all agents.

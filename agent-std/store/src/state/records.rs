@@ -375,7 +375,9 @@ impl CheckRecord {
 
     /// Its part of [`NodeEntry::expanded_size`](super::NodeEntry::expanded_size), in bytes.
     pub(super) fn size_without_tags(&self) -> usize {
-        RECORD_SIZE + self.node.len() + self.texts.all.len() + self.definition.as_ref().map_or(0, of_rare)
+        // A full node must be able to report a failure, whose status is the longer word.
+        let texts = self.texts.all.len() - self.status().len();
+        RECORD_SIZE + self.node.len() + texts + self.definition.as_ref().map_or(0, of_rare)
     }
 
     /// [`HealthCheck::node`]

@@ -201,6 +201,15 @@ async fn a_node_above_the_quota_can_only_shrink() {
 }
 
 #[tokio::test]
+async fn a_board_cannot_hide_its_failure_by_a_maintenance() {
+    let (site, _board) = Site::with_oven().await;
+    for check in [json!({"CheckID": "_node_maintenance"}), json!({"Name": "_node_maintenance"})] {
+        let answer = site.admitted("board").await.call(REGISTER, own(json!({"Checks": [check]}))).await;
+        assert_eq!(answer, "Permission denied");
+    }
+}
+
+#[tokio::test]
 async fn a_board_keeps_its_node_id_until_it_is_provisioned_again() {
     const REFUSED: &str = "the board had another node ID: provision it with -replace";
     let (site, _board) = Site::with_oven().await;
