@@ -24,6 +24,8 @@ use super::{Caller, Pool, Reply, RpcError, rate::Bucket, snapshot_call};
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(7);
 /// The random wait before a retry is shorter than this: a sixteenth of [`HOLD_TIMEOUT`].
 pub const MAX_RETRY_PAUSE: Duration = Duration::from_millis(HOLD_TIMEOUT.as_millis() as u64 / 16);
+/// Time in which a server that has failed in gossip must answer a ping, or its calls are given up.
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A server as gossip knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +126,18 @@ impl Client {
         let _ = tokio::time::timeout(rand::random_range(Duration::from_millis(5)..MAX_RETRY_PAUSE), news).await;
     }
 
+    /// Returns when gossip no longer has a server as alive, and that does not answer a ping either. A server that is paused
+    /// keeps its connections, so its callers would wait for their timeout. One that leaves still answers its calls.
+    async fn lost(&self, address: SocketAddr) {
+        let is_gone = |known: &Vec<ServerInfo>| known.iter().all(|server| server.address != address);
+        let is_gone = self.known.clone().wait_for(is_gone).await.is_ok();
+        let ping = || Box::pin(tokio::time::timeout(PING_TIMEOUT, self.pool.call(address, "Status.Ping", &[0x80])));
+        // If the connection is refused, the call itself has an answer or an error soon.
+        if !is_gone || ping().await.is_ok() {
+            std::future::pending().await
+        }
+    }
+
     async fn run(&self, method: &'static str, args: Vec<u8>) -> Result<Reply, RpcError> {
         self.admit()?;
         let mut deadline = Instant::now() + HOLD_TIMEOUT;
@@ -131,7 +145,12 @@ impl Client {
         loop {
             let address = self.server().ok_or(RpcError::NoServers)?;
             let asked = Instant::now();
-            let error = match self.pool.call(address, method, &args).await {
+            let answer = tokio::select! {
+                biased;
+                answer = self.pool.call(address, method, &args) => answer,
+                () = self.lost(address) => Err(RpcError::Broken(format!("the server {} has failed", address.ip()))),
+            };
+            let error = match answer {
                 Ok(reply) => return Ok(reply.into()),
                 Err(error) if error.kind() == ErrorKind::ServerBusy => {
                     self.failed(address);
