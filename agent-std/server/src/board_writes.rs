@@ -4,7 +4,9 @@
 pub(crate) mod node_id;
 pub(crate) mod quota;
 
-use agent_base::model::{CRITICAL, DeregisterRequest, NODE_MAINTENANCE, PASSING, RegisterRequest, SERF_HEALTH, WARNING};
+use agent_base::model::{
+    CRITICAL, DeregisterRequest, NODE_MAINTENANCE, PASSING, RegisterRequest, SERF_HEALTH, WARNING,
+};
 use agent_health::{NodeKind, SERVER_SERVICE};
 use agent_rpc::{
     RpcError,

@@ -66,6 +66,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         names.clear();
     }
     let given = |flag| flags::value(matches, flag).unwrap_or_default().trim().to_owned();
+    // A variable of a script that is not set must not widen the silence.
+    if let Some(flag) =
+        ["service", "problem"].into_iter().find(|flag| flags::is_given(matches, flag) && given(flag).is_empty())
+    {
+        return Err(format!("-{flag} is empty. Leave it out to silence all").into());
+    }
+    if names.iter().any(|name| name.trim().is_empty()) {
+        return Err("NODE is empty. Leave it out to silence all nodes".to_owned().into());
+    }
     let (node, service, problem) = (names.pop().unwrap_or_default(), given("service"), given("problem"));
     let mut silence = Silence { node, service, problem, reason: given("reason"), ..Silence::default() };
     let target = one_line(&silence.target());

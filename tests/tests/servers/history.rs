@@ -75,6 +75,8 @@ fn a_silence_needs_an_operator_survives_a_restart_and_ends_in_an_alert() {
     }
     let typo = cluster.manage(&["silence", "lanp", "-until=1h", "-reason=x"]).unwrap_err().to_string();
     assert!(typo.contains("there is no node \"lanp\""), "{typo}");
+    let unset = cluster.manage(&[&silence[..], &["-service="]].concat()).unwrap_err().to_string();
+    assert!(unset.contains("-service is empty"), "{unset}");
     assert!(cluster.manage(&silence).unwrap().starts_with("Silenced lamp until "));
     cluster.manage(&["silence", "-problem=never-joined", "-until=1h", "-reason=in the drawer"]).unwrap();
     let (code, shown) = status(&cluster);

@@ -210,7 +210,9 @@ fn time_without_client(request: &Request<Incoming>) -> Option<Duration> {
     if query.contains("index=") || query.contains("hash=") {
         return Some(Duration::ZERO);
     }
-    let is_filter = |pair: &str| agent_base::url::unescape(pair.split('=').next().unwrap_or_default(), true).is_ok_and(|name| name == "filter");
+    let is_filter = |pair: &str| {
+        agent_base::url::unescape(pair.split('=').next().unwrap_or_default(), true).is_ok_and(|name| name == "filter")
+    };
     let may_be_expensive = query.split(['&', ';']).any(is_filter) || request.uri().path().starts_with("/v1/query/");
     may_be_expensive.then_some(long_work::WITHOUT_CALLER)
 }

@@ -8,7 +8,7 @@ use std::{
 
 use agent_base::{
     clock::Now,
-    model::{EntryType, Silence},
+    model::{EntryType, PASSING, Silence},
 };
 use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom};
 use agent_server::{
@@ -16,7 +16,7 @@ use agent_server::{
     observer::{Moment, NodeKey, Observer, key_of},
 };
 use agent_store::state::{
-    Nodes, State,
+    NodeEntry, Nodes, State,
     history::{ELECTION, Scope},
 };
 
@@ -119,9 +119,16 @@ impl Symptoms {
         for (node, alerts) in &missing {
             self.observer.with_health(node, |health| {
                 let absence = health.absence();
+                let newest = self.observer.node(node).map(newest_passing).unwrap_or_default();
                 for alert in alerts {
                     let is_back = alert.is_removed && state.instances(&alert.service).1.next().is_some();
-                    let absence = if is_back { Absence::Recovered } else { absence(&alert.node, &alert.check) };
+                    let absence = match absence(&alert.node, &alert.check) {
+                        _ if is_back => Absence::Recovered,
+                        Absence::Removed if newest.get(&*alert.service).is_some_and(|time| *time >= alert.since) => {
+                            Absence::Recovered
+                        }
+                        absence => absence,
+                    };
                     absences.insert(alert.key(), absence);
                 }
             });
@@ -218,6 +225,17 @@ impl Symptoms {
         let until = self.silences.until_of_removed(&alert.node, &alert.service, &alert.check, &alert.name);
         Alert { is_silenced: until > 0, ..alert }
     }
+}
+
+/// Returns when the newest passing check of each service on a node was registered, in Unix milliseconds. Such a check has
+/// replaced a removed one that failed before.
+fn newest_passing(node: &NodeEntry) -> BTreeMap<&str, u64> {
+    let mut newest = BTreeMap::new();
+    for check in node.checks.iter().filter(|check| check.status() == PASSING && !check.service_id().is_empty()) {
+        let time: &mut u64 = newest.entry(check.service_name()).or_default();
+        *time = check.registered.max(*time);
+    }
+    newest
 }
 
 /// Whether the symptom of `alert` is only gone with the last instance of its service, and the history does not say so.

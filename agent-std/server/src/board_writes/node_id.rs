@@ -3,7 +3,11 @@
 //!
 //! While it has a node, its ID is there. When it leaves, the leader writes the ID to a key.
 
-use agent_base::{member::MemberInfo, model::{ByteString, DirEntry, Node, SERF_HEALTH, TxnKvOp, TxnNodeOp, TxnOp}, name_case::same};
+use agent_base::{
+    member::MemberInfo,
+    model::{ByteString, DirEntry, Node, SERF_HEALTH, TxnKvOp, TxnNodeOp, TxnOp},
+    name_case::same,
+};
 use agent_core::wire::crc;
 use agent_health::{
     Awaited,

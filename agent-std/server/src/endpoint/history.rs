@@ -64,18 +64,23 @@ pub(crate) fn select(
     let is_wanted = |record: &Record, entry: &HistoryEntry<&str>| match (scope, record.scope) {
         // A gap that only separates two stretches.
         _ if entry.what == EntryType::Unknown && timeline.shown(entry.start) == timeline.shown(entry.end) => false,
+        // No node shows that a service is lost.
+        (Scope::Cluster, Scope::Service) => entry.end == 0,
         // The removal of a node is news once.
         (Scope::Cluster, _) => entry.what != EntryType::Removed || entry.start >= since,
         (_, Scope::Cluster) => entry.what == EntryType::Unknown && entry.end > subject.since,
         // An instance is also down while its node is.
         (Scope::Service, Scope::Node) if entry.service.is_empty() => {
-            matches!(entry.effect, Effect::Down | Effect::Planned) && hosts.contains(&name_case::fold(&record.name))
+            matches!(entry.effect, Effect::Down | Effect::Planned)
+                && (entry.end == 0 || entry.end > subject.since)
+                && hosts.contains(&name_case::fold(&record.name))
         }
         (Scope::Service, _) => name_case::same(entry.service, name) || record.scope == Scope::Service,
         (Scope::Node, _) => true,
     };
     let nodes = table.records().take_while(|_| scope != Scope::Node).filter(|record| record.scope == Scope::Node);
-    let records = [cluster].into_iter().chain((scope != Scope::Cluster).then_some(subject)).chain(nodes);
+    let lost = table.lost_services().take_while(|_| scope == Scope::Cluster);
+    let records = [cluster].into_iter().chain((scope != Scope::Cluster).then_some(subject)).chain(nodes).chain(lost);
 
     let most = usize::try_from(args.limit).ok().filter(|limit| *limit > 0).map_or(MOST, |limit| limit.min(MOST));
     let mut history = History { complete_since: timeline.shown_before(now, MAX_AGE), ..History::default() };

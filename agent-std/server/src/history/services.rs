@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | has a healthy instance | none |
 //! | has one whose state cannot be updated | `unknown` |
-//! | has one that waits for its first result | `waiting`. It stays `down` if it was, and becomes so if the wait is too long |
+//! | has one that waits for its first result | `waiting`. It stays `down` if it was, and becomes so if its waits add up to too much |
 //! | has only instances in maintenance | `maintenance` |
 //! | has only other ones | `down` |
 //! | has none | not in the catalog. It is *lost*, and stays `down`, if the last one was removed while it failed |
@@ -52,11 +52,26 @@ pub(super) struct Services {
     by_node: BTreeMap<NodeKey, Vec<(ServiceKey, Standing)>>,
     by_name: BTreeMap<ServiceKey, Service>,
     changed: BTreeSet<ServiceKey>,
-    /// The start of each open entry [`WAITING`].
-    waiting: BTreeMap<ServiceKey, u64>,
+    /// The services that have waited for a first result since they were last up.
+    waits: BTreeMap<ServiceKey, Wait>,
     /// The critical checks that have just been removed, with their nodes.
     removed: BTreeMap<ServiceKey, HistoryEntry>,
     lost: BTreeSet<ServiceKey>,
+}
+
+/// The waits of one service add up, because each instance of a restart loop may end before its first result.
+#[derive(Clone, Copy, Default)]
+struct Wait {
+    /// The milliseconds that it has waited until the time `at`.
+    total: u64,
+    at: u64,
+    goes_on: bool,
+}
+
+impl Wait {
+    fn total(self, now: u64) -> u64 {
+        self.total + if self.goes_on { now.saturating_sub(self.at) } else { 0 }
+    }
 }
 
 struct Service {
@@ -106,7 +121,8 @@ impl Services {
 
     /// Marks the services that have waited or been lost for too long, and the lost ones whose node is gone.
     pub fn mark_due(&mut self, table: &HistoryTable, observer: &Observer, now: u64) {
-        let overdue = self.waiting.iter().filter(|(_, since)| now >= **since + FIRST_RESULT);
+        self.waits.retain(|_, wait| wait.goes_on || now < wait.at + 2 * FIRST_RESULT);
+        let overdue = self.waits.iter().filter(|(_, wait)| wait.goes_on && wait.total(now) >= FIRST_RESULT);
         self.changed.extend(overdue.map(|(key, _)| key.clone()));
         for record in table.lost_services() {
             if record.lost_instance().is_some_and(|entry| !is_still_lost(entry, table, observer, now)) {
@@ -135,10 +151,11 @@ impl Services {
             let standing = service.and_then(|service| service.nodes.keys().next().copied());
             let update = drafts.of(Scope::Service, service.map_or(&*key, |service| &service.name), now);
             let name = update.name.clone();
+            let has_waited_too_long = self.follow_wait(&key, standing, now) >= FIRST_RESULT;
             if let Some(open) = update.open.first_mut()
                 && open.name == WAITING
                 && matches!(standing, Some(Standing::Waiting | Standing::Down))
-                && now >= open.start + FIRST_RESULT
+                && has_waited_too_long
             {
                 *open = outage(Standing::Down, &name, open.start);
             }
@@ -149,21 +166,30 @@ impl Services {
                 Some(Standing::Up) => None,
                 Some(Standing::Planned) => Some(outage(Standing::Planned, &name, now)),
                 _ if lost.is_some() => lost.cloned(),
-                Some(Standing::Waiting) if down.is_some() => Some(outage(Standing::Down, &name, now)),
+                Some(Standing::Waiting) if down.is_some() || has_waited_too_long => {
+                    Some(outage(Standing::Down, &name, now))
+                }
                 Some(standing) => Some(outage(standing, &name, now)),
                 None => Some(self.loss(&key, down, table, now).unwrap_or_else(|| removed(now))),
             };
             replace_open(update, Vec::from_iter(entry), |_| now);
-            match update.open.first().filter(|entry| entry.name == WAITING) {
-                Some(entry) => self.waiting.insert(key.clone(), entry.start),
-                None => self.waiting.remove(&key),
-            };
             match update.open.first().is_some_and(|entry| !entry.node.is_empty()) {
                 true => self.lost.insert(key),
                 false => self.lost.remove(&key),
             };
         }
         self.removed.clear();
+    }
+
+    /// Takes the new state of a service. Returns for how many milliseconds it has waited since it was last up.
+    fn follow_wait(&mut self, key: &ServiceKey, standing: Option<Standing>, now: u64) -> u64 {
+        let earlier = self.waits.remove(key);
+        let total = earlier.map_or(0, |wait| wait.total(now));
+        let goes_on = standing == Some(Standing::Waiting);
+        if goes_on || earlier.is_some() && matches!(standing, None | Some(Standing::Down)) {
+            self.waits.insert(key.clone(), Wait { total, at: now, goes_on });
+        }
+        total
     }
 
     /// Returns the entry of a service that has just lost its last instance while that failed. `down` is its outage until now.

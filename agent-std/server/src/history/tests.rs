@@ -201,6 +201,17 @@ fn a_service_is_lost_also_among_very_many_failing_checks_but_not_after_a_gap() {
 }
 
 #[test]
+fn the_waits_of_a_service_that_never_gets_a_result_add_up() {
+    let mut site = Site::default();
+    for start in (100..200).step_by(20) {
+        site.check(start, "pi", "http", "critical", "").pass(start);
+        site.pass(start + 11);
+        site.deregister(start + 12, "web").pass(start + 12);
+    }
+    assert_eq!(site.times("web"), (0, 3 * 12_000));
+}
+
+#[test]
 fn devices_are_unknown_while_no_gateway_works() {
     let mut site = Site::default();
     let meta = json!({agent_health::device::DEVICE: agent_health::device::UDP, agent_health::device::GATEWAY: "pi"});
