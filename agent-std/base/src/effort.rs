@@ -39,7 +39,7 @@ static PLACES: LazyLock<Semaphore> = LazyLock::new(|| {
 
 /// The work was not finished in time. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the filter or regular expression is too expensive: it was not finished within {} s", TIMEOUT.as_secs())]
+#[error("the filter or regular expression is too expensive: it was not finished within {} s, in which it may have waited for other expensive ones", TIMEOUT.as_secs())]
 pub struct TooSlow;
 
 /// Counts the steps of one attempt.

@@ -51,7 +51,10 @@ impl Pattern {
             return Err(format!("the expression has more than {MAX_FOLDED} classes that ignore case"));
         }
         effort.spend(text.len().saturating_mul(PARSE_STEPS).saturating_add(folded * FOLD_STEPS)).await;
-        let parsed = syntax::parse(text).map_err(|error| error.to_string())?;
+        // An error quotes the expression as its caller has written it.
+        let parsed = syntax::parse(&with_ascii_classes(text))
+            .or_else(|_| syntax::parse(text))
+            .map_err(|error| error.to_string())?;
         // Compiling cannot be interrupted. It takes about a step for each byte of the result.
         let limit = if effort.is_quick() { max_size.min(effort::STEPS) } else { max_size };
         let config = NFA::config().nfa_size_limit(Some(limit)).which_captures(groups);
@@ -147,6 +150,29 @@ impl Pattern {
     }
 }
 
+/// Gives `\w`, `\d` and `\s` the meaning that they have in Go. With all of Unicode, `\w{63}` would take megabytes.
+fn with_ascii_classes(text: &str) -> String {
+    let mut result = String::with_capacity(text.len());
+    let mut rest = text.chars();
+    while let Some(sign) = rest.next() {
+        let Some(escaped) = (sign == '\\').then(|| rest.next()).flatten() else {
+            result.push(sign);
+            continue;
+        };
+        let class = match escaped.to_ascii_lowercase() {
+            'w' => "0-9A-Za-z_",
+            'd' => "0-9",
+            's' => r"\t\n\f\r\x20",
+            _ => {
+                result.extend([sign, escaped]);
+                continue;
+            }
+        };
+        result.extend([if escaped.is_ascii_uppercase() { "[^" } else { "[" }, class, "]"]);
+    }
+    result
+}
+
 /// Estimates for how many classes the parser adds the other cases. It is rather too high than too low.
 fn folded_classes(text: &str) -> usize {
     // With the flag `x`, spaces may hide an `i`.
@@ -190,15 +216,25 @@ mod tests {
     #[tokio::test]
     async fn usual_expressions_are_cheap_and_others_are_noticed() {
         let text = "ab".repeat(100_000);
-        for usual in [r"^(web|db)-\d+$", r"(?i)[a-z]+-[0-9]+", r".*timeout.*", r"\w+\.\w+"] {
+        for usual in [r"^(web|db)-\d+$", r"(?i)[a-z]+-[0-9]+", r".*timeout.*", r"\w+\.\w+", r"^[\w.-]{1,63}$"] {
             assert!(is_cheap(usual, &text).await, "{usual}");
         }
-        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\w{200}", &r"(?i)\pL".repeat(50), r"(?i)[\S&&\S--\S~~\S&&\S]"] {
+        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\pL{200}", &r"(?i)\pL".repeat(50), r"(?i)[\S&&\S--\S~~\S&&\S]"] {
             assert!(!is_cheap(costly, &text).await, "{costly}");
         }
         let endless = format!(r"(?i)[{}\S]", r"\S&&".repeat(2000));
         let refused = at_once(async |effort| Pattern::new(&endless, MAX_SIZE, effort).await);
         assert!(refused.unwrap_err().contains("classes that ignore case"));
+    }
+
+    #[test]
+    fn perl_classes_are_ascii_as_in_go() {
+        let matches = |(expression, text): (&str, &str)| {
+            at_once(async |effort| {
+                Pattern::new(expression, MAX_SIZE, effort).await.unwrap().is_match(text, effort).await
+            })
+        };
+        assert_eq!([(r"^[\w-]+\s\D$", "a-1 é"), (r"\\w", r"\w"), (r"\w", "é")].map(matches), [true, true, false]);
     }
 
     fn expression() -> impl Strategy<Value = String> {

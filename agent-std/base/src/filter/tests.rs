@@ -79,7 +79,7 @@ fn errors_say_what_and_where() {
 #[test]
 fn regular_expressions_share_their_memory() {
     // Each takes about a megabyte.
-    let large = r"Node.Node matches `\w{20}`";
+    let large = r"Node.Node matches `\pL{22}`";
     let several = |count: usize| Filter::new(&vec![large; count].join(" or "), &shape::INSTANCE);
     assert!(several(1).is_ok() && several(4).is_ok());
     assert!(matches!(several(200), Err(FilterError::Value { .. })));
