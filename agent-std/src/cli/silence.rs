@@ -68,7 +68,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let given = |flag| flags::value(matches, flag).unwrap_or_default().trim().to_owned();
     // A variable of a script that is not set must not widen the silence.
     if let Some(flag) =
-        ["service", "problem"].into_iter().find(|flag| flags::is_given(matches, flag) && given(flag).is_empty())
+        ["service", "problem"].into_iter().find(|flag| flags::value(matches, flag).is_some() && given(flag).is_empty())
     {
         return Err(format!("-{flag} is empty. Leave it out to silence all").into());
     }

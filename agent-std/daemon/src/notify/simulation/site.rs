@@ -27,7 +27,11 @@ use self::{
     verdict::Observations,
     workload::Workload,
 };
-use super::{EPOCH, receiver::Receiver, seeds};
+use super::{
+    EPOCH,
+    receiver::{Mood, Receiver},
+    seeds,
+};
 use crate::notify::{alert::Now, cluster::ClusterAlerts, format::Style, outbox::Delivered};
 
 /// All times are milliseconds since the start, and multiples of this.
@@ -151,7 +155,7 @@ async fn simulate(seed: u64) {
         site.network.set_time(EPOCH + site.time);
         faults.step(&mut site);
         workload.step(&mut site);
-        site.seen.note_tick(&site.network, &workload, faults.is_disturbed());
+        site.seen.note_tick(&site.network, &workload, faults.is_disturbed(), site.receiver.mood == Mood::Works);
         for id in 0..SERVERS {
             site.run(id).await;
         }

@@ -25,6 +25,8 @@ const UNKNOWN_BEFORE: usize = 32;
 const UNKNOWN_AFTER: usize = 11;
 /// A leader that is away for fewer ticks goes on without a gap.
 const LONGEST_ABSENCE: usize = 50;
+/// A time of so many ticks without a leader may not count towards `after`, and then neither do the unknown ticks around it.
+const LONG_ABSENCE: usize = 100;
 /// A problem must last this many ticks longer than `after`, because alerts and the history look only now and then.
 const MARGIN: usize = 25;
 
@@ -34,6 +36,7 @@ struct Tick {
     has_leader: bool,
     is_clock_right: bool,
     is_disturbed: bool,
+    is_receiver_well: bool,
 }
 
 /// What a node or service has been in one tick.
@@ -66,10 +69,11 @@ pub struct Observations {
 }
 
 impl Observations {
-    pub fn note_tick(&mut self, network: &Network, workload: &Workload, is_disturbed: bool) {
+    pub fn note_tick(&mut self, network: &Network, workload: &Workload, is_disturbed: bool, is_receiver_well: bool) {
         let leader = network.leader();
         self.ticks.push(Tick {
             nodes: workload.nodes,
+            is_receiver_well,
             has_leader: leader.is_some(),
             is_clock_right: leader.is_none_or(|leader| network.is_clock_right(leader)),
             is_disturbed: is_disturbed || leader.is_none(),
@@ -111,10 +115,12 @@ impl Observations {
             assert!(recorded.up.abs_diff(up) <= slack, "{name} was up for {up} ms, not {}", recorded.up);
         }
         let longest = after.as_millis() as usize / TICK as usize + MARGIN;
-        self.judge_alerts(longest);
+        let counts = self.counted_ticks();
+        self.judge_alerts(longest, &counts);
         for Outage { node, start, end } in wave {
-            let ticks = &self.ticks[(start / TICK) as usize..(end.unwrap() / TICK) as usize];
-            let is_long = ticks.iter().filter(|tick| tick.has_leader).count() >= longest;
+            let time = (start / TICK) as usize..(end.unwrap() / TICK) as usize;
+            let ticks = &self.ticks[time.clone()];
+            let is_long = counts[time].iter().filter(|counts| **counts).count() >= longest;
             let is_named =
                 self.messages.iter().flat_map(|(_, message)| &message.alerts).any(|alert| alert.node == *node);
             let has_wrong_clock = ticks.iter().any(|tick| !tick.is_clock_right);
@@ -220,8 +226,21 @@ impl Observations {
         all
     }
 
+    /// Returns for each tick whether a problem in it must count towards `after`.
+    fn counted_ticks(&self) -> Vec<bool> {
+        let mut counts: Vec<bool> = self.ticks.iter().map(|tick| tick.has_leader).collect();
+        let mut at: usize = 0;
+        for period in self.ticks.chunk_by(|one, next| one.has_leader == next.has_leader) {
+            if !period[0].has_leader && period.len() >= LONG_ABSENCE {
+                counts[at.saturating_sub(UNKNOWN_BEFORE)..at + period.len() + UNKNOWN_AFTER].fill(false);
+            }
+            at += period.len();
+        }
+        counts
+    }
+
     /// `longest` is the number of ticks for which a critical problem may last without a message.
-    fn judge_alerts(&self, longest: usize) {
+    fn judge_alerts(&self, longest: usize, counts: &[bool]) {
         for (node, service) in SERVICES.into_iter().enumerate() {
             let critical = |of: fn(&Node) -> bool| self.ticks.iter().map(|tick| of(&tick.nodes[node])).collect();
             let service = self.of_service(service);
@@ -243,9 +262,13 @@ impl Observations {
                 (Subject::Service, true, self.ticks.iter().zip(service).map(is_lost).collect()),
             ];
             for (subject, is_lost, is_critical) in problems {
-                for start in self.long_periods(&is_critical, longest) {
+                for start in self.long_periods(&is_critical, counts, longest) {
                     let is_reported = self.is_reported(node, subject, is_lost, start);
-                    assert!(is_reported, "no message about {subject:?} on n{node} from {start} on; lost: {is_lost}");
+                    assert!(
+                        is_reported,
+                        "no message about {subject:?} on n{node} from {start} on; lost: {is_lost}\n{}",
+                        self.story(node, start)
+                    );
                 }
             }
         }
@@ -257,12 +280,12 @@ impl Observations {
     }
 
     /// Returns the start of each period with more than `longest` ticks under a leader whose clock is right.
-    fn long_periods(&self, is_critical: &[bool], longest: usize) -> Vec<u64> {
+    fn long_periods(&self, is_critical: &[bool], counts: &[bool], longest: usize) -> Vec<u64> {
         let mut starts = Vec::new();
         let mut period = None;
         for (at, tick) in self.ticks.iter().enumerate() {
             period = (is_critical[at] && tick.is_clock_right).then(|| period.unwrap_or((at, 0)));
-            if let Some((start, length)) = period.as_mut().filter(|_| tick.has_leader) {
+            if let Some((start, length)) = period.as_mut().filter(|_| counts[at]) {
                 *length += 1;
                 starts.extend((*length == longest).then_some(*start as u64 * TICK));
             }
@@ -279,10 +302,38 @@ impl Observations {
             .iter()
             .filter(|(time, message)| *time >= start && matches!(message.topic, Topic::Firing | Topic::Missed));
         let mut later = later.flat_map(|(_, message)| &message.alerts).filter(is_it);
-        // A later outage of the same check must not stand in for this one.
-        let has_begun = |alert: &Alert| alert.since <= EPOCH + start + MARGIN as u64 * TICK || self.has_wrong_clock();
+        // A later outage of the same check only stands in for this one if the message had to wait for the receiver.
+        let next = &self.ticks[((start / TICK) as usize).saturating_sub(300)..][..900];
+        let may_be_merged = next.iter().any(|tick| !tick.is_receiver_well) || self.has_wrong_clock();
+        let has_begun = |alert: &Alert| alert.since <= EPOCH + start + MARGIN as u64 * TICK || may_be_merged;
         self.open_at(start).into_values().filter(is_it).any(says_enough)
             || later.any(|it| (says_enough(it) || it.is_missed) && has_begun(it))
+    }
+
+    /// What has happened to a node in the minute around this time, and the messages about it.
+    fn story(&self, node: usize, time: u64) -> String {
+        let near = time.saturating_sub(20_000)..time + 40_000;
+        let mut lines = Vec::new();
+        let mut last = String::new();
+        for (at, tick) in self.ticks.iter().enumerate().filter(|(at, _)| near.contains(&(*at as u64 * TICK))) {
+            let Tick { has_leader, is_clock_right, is_disturbed, is_receiver_well, .. } = tick;
+            let line = format!(
+                "{:?} leader={has_leader} clock={is_clock_right} disturbed={is_disturbed} receiver={is_receiver_well}",
+                tick.nodes[node]
+            );
+            if std::mem::replace(&mut last, line.clone()) != line {
+                lines.push((at as u64 * TICK, line));
+            }
+        }
+        for (at, message) in self.messages.iter().filter(|(at, _)| *at < near.end + 60_000) {
+            let own = message.alerts.iter().filter(|alert| alert.node == name(node));
+            let line = |alert: &Alert| {
+                format!("{:?} {} critical={} since={}", message.topic, alert.check, alert.is_critical, alert.since)
+            };
+            lines.extend(own.map(|alert| (*at, line(alert))));
+        }
+        lines.sort();
+        lines.iter().map(|(at, line)| format!("{at} {line}")).collect::<Vec<_>>().join("\n")
     }
 
     fn has_wrong_clock(&self) -> bool {
