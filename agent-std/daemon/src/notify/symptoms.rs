@@ -150,6 +150,14 @@ impl Symptoms {
         let present =
             Some(table.now(now.unix_millis)).filter(|now| now.abs_diff(recorded) <= ELECTION).unwrap_or(recorded);
         let mut found = Vec::new();
+        let lasted = |start: u64, end: u64, silenced_until: u64| {
+            Duration::from_millis(timeline.lasted(start..end).min(timeline.shown(end).saturating_sub(silenced_until)))
+        };
+        for entry in table.lost_services().filter_map(|record| record.lost_instance()) {
+            let alert = Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), timeline.shown(entry.start));
+            let silence = all_silences.until_of_removed(&entry.node, &entry.service, &entry.check, &entry.name);
+            found.push(Earlier { alert, lasted: lasted(entry.start, present, silence), has_ended: false });
+        }
         for record in table.records().filter(|record| record.scope != Scope::Service) {
             let entries = record.entries_after(ended_after);
             for entry in entries.filter(|it| it.what == EntryType::Problem && it.status != Severity::Maintenance) {
@@ -160,8 +168,7 @@ impl Symptoms {
                 let id = if kind == ProblemKind::Check { entry.check } else { entry.kind };
                 let silence = all_silences.until_of_removed(node, entry.service, id, entry.name);
                 let end = if entry.end == 0 { present } else { entry.end };
-                let lasted = timeline.lasted(entry.start..end).min(timeline.shown(end).saturating_sub(silence));
-                let lasted = Duration::from_millis(lasted);
+                let lasted = lasted(entry.start, end, silence);
                 let is_it = |it: &&Alert| {
                     it.kind == kind && (kind != ProblemKind::Check || stored_id(&it.check) == entry.check)
                 };

@@ -149,14 +149,14 @@ impl Observations {
         is_recorded
     }
 
-    /// Counts how often a clock has stepped and returned between two passes. Changes in between are only dated to the pass.
+    /// Counts how often a clock has stepped twice between two passes. Changes in between are only dated to the pass.
     fn unnoticed_steps(&self, is_recorded: &[bool]) -> u64 {
         let begins_stretch = |at: usize| self.stretches.values().any(|(time, _)| *time == at as u64 * TICK);
         let mut count = 0;
         let mut at = 0;
         for period in self.ticks.chunk_by(|one, next| one.is_clock_right == next.is_clock_right) {
             let is_unnoticed = (at..at + period.len()).all(|at| is_recorded[at] && !begins_stretch(at));
-            count += u64::from(is_unnoticed && !period[0].is_clock_right);
+            count += u64::from(is_unnoticed);
             at += period.len();
         }
         count
@@ -186,6 +186,8 @@ impl Observations {
         // For how many ticks with a leader each instance has been critical, and the service has not been up.
         let mut critical_for = [0; SERVICES.len()];
         let mut not_up_for = 0;
+        // The same for its check alone, whatever its node does.
+        let mut failing_for = [0; SERVICES.len()];
         let mut calm_for = 0;
         let mut all: Vec<Was> = Vec::new();
         for (at, tick) in self.ticks.iter().enumerate() {
@@ -195,7 +197,7 @@ impl Observations {
                 |node: &Node| matches!(node.instance, Instance::Has(Severity::Passing | Severity::Warning));
             let before = all.last().copied().unwrap_or(Was::Unknown);
             // Only a short and undisturbed failure certainly does not continue.
-            let longest = critical_for.into_iter().fold(not_up_for, usize::max);
+            let longest = failing_for.into_iter().fold(not_up_for, usize::max);
             let is_certain = longest < 200 && calm_for > longest + UNKNOWN_BEFORE;
             let is_calm_ahead = || self.ticks[at..].iter().take(300).all(|tick| !tick.is_disturbed);
             let was = match before {
@@ -217,6 +219,8 @@ impl Observations {
             };
             for host in &hosts {
                 let node = &tick.nodes[*host];
+                let is_failing = matches!(node.instance, Instance::Waiting | Instance::Has(Severity::Critical));
+                failing_for[*host] = if is_failing { failing_for[*host] + 1 } else { 0 };
                 let is_critical = node.instance == Instance::Has(Severity::Critical) && !node.has_failed;
                 critical_for[*host] = if is_critical { critical_for[*host] + usize::from(tick.has_leader) } else { 0 };
             }
