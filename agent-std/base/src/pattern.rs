@@ -52,9 +52,8 @@ impl Pattern {
         }
         effort.spend(text.len().saturating_mul(PARSE_STEPS).saturating_add(folded * FOLD_STEPS)).await;
         // An error quotes the expression as its caller has written it.
-        let parsed = syntax::parse(&with_ascii_classes(text))
-            .or_else(|_| syntax::parse(text))
-            .map_err(|error| error.to_string())?;
+        let parse = |text: &str| syntax::parse(text).map_err(|error| error.to_string());
+        let parsed = parse(&with_ascii_classes(text)).or_else(|_| parse(text))?;
         // Compiling cannot be interrupted. It takes about a step for each byte of the result.
         let limit = if effort.is_quick() { max_size.min(effort::STEPS) } else { max_size };
         let config = NFA::config().nfa_size_limit(Some(limit)).which_captures(groups);
