@@ -198,7 +198,10 @@ impl Observations {
             let before = all.last().copied().unwrap_or(Was::Unknown);
             // Only a short and undisturbed failure certainly does not continue.
             let longest = failing_for.into_iter().fold(not_up_for, usize::max);
-            let is_certain = longest < 200 && calm_for > longest + UNKNOWN_BEFORE;
+            // Between two changes in one tick, it may have been down for no time, and a wait continues that.
+            let changes =
+                hosts.iter().filter(|host| tick.nodes[**host] != self.ticks[at.saturating_sub(1)].nodes[**host]);
+            let is_certain = longest < 200 && calm_for > longest + UNKNOWN_BEFORE && changes.count() < 2;
             let is_calm_ahead = || self.ticks[at..].iter().take(300).all(|tick| !tick.is_disturbed);
             let was = match before {
                 _ if nodes().any(|node| is_healthy(node) && !is_down(node)) => Was::Up,

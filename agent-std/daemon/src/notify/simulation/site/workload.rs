@@ -31,7 +31,7 @@ pub enum Instance {
 }
 
 /// What the catalog says about a node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node {
     pub has_failed: bool,
     pub disk: Severity,
