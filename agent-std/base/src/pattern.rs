@@ -218,7 +218,8 @@ mod tests {
         for usual in [r"^(web|db)-\d+$", r"(?i)[a-z]+-[0-9]+", r".*timeout.*", r"\w+\.\w+", r"^[\w.-]{1,63}$"] {
             assert!(is_cheap(usual, &text).await, "{usual}");
         }
-        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\pL{200}", &r"(?i)\pL".repeat(50), r"(?i)[\S&&\S--\S~~\S&&\S]"] {
+        let intersections = format!(r"(?i)[{}\S]", r"\S&&".repeat(12));
+        for costly in ["(?:[ab]{1,100}a){60}[cd]", r"\pL{200}", &r"(?i)\pL".repeat(50), &intersections] {
             assert!(!is_cheap(costly, &text).await, "{costly}");
         }
         let endless = format!(r"(?i)[{}\S]", r"\S&&".repeat(2000));
