@@ -203,9 +203,6 @@ impl Observations {
                 hosts.iter().filter(|host| tick.nodes[**host] != self.ticks[at.saturating_sub(1)].nodes[**host]);
             let is_certain = longest < 200 && calm_for > longest + UNKNOWN_BEFORE && changes.count() < 2;
             let is_calm_ahead = || self.ticks[at..].iter().take(300).all(|tick| !tick.is_disturbed);
-            // The waits of two instances may follow each other until they are too long.
-            let is_waiting = |tick: &Tick| hosts.iter().any(|host| tick.nodes[*host].instance == Instance::Waiting);
-            let ends_soon = || !self.ticks[at..].iter().take(90).all(is_waiting);
             let was = match before {
                 _ if nodes().any(|node| is_healthy(node) && !is_down(node)) => Was::Up,
                 _ if nodes().next().is_some()
@@ -220,7 +217,7 @@ impl Observations {
                     _ => Was::NotUp,
                 },
                 Was::Unknown if nodes().next().is_none() && calm_for > 0 => Was::Unknown,
-                Was::Up | Was::Unknown if is_certain && is_calm_ahead() && ends_soon() => Was::Unknown,
+                Was::Up | Was::Unknown if is_certain && is_calm_ahead() => Was::Unknown,
                 _ => Was::NotUp,
             };
             for host in &hosts {
