@@ -9,6 +9,7 @@ mod socket_file;
 mod syslog;
 mod systemd;
 mod terminal;
+mod users;
 
 use std::{
     ffi::OsString,
@@ -43,6 +44,7 @@ pub use self::{
     syslog::{SyslogSocket, has_syslog, is_too_long, local_time},
     systemd::{activated_sockets, sd_notify},
     terminal::{HiddenInput, is_socket, open_serial_port, serial_ports},
+    users::{USER_DATA, create_private_dir, detach, hand_over, home_of, is_listening, is_root, terminate},
 };
 
 /// Whether a port that was just closed can only be opened again with `SO_REUSEADDR`.
