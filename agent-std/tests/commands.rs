@@ -92,8 +92,8 @@ async fn help_starts_with_the_common_commands_and_ends_with_first_steps() {
     let (code, help, errors) = run_as("lictor", &["-h"]).await;
     assert_eq!((code, errors.as_str()), (0, ""));
     let first: Vec<&str> = help.lines().skip(2).take(5).filter_map(|line| line.split_whitespace().next()).collect();
-    assert_eq!(first, ["Common", "status", "agent", "cluster", "device"]);
-    assert!(help.contains("\nFirst steps:\n    lictor agent -dev "), "{help}");
+    assert_eq!(first, ["Common", "setup", "status", "agent", "cluster"]);
+    assert!(help.contains("\nFirst steps:\n    sudo lictor setup "), "{help}");
     assert_eq!(run_as("lictor", &[]).await, (127, String::new(), help));
 }
 

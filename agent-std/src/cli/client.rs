@@ -18,7 +18,7 @@ use hyper::Method;
 use indicatif::ProgressBar;
 use serde::de::DeserializeOwned;
 
-use super::{context::Context, flags, hints::FailedRequest, remote::Remote};
+use super::{context::Context, flags, hints::FailedRequest, remote::Remote, setup::server::Server};
 
 /// A configured client.
 pub struct Client {
@@ -81,7 +81,8 @@ impl Client {
         Client::new(context, matches).map_err(|error| format!("Error connecting to {name} agent: {error}"))
     }
 
-    /// Creates a client. Flags take precedence over environment variables, and these over defaults.
+    /// Creates a client. Flags take precedence over environment variables, and these over the server of
+    /// `setup`, with its management token.
     ///
     /// # Errors
     /// A token file cannot be read, or a setting is not supported.
@@ -90,7 +91,9 @@ impl Client {
             let given = flags::value(matches, flag).filter(|value| !value.is_empty()).map(str::to_owned);
             given.or_else(|| context.env(variable))
         };
-        let address = setting("http-addr", "CONSUL_HTTP_ADDR").unwrap_or_else(|| "127.0.0.1:8500".to_owned());
+        let own = Server::in_use(context, matches);
+        let address = setting("http-addr", "CONSUL_HTTP_ADDR").or_else(|| own.as_ref().map(Server::http_address));
+        let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
         let says = |variable: &str, word: bool| {
             context.env(variable).is_some_and(|given| agent_base::text::parse_bool(&given) == Some(word))
         };
@@ -113,7 +116,11 @@ impl Client {
             }
             endpoint => endpoint,
         };
-        let token = token(context, matches)?;
+        let token = match (token(context, matches)?, own.map(|server| server.management_token())) {
+            // The file is missing until `setup` has finished.
+            (None, Some(file)) if file.exists() => Some(read_token(&file.display().to_string())?),
+            (given, _) => given,
+        };
         let mut common = Vec::new();
         // Some commands do not have these flags.
         if let Ok(Some(dc)) = matches.try_get_one::<String>("datacenter") {

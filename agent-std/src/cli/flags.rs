@@ -1,6 +1,6 @@
 //! Functions that create flags, and the groups of flags that many commands share (groups H and S in cli.md §1).
 
-use std::ffi::OsStr;
+use std::{ffi::OsStr, path::PathBuf};
 
 use clap::{
     Arg, ArgAction, ArgMatches, Command,
@@ -8,7 +8,10 @@ use clap::{
 };
 use serde::Serialize;
 
-use super::context::{Context, Failure, Outcome};
+use super::{
+    context::{Context, Failure, Outcome},
+    setup::home::cluster_directory,
+};
 
 /// Heading of the flags for requests to an agent.
 pub const HTTP: &str = "HTTP API Options";
@@ -203,6 +206,11 @@ pub fn value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
     matches.get_one::<String>(name).map(String::as_str)
 }
 
+/// Returns the directory of the flag `-cluster`, if it was given.
+pub fn cluster(context: &Context<'_>, matches: &ArgMatches) -> Option<PathBuf> {
+    value(matches, "cluster").map(|given| cluster_directory(context, given))
+}
+
 /// Returns all values of a repeatable flag, or all positional arguments if `name` is `args`.
 pub fn values(matches: &ArgMatches, name: &str) -> Vec<String> {
     matches.get_many::<String>(name).map(|values| values.cloned().collect()).unwrap_or_default()
@@ -218,6 +226,19 @@ pub fn pairs(matches: &ArgMatches, name: &str) -> Result<Vec<(String, String)>, 
         None => Err(format!("invalid value {text:?} for flag -{name}: Missing \"=\" value in argument: {text}")),
     };
     values(matches, name).into_iter().map(pair).collect()
+}
+
+/// Returns the values of `-node-meta`. Consul writes `KEY=VALUE` in some commands and `KEY:VALUE` in others, so both
+/// work. A key has neither character.
+///
+/// # Errors
+/// Consul's message for a value without `=`.
+pub fn node_meta(matches: &ArgMatches) -> Result<Vec<(String, String)>, String> {
+    let pair = |text: String| match text.split_once(['=', ':']) {
+        Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
+        None => Err(format!("invalid value {text:?} for flag -node-meta: Missing \"=\" value in argument: {text}")),
+    };
+    values(matches, "node-meta").into_iter().map(pair).collect()
 }
 
 /// Returns the value of a numeric flag. `goflags` has already converted it to a decimal number.

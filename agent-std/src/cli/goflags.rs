@@ -15,7 +15,7 @@ pub const UINT: &str = "uint";
 pub const INT: &str = "int";
 
 /// The last words of the commands whose flags may also follow their arguments. These are only names, which begin with no hyphen.
-const FLAGS_AFTER_NAMES: [&str; 5] = ["history", "identify", "logs", "restart", "silence"];
+const FLAGS_AFTER_NAMES: [&str; 6] = ["history", "identify", "logs", "restart", "setup", "silence"];
 
 /// Why Go's flag package would refuse the arguments. The texts are the same as in Go.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,6 +19,7 @@ use super::{
     Spec, commands,
     context::{Context, Failure},
     remote::Remote,
+    setup::server::Server,
 };
 
 /// A file with a service.
@@ -49,9 +50,19 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     (distance(&found) <= (word.chars().count() / 3).max(1)).then_some(found)
 }
 
-/// Words that people try, and the commands that answer them.
-const MEANT: [(&str, &str); 5] =
-    [("health", "status"), ("nodes", "catalog nodes"), ("overview", "status"), ("ps", "status"), ("top", "status")];
+/// Words that people try in a group of commands, and the commands that answer them.
+const MEANT: [(&str, &str, &str); 10] = [
+    ("", "health", "status"),
+    ("", "init", "setup"),
+    ("", "install", "setup"),
+    ("", "nodes", "catalog nodes"),
+    ("", "overview", "status"),
+    ("", "ps", "status"),
+    ("", "top", "status"),
+    ("device", "delete", "remove"),
+    ("device", "reboot", "restart"),
+    ("device", "reset", "restart"),
+];
 
 /// Returns a hint for an unknown command. `args` are all arguments, and `group` is the group of commands before the
 /// unknown word.
@@ -61,14 +72,18 @@ pub fn unknown_command(product: Product, group: &str, word: &str) -> Option<Stri
         Some((parent, name)) => (parent == group).then_some(name),
         None => group.is_empty().then_some(spec.path),
     });
-    let meant = MEANT.iter().find(|(tried, _)| group.is_empty() && product == Product::Lictor && *tried == word);
-    let name = meant.map(|(_, name)| *name).or_else(|| nearest(word, names))?;
+    let meant =
+        MEANT.iter().find(|(within, tried, _)| *within == group && product == Product::Lictor && *tried == word);
+    let name = meant.map(|(.., name)| *name).or_else(|| nearest(word, names))?;
     let space = if group.is_empty() { "" } else { " " };
     Some(format!("there is no command {group}{space}{word}. Did you mean {} {group}{space}{name}?", product.command()))
 }
 
 /// Returns a hint for an unknown flag.
 pub fn unknown_flag(command: &Command, flag: &str) -> Option<String> {
+    if (command.get_name(), flag) == ("add", "board") {
+        return Some("`device setup` adds a board. This command is for sleeping devices".to_owned());
+    }
     let name = nearest(flag, command.get_arguments().filter_map(clap::Arg::get_long))?;
     Some(format!("did you mean -{name}?"))
 }
@@ -89,6 +104,10 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
     }
     let failed = context.terminal.failed.lock().ok()?.take()?;
     let command = context.product.command();
+    let own = Server::of_user(context);
+    if let Some(server) = own.filter(|server| failed.kind == ErrorKind::NotListening && !server.answers()) {
+        return Some(format!("your server is not running: `{} setup` starts it", server.command(context)));
+    }
     match failed.kind {
         ErrorKind::NotListening if failed.status == 0 => Some(format!(
             "is an agent running there? `{command} agent -dev` starts one to try things. -http-addr or \

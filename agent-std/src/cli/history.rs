@@ -1,6 +1,6 @@
 //! `history`: lists earlier problems, restarts and updates, with the availability of a node or service.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use agent_base::{
     model::{Availability, EntryType, History, HistoryEntry},
@@ -82,7 +82,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Creates the client for the history and silences. It uses the management token of `-cluster`, if that is given.
 pub(super) fn connect(context: &Context<'_>, matches: &ArgMatches) -> Result<Client, String> {
-    let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+    let admin = Admin::of_flags(context, matches)?;
     Ok(admin.client.with_timeout(TIMEOUT))
 }
 

@@ -1,4 +1,6 @@
-//! `notify test`: makes a server send a test alert.
+//! `notify`: sets alerts up, and makes a server send a test alert.
+
+pub(super) mod setup;
 
 use std::{collections::BTreeMap, thread, time::Duration};
 
@@ -15,10 +17,11 @@ use super::{
 
 pub(super) const GROUP: Spec = Spec {
     path: "notify",
-    synopsis: "Tests the alerts that servers send",
+    synopsis: "Sets up and tests the alerts that servers send",
     usage: "<subcommand> [options]",
     about: "Servers send an alert when a problem starts and when it is resolved, if their config files have a block \
-            such as lictor { notify { url = \"https://ntfy.sh/TOPIC\" } }.",
+            such as lictor { notify { url = \"https://ntfy.sh/TOPIC\" } }.\n\n\
+            $ sudo {cmd} notify setup",
     kind: CommandKind::Group,
     ours: true,
 };
@@ -43,14 +46,7 @@ const POLLS: (u32, Duration) = (8, Duration::from_millis(250));
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
-    let answer = client.put("/v1/agent/notify/test", &[], "").map_err(|error| match error {
-        ClientError::Status { status: 404, .. } => {
-            "This agent does not support alerts: it is a Consul agent, or an older version of Lictor".to_owned()
-        }
-        ClientError::Status { status: 500, body } => body,
-        error => format!("Error sending a test alert: {error}"),
-    })?;
-    let lines: Vec<String> = serde_json::from_slice(&answer).map_err(|error| ClientError::from(error).to_string())?;
+    let lines = send_test(&client)?;
     lines.iter().for_each(|line| context.say(line));
     let mut servers = deliveries(&client);
     for _ in 0..POLLS.0 {
@@ -76,6 +72,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     });
     let failing: Vec<String> = failing.collect();
     if failing.is_empty() { Ok(()) } else { Err(failing.join("\n").into()) }
+}
+
+/// Makes the agent send a test message, and returns its report.
+fn send_test(client: &Client) -> Result<Vec<String>, String> {
+    let answer = client.put("/v1/agent/notify/test", &[], "").map_err(|error| match error {
+        ClientError::Status { status: 404, .. } => {
+            "This agent does not support alerts: it is a Consul agent, or an older version of Lictor".to_owned()
+        }
+        ClientError::Status { status: 500, body } => body,
+        error => format!("Error sending a test alert: {error}"),
+    })?;
+    serde_json::from_slice(&answer).map_err(|error| ClientError::from(error).to_string())
 }
 
 /// Returns what each live server announces about its receiver, by its name.

@@ -5,7 +5,7 @@ use super::Spec;
 /// The headings, each with its commands in the order in which they are shown. Every top-level command is in exactly
 /// one group.
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Common commands", &["status", "agent", "cluster", "device", "services", "acl", "snapshot"]),
+    ("Common commands", &["setup", "status", "agent", "cluster", "device", "services", "acl", "snapshot"]),
     ("Problems and alerts", &["history", "silence", "notify"]),
     ("Nodes and members", &["members", "catalog", "join", "leave", "force-leave", "maint", "rtt"]),
     ("Key/value store and automation", &["kv", "lock", "watch", "event", "exec", "query"]),
@@ -21,9 +21,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
 /// The text below the groups.
 pub(super) const FIRST_STEPS: &str = concat!(
     "First steps:\n",
-    "    lictor agent -dev    Starts a test agent, with the web UI at\n",
-    "                         http://127.0.0.1:8500/ui/\n",
-    "    lictor status        Shows its state, in a second terminal\n",
+    "    sudo lictor setup    Makes this machine a secure server\n",
+    "    lictor device setup  Adds a board, or an emulated one\n",
+    "    lictor status        Shows what works, and what does not\n",
+    "    lictor agent -dev    Starts a test agent that stores nothing\n",
     "    lictor COMMAND -h    Shows the flags and examples of a command\n",
     "\n",
     "Tutorial and manual: ",

@@ -36,7 +36,10 @@ pub(super) const REGISTER: Spec = Spec {
     usage: "[options] [FILE...]",
     about: "Registers the services of configuration files, or one described by flags.\n\n\
             $ {cmd} services register web.json\n\n\
-            $ {cmd} services register -name=web -port=8080 -http=/",
+            $ {cmd} services register -name=web -port=8080 -http=/\n\n\
+            With -address, the agent watches another machine, such as a NAS or a printer:\n\n\
+            $ {cmd} services register -name=nas -address=192.168.1.20 -port=80 -http=/\n\n\
+            $ {cmd} services register -name=printer -address=192.168.1.21 -port=631 -tcp",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
@@ -45,13 +48,14 @@ pub(super) const REGISTER: Spec = Spec {
                     "A page of the service, such as / or http://10.0.0.5/health. The service is healthy while the page answers."
                 }),
                 flags::text("id", "string", "Id of the service; its name by default."),
-                flags::text("interval", "duration", "How often to request the URL of -http. The default is 10s."),
+                flags::text("interval", "duration", "How often to run the check of -http or -tcp. The default is 10s."),
                 flags::text("kind", "string", "Kind of the service."),
                 flags::list("meta", "value", "Metadata, key=value. May be given several times."),
                 flags::text("name", "string", "Name of the service."),
                 flags::text("namespace", "default", "Namespaces exist in Consul Enterprise only."),
                 flags::text("port", goflags::INT, "Port of the service."),
                 flags::list("tag", "value", "A tag. May be given several times."),
+                flags::ours(flags::switch("tcp", "The service is healthy while its port accepts connections.")),
                 flags::list("tagged-address", "value", "Named address, name=address:port. May be given several times."),
             ])
         },
@@ -85,7 +89,7 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         (false, false) => return Err("Service registration requires arguments or -id, not both.".into()),
         (true, false) => vec![from_flags(matches, name)?],
         (false, true) => {
-            let own = ["address", "http", "id", "interval", "kind", "meta", "port", "tag", "tagged-address"];
+            let own = ["address", "http", "id", "interval", "kind", "meta", "port", "tag", "tagged-address", "tcp"];
             flags::refuse(matches, &own, "cannot be used with a file: write it into the file, or use -name instead")?;
             from_files(&files)?
         }
@@ -174,7 +178,11 @@ fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
-    flags::needs(matches, "interval", "http")?;
+    flags::excludes(matches, "tcp", &["http"])?;
+    flags::needs(matches, "tcp", "port")?;
+    if !flags::is_given(matches, "tcp") && !flags::is_given(matches, "http") {
+        flags::refuse(matches, &["interval"], "needs -http or -tcp")?;
+    }
     if flags::value(matches, "http") == Some("") {
         return Err("-http is empty, so the service would have no check: write -http=/".to_owned());
     }
@@ -188,8 +196,12 @@ fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
     if !text("kind").is_empty() {
         service["kind"] = text("kind").into();
     }
+    let interval = if text("interval").is_empty() { "10s" } else { text("interval") };
+    if flags::is_on(matches, "tcp") {
+        service["check"] =
+            json!({ "tcp": format!("{}:{}", host(text("address")), text("port")), "interval": interval });
+    }
     if !text("http").is_empty() {
-        let interval = if text("interval").is_empty() { "10s" } else { text("interval") };
         service["check"] = json!({ "http": page(text("http"), text("address"), text("port"))?, "interval": interval });
     }
     let mut tagged = Map::new();
@@ -224,12 +236,16 @@ fn page(given: &str, address: &str, port: &str) -> Result<String, String> {
     if port.is_empty() {
         return Err(format!("-http={given} needs -port, or a whole URL"));
     }
-    let host = match address {
+    Ok(format!("http://{}:{port}/{}", host(address), given.trim_start_matches('/')))
+}
+
+/// Returns the host that a check calls, for the address of its service.
+fn host(address: &str) -> String {
+    match address {
         "" => "127.0.0.1".to_owned(),
         address if address.contains(':') => format!("[{address}]"),
         address => address.to_owned(),
-    };
-    Ok(format!("http://{host}:{port}/{}", given.trim_start_matches('/')))
+    }
 }
 
 /// Returns the definitions in `paths`, which are files or folders. As in Consul, the list `services` of a file comes
@@ -294,7 +310,9 @@ mod tests {
             (&["services", "register", "-http=/", "web.json"], {
                 "-http cannot be used with a file: write it into the file, or use -name instead\n"
             }),
-            (&["services", "register", "-name=a", "-interval=1s"], "-interval needs -http\n"),
+            (&["services", "register", "-name=a", "-interval=1s"], "-interval needs -http or -tcp\n"),
+            (&["services", "register", "-name=a", "-tcp"], "-tcp needs -port\n"),
+            (&["services", "register", "-name=a", "-port=1", "-tcp", "-http=/"], "-http cannot be used with -tcp\n"),
             (&["services", "deregister"], "Service deregistration requires at least one argument or -id.\n"),
             (
                 &["services", "deregister", "-id=a", "x"],

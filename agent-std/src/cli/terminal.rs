@@ -14,6 +14,8 @@ use super::hints::FailedRequest;
 pub struct Terminal {
     /// Whether standard error is a terminal, so that errors are followed by hints.
     pub has_hints: bool,
+    /// Whether standard input is a terminal, so that somebody can answer questions.
+    pub can_ask: bool,
     /// Whether standard output is a terminal that shows colours.
     pub has_colours: bool,
     /// The last request that has failed, for a hint.
@@ -27,6 +29,7 @@ impl Terminal {
         let is_dumb = std::env::var_os("TERM").is_none_or(|terminal| terminal == "dumb");
         Terminal {
             has_hints: io::stderr().is_terminal(),
+            can_ask: io::stdin().is_terminal(),
             has_colours: io::stdout().is_terminal() && !is_set("NO_COLOR") && !is_dumb,
             failed: Arc::default(),
         }

@@ -19,6 +19,6 @@ pub(super) const GROUP: Spec = Spec {
 
 /// Converts the `-node-meta=key=value` flags to `node-meta=key:value` parameters.
 fn node_meta(matches: &ArgMatches) -> Result<Vec<(&'static str, String)>, String> {
-    let pairs = flags::pairs(matches, "node-meta")?;
+    let pairs = flags::node_meta(matches)?;
     Ok(pairs.into_iter().map(|(key, value)| ("node-meta", format!("{key}:{value}"))).collect())
 }

@@ -7,14 +7,14 @@ use clap::ArgMatches;
 use super::{folder::Machine, silently};
 use crate::cli::{
     Spec,
-    context::{Context, Failure, Outcome},
-    goflags, tls,
+    context::{Context, Outcome},
+    nested, tls,
 };
 
 /// Days for which the certificates are valid: five years, as long as the authority.
 pub(super) const DAYS: u64 = 1825;
 /// The certificate of the authority, in the cluster's folder and in that of each machine.
-pub(super) const AUTHORITY: &str = "consul-agent-ca.pem";
+pub(in crate::cli) const AUTHORITY: &str = "consul-agent-ca.pem";
 /// The authority's key, which is only in the cluster's folder.
 pub(super) const AUTHORITY_KEY: &str = "consul-agent-ca-key.pem";
 
@@ -56,12 +56,7 @@ fn quietly(
     args: &[String],
     folder: &Path,
 ) -> Result<(), String> {
-    let command = spec.command();
-    let line = goflags::to_clap(&command, args).map_err(|error| error.to_string())?;
-    let line = std::iter::once(spec.path.to_owned()).chain(line);
-    let matches = command.try_get_matches_from(line).map_err(|error| error.to_string())?;
-    silently(context, context.env, |silent| create(silent, &matches, folder)).map_err(|failure| match failure {
-        Failure::Text(text) | Failure::Usage(text) => text,
-        Failure::Code(code) => format!("{} returned {code}", spec.path),
-    })
+    let matches = nested::matches(spec, args)?;
+    silently(context, context.env, |silent| create(silent, &matches, folder))
+        .map_err(|failure| nested::text(spec, failure))
 }

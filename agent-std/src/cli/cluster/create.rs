@@ -14,7 +14,7 @@ use clap::ArgMatches;
 
 use super::{
     certificates::{self, AUTHORITY},
-    folder::{self, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, Machine, Tokens},
+    folder::{self, ALERTS_FILE, Acls, CHANNEL_FILE, Config, GATEWAY_FILE, Machine, Tokens},
     shared::{self, Cluster},
     update,
 };
@@ -22,6 +22,8 @@ use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, none},
     flags,
+    input::credentials,
+    setup::{home::cluster_directory, server::Server},
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -52,7 +54,7 @@ pub(in crate::cli) const SPEC: Spec = Spec {
                 }),
                 flags::text("data-dir", "string", "The data directory on each machine. The default is /var/lib/lictor."),
                 flags::text("datacenter", "string", "The datacenter. The default is dc1."),
-                flags::text("dir", "string", "The cluster directory to write to. The default is cluster."),
+                flags::text("dir", "string", "The cluster directory to write to. The default is cluster, or that of `setup`."),
                 flags::list("gateway", "name", {
                     "Make the server or client with this name or address a gateway for sleeping and MQTT devices. `acl enable` \
                      lets it write all nodes and services. May be given several times."
@@ -78,7 +80,7 @@ const GATEWAY: &str = "# Sleeping devices report to this agent, on UDP port 8304
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let given = |flag: &str| flags::value(matches, flag).filter(|text| !text.is_empty());
-    let folder = PathBuf::from(given("dir").unwrap_or(folder::DEFAULT));
+    let folder = directory(context, given("dir").unwrap_or(folder::DEFAULT), &flags::values(matches, "server"))?;
     let configs = folder::configs(&folder)?;
     let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &configs)?;
     let gateways = gateways(&flags::values(matches, "gateway"), &machines)?;
@@ -91,6 +93,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let datacenter = shared::datacenter(given("datacenter"), &machines, &configs)?;
     let (configs, elsewhere): (Vec<_>, Vec<_>) = configs.into_iter().partition(|config| config.is_in(&datacenter));
     let cluster = Cluster::find(context, matches, &folder, datacenter, (&machines, &configs))?;
+    let is_growing = configs.len() == 1 && machines.len() > 1 && cluster.rivals.is_empty();
     let updated = update_files(context, &folder, &cluster, &machines, &configs)?;
     for config in elsewhere {
         context.say(&format!("==> Skipped {}, which is in another datacenter", folder.join(config.name).display()));
@@ -109,6 +112,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if !exists {
             write(context, &folder, machine, &cluster)?;
         }
+        if !exists && machine.is_server {
+            inherit_alerts(&folder, &configs, &own)?;
+        }
         let added = add_files(&folder, &machine.name, gateways.contains(&machine))?;
         if !exists {
             context.say(&format!("==> Saved {}, for {}", own.display(), machine.address));
@@ -121,6 +127,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             extended.push(machine.name.as_str());
             needs_upgrade |= added.contains(&CHANNEL_FILE);
         }
+    }
+    if let Some(server) = Server::of_user(context).filter(|server| server.home.cluster() == folder) {
+        if is_growing {
+            explain_growth(context, &server);
+            return Ok(());
+        }
+        let command = server.command(context);
+        context.say(&format!("\nOn this machine, `{command} setup` copies the files, and restarts the server."));
     }
     explain_changes(context, &cluster, &updated);
     if needs_upgrade {
@@ -142,6 +156,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         folder.display()
     ));
     Ok(())
+}
+
+/// Returns the directory to write to. That of `setup` is only taken if one of its servers is listed, because the user may
+/// also want a second cluster.
+fn directory(context: &Context<'_>, given: &str, servers: &[String]) -> Result<PathBuf, String> {
+    let found = cluster_directory(context, given);
+    let is_listed = |config: &Config| {
+        servers.iter().any(|text| text.rsplit('=').next().and_then(|address| address.parse().ok()) == config.address)
+    };
+    Ok(if folder::configs(&found)?.iter().any(is_listed) { found } else { PathBuf::from(given) })
 }
 
 /// Saves what the machines share, and updates their config files. Writes nothing if one of these cannot be updated.
@@ -174,6 +198,18 @@ fn update_files(
         }
     }
     Ok(updated)
+}
+
+/// Says how the single server of `setup` gets company. It restarts last, so that others answer in the meantime.
+fn explain_growth(context: &mut Context<'_>, server: &Server) {
+    context.say(&format!(
+        "\nNext:\n\n\
+         1. Run `{} acl enable`, which activates the new tokens.\n\
+         2. Copy the contents of each new directory to /etc/lictor on its machine, and start the agent there.\n\
+         3. Run `{} setup` here, which restarts this server with its new files.",
+        context.product.command(),
+        server.command(context)
+    ));
 }
 
 /// Says what to do after the servers or the gossip key have changed.
@@ -268,6 +304,18 @@ fn gateways<'a>(given: &[String], machines: &'a [Machine]) -> Result<Vec<&'a Mac
         })
     };
     given.iter().map(find).collect()
+}
+
+/// Gives a new server the file of `notify setup`, because any server may become the leader that sends alerts.
+fn inherit_alerts(folder: &Path, known: &[Config], own: &Path) -> Result<(), String> {
+    let mut files =
+        known.iter().filter(|config| config.is_server()).map(|config| folder.join(&config.name).join(ALERTS_FILE));
+    match files.find(|file| file.exists()) {
+        Some(file) if !own.join(ALERTS_FILE).exists() => {
+            folder::write(&own.join(ALERTS_FILE), &credentials(&file, &file.display().to_string())?)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Writes the config files for boards and devices that a machine lacks, and returns their names. They are files of their

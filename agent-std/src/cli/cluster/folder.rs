@@ -9,6 +9,7 @@
 //! cluster/server-1/acl.hcl          its settings for ACLs, with its tokens
 //! cluster/server-1/boards.hcl       on servers: turns the encrypted channel for boards on
 //! cluster/server-1/gateway.hcl      on gateways of devices; `acl enable` gives them their rights
+//! cluster/boards.d/oven/            from `device setup`: the settings of a board, and the flash of an emulated one
 //! ```
 
 use std::{
@@ -38,6 +39,9 @@ pub(in crate::cli) const GOSSIP_KEY: &str = "gossip-key";
 pub(in crate::cli) const CHANNEL_FILE: &str = "boards.hcl";
 /// The config file that makes a machine a gateway of devices.
 pub(in crate::cli) const GATEWAY_FILE: &str = "gateway.hcl";
+
+/// The config file of a server that says where alerts go.
+pub(in crate::cli) const ALERTS_FILE: &str = "alerts.hcl";
 
 /// A machine of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,6 +189,11 @@ pub(in crate::cli) fn write_acls(folder: &Path, machine: &str, acls: &Acls) -> R
 
 fn acl_file(folder: &Path, machine: &str) -> PathBuf {
     folder.join(machine).join("acl.hcl")
+}
+
+/// Returns the directory with the files of a board. No machine can have a dot in its name.
+pub(in crate::cli) fn board(folder: &Path, name: &str) -> PathBuf {
+    folder.join("boards.d").join(name.to_ascii_lowercase())
 }
 
 /// Returns the machines that have settings for ACLs in `folder`, in the order of their names.

@@ -9,6 +9,8 @@ mod running;
 mod shared;
 mod update;
 
+pub(super) use certificates::AUTHORITY;
+
 use super::{CommandKind, Spec, context::Context};
 
 pub(super) const GROUP: Spec = Spec {

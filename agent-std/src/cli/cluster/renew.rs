@@ -3,11 +3,7 @@
 //! The authority keeps its name and its key. So agents with old and with new certificates accept each other, and it does
 //! not matter in which order the machines get theirs.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use agent_base::text::io_error_text;
 use clap::ArgMatches;
@@ -19,7 +15,9 @@ use super::{
 use crate::cli::{
     CommandKind, Spec,
     context::{Context, Outcome, none},
-    flags, tls,
+    flags,
+    setup::home::cluster_directory,
+    tls,
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -42,7 +40,7 @@ const DRAFTS: &str = ".renewed";
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let given = flags::value(matches, "dir").filter(|text| !text.is_empty());
-    let folder = PathBuf::from(given.unwrap_or(folder::DEFAULT));
+    let folder = cluster_directory(context, given.unwrap_or(folder::DEFAULT));
     let machines = folder::certified(&folder)?;
     if machines.is_empty() {
         return Err(format!(

@@ -14,7 +14,7 @@ use super::{
     history::History,
     running::{self, Running},
 };
-use crate::cli::{context::Context, flags, keygen};
+use crate::cli::{context::Context, flags, keygen, setup::home::Home};
 
 /// The settings that do not depend on the machine.
 pub(super) struct Cluster {
@@ -46,9 +46,13 @@ impl Cluster {
         datacenter: String,
         (machines, configs): (&[Machine], &[Config]),
     ) -> Result<Cluster, String> {
+        // Other machines do not have the directories of this user's own server.
+        let home = Home::find(context);
         let directory = |flag, default: &str, of: fn(&Config) -> Option<&str>| {
             let has_new = machines.iter().any(|machine| configs.iter().all(|config| config.name != machine.name));
-            let mut known = configs.iter().filter(|config| config.is_server()).chain(configs).filter_map(of);
+            let known = configs.iter().filter(|config| config.is_server()).chain(configs).filter_map(of);
+            let mut known =
+                known.filter(|path| !home.as_ref().is_ok_and(|home| Path::new(path).starts_with(&home.path)));
             match flags::value(matches, flag).filter(|text| !text.is_empty()) {
                 None => Ok(known.next().unwrap_or(default).to_owned()),
                 Some(given) if has_new || known.any(|known| Path::new(known) == Path::new(given)) => {

@@ -69,6 +69,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let gateways = client.get::<Vec<Value>>(&format!("/v1/catalog/service/{SERVICE}"), &[]);
     if gateways.is_ok_and(|gateways| gateways.is_empty()) {
         context.hint("no agent is a gateway yet: add lictor { devices {} } to the config file of one, and restart it");
+        context
+            .hint("this is a sleeping device. For a board with Lictor's firmware, remove it, and run `device setup`");
     }
     let Some(out) = flags::value(matches, "out") else {
         context.say(&serde_json::to_value(ByteString(record.key.to_vec())).map_or(String::new(), text));

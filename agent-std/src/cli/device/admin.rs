@@ -15,7 +15,9 @@ use crate::cli::{
     client::{Client, ClientError},
     cluster::{folder::MANAGEMENT, silently},
     context::Context,
+    flags,
     remote::succeeded,
+    setup::server::Server,
 };
 
 /// Timeout of a request. The slowest one lists the gossip keys: in a pool of 10,000 members, it waits 16 s for answers.
@@ -95,9 +97,18 @@ impl Admin {
         let env = |name: &str| match name {
             "CONSUL_HTTP_TOKEN" if !own.is_empty() => Some(own.clone()),
             "CONSUL_HTTP_TOKEN_FILE" if !own.is_empty() => None,
+            "CONSUL_HTTP_ADDR" => context.env(name).or_else(|| Server::address_for(context, folder?)),
             _ => (context.env)(name),
         };
         silently(context, &env, |with_token| Client::connect(with_token, matches)).map(|client| Admin { client })
+    }
+
+    /// Creates the client of a command with the flag `-cluster`.
+    ///
+    /// # Errors
+    /// See [`Admin::connect`].
+    pub fn of_flags(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, String> {
+        Admin::connect(context, matches, flags::cluster(context, matches).as_deref())
     }
 
     /// Reads a list. Go encodes an empty one as null.

@@ -1,7 +1,5 @@
 //! `device admit`: gives existing tokens the role that makes them keys of the encrypted channel.
 
-use std::path::Path;
-
 use agent_core::wire::channel::ROLE;
 use clap::ArgMatches;
 use serde_json::{Value, json};
@@ -44,7 +42,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if args.is_empty() {
         return Err(Failure::Usage("Missing ACCESSOR_ID argument".to_owned()));
     }
-    let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+    let admin = Admin::of_flags(context, matches)?;
     let acls = BoardAcls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
     let found =
         (1..).zip(&args).map(|(number, id)| find(&acls.tokens, id).map_err(|why| format!("Argument {number} {why}")));

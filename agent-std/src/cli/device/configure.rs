@@ -151,7 +151,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::excludes(matches, "each", &["node"])?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
-    let (key, cluster) = (needed("key")?, flags::value(matches, "cluster").map(Path::new));
+    let (key, cluster) = (needed("key")?, flags::cluster(context, matches));
     let gossip = if cluster.is_some() { flags::value(matches, "encrypt-file") } else { Some(needed("encrypt-file")?) };
     let plan = stages::plan(matches, Goal::Settings, "30s")?;
     let mut files = Files::new(context.input);
@@ -164,7 +164,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let key = key::read(key, &mut files)?;
     let text = files.text(gossip)?;
-    let admin = Admin::connect(context, matches, cluster)?;
+    let admin = Admin::connect(context, matches, cluster.as_deref())?;
     let gossip = match gossip {
         Some(path) => gossip_key(&text).map_err(|why| format!("Error in {path}: {why}"))?,
         None => {

@@ -1,7 +1,6 @@
 //! `device restart` and `device identify`, and the request to a board that they share with `device logs`.
 
 use std::{
-    path::Path,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -85,7 +84,7 @@ pub(in crate::cli) fn common_flags(command: Command) -> Command {
 impl Target {
     pub fn of(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, Failure> {
         let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-        let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+        let admin = Admin::of_flags(context, matches)?;
         Ok(Target { client: admin.client.with_timeout(REQUEST_TIMEOUT), name })
     }
 
@@ -96,7 +95,7 @@ impl Target {
     }
 
     /// Returns the board's node in the catalog, or null.
-    fn node(&self) -> Result<Value, ClientError> {
+    pub fn node(&self) -> Result<Value, ClientError> {
         self.client.get::<Value>(&format!("/v1/catalog/node/{}", self.name), &[]).map(|found| found["Node"].clone())
     }
 }
@@ -160,7 +159,7 @@ fn identify(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-fn duration(matches: &ArgMatches, flag: &str, default: &str) -> Result<Duration, String> {
+pub(super) fn duration(matches: &ArgMatches, flag: &str, default: &str) -> Result<Duration, String> {
     let text = flags::value(matches, flag).unwrap_or(default);
     let span = parse_duration(text).ok().map(|span| span.duration()).filter(|span| span.as_secs() > 0);
     span.ok_or_else(|| format!("invalid value {text:?} for flag -{flag}: give at least 1s, such as {default}"))

@@ -197,7 +197,9 @@ impl Enrolment {
                 false => format!("{name} keeps its token, with the policy {}", board_acls::policy_name(name)),
             });
             let is_gone = replaces.as_ref().map_or(Ok(false), |tokens| self.lock_out(context, name, tokens))?;
-            if self.nodes.can_expect() && (is_gone || self.nodes.is_new(name)) {
+            let is_free =
+                self.nodes.is_new(name) || (kept.is_none() && replaces.is_none() && self.nodes.is_stray(name));
+            if self.nodes.can_expect() && (is_gone || is_free) {
                 self.nodes.expect(&self.admin, name, meta.clone()).map_err(|error| {
                     format!(
                         "Error registering the node {name}: {error}. The new settings are valid. Repeat the command with a \
@@ -265,6 +267,7 @@ impl Enrolment {
             }
             None if tokens.is_empty() => return Ok(new(None)),
             _ if existing == Existing::Replace => return Ok(new(Some(tokens))),
+            _ if tokens.is_empty() && self.nodes.is_stray(&name) => return Ok(new(None)),
             _ => {}
         }
         // If the output file has the board's token, the command is being repeated for the same board.

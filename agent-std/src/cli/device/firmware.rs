@@ -20,19 +20,31 @@ const MOST: u64 = 256 << 20;
 /// Maximum length of the checksums: 1 MiB.
 const MOST_SUMS: u64 = 1 << 20;
 
+/// Why packages may lack the Pico W.
+const PICO_W_ADVICE: &str = ". Its radio needs files that are not free: boards/pico-w/README.md shows how to build it";
+/// The directory of the package `lictor-firmware`, below a prefix.
+const PACKAGED: &str = "share/lictor/firmware";
+
+/// Returns the directory of the package, if it is installed: beside this program, or in the usual places.
+pub fn packaged() -> Option<PathBuf> {
+    let own = std::env::current_exe().ok().and_then(|program| Some(program.parent()?.parent()?.to_owned()));
+    let prefixes = own.into_iter().chain(["/usr/local", "/usr"].map(PathBuf::from));
+    prefixes.map(|prefix| prefix.join(PACKAGED)).find(|folder| folder.join(SUMS).is_file())
+}
+
 /// Returns the path of the firmware for `board`. `given` is a firmware file, or a folder with one for each board.
-/// Without it, the current folder is taken if it has checksums.
+/// Without it, the current folder is taken if it has checksums, and else that of the package.
 ///
 /// # Errors
 /// There is no firmware; the text says what to give.
 pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String> {
-    let given = match given {
-        Some(path) => Path::new(path),
-        None if Path::new(SUMS).is_file() => Path::new("."),
-        None => return Err("Missing FIRMWARE argument: an ELF file, or a directory with prebuilt firmware".to_owned()),
-    };
+    let here = || Path::new(SUMS).is_file().then(|| PathBuf::from("."));
+    let given = given.map(PathBuf::from).or_else(here).or_else(packaged).ok_or(
+        "Missing FIRMWARE argument: an ELF file, or a directory with prebuilt firmware. Or install the package \
+         lictor-firmware",
+    )?;
     if !given.is_dir() {
-        return Ok(given.to_owned());
+        return Ok(given);
     }
     let board =
         board.ok_or("With a directory, specify the board or your product with -board. Or give the path of a file")?;
@@ -48,7 +60,8 @@ pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String>
         ));
     }
     if !path.is_file() {
-        return Err(format!("{} has no firmware for {board}", given.display()));
+        let why = if board == super::flash::PICO_W { PICO_W_ADVICE } else { "" };
+        return Err(format!("{} has no firmware for {board}{why}", given.display()));
     }
     match checksum(&path)? {
         Some(_) => Ok(path),
@@ -191,7 +204,8 @@ mod tests {
         fs::write(folder.path().join(SUMS), format!("{} *esp32-c3.elf\n", "0".repeat(64))).unwrap();
         assert_eq!(find(Some(path), Some("esp32-c3")), Ok(elf.clone()));
         assert_eq!(find(elf.to_str(), None), Ok(elf));
-        assert!(find(None, Some("esp32-c3")).unwrap_err().starts_with("Missing FIRMWARE argument"));
+        let is_missing = find(None, Some("esp32-c3")).is_err_and(|why| why.starts_with("Missing FIRMWARE argument"));
+        assert_eq!(is_missing, packaged().is_none());
     }
 
     #[test]

@@ -4,12 +4,14 @@ use std::{thread::sleep, time::Duration};
 
 use agent_base::{model::BoardLog, text::one_line};
 use agent_core::log_ring::{Code, Kind};
+use agent_embedded::report::BOARD;
 use clap::ArgMatches;
 use hyper::Method;
 
 use super::{
     control::{Target, common_flags, explain},
     defmt::{Elf, Item},
+    firmware,
 };
 use crate::cli::{
     CommandKind, Spec,
@@ -31,7 +33,8 @@ pub(crate) const SPEC: Spec = Spec {
         flags: |command| {
             common_flags(command)
                 .arg(flags::list("elf", "file", {
-                    "The ELF file of the board's firmware. Repeat it for the other slot, or for the release before."
+                    "The ELF file of the board's firmware. Repeat it for the other slot, or for the release before. The \
+                     default is that of the package lictor-firmware."
                 }))
                 .arg(flags::switch("follow", "Keep printing new lines, also after a restart of the board."))
         },
@@ -63,7 +66,7 @@ struct Reader {
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
-    let elves = flags::values(matches, "elf").into_iter().map(Elf::read).collect::<Result<Vec<_>, _>>()?;
+    let mut elves = flags::values(matches, "elf").into_iter().map(Elf::read).collect::<Result<Vec<_>, _>>()?;
     let (target, follows) = (Target::of(context, matches)?, flags::is_on(matches, "follow"));
     let fetch =
         |from: u32| Ok(target.ask(Method::GET, "logs", &[("from", &from.to_string())])?.log.unwrap_or_default());
@@ -73,6 +76,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         match reader.read(fetch) {
             Ok((entries, code)) => {
                 let runs = runs(&entries, code);
+                if is_first && elves.is_empty() {
+                    elves = packaged(&target);
+                    elves.retain(|elf| runs.iter().any(|(code, _)| elf.has(*code)));
+                }
                 if is_first {
                     check(context, &target.name, &elves, &runs)?;
                 }
@@ -97,6 +104,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
         sleep(FOLLOW_INTERVAL);
     }
+}
+
+/// Returns the firmware for both slots of this kind of board, as far as the package has it.
+fn packaged(target: &Target) -> Vec<Elf> {
+    let node = target.node().unwrap_or_default();
+    let board = node["Meta"][BOARD].as_str().filter(|board| firmware::check_name(board).is_ok());
+    let Some((folder, board)) = firmware::packaged().zip(board) else { return Vec::new() };
+    let files = ["elf", "second.elf"].map(|ending| folder.join(format!("{board}.{ending}")));
+    files.iter().filter_map(|file| Elf::read(file.display().to_string()).ok()).collect()
 }
 
 /// Whether `-follow` goes on after this error. At first, it only waits for the board.

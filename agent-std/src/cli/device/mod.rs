@@ -3,7 +3,7 @@
 pub(super) mod add;
 pub(super) mod admin;
 pub(super) mod admit;
-mod ask;
+pub(super) mod ask;
 pub(super) mod board_acls;
 mod brokers;
 pub(super) mod cluster_settings;
@@ -34,6 +34,7 @@ pub(super) mod remove;
 pub(super) mod report;
 mod rules;
 mod settings;
+pub(super) mod setup;
 pub(super) mod show;
 pub(super) mod sign;
 mod sleeping;
@@ -51,7 +52,8 @@ pub(super) const GROUP: Spec = Spec {
     usage: "<subcommand> [options] [args]",
     about: "Manages boards and devices. A board is a microcontroller whose firmware runs an agent: provision it, \
             flash it, and send it OTA updates and new settings. A device is a node without an agent, for which a \
-            gateway reports: a sleeping device or an MQTT device.",
+            gateway reports: a sleeping device or an MQTT device.\n\n\
+            $ {cmd} device setup",
     kind: CommandKind::Group,
     ours: true,
 };

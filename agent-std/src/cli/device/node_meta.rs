@@ -48,10 +48,10 @@ pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<Strin
 /// Reads the value of a flag `-node-meta`.
 ///
 /// # Errors
-/// It has no colon.
+/// It has neither a colon nor an equals sign.
 pub fn flag(text: &str) -> Result<(String, String), String> {
     let (key, value) =
-        text.split_once(':').ok_or_else(|| format!("-node-meta={text}: write key:value, as in room:attic"))?;
+        text.split_once([':', '=']).ok_or_else(|| format!("-node-meta={text}: write key:value, as in room:attic"))?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

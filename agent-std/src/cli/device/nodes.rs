@@ -103,6 +103,13 @@ impl Nodes {
         self.member(name).is_none() && self.node(name).is_none_or(|node| text(node, "Address").is_empty())
     }
 
+    /// Whether a board only gossips under this name, and has no node that it has registered. A removed board is such a member
+    /// for some seconds, or until it is switched off.
+    pub fn is_stray(&self, name: &str) -> bool {
+        let is_unregistered = self.node(name).is_none_or(|node| !node["Meta"][UNREGISTERED].is_null());
+        is_unregistered && self.member(name).is_some_and(Member::is_board)
+    }
+
     /// Whether the servers keep the nodes of [`Nodes::expect`]. Older ones would send an alert, or remove them.
     pub fn can_expect(&self) -> bool {
         let mut servers = self.members.iter().filter(|member| member.is_server() && !member.has_left());

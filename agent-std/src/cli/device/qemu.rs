@@ -6,15 +6,15 @@
 use std::{
     fs::{self, OpenOptions},
     io::{Seek, SeekFrom, Write},
-    net::{Ipv4Addr, SocketAddrV4},
-    path::Path,
+    net::{Ipv4Addr, SocketAddrV4, UdpSocket},
+    path::{Path, PathBuf},
     process::Command,
 };
 
 use agent_base::os::has_unix_sockets;
 use agent_embedded::provision::{Ports, Settings};
 
-use super::flash::Places;
+use super::flash::{BOARDS, Places};
 
 /// Size of the page for settings, and of the page for credentials, in bytes.
 const PAGE: u64 = 4096;
@@ -22,7 +22,8 @@ const PAGE: u64 = 4096;
 /// QEMU's options for a board.
 #[derive(Debug)]
 pub struct Machine {
-    program: &'static str,
+    /// The emulator.
+    pub program: &'static str,
     args: &'static [&'static str],
     /// The option for the network card, to which the MAC address is appended.
     card: [&'static str; 2],
@@ -48,6 +49,14 @@ pub const RISCV32_VIRT: Machine = Machine {
 
 /// Cortex-M4.
 pub const MPS2_AN386: Machine = Machine { args: &["-M", "mps2-an386"], ..LM3S6965EVB };
+
+/// The ports of a board that this machine opens for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forward {
+    Gossip,
+    /// Also its DNS port, unless an agent or another board has that.
+    GossipAndDns,
+}
 
 /// A board to emulate.
 #[derive(Debug)]
@@ -99,7 +108,13 @@ impl Emulated<'_> {
     ///
     /// # Errors
     /// The firmware reads no settings, or this system has no Unix socket for `port`.
-    pub fn command(&self, settings: Option<&[u8]>, port: Option<&str>, mac: Option<&str>) -> Result<Command, String> {
+    pub fn command(
+        &self,
+        settings: Option<&[u8]>,
+        port: Option<&str>,
+        mac: Option<&str>,
+        ports: Forward,
+    ) -> Result<Command, String> {
         let Emulated { machine, firmware, .. } = self;
         let (start, flash) = (self.start()?, self.flash.display());
         let kept = fs::read(self.flash).unwrap_or_default();
@@ -118,7 +133,7 @@ impl Emulated<'_> {
         };
         let forward = settings.filter(|settings| !settings.is_remote()).and_then(|settings| {
             let (ip, gossip) = settings.advertise?;
-            Some(forward(SocketAddrV4::new(Ipv4Addr::from(ip), gossip), settings.ports))
+            Some(forward(SocketAddrV4::new(Ipv4Addr::from(ip), gossip), settings.ports, ports))
         });
         command.args(["-netdev", &format!("user,id=lan{}", forward.unwrap_or_default())]);
         let mac = mac.map(|address| format!(",{}={address}", machine.mac)).unwrap_or_default();
@@ -127,10 +142,38 @@ impl Emulated<'_> {
     }
 }
 
-/// Forwards the advertised address to the board, and also the board's DNS port on the same IP address.
-fn forward(advertised: SocketAddrV4, Ports { gossip, dns }: Ports) -> String {
+/// Forwards the advertised address to the board, and perhaps the board's DNS port on the same IP address.
+fn forward(advertised: SocketAddrV4, Ports { gossip, dns }: Ports, wanted: Forward) -> String {
     let (ip, port) = (advertised.ip(), advertised.port());
-    format!(",hostfwd=udp:{ip}:{port}-:{gossip},hostfwd=tcp:{ip}:{port}-:{gossip},hostfwd=udp:{ip}:{dns}-:{dns}")
+    let mut rules = format!(",hostfwd=udp:{ip}:{port}-:{gossip},hostfwd=tcp:{ip}:{port}-:{gossip}");
+    if wanted == Forward::GossipAndDns && UdpSocket::bind((*ip, dns)).is_ok() {
+        rules += &format!(",hostfwd=udp:{ip}:{dns}-:{dns}");
+    }
+    rules
+}
+
+/// Returns the flash file in `folder` if the user names none. It is named after the file with the `settings`, so that each
+/// board has its own. Earlier releases named it after the kind of `board`, and such a file stays with its board.
+pub fn default_flash(folder: &Path, board: &str, settings: Option<(&str, &[u8])>, places: Places) -> PathBuf {
+    let of_kind = folder.join(format!("{board}.flash"));
+    let Some((file, image)) = settings else {
+        let entries = fs::read_dir(folder.join(".")).into_iter().flatten().flatten().map(|entry| entry.path());
+        let files: Vec<PathBuf> = entries.filter(|path| path.extension().is_some_and(|it| it == "flash")).collect();
+        return match files.as_slice() {
+            [only] if !BOARDS.iter().any(|(kind, _)| only.file_stem().is_some_and(|stem| stem == *kind)) => {
+                only.clone()
+            }
+            _ => of_kind,
+        };
+    };
+    let name_in = |page: &[u8]| Settings::decode(page).ok().map(|settings| settings.node_name.to_owned());
+    let start = places.keep.into_iter().chain(places.settings).chain(places.credentials).min();
+    let offset = places.settings.zip(start).map_or(0, |(settings, start)| (settings - start) as usize);
+    let is_ours = fs::read(&of_kind).is_ok_and(|flash| flash.get(offset..).and_then(name_in) == name_in(image));
+    match Path::new(file).file_stem().filter(|_| file != "-" && !is_ours) {
+        Some(stem) => folder.join(format!("{}.flash", stem.to_string_lossy())),
+        None => of_kind,
+    }
 }
 
 #[cfg(test)]
@@ -158,12 +201,54 @@ mod tests {
         let written = fs::read(&flash).unwrap();
         assert!(written[0] == 7 && written[4096..].starts_with(b"other\xff") && written.len() == 8192);
 
-        let command = board.command(Some(&page[..len]), Some("/run/port"), Some("02:00:00:00:00:07")).unwrap();
+        let command = board
+            .command(Some(&page[..len]), Some("/run/port"), Some("02:00:00:00:00:07"), Forward::GossipAndDns)
+            .unwrap();
         let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let has = |wanted: &str| assert!(args.iter().any(|arg| arg.contains(wanted)), "{wanted}: {args:?}");
         has("addr=0x3e000");
         has("hostfwd=udp:127.0.0.5:8311-:8301,hostfwd=tcp:127.0.0.5:8311-:8301,hostfwd=udp:127.0.0.5:8600-:8600");
         has("nic,netdev=lan,macaddr=02:00:00:00:00:07");
         has("unix:/run/port,server=on");
+    }
+
+    #[test]
+    fn a_dns_port_that_is_taken_is_not_forwarded() {
+        let taken = UdpSocket::bind("127.0.0.6:0").unwrap();
+        let ports = Ports { gossip: 8301, dns: taken.local_addr().unwrap().port() };
+        let rules = |wanted| forward("127.0.0.6:8312".parse().unwrap(), ports, wanted).matches("hostfwd").count();
+        assert_eq!(rules(Forward::GossipAndDns), 2);
+        drop(taken);
+        assert_eq!(rules(Forward::GossipAndDns), 3);
+        assert_eq!(rules(Forward::Gossip), 2);
+    }
+
+    #[test]
+    fn each_board_has_its_own_flash_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let places = Places { keep: Some(0x3_e000), settings: Some(0x3_f000), credentials: None };
+        let image = |node_name| {
+            let mut page = [0; MAX_IMAGE];
+            let len = Settings { node_name, ..Settings::default() }.encode(&mut page).unwrap();
+            page[..len].to_vec()
+        };
+        let (oven, pump) = (image("oven"), image("pump"));
+        let name = |settings| default_flash(folder, "lm3s6965evb", settings, places).file_name().unwrap().to_owned();
+        let write = |file: &str, image: &[u8]| {
+            let flash = folder.join(file);
+            Emulated { machine: &LM3S6965EVB, firmware: "a.elf", flash: &flash, places }
+                .write(Some(image), None)
+                .unwrap();
+        };
+        assert_eq!(name(None), "lm3s6965evb.flash");
+        assert_eq!(name(Some(("images/pump.img", &pump[..]))), "pump.flash");
+        write("pump.flash", &pump);
+        assert_eq!(name(None), "pump.flash", "the only board starts again without its settings");
+
+        write("lm3s6965evb.flash", &oven);
+        assert_eq!(name(Some(("oven.img", &oven[..]))), "lm3s6965evb.flash");
+        assert_eq!(name(Some(("pump.img", &pump[..]))), "pump.flash");
+        assert_eq!(name(None), "lm3s6965evb.flash");
     }
 }

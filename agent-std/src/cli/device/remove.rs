@@ -1,6 +1,6 @@
 //! `device remove`: removes a board with its token, or a sleeping or MQTT device.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use agent_base::text::one_line;
 use agent_devices::{BROKER, KEYS, is_name};
@@ -12,13 +12,14 @@ use super::{
     admin::Admin,
     board_acls::{self, BoardAcls, policy_path, token_path},
     nodes::Nodes,
-    sleeping,
+    setup, sleeping,
 };
 use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, single},
     flags,
+    setup::server::Server,
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -26,7 +27,7 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Removes a board or a device",
     usage: "[options] NAME",
     about: "For a board: deletes its node, and the token and policy that {cmd} device provision -cluster has created. \
-            That disconnects a remote board. Switch any other board off first: it still has the gossip key, so it \
+            That disconnects a remote board, and ends an emulated board of {cmd} device setup. Switch any other board off first: it still has the gossip key, so it \
             stays a member while it runs, and this command warns. If it was lost, block it in the network \
             before you rotate the gossip key.\n\n\
             For a sleeping device: deletes its node and the record that {cmd} device add wrote. This revokes its \
@@ -49,7 +50,7 @@ pub(crate) const SPEC: Spec = Spec {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-    let admin = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?;
+    let admin = Admin::of_flags(context, matches)?;
     let removed = if is_name(&name) { remove_device(&admin.client, &name)? } else { None };
     if let Some(device) = removed {
         context.say(&format!("Removed device: {name}"));
@@ -75,11 +76,26 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty()) {
         nodes.members.retain(|member| member.tag("dc").eq_ignore_ascii_case(datacenter));
     }
-    remove_board(context, &admin, &nodes, &name)
+    let cluster = cluster_with_files(context, matches);
+    remove_board(context, &admin, &nodes, &name, cluster.as_deref())
+}
+
+/// Returns the directory in which `device setup` keeps the files of the boards that this command can remove.
+fn cluster_with_files(context: &Context<'_>, matches: &ArgMatches) -> Option<PathBuf> {
+    if flags::is_given(matches, "datacenter") {
+        return None;
+    }
+    flags::cluster(context, matches).or_else(|| Some(Server::in_use(context, matches)?.home.cluster()))
 }
 
 /// Deletes the tokens first and the policy last, so that a repeated command finds what is left.
-fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &str) -> Outcome {
+fn remove_board(
+    context: &mut Context<'_>,
+    admin: &Admin,
+    nodes: &Nodes,
+    name: &str,
+    cluster: Option<&Path>,
+) -> Outcome {
     let registered = nodes.registered_kind(admin, name)?;
     let is_board = nodes.kind(name, registered) == Some(NodeKind::Board);
     let missing = || format!("There is no device {name}");
@@ -96,6 +112,7 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     if !is_board && policy.is_none() && tokens.is_empty() {
         return Err(missing().into());
     }
+    let is_emulated = cluster.map_or(Ok(false), |cluster| setup::switch_off(cluster, name))?;
     for accessor in &tokens {
         admin.delete(&token_path(accessor)).map_err(|error| format!("Error deleting the token of {name}: {error}"))?;
     }
@@ -104,6 +121,7 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
     if has_node {
         nodes.remove(admin, name)?;
     }
+    cluster.map_or(Ok(()), |cluster| setup::forget(cluster, name))?;
     if let Some(id) = policy {
         admin.delete(&policy_path(id)).map_err(|error| format!("Error deleting the policy of {name}: {error}"))?;
     }
@@ -121,7 +139,7 @@ fn remove_board(context: &mut Context<'_>, admin: &Admin, nodes: &Nodes, name: &
             context.product.command()
         ));
     }
-    if has_node && nodes.is_alive(name) {
+    if has_node && !is_emulated && nodes.is_alive(name) {
         context.complain(&format!(
             "Warning: {name} is still a live member, because it has the gossip key, and its node returns while it runs. \
              Switch it off, or block it in the network, and repeat this command until it no longer warns. If the board \

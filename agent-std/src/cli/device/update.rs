@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     time::Duration,
 };
 
@@ -191,7 +190,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if follows && flags::is_on(matches, "dry-run") {
         return Err(Failure::Usage("-dry-run needs a FILE, and no -follow.".to_owned()));
     }
-    let (names, meta) = (flags::values(matches, "node").into_iter().collect(), flags::pairs(matches, "node-meta")?);
+    let (names, meta) = (flags::values(matches, "node").into_iter().collect(), flags::node_meta(matches)?);
     let selection = Selection { names, meta, matched: BTreeSet::new() };
     let mut plan = stages::plan(matches, Goal::Release(0), "60s")?;
     plan.is_by_name = !selection.names.is_empty();
@@ -199,7 +198,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let bytes = path.as_ref().map(|path| Files::new(context.input).up_to(path, MOST)).transpose()?;
     let release = bytes.as_deref().map(Release::read).transpose();
     let release = release.map_err(|why| format!("Error in {}: {why}", path.unwrap_or_default()))?;
-    let client = Admin::connect(context, matches, flags::value(matches, "cluster").map(Path::new))?.client;
+    let client = Admin::of_flags(context, matches)?.client;
     let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
     orders::with_cluster(&client, interrupted, async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;

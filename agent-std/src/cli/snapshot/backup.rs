@@ -10,7 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use agent_base::{text::io_error_text, whole_file};
+use agent_base::{go_duration::parse_duration, text::io_error_text, whole_file};
 use agent_store::archive::{self, ArchiveError};
 use bytes::Bytes;
 use clap::ArgMatches;
@@ -37,11 +37,14 @@ pub(in crate::cli) const SPEC: Spec = Spec {
             including those of all tokens.\n\n$ {cmd} snapshot backup -keep=28 /var/lib/lictor-backup",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).arg(flags::text(
-                "keep",
-                "int",
-                "Number of intact snapshots to keep. The default is 28.",
-            ))
+            flags::http_and_server(command).args([
+                flags::text("keep", "int", "Number of intact snapshots to keep. The default is 28."),
+                flags::text(
+                    "if-older",
+                    "duration",
+                    "Do nothing while the newest snapshot is younger than this, such as 24h.",
+                ),
+            ])
         },
         run,
     },
@@ -57,12 +60,26 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let folder = PathBuf::from(single(&flags::values(matches, "args"), "Missing DIRECTORY argument")?);
     let keep = flags::value(matches, "keep").map_or(Some(DEFAULT_KEEP), |text| text.parse().ok());
     let keep = keep.filter(|keep| *keep > 0).ok_or("-keep must be at least 1")?;
+    if let Some(text) = flags::value(matches, "if-older") {
+        let limit = parse_duration(text).map_err(|_| format!("-if-older={text}: give a duration, such as 24h"))?;
+        if let Some(newest) = younger_than(&folder, limit.duration(), SystemTime::now())? {
+            context.say(&format!("The newest snapshot is younger than {text}: {}", newest.display()));
+            return Ok(());
+        }
+    }
     let archive = download(&Client::connect(context, matches)?)
         .map_err(|error| format!("Error saving snapshot: {error}. No older snapshot was deleted"))?;
     let saved = store(&folder, &archive, SystemTime::now(), keep)?;
     saved.warnings.iter().for_each(|warning| context.complain(&format!("Warning: {warning}")));
     context.say(&format!("Saved and verified snapshot to index {}: {}", saved.index, saved.path.display()));
     Ok(())
+}
+
+/// Returns the newest snapshot if it is younger than `limit`. One from the future does not count, because the clock was wrong.
+fn younger_than(folder: &Path, limit: Duration, now: SystemTime) -> Result<Option<PathBuf>, String> {
+    let age = |path: &Path| now.duration_since(fs::metadata(path).ok()?.modified().ok()?).ok();
+    let newest = list(folder, ".snap")?.into_iter().next().map(|(_, path)| path);
+    Ok(newest.filter(|path| age(path).is_some_and(|age| age < limit)))
 }
 
 fn download(client: &Client) -> Result<Bytes, String> {
@@ -180,6 +197,18 @@ mod tests {
         assert!(saved.iter().all(|saved| saved.warnings.is_empty()), "{saved:?}");
         assert!(own.exists());
         assert!(!draft.exists());
+    }
+
+    #[test]
+    fn a_backup_is_due_after_the_limit_and_after_a_wrong_clock() {
+        let folder = tempfile::tempdir().unwrap();
+        let (day, hour) = (Duration::from_secs(86_400), Duration::from_secs(3600));
+        assert_eq!(younger_than(folder.path(), day, SystemTime::now()), Ok(None));
+        let [_, newest] = [10, 20].map(|index| add(folder.path(), index).path);
+        let now = SystemTime::now();
+        assert_eq!(younger_than(folder.path(), day, now + hour), Ok(Some(newest)));
+        assert_eq!(younger_than(folder.path(), day, now + day + hour), Ok(None));
+        assert_eq!(younger_than(folder.path(), day, now - hour), Ok(None));
     }
 
     #[test]

@@ -18,7 +18,7 @@ mod rights;
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -38,6 +38,7 @@ use crate::cli::{
     },
     context::{Context, Outcome, none},
     flags, missing_servers,
+    setup::{home::cluster_directory, server::Server},
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -119,7 +120,7 @@ struct Machine {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
-    let folder = PathBuf::from(given(matches, "dir").unwrap_or(folder::DEFAULT));
+    let folder = cluster_directory(context, given(matches, "dir").unwrap_or(folder::DEFAULT));
     let api = connect(context, matches, &folder)?;
     wait_for_leader(context, &api, &folder)?;
     let members = agents(&api, &folder)?;
@@ -165,6 +166,7 @@ fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result
     let env = |name: &str| match (&own, name) {
         (Some(secret), "CONSUL_HTTP_TOKEN") => Some(secret.clone()),
         (Some(_), "CONSUL_HTTP_TOKEN_FILE") => None,
+        (_, "CONSUL_HTTP_ADDR") => context.env(name).or_else(|| Server::address_for(context, folder)),
         _ => (context.env)(name),
     };
     silently(context, &env, |with_token| Api::connect(with_token, matches))
@@ -409,7 +411,7 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
     if let Some(address) = web_ui(api) {
         context.say(&format!("\nThe web UI is at {address}. Log in there with this token."));
     }
-    if management.exists() {
+    if management.exists() && Server::address_for(context, folder).is_none() {
         context.say(&format!(
             "\nTo use the management token, which has all permissions:\n\n    export CONSUL_HTTP_TOKEN_FILE={}\n    \
              {command} members",

@@ -1,0 +1,212 @@
+//! Boards that QEMU runs in the background. Each has a directory with its flash, its log and `emulator.json`.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket},
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use agent_base::text::io_error_text;
+use agent_embedded::provision::Settings;
+use serde::{Deserialize, Serialize};
+
+use super::{IMAGE, model::Model};
+use crate::cli::{
+    background::Background,
+    cluster::folder,
+    context::{Context, Outcome},
+    device::{
+        admin::{Admin, text},
+        firmware,
+        flash::{self, Places, Tool},
+        qemu::{Emulated, Forward, Machine},
+    },
+    input::{credentials, short},
+};
+
+/// The gossip ports of emulated boards, which share the server's address. They begin above the ports of agents.
+const PORTS: Range<u16> = 8311..32768;
+/// The file with a board's flash. QEMU gets this relative name, so that the user's paths need no escaping.
+const FLASH: &str = "flash";
+
+/// The content of `emulator.json`.
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    board: String,
+    firmware: PathBuf,
+    /// The board derives its node ID from it.
+    mac: String,
+}
+
+/// An emulated board, which may not exist.
+pub(super) struct Emulator {
+    folder: PathBuf,
+    process: Background,
+}
+
+impl Emulator {
+    pub fn new(cluster: &Path, name: &str) -> Self {
+        let folder = folder::board(cluster, name);
+        Emulator { process: Background::new(&folder, "emulator"), folder }
+    }
+
+    /// Whether it was added, and has joined once.
+    pub fn exists(&self) -> bool {
+        self.has_record() && self.folder.join(IMAGE).exists()
+    }
+
+    /// Whether it was ever started.
+    pub fn has_record(&self) -> bool {
+        self.record_path().exists()
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.process.is_running()
+    }
+
+    /// Returns the last output of QEMU.
+    pub fn last_lines(&self) -> String {
+        self.process.last_lines()
+    }
+
+    /// Returns the address that the board has, or else one that no program uses, and no board that is switched off.
+    ///
+    /// # Errors
+    /// The agent runs on another machine, or does not answer.
+    pub fn free_address(&self, admin: &Admin) -> Result<SocketAddrV4, String> {
+        if let Some(own) = address_in(&self.folder) {
+            return Ok(own);
+        }
+        let agent = admin.get("/v1/agent/self").map_err(|error| format!("Error querying the agent: {error}"))?;
+        let ip = match text(&agent["Member"], "Addr").parse() {
+            // To the board, 127.0.0.1 would be itself.
+            Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)) => Ipv4Addr::new(127, 0, 0, 2),
+            Ok(IpAddr::V4(ip)) => ip,
+            _ => return Err("Boards need a server with an IPv4 address".to_owned()),
+        };
+        UdpSocket::bind((ip, 0)).map_err(|_| format!("Emulated boards need the address {ip} on this machine"))?;
+        let boards = self.folder.parent().and_then(|boards| fs::read_dir(boards).ok()).into_iter().flatten().flatten();
+        let mut taken: Vec<u16> = boards.filter_map(|board| Some(address_in(&board.path())?.port())).collect();
+        taken.extend(admin.members()?.iter().filter(|member| member.addr == ip).map(|member| member.port));
+        let is_free = |port: &u16| {
+            !taken.contains(port) && UdpSocket::bind((ip, *port)).is_ok() && TcpListener::bind((ip, *port)).is_ok()
+        };
+        let port = PORTS.clone().find(is_free).ok_or_else(|| format!("{ip} has no free port"))?;
+        Ok(SocketAddrV4::new(ip, port))
+    }
+
+    /// Writes the settings in `image` to the flash of a board that is not running.
+    ///
+    /// # Errors
+    /// The text names the file.
+    pub fn create(&self, model: &Model, image: &Path) -> Result<(), String> {
+        let mac = self.record().map_or_else(|_| random_mac(), |before| Ok(before.mac))?;
+        let record = Record { board: model.board.clone().unwrap_or_default(), firmware: model.firmware.clone(), mac };
+        let (machine, places) = record.describe()?;
+        let (firmware, flash) = (record.firmware.display().to_string(), self.folder.join(FLASH));
+        Emulated { machine, firmware: &firmware, flash: &flash, places }.write(Some(&read(image)?), None)?;
+        folder::write(&self.record_path(), &serde_json::to_string_pretty(&record).map_err(|error| error.to_string())?)
+    }
+
+    /// Switches the board on. `image` has its settings.
+    ///
+    /// # Errors
+    /// A file is missing, or QEMU is.
+    pub fn start(&self, image: &Path) -> Result<(), String> {
+        let record = self.record()?;
+        let (machine, places) = record.describe()?;
+        let firmware = record.firmware.display().to_string();
+        let emulated = Emulated { machine, firmware: &firmware, flash: Path::new(FLASH), places };
+        self.process.start(emulated.command(Some(&read(image)?), None, Some(&record.mac), Forward::Gossip)?)
+    }
+
+    /// Switches the board off. Unless it `stays` the same board, it also loses its flash and its identity.
+    ///
+    /// # Errors
+    /// It still runs, or a file cannot be deleted.
+    pub fn discard(&self, stays: bool) -> Result<(), String> {
+        self.process.stop()?;
+        for path in [self.record_path(), self.folder.join(FLASH)].iter().filter(|_| !stays) {
+            match fs::remove_file(path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(format!("Error deleting {}: {}", path.display(), io_error_text(&error)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn record_path(&self) -> PathBuf {
+        self.folder.join("emulator.json")
+    }
+
+    fn record(&self) -> Result<Record, String> {
+        let name = self.record_path().display().to_string();
+        serde_json::from_str(&credentials(&self.record_path(), &name)?)
+            .map_err(|error| format!("Error in {name}: {error}"))
+    }
+}
+
+impl Record {
+    fn describe(&self) -> Result<(&'static Machine, Places), String> {
+        let Ok((Tool::Qemu(machine), _)) = flash::tool(Some(&self.board), None) else {
+            return Err(format!("QEMU does not emulate the board {:?}", self.board));
+        };
+        let places = firmware::read(&self.firmware).and_then(|program| flash::places(&program));
+        Ok((machine, places.map_err(|why| format!("Error in {}: {why}", self.firmware.display()))?))
+    }
+}
+
+/// Runs `device setup -stop`.
+pub(super) fn stop(context: &mut Context<'_>, cluster: &Path, names: &[String]) -> Outcome {
+    if names.is_empty() {
+        return Err("Missing NAME argument".into());
+    }
+    let mut failures = Vec::new();
+    for name in names {
+        let emulator = Emulator::new(cluster, name);
+        if !emulator.has_record() {
+            failures.push(format!("You have no emulated board {name}. To switch a real board off, unplug it"));
+            continue;
+        }
+        let again = format!("`{} device setup {name}` starts it again.", context.product.command());
+        match emulator.process.stop() {
+            Ok(true) => context.say(&format!("{name} has lost its power. {again}")),
+            Ok(false) => context.say(&format!("{name} was already off. {again}")),
+            Err(why) => failures.push(why),
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
+/// Returns the address in the settings of the board with this directory.
+fn address_in(folder: &Path) -> Option<SocketAddrV4> {
+    let (ip, port) = Settings::decode(&read(&folder.join(IMAGE)).ok()?).ok()?.advertise?;
+    Some(SocketAddrV4::new(ip.into(), port)).filter(|_| PORTS.contains(&port))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    short(path, &path.display().to_string())
+}
+
+/// Returns a locally administered address.
+fn random_mac() -> Result<String, String> {
+    let mut bytes = [0; 5];
+    getrandom::fill(&mut bytes).map_err(|error| format!("Error generating a MAC address: {error}"))?;
+    Ok(format!("02{}", bytes.map(|byte| format!(":{byte:02x}")).concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_of_the_record_is_read() {
+        let record: Record = serde_json::from_str(include_str!("fixtures/emulator-1.json")).unwrap();
+        assert_eq!(record.board, "mps2-an386");
+        assert_eq!(record.mac, "02:5e:10:aa:07:c3");
+        assert!(record.firmware.ends_with("mps2-an386.elf"));
+    }
+}

@@ -1,0 +1,163 @@
+//! Starts, reloads and stops the server, with systemd or as a process in the background.
+
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use agent_base::text::io_error_text;
+use bytes::Bytes;
+use hyper::Method;
+
+use super::{
+    install::{Copied, copy_files},
+    server::{Runner, Server},
+};
+use crate::cli::{background::Background, context::Context};
+
+/// The directories in which the package, the archive or an administrator puts the service.
+const UNITS: [&str; 3] = ["/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system"];
+/// A server first reads all data of its cluster. This is the limit of `lictor.service`.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time between two looks at a server that starts.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Whether systemd runs this machine, and has our service.
+pub(super) fn has_service() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+        && UNITS.iter().any(|folder| Path::new(folder).join("lictor.service").exists())
+}
+
+/// Installs the config files, and makes sure that the server runs with them. Returns whether it had to be started.
+///
+/// # Errors
+/// A file cannot be copied, or the server does not start. The text has the cause, or says where to find it.
+pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bool, String> {
+    let copied = install(context, server)?;
+    let must_start = !copied.changed.is_empty() || !server.answers();
+    if server.record.runner == Runner::Systemd {
+        systemctl(&["enable", "--quiet", "lictor"])?;
+    }
+    if must_start {
+        restart(context, server)?;
+    }
+    server.record.installed = copied.hashes;
+    server.save()?;
+    Ok(must_start)
+}
+
+/// Installs the config files, and reloads the server. `file` is the one that a reload applies.
+///
+/// # Errors
+/// A file cannot be copied, was also changed by hand, or the server refuses it.
+pub(in crate::cli) fn reload(context: &mut Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
+    let copied = copy_files(server)?;
+    if copied.conflicts.iter().any(|name| name == file) {
+        let path = server.config_dir().join(file);
+        return Err(format!("{} was changed by hand. Edit that file, or delete it and repeat this", path.display()));
+    }
+    // Other files may need a restart, so the next `setup` must still see them as changed.
+    match copied.hashes.get(file) {
+        Some(hash) => server.record.installed.insert(file.to_owned(), hash.clone()),
+        None => server.record.installed.remove(file),
+    };
+    server.save()?;
+    if server.record.runner == Runner::Systemd {
+        // This lets the agent read new files, but does not wait for it.
+        systemctl(&["reload", "lictor"])?;
+    }
+    let admin = server.connect(context, &server.management_token())?;
+    let reloaded = admin.send(Method::PUT, "/v1/agent/reload", &[], Bytes::new());
+    reloaded.map(drop).map_err(|error| format!("Error reloading the server: {error}"))
+}
+
+/// Stops the server, also for the next boot.
+///
+/// # Errors
+/// It still runs.
+pub(super) fn stop(server: &Server) -> Result<(), String> {
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["disable", "--quiet", "--now", "lictor-backup.timer", "lictor"]),
+        Runner::User => process(server).stop().map(drop),
+    }
+}
+
+/// Says where the server's log is.
+pub(super) fn log(server: &Server) -> String {
+    match server.record.runner {
+        Runner::Systemd => "journalctl -u lictor".to_owned(),
+        Runner::User => process(server).log().display().to_string(),
+    }
+}
+
+/// Runs `systemctl`, which has time limits of its own.
+///
+/// # Errors
+/// What it has printed.
+pub(super) fn systemctl(args: &[&str]) -> Result<(), String> {
+    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("Error starting systemctl: {}", io_error_text(&error)))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(format!("`systemctl {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
+}
+
+fn install(context: &mut Context<'_>, server: &Server) -> Result<Copied, String> {
+    let copied = copy_files(server)?;
+    for name in &copied.conflicts {
+        context.complain(&format!(
+            "Warning: {} was changed by hand, so it stays. Merge {} into it, or delete it and repeat this command",
+            server.config_dir().join(name).display(),
+            server.master_dir().join(name).display()
+        ));
+    }
+    Ok(copied)
+}
+
+fn restart(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    let process = process(server);
+    match server.record.runner {
+        Runner::Systemd => systemctl(&["restart", "lictor"])
+            .map_err(|why| format!("{why}\n`{}` shows why the server does not start.", log(server)))?,
+        Runner::User => {
+            process.stop()?;
+            let program = std::env::current_exe().map_err(|error| format!("Error finding this program: {error}"))?;
+            let mut agent = Command::new(program);
+            agent.arg("agent").arg(format!("-config-dir={}", server.config_dir().display()));
+            process.start(agent)?;
+        }
+    }
+    let deadline = Instant::now() + START_TIMEOUT;
+    while !server.answers() {
+        let has_ended = match server.record.runner {
+            Runner::Systemd => true,
+            Runner::User => !process.is_running(),
+        };
+        if has_ended || Instant::now() >= deadline {
+            return Err(why_it_is_silent(context, server));
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn why_it_is_silent(context: &Context<'_>, server: &Server) -> String {
+    let process = process(server);
+    if server.record.runner == Runner::User && !process.is_running() {
+        return format!("The server does not start. Its log ends with:\n\n{}", process.last_lines());
+    }
+    format!(
+        "The server does not answer at {0}. If a config file sets `addresses.http`, add {0} there, and repeat `{1} \
+         setup`. Its log: {2}",
+        server.http_address(),
+        server.command(context),
+        log(server)
+    )
+}
+
+fn process(server: &Server) -> Background {
+    Background::new(&server.home.path, "server")
+}

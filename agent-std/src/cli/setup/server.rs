@@ -1,0 +1,200 @@
+//! The server that `setup` has made on this machine: its record, its places, and how commands reach it.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use agent_base::os;
+use clap::{ArgMatches, Command};
+use serde::{Deserialize, Serialize};
+
+use super::home::Home;
+use crate::cli::{
+    cluster::{
+        folder::{self, MANAGEMENT},
+        silently,
+    },
+    context::Context,
+    device::admin::Admin,
+    flags,
+    input::credentials,
+};
+
+/// The node name, as `cluster create` calls a first server.
+pub(in crate::cli) const NAME: &str = "server-1";
+/// The format of `setup.json`.
+const FORMAT: u32 = 1;
+
+/// What runs the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::cli) enum Runner {
+    /// `lictor.service` of the package.
+    Systemd,
+    /// A process of the user in the background.
+    User,
+}
+
+/// The content of `setup.json`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::cli) struct Record {
+    format: u32,
+    pub runner: Runner,
+    pub address: IpAddr,
+    /// The SHA-256 of each config file, as the server last read it.
+    pub installed: BTreeMap<String, String>,
+}
+
+/// The server of this user.
+pub(in crate::cli) struct Server {
+    pub home: Home,
+    pub record: Record,
+}
+
+impl Server {
+    /// Describes a server that has no files yet.
+    pub fn new(home: Home, runner: Runner, address: IpAddr) -> Self {
+        Server { home, record: Record { format: FORMAT, runner, address, installed: BTreeMap::new() } }
+    }
+
+    /// Returns the server of `home`, or `None` if `setup` has not run there.
+    ///
+    /// # Errors
+    /// Its record cannot be read. The text names the file.
+    pub fn load(home: Home) -> Result<Option<Self>, String> {
+        let path = home.record();
+        if !path.exists() {
+            return Ok(None);
+        }
+        let name = path.display().to_string();
+        let record: Record =
+            serde_json::from_str(&credentials(&path, &name)?).map_err(|error| format!("Error in {name}: {error}"))?;
+        if record.format != FORMAT {
+            return Err(format!("{name} was written by a later version of Lictor: use that version"));
+        }
+        Ok(Some(Server { home, record }))
+    }
+
+    /// Returns the server of this user, if there is one whose record can be read.
+    pub fn of_user(context: &Context<'_>) -> Option<Self> {
+        Home::find(context).and_then(Server::load).ok().flatten()
+    }
+
+    /// Returns the server of this user if it runs, and the command names no other agent.
+    pub fn in_use(context: &Context<'_>, matches: &ArgMatches) -> Option<Self> {
+        let names_agent = flags::is_given(matches, "http-addr") || context.env("CONSUL_HTTP_ADDR").is_some();
+        if names_agent { None } else { Server::of_user(context).filter(Server::answers) }
+    }
+
+    /// Returns the address of the user's server if `cluster` is its directory. The management token in there must not
+    /// go to a TCP port, which any user can open while the server is down.
+    pub fn address_for(context: &Context<'_>, cluster: &Path) -> Option<String> {
+        let server = Server::of_user(context)?;
+        let is_own = cluster.canonicalize().ok()? == server.home.cluster().canonicalize().ok()?;
+        is_own.then(|| server.http_address())
+    }
+
+    /// # Errors
+    /// The text names the file.
+    pub fn save(&self) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(&self.record).map_err(|error| error.to_string())?;
+        folder::write(&self.home.record(), &(text + "\n"))
+    }
+
+    /// Its directory in that of the cluster, with the master copy of its config files.
+    pub fn master_dir(&self) -> PathBuf {
+        self.home.cluster().join(NAME)
+    }
+
+    pub fn config_dir(&self) -> PathBuf {
+        self.place("/etc/lictor", "config")
+    }
+
+    pub fn data_dir(&self) -> PathBuf {
+        self.place("/var/lib/lictor", "data")
+    }
+
+    pub fn backup_dir(&self) -> PathBuf {
+        self.place("/var/lib/lictor-backup", "backups")
+    }
+
+    /// The Unix socket of its HTTP API, in a directory to which no other user can write.
+    pub fn socket(&self) -> PathBuf {
+        self.place("/run/lictor/http.sock", "http.sock")
+    }
+
+    /// The same as a value of `-http-addr`.
+    pub fn http_address(&self) -> String {
+        format!("unix://{}", self.socket().display())
+    }
+
+    pub fn management_token(&self) -> PathBuf {
+        self.home.cluster().join(MANAGEMENT)
+    }
+
+    pub fn answers(&self) -> bool {
+        os::is_listening(&self.socket())
+    }
+
+    /// Returns a client with the token in a file, whatever the environment says.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn connect(&self, context: &Context<'_>, token: &Path) -> Result<Admin, String> {
+        let line = [
+            "setup".to_owned(),
+            format!("--http-addr={}", self.http_address()),
+            format!("--token-file={}", token.display()),
+        ];
+        let matches = flags::http(Command::new("setup")).try_get_matches_from(line);
+        let matches = matches.map_err(|error| error.to_string())?;
+        silently(context, &|_| None, |plain| Admin::connect(plain, &matches, None))
+    }
+
+    /// Returns the words with which the user starts a command that changes the server.
+    pub fn command(&self, context: &Context<'_>) -> String {
+        let is_root_login = os::is_root() && context.env("SUDO_USER").is_none();
+        let sudo = if self.record.runner == Runner::Systemd && !is_root_login { "sudo " } else { "" };
+        format!("{sudo}{}", context.product.command())
+    }
+
+    /// # Errors
+    /// This process may not change the server's files. `words` are those of the command that tries it.
+    pub fn check_rights(&self, context: &Context<'_>, words: &str) -> Result<(), String> {
+        if self.record.runner == Runner::Systemd && !os::is_root() {
+            let command = self.command(context);
+            return Err(format!("The server is a system service, so this needs root: run `{command} {words}`"));
+        }
+        Ok(())
+    }
+
+    fn place(&self, of_service: &str, of_user: &str) -> PathBuf {
+        match self.record.runner {
+            Runner::Systemd => PathBuf::from(of_service),
+            Runner::User => self.home.path.join(of_user),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let home = Home { path: folder.path().to_owned() };
+        assert!(Server::load(home.clone()).unwrap().is_none());
+        let fixture = include_str!("fixtures/setup-1.json");
+        std::fs::write(home.record(), fixture).unwrap();
+        let server = Server::load(home.clone()).unwrap().unwrap();
+        assert_eq!(server.record.address, IpAddr::from([10, 0, 0, 1]));
+        assert_eq!(server.config_dir(), Path::new("/etc/lictor"));
+        assert!(server.record.installed["agent.hcl"].starts_with("ba7816bf"));
+
+        std::fs::write(home.record(), fixture.replace("\"format\": 1", "\"format\": 2")).unwrap();
+        assert!(Server::load(home).err().unwrap().contains("later version"));
+    }
+}
