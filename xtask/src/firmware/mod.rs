@@ -235,31 +235,47 @@ pub fn check_untested(with_others: bool) -> Result<()> {
 /// When some does not compile.
 pub fn build_all() -> Result<PathBuf> {
     let folder = root().join(FOLDER).join(PREBUILT);
-    fs::create_dir_all(&folder).map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
-    let mut names = Vec::new();
-    for board in BOARDS {
-        let elf = build(board, DEFAULT)?;
-        let beside = [PARTITIONS, LICENCE, SECOND].map(|name| (elf.with_extension(name), name));
-        for (from, name) in [(elf.clone(), "elf")].into_iter().chain(beside) {
-            if from.exists() && !(board.needs_radio && std::env::var_os(RADIO).is_none()) {
-                names.push(format!("{}.{name}", board.name));
-                copy(&from, &folder.join(&names[names.len() - 1]))?;
-            }
-        }
-        if let Some(product) = board.product {
-            build(board, product)?;
-            build(board, &runnable_product(board)?)?;
-        }
+    collect(&[], &folder)?;
+    for (board, product) in BOARDS.iter().filter_map(|board| Some((board, board.product?))) {
+        build(board, product)?;
+        build(board, &runnable_product(board)?)?;
     }
-    build(&BOARDS[0], TINY)?;
-    build(&BOARDS[0], DOOR)?;
-    build(&BOARDS[0], SLEEPER)?;
-    build(&BOARDS[0], REMOTE)?;
-    let sums = shell::output(Command::new("sha256sum").args(&names).current_dir(&folder));
-    let sums = sums.ok_or("sha256sum is needed for the checksums, and failed")?;
-    let path = folder.join("SHA256SUMS");
-    fs::write(&path, sums + "\n").map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    for features in [TINY, DOOR, SLEEPER, REMOTE] {
+        build(&BOARDS[0], features)?;
+    }
     Ok(folder)
+}
+
+/// Builds the default firmware of the boards with these names, or without names of all, and puts it into `folder` with
+/// checksums. Returns the name, the manifest and the target of each board that is there.
+///
+/// # Errors
+/// When a board is unknown, or does not compile.
+pub fn collect(boards: &[String], folder: &Path) -> Result<Vec<(&'static str, PathBuf, &'static str)>> {
+    let named = boards.iter().map(|name| find(name)).collect::<Result<Vec<_>>>()?;
+    fs::create_dir_all(folder).map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
+    let (mut names, mut collected) = (Vec::new(), Vec::new());
+    for board in BOARDS.iter().filter(|board| named.is_empty() || named.iter().any(|it| it.name == board.name)) {
+        let lacks_radio = board.needs_radio && std::env::var_os(RADIO).is_none();
+        if lacks_radio && !named.is_empty() {
+            return Err(format!("the {} needs {RADIO}: see boards/pico-w/README.md", board.name).into());
+        }
+        let elf = build(board, DEFAULT)?;
+        if lacks_radio {
+            continue;
+        }
+        let beside = [PARTITIONS, LICENCE, SECOND].map(|name| (elf.with_extension(name), name));
+        for (from, name) in [(elf.clone(), "elf")].into_iter().chain(beside).filter(|(from, _)| from.exists()) {
+            let name = format!("{}.{name}", board.name);
+            copy(&from, &folder.join(&name))?;
+            names.push(name);
+        }
+        collected.push((board.name, root().join("boards").join(board.name).join("Cargo.toml"), board.target));
+    }
+    let sums = shell::output(Command::new("sha256sum").args(&names).current_dir(folder));
+    let sums = sums.ok_or("sha256sum is needed for the checksums, and failed")?;
+    write(&folder.join("SHA256SUMS"), (sums + "\n").as_bytes())?;
+    Ok(collected)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

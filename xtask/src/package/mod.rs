@@ -5,6 +5,7 @@
 pub mod c_library;
 mod deb;
 mod files;
+mod firmware;
 mod image;
 mod licences;
 mod musl;
@@ -24,13 +25,13 @@ use lexopt::prelude::*;
 use program::Program;
 
 use crate::{
-    firmware,
     packages::{self, Package},
     shell::{self, Result, cargo, root, step},
 };
 
 const USAGE: &str = "\
 Usage: cargo xtask package [options] [PROCESSOR…]
+       cargo xtask package --firmware [BOARD…]
 
   Builds a Debian package, an archive and a container image for this machine's processor, and prints their folder.
   Each file there replaces its other versions. Packages of other kinds stay.
@@ -39,6 +40,7 @@ Usage: cargo xtask package [options] [PROCESSOR…]
   --all             everything of a release: all processors, a client for small machines, Windows, all firmware, the
                     library for C, and a list of what the program is made of (CycloneDX)
   --c               only the archive for firmware in C: headers, ports, and libraries for Cortex-M, RV32IMC and Linux
+  --firmware        only the package lictor-firmware, for `lictor device setup`: with these boards, or with all
   --windows         only the program for Windows, as a zip archive
   --client          only the client for small machines such as routers, which cannot be a server; also for
                     armel, mips and mipsel
@@ -149,10 +151,11 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let own = own_processor()?;
     let (mut all, mut client, mut windows, mut c) = (false, false, false, false);
     let (mut program, mut version) = (None, env!("CARGO_PKG_VERSION").to_owned());
-    let mut others = Vec::new();
+    let (mut names, mut only_firmware) = (Vec::new(), false);
     while let Some(arg) = args.next()? {
         match arg {
-            Value(name) => others.push(find(&name.string()?)?),
+            Value(name) => names.push(name.string()?),
+            Long("firmware") => only_firmware = true,
             Long("all") => all = true,
             Long("c") => c = true,
             Long("client") => client = true,
@@ -166,12 +169,21 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             other => return Err(other.unexpected().into()),
         }
     }
+    if only_firmware && (all || c || client || windows || program.is_some()) {
+        return Err("--firmware builds only the firmware, and takes no other option than --version".into());
+    }
+    let boards = if only_firmware { std::mem::take(&mut names) } else { Vec::new() };
+    let mut others = names.iter().map(|name| find(name)).collect::<Result<Vec<_>>>()?;
     if c && (all || client || windows || program.is_some() || !others.is_empty()) {
         return Err("--c builds only the library for C, and takes no other option than --version".into());
     }
     packages::ensure(&TOOLS)?;
     let folder = root().join(STAGING);
     new_folder(&folder)?;
+    if only_firmware {
+        firmware::pack(&boards, &version, &folder)?;
+        return finish(&folder, &version);
+    }
     if c {
         c_library::pack(&version, &folder)?;
         return finish(&folder, &version);
@@ -212,9 +224,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         windows::pack(&version, &folder)?;
         c_library::pack(&version, &folder)?;
         list_dependencies(&folder, &version)?;
-        let archive = folder.join(format!("lictor-{version}-firmware.tar"));
-        shell::step_quietly("archive of the firmware", tar(&archive, &firmware::build_all()?).arg("."))?;
-        gzip(&archive)?;
+        firmware::pack(&[], &version, &folder)?;
     }
     common.remove()?;
     finish(&folder, &version)
