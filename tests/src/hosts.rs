@@ -6,14 +6,20 @@
 use std::{
     fs::{self, File},
     net::{Ipv4Addr, SocketAddr},
-    os::{fd::AsFd as _, unix::net::UnixDatagram},
+    os::{
+        fd::AsFd as _,
+        unix::{fs::MetadataExt as _, net::UnixDatagram},
+    },
     path::{Path, PathBuf},
     process::Command,
     thread,
     time::Duration,
 };
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use rustix::{
+    process::{Pid, Signal, kill_process},
+    thread::{LinkNameSpaceType, move_into_link_name_space},
+};
 use tempfile::TempDir;
 
 use crate::{Result, http::Client, process::Process, wait};
@@ -39,6 +45,8 @@ pub struct Host {
     /// The directory that the host sees as `/opt`.
     pub opt: PathBuf,
     holder: Process,
+    /// Its network namespace. While this is open, no other namespace gets the same number.
+    network: File,
     syslog: UnixDatagram,
 }
 
@@ -78,7 +86,8 @@ impl Switch {
             "ip link add port{port} type veth peer name eth0 netns {id} && ip link set port{port} master switch up"
         );
         done(enter(self.holder.id(), &["--net"], "sh").args(["-c", &plug]))?;
-        let host = Host { address, opt, holder, syslog };
+        let network = File::open(format!("/proc/{id}/ns/net"))?;
+        let host = Host { address, opt, holder, network, syslog };
         let own = format!("ip link set lo up && ip address add {address}/24 dev eth0 && ip link set eth0 up");
         done(host.command("sh").args(["-c", &own]))?;
         Ok(host)
@@ -97,7 +106,7 @@ impl Host {
     ///
     /// When the network cannot be entered, or when `work` fails.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        inside(&File::open(format!("/proc/{}/ns/net", self.holder.id()))?, work)
+        inside(&self.network, work)
     }
 
     /// Waits until `look` succeeds with the HTTP API of this host's agent.
@@ -118,6 +127,22 @@ impl Host {
             text.push_str(&String::from_utf8_lossy(&data[..len]));
         }
         text
+    }
+}
+
+impl Drop for Host {
+    /// Ends what its programs have left in the background.
+    fn drop(&mut self) {
+        let Ok(own) = self.network.metadata() else { return };
+        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let id = entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
+            let network = fs::metadata(entry.path().join("ns/net"));
+            let is_here = network.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino()));
+            if let Some(id) = id.filter(|_| is_here) {
+                // It may have ended in the meantime.
+                let _ = kill_process(id, Signal::KILL);
+            }
+        }
     }
 }
 

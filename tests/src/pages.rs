@@ -1,6 +1,7 @@
 //! Runs the commands of the documentation as they are printed, on machines of their own.
 
 mod output;
+pub mod stand_ins;
 
 use std::{
     collections::BTreeMap,
@@ -27,6 +28,8 @@ use crate::{
 /// Everything on these pages takes a few seconds at most. The limit is higher, because the machine may also be
 /// compiling.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a problem must last before an alert, by default.
+const ALERT_DELAY: Duration = Duration::from_secs(30);
 
 /// A block of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +52,9 @@ pub enum Step {
     /// Runs the command on a machine until it prints the block that follows it on the page, as [`has_lines`] compares
     /// them. Its exit code does not count.
     Prints(&'static str),
-    /// The block is output that the reader sees elsewhere. Runs this command on a machine until it prints the block.
+    /// Runs the command once on a machine. It must succeed, and print the block that follows it.
+    PrintsAtOnce(&'static str),
+    /// The block is an alert or other output that the reader sees elsewhere. Runs this command on a machine until it prints the block.
     IsPrintedBy(&'static str, &'static str),
     /// Runs the command once on each of these machines. It must succeed.
     Runs(&'static [&'static str]),
@@ -201,14 +206,27 @@ impl Part {
     /// # Errors
     /// A command fails, or the page and the steps differ. The text names the line of the page.
     pub fn follow(&self, all: &[Part]) -> Result<Duration> {
-        let page = self.page;
-        let mut items = self.items(all)?.into_iter();
+        self.follow_with(all, &[])
+    }
+
+    /// Follows this part, and then the `next` ones on the same machines. Returns how long it took.
+    ///
+    /// # Errors
+    /// As [`Part::follow`].
+    pub fn follow_with(&self, all: &[Part], next: &[Part]) -> Result<Duration> {
         let switch = Switch::new()?;
         let mut machines = BTreeMap::new();
         for (number, name) in (1..).zip(self.machines) {
             machines.insert((*name).to_owned(), Machine::new(&switch, number, name)?);
         }
         let start = Instant::now();
+        [self].into_iter().chain(next).try_for_each(|part| part.take_steps(all, &mut machines))?;
+        Ok(start.elapsed())
+    }
+
+    fn take_steps(&self, all: &[Part], machines: &mut BTreeMap<String, Machine>) -> Result<()> {
+        let page = self.page;
+        let mut items = self.items(all)?.into_iter();
         for (words, step) in self.steps {
             let item = if step.is_printed() { items.next() } else { None };
             let place = item.as_ref().map_or(page.to_owned(), |item| format!("{page}:{}", item.line));
@@ -219,19 +237,19 @@ impl Part {
                 );
             }
             let output = match step {
-                Step::Prints(_) => {
+                Step::Prints(_) | Step::PrintsAtOnce(_) => {
                     let next = items.next().filter(|item| item.language.is_some());
                     next.ok_or_else(|| format!("{place}: no output follows {text:?}"))?.text
                 }
                 _ => String::new(),
             };
-            take(&mut machines, &text, &output, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
+            take(machines, &text, &output, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
             if let Step::Skips(why) = step {
                 crate::skip::step(&format!("{place}: `{}`: {why}", text.lines().next().unwrap_or_default()));
             }
         }
         match items.next() {
-            None => Ok(start.elapsed()),
+            None => Ok(()),
             Some(Block { line, text, .. }) => {
                 Err(format!("{page}:{line}: no test runs {text:?}: add it to the steps of this page").into())
             }
@@ -247,8 +265,11 @@ fn take(all: &mut BTreeMap<String, Machine>, text: &str, output: &str, step: Ste
     match step {
         Step::Shows(name, words) => each(&[name], &mut |machine| machine.shows(text, |out| out.contains(words))),
         Step::ShowsNothing(name) => each(&[name], &mut |machine| machine.shows(text, str::is_empty)),
-        Step::Prints(name) => each(&[name], &mut |machine| machine.prints(text, output)),
-        Step::IsPrintedBy(name, command) => each(&[name], &mut |machine| machine.prints(command, text)),
+        Step::Prints(name) => each(&[name], &mut |machine| machine.prints(text, output, STEP_TIMEOUT)),
+        Step::PrintsAtOnce(name) => each(&[name], &mut |machine| machine.prints_at_once(text, output)),
+        Step::IsPrintedBy(name, command) => {
+            each(&[name], &mut |machine| machine.prints(command, text, ALERT_DELAY + STEP_TIMEOUT))
+        }
         Step::Runs(names) => each(names, &mut |machine| machine.run(text)),
         Step::Starts(names) => each(names, &mut |machine| machine.start(text)),
         Step::Writes(names, path) => each(names, &mut |machine| machine.write(path, text)),
@@ -339,14 +360,22 @@ impl Machine {
         })
     }
 
-    fn prints(&mut self, text: &str, lines: &str) -> Result<()> {
-        wait::until("the output on the page", STEP_TIMEOUT, || {
+    fn prints(&mut self, text: &str, lines: &str, limit: Duration) -> Result<()> {
+        wait::until("the output on the page", limit, || {
             let (_, out, err) = self.output(text)?;
             let printed = out + &err;
             has_lines(&printed, lines)?;
             println!("{}$ {text}\n{printed}", self.name);
             Ok(())
         })
+    }
+
+    fn prints_at_once(&mut self, text: &str, lines: &str) -> Result<()> {
+        let (succeeded, out, err) = self.output(text)?;
+        let printed = err + &out;
+        println!("{}$ {text}\n{printed}", self.name);
+        wait::check(succeeded, || printed.clone())?;
+        has_lines(&printed, lines)
     }
 
     fn start(&mut self, text: &str) -> Result<()> {

@@ -46,10 +46,13 @@ mod remote_networks;
 mod rollouts;
 #[cfg(feature = "long")]
 mod secure_updates;
+mod setup;
 mod site;
 #[cfg(feature = "long")]
 mod templates;
 mod tutorial;
+#[cfg(feature = "long")]
+mod tutorial_package;
 #[cfg(feature = "long")]
 mod ui_boards;
 #[cfg(feature = "long")]

@@ -677,7 +677,8 @@ fn every_page_with_commands_is_followed() {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let has_commands = blocks(&fs::read_to_string(&path).unwrap()).iter().any(|block| block.language.is_none());
         // The test `tutorial` follows that page, and the README.
-        let is_followed = name == "docs/tutorial.md" || PARTS.iter().any(|part| part.page == name);
+        let is_followed =
+            ["docs/tutorial.md", "docs/grow.md"].contains(&name.as_str()) || PARTS.iter().any(|part| part.page == name);
         assert!(!has_commands || is_followed, "{name} has commands that no test runs");
     }
 }

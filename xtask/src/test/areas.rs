@@ -154,7 +154,10 @@ pub const MODULES: &[Module] = &[
     // It is only downloaded with `--long`.
     Module { name: "terraform", area: Cli, seconds: 40, alone: false, long: true },
     module("tls_peers", Peers, 60),
-    module("tutorial", Boards, 90),
+    module("setup", Boards, 40),
+    module("tutorial", Boards, 110),
+    // It builds the program for a release.
+    Module { name: "tutorial_package", area: Boards, seconds: 1200, alone: false, long: true },
     module("ui_access", Cli, 30),
     module("ui_acls", Cli, 30),
     Module { name: "ui_boards", area: Boards, seconds: 150, alone: false, long: true },

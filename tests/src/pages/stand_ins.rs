@@ -1,0 +1,75 @@
+//! What the machines of a page lack: systemd, `sudo`, and the internet. Each constant is a command that installs a stand-in.
+
+/// A `systemctl` that runs the commands of the installed units, with their user and their directories.
+pub const SYSTEMD: &str = r#"mkdir -p /run/systemd/system
+cat > /usr/local/bin/systemctl <<'END'
+#!/bin/sh
+set -e
+value() { cat /etc/systemd/system/"$1" /lib/systemd/system/"$1" 2>/dev/null | sed -n "s,^$2=[+-]*,,p" | sed 's,^[a-z/]*/bin/,,'; }
+runs() { [ -e /run/lictor.pid ] && grep -qs '^State:.[^Z]' "/proc/$(cat /run/lictor.pid)/status"; }
+stop() { if runs; then kill "$(cat /run/lictor.pid)"; while runs; do sleep 0.1; done; fi; rm -rf /run/lictor; }
+start() {
+  install -d -m 700 -o lictor /var/lib/lictor
+  install -d -o lictor /run/lictor
+  eval "$(value lictor.service ExecStartPre; value lictor.service Environment)"
+  eval "set -- $(value lictor.service ExecStart)"
+  (umask 077; exec env -i PATH="$PATH" setsid setpriv --reuid=lictor --regid=lictor --clear-groups "$@") </dev/null >>/var/log/lictor.log 2>&1 &
+  echo $! > /run/lictor.pid
+  until curl -s -o /dev/null http://127.0.0.1:8500/; do runs || { cat /var/log/lictor.log >&2; exit 1; }; sleep 0.1; done
+}
+[ "$(id -u)" = 0 ] || { echo 'Access denied' >&2; exit 1; }
+echo "$*" >> /var/log/systemctl.log
+case "$(echo "$*" | sed 's/--quiet //')" in
+  'daemon-reload' | 'try-restart lictor.service' | 'enable lictor' | 'enable --now lictor-backup.timer') ;;
+  'enable --now lictor') runs || start ;;
+  'restart lictor') stop; start ;;
+  'disable --now lictor-backup.timer lictor') stop ;;
+  'reload lictor') MAINPID=$(cat /run/lictor.pid); eval "$(value lictor.service ExecReload)" ;;
+  'start lictor-backup')
+    install -d -m 700 "/var/lib/$(value lictor-backup.service StateDirectory)"
+    env -i PATH="$PATH" sh -aec "$(value lictor-backup.service Environment)
+      . $(value lictor-backup.service EnvironmentFile)
+      $(value lictor-backup.service ExecStart)" ;;
+  *) echo "no stand-in for systemctl $*" >&2; exit 1 ;;
+esac
+END
+chmod 755 /usr/local/bin/systemctl"#;
+
+/// The users `reader` and `other`. From now on, `lictor` runs as `reader`, unless `sudo` or root's services call it.
+/// `as USER COMMAND` runs a command as that user.
+pub const USERS: &str = r#"set -e
+useradd --home-dir /opt/home reader && chown reader: /opt/home
+useradd --home-dir /opt/other other && install -d -o other /opt/other
+mkdir -p /opt/wrappers && cd /opt/wrappers
+cat > as <<'END'
+#!/bin/sh
+user=$1; shift
+exec setpriv --reuid="$user" --regid="$user" --clear-groups env HOME="$(getent passwd "$user" | cut -d: -f6)" PATH="${PATH#*:}" "$@"
+END
+printf '#!/bin/sh\nexec as reader lictor "$@"\n' > lictor
+printf '#!/bin/sh\nexec env HOME=/root SUDO_USER=reader PATH="${PATH#*:}" "$@"\n' > sudo
+chmod 755 as lictor sudo"#;
+
+/// Puts the programs of [`USERS`] in front of all others.
+pub const USE_WRAPPERS: &str = "export PATH=/opt/wrappers:$PATH";
+
+/// Makes this machine take itself for ntfy.sh, and trust the certificate of [`NTFY`].
+pub const NTFY_NAME: &str = "set -e; mkdir ntfy && cd ntfy && lictor tls ca create && \
+    lictor tls cert create -server -additional-dnsname=ntfy.sh && mkdir -p /etc/ssl/certs && \
+    cat consul-agent-ca.pem >> /etc/ssl/certs/ca-certificates.crt && echo 127.0.0.1 ntfy.sh >> /etc/hosts";
+
+/// Receives messages in place of ntfy.sh, and appends each to the file `alerts`. It runs until it is stopped.
+pub const NTFY: &str = r#"python3 -c '
+import http.server, ssl
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        with open("alerts", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])) + b"\n")
+        self.send_response(200)
+        self.end_headers()
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain("ntfy/dc1-server-consul-0.pem", "ntfy/dc1-server-consul-0-key.pem")
+server = http.server.ThreadingHTTPServer(("127.0.0.1", 443), Receiver)
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+open("alerts", "w").write("listening\n")
+server.serve_forever()'"#;

@@ -1,0 +1,142 @@
+//! `setup`, `device setup` and `notify setup` for a user without root, with mistakes, failures and repeats.
+
+use agent_tests::pages::{
+    Part, Step,
+    Step::{Instead, ShowsInstead, StartsInstead},
+    stand_ins::{SYSTEMD, USE_WRAPPERS, USERS},
+};
+
+use crate::tutorial::install_files;
+
+const ONE: &[&str] = &["server-1"];
+
+/// `fails TEXT COMMAND…` succeeds if the command fails, and prints the text.
+const FAILS: &str = r#"cat > /opt/wrappers/fails <<'END'
+#!/bin/sh
+text=$1; shift
+if printed=$("$@" 2>&1); then echo "it has succeeded: $printed"; exit 1; fi
+echo "$printed"; echo "$printed" | grep -qF -- "$text"
+END
+chmod 755 /opt/wrappers/fails"#;
+/// The directory of the user's files.
+const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
+/// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
+const NOTHING_IS_LEFT: &str = "! { lictor acl token list; lictor acl policy list; lictor catalog nodes; \
+                               ls $OWN/cluster/boards.d; } | grep lost";
+
+/// Runs the steps on a machine with the packages.
+fn on_a_machine(steps: &[Step]) {
+    let before = [SYSTEMD, install_files(), USERS, USE_WRAPPERS, FAILS, OWN].map(|command| Instead(ONE, command));
+    let steps = before.iter().chain(steps).map(|step| ("", *step)).collect::<Vec<_>>().leak();
+    // The page has no commands.
+    let part = Part { page: "docs/reference/setup.md", heading: "", machines: ONE, steps };
+    part.follow(&[part]).unwrap();
+}
+
+const fn run(command: &'static str) -> Step {
+    Instead(ONE, command)
+}
+
+#[test]
+fn a_server_without_root_can_be_repeated_and_keeps_its_token_to_itself() {
+    on_a_machine(&[
+        run("fails 'You have no cluster yet' lictor device setup -board=emulated oven"),
+        run("fails 'not an address of this machine' lictor setup -bind=10.9.9.9 && ! test -e $OWN"),
+        run("ip link add second type bridge && ip address add 172.17.0.1/16 dev second && ip link set second up"),
+        run("fails '-bind=ADDRESS: 10.0.0.1 (eth0), 172.17.0.1 (second)' lictor setup"),
+        run("ip route add default via 10.0.0.254"),
+        run("lictor setup | grep 'is running on 10.0.0.1'"),
+        run("lictor kv put colour blue && lictor snapshot inspect $OWN/backups/*.snap"),
+        run("cp $OWN/server.pid first && lictor setup | grep 'was already running' && cmp first $OWN/server.pid"),
+        run("fails 'has the address 10.0.0.1' lictor setup -bind=172.17.0.1"),
+        run("fails 403 as other lictor kv get colour"),
+        // The server takes the next backup itself, after its start or within a minute.
+        run("touch -d '25 hours ago' $OWN/backups/*.snap"),
+        run("lictor setup -stop"),
+        // Whoever opens the port in the meantime gets no token.
+        StartsInstead(
+            ONE,
+            "sh -c 'exec timeout 60 python3 -c \"$0\"' 'import socket
+server = socket.create_server((\"127.0.0.1\", 8500))
+open(\"listening\", \"w\").close()
+open(\"request\", \"wb\").write(server.accept()[0].recv(9999))'",
+        ),
+        ShowsInstead("server-1", "ls", "listening"),
+        run("! lictor history -cluster=cluster && ! test -s request"),
+        run("! lictor kv get colour"),
+        ShowsInstead("server-1", "cat request", "GET /v1/kv/colour"),
+        run("! grep -i token request"),
+        run("sudo lictor setup && test $(stat -c %U /proc/$(cat $OWN/server.pid)) = reader"),
+        run("test $(lictor kv get colour) = blue"),
+        // New machines do not get this user's directories.
+        run(
+            "lictor cluster create -server=10.0.0.1 -client=10.0.0.4 && grep /var/lib/lictor $OWN/cluster/client-1/agent.hcl",
+        ),
+        run("cd $OWN/backups && lictor cluster create -server=10.0.0.7 && test -e cluster/server-1 && rm -r cluster"),
+        run("! grep -r 10.0.0.7 $OWN/cluster"),
+        ShowsInstead("server-1", "ls $OWN/backups", "lictor-000002"),
+    ]);
+}
+
+#[test]
+fn another_agent_is_never_overwritten() {
+    on_a_machine(&[
+        run("echo 'server = true' > /etc/consul.d/old.hcl && fails /etc/consul.d/old.hcl sudo lictor setup"),
+        run(
+            "rm /etc/consul.d/old.hcl && mkdir -p /var/lib/lictor/raft && fails /var/lib/lictor/raft sudo lictor setup",
+        ),
+        run("! test -e $OWN && test -z \"$(ls /etc/lictor)\" && rmdir /var/lib/lictor/raft"),
+        run("sudo lictor setup && fails 'needs root' lictor setup"),
+        run("echo '# mine' >> /etc/lictor/boards.hcl && sudo lictor setup && grep mine /etc/lictor/boards.hcl"),
+        run("fails 'must begin with https://' sudo lictor notify setup ntfy.sh/topic"),
+        run("fails 'Nothing was changed' sudo lictor notify setup http://127.0.0.1:9/"),
+        run("fails 'invalid duration' sudo lictor notify setup -after=soon http://127.0.0.1:9/"),
+        run("! test -e /etc/lictor/alerts.hcl && ! test -e $OWN/cluster/server-1/alerts.hcl"),
+        run("mv $OWN $OWN.away && fails 'already has the files of an agent' sudo lictor setup"),
+    ]);
+}
+
+#[test]
+fn boards_are_added_and_a_failure_leaves_nothing_behind() {
+    on_a_machine(&[
+        run("lictor setup"),
+        run("lictor device setup -board=emulated oven pump && lictor device setup far -remote -board=Emulated"),
+        run("test $(lictor device list | grep -c passing) = 3"),
+        run("fails 'cannot be a DNS name' lictor device setup -board=emulated ../x"),
+        run("fails 'Choose one of: emulated, esp32-c3' lictor device setup -board=esp32 lost"),
+        run("fails 'only for boards with Wi-Fi' lictor device setup -board=emulated -wifi=home lost"),
+        run("fails 'has no effect on oven' lictor device setup -node-meta=room:attic oven"),
+        // Its token lacks the firmware's service.
+        run("fails 'lost was not added' lictor device setup -board=emulated -service=other -timeout=3s lost"),
+        ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
+        run("! timeout 2 lictor device setup -board=emulated -service=other lost"),
+        ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
+        run("! timeout -s KILL 2 lictor device setup -board=emulated -service=other lost"),
+        run("lictor device setup -board=emulated lost && lictor device remove lost"),
+        ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
+        run("lictor device setup -board=emulated -keep-token -node-meta=room=attic pump"),
+        ShowsInstead("server-1", "lictor catalog nodes -node-meta=room:attic", "pump"),
+    ]);
+}
+
+#[test]
+fn a_real_board_is_flashed_by_its_tool() {
+    on_a_machine(&[
+        run("lictor setup && cp /usr/local/share/lictor/firmware/mps2-an386.elf firmware.elf && chmod 777 ."),
+        run("export ADD='lictor device setup -chip=STM32F767ZITx -firmware=firmware.elf -wifi=home -timeout=1s'"),
+        run("fails 'probe-rs is needed' $ADD lost"),
+        run("printf '#!/bin/sh\\nexit 1\\n' > /usr/local/bin/probe-rs && chmod 755 /usr/local/bin/probe-rs"),
+        run("fails '-wifi-password-file=FILE' $ADD lost"),
+        run("echo hens | fails '8 to 64 bytes' $ADD -wifi-password-file=- lost"),
+        run("echo twelve hens | fails 'probe-rs failed' $ADD -wifi-password-file=- lost"),
+        run(NOTHING_IS_LEFT),
+        run(
+            "printf '#!/bin/sh\\nfor last; do :; done; case $last in *.img) cp $last flashed;; esac\\n' > /usr/local/bin/probe-rs",
+        ),
+        run(
+            "echo twelve hens | fails 'Check the password of the Wi-Fi network \"home\"' $ADD -wifi-password-file=- lost",
+        ),
+        run("grep 'twelve hens' flashed"),
+        run(NOTHING_IS_LEFT),
+    ]);
+}

@@ -1,0 +1,31 @@
+//! Follows the first two pages of the manual with the Debian packages that users install.
+
+use std::process::Stdio;
+
+use agent_tests::xtask;
+
+use crate::tutorial;
+
+/// Runs `cargo xtask package`, and returns the folder of the packages.
+fn pack(arguments: &[&str]) -> String {
+    let output = xtask::command().arg("package").args(arguments).stderr(Stdio::inherit()).output().unwrap();
+    assert!(output.status.success(), "cargo xtask package {arguments:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[test]
+fn the_first_page_works_with_the_packages() {
+    pack(&[]);
+    let folder = pack(&["--firmware", "mps2-an386"]);
+    // Each machine has its own layer over /usr, and an empty list of packages.
+    let install = format!(
+        "set -e; mkdir -p /run/layer/upper /run/layer/work /var/lib/dpkg
+        rm /usr/local/bin/lictor
+        mount -t overlay none -o lowerdir=/usr,upperdir=/run/layer/upper,workdir=/run/layer/work /usr
+        mount --bind /opt/bin /usr/local/bin
+        : > /var/lib/dpkg/status
+        dpkg --install --force-depends {folder}/lictor_*_$(dpkg --print-architecture).deb {folder}/lictor-firmware_*.deb
+        test $(command -v lictor) = /usr/bin/lictor"
+    );
+    tutorial::follow(install.leak());
+}
