@@ -115,6 +115,8 @@ fn failed(path: &Path, error: &std::io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use std::collections::BTreeMap;
 
     use agent_base::product::Product;

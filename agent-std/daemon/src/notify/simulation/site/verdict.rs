@@ -110,7 +110,12 @@ impl Observations {
             let recorded = table.record(*scope, name).unwrap().availability(1, now, now, table.timeline());
             let down = time(|was| matches!(was, Was::Down | Was::Lost(_)));
             let allowed = down.saturating_sub(slack)..=down + time(|was| was == Was::NotUp) + slack;
-            assert!(allowed.contains(&recorded.down), "{name} was down for {allowed:?} ms, not {}", recorded.down);
+            assert!(
+                allowed.contains(&recorded.down),
+                "{name} was down for {allowed:?} ms, not {}\n{}",
+                recorded.down,
+                self.outages(table, *scope, name, truth)
+            );
             let up = time(|was| was == Was::Up);
             assert!(recorded.up.abs_diff(up) <= slack, "{name} was up for {up} ms, not {}", recorded.up);
         }
@@ -315,6 +320,30 @@ impl Observations {
         let has_begun = |alert: &Alert| alert.since <= EPOCH + start + MARGIN as u64 * TICK || may_be_merged;
         self.open_at(start).into_values().filter(is_it).any(says_enough)
             || later.any(|it| (says_enough(it) || it.is_missed) && has_begun(it))
+    }
+
+    /// What a node or service has been over time, with the entries of its history in between.
+    fn outages(&self, table: &HistoryTable, scope: Scope, name: &str, truth: &[Was]) -> String {
+        let true_time = |stored: u64| {
+            let stretch = self.stretches.range(..=stored).next_back();
+            stretch.map_or(0, |(start, (time, _))| time + stored - start)
+        };
+        let mut lines = Vec::new();
+        let mut last = String::new();
+        for (at, (tick, was)) in self.ticks.iter().zip(truth).enumerate() {
+            let hosts = tick.nodes.iter().zip(SERVICES).filter(|(_, service)| *service == name);
+            let instances: Vec<_> = hosts.map(|(node, _)| (node.instance, is_down(node))).collect();
+            let line = format!("{was:?} {instances:?} disturbed={}", tick.is_disturbed);
+            if std::mem::replace(&mut last, line.clone()) != line {
+                lines.push((at as u64 * TICK, line));
+            }
+        }
+        for entry in table.record(scope, name).unwrap().entries() {
+            let line = format!("    history: {} ({:?}) until {}", entry.name, entry.effect, true_time(entry.end));
+            lines.push((true_time(entry.start), line));
+        }
+        lines.sort();
+        lines.iter().map(|(at, line)| format!("{at} {line}")).collect::<Vec<_>>().join("\n")
     }
 
     /// What has happened to a node in the minute around this time, and the messages about it.
