@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: starts three servers with TLS and ACLs, and an emulated board that joins them.
+//! `cargo xtask demo`: starts three servers with TLS and ACLs, and emulated boards, one of which fails.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,6 +9,18 @@ use crate::{
     firmware, packages,
     shell::{self, Background, Result, cargo, root, step},
 };
+
+const USAGE: &str = "\
+Usage: cargo xtask demo [options]
+
+Starts three servers with TLS and ACLs, and three emulated boards. Cuts a board's power, and shows the alert, the status
+and the history. Then it stays up with a problem to look at, until Ctrl-C.
+
+  --once           end after the last step
+  --ota            show OTA updates instead: an emulated Pico keeps a good release and rolls back a bad one; needs Node.js
+  --program FILE   use this lictor, such as an installed one, instead of compiling it
+  --firmware DIR   use the firmware of a release, or of `cargo xtask firmware build --all`, instead of compiling it
+";
 
 /// The board of the demo without `--ota`.
 const BOARD: &str = "lm3s6965evb";
@@ -28,6 +40,10 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             lexopt::Arg::Long("ota") => is_ota = true,
             lexopt::Arg::Long("program") => program = Some(args.value()?.into()),
             lexopt::Arg::Long("firmware") => prebuilt = Some(PathBuf::from(args.value()?)),
+            lexopt::Arg::Long("help") | lexopt::Arg::Short('h') => {
+                print!("{USAGE}");
+                return Ok(());
+            }
             other => return Err(other.unexpected().into()),
         }
     }
@@ -77,6 +93,13 @@ fn existing_file(path: &Path) -> Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn help_ends_the_task_before_other_options_are_checked() {
+        for flag in ["-h", "--help"] {
+            run(&mut lexopt::Parser::from_args(["--program", "missing/lictor", flag])).unwrap();
+        }
+    }
 
     #[test]
     fn wrong_options_are_refused_before_anything_is_built() {

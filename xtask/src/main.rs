@@ -33,11 +33,7 @@ Usage: cargo xtask <task>
                    --long: run every check at full length
   hardware-test --board NAME
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options
-  demo --ota       start a server and an emulated Pico, which keeps a good release and rolls back a bad one; needs Node.js
-  demo [--once]    start three servers and an emulated board that joins them; runs until Ctrl-C, with --once only until
-                   the board's service is found
-                   --program FILE: use this lictor, such as an installed one, instead of compiling it
-                   --firmware DIR: use the firmware of a release, or of `firmware build --all`, instead of compiling it
+  demo [--ota]     start servers and emulated boards, and show an outage or an OTA update; `--help` lists the options
   emulate --settings IMAGE ELF
                    emulate an RP2040 (needs Node.js) or a Nucleo (Renode) with your firmware, as a board of your cluster
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions

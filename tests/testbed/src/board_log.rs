@@ -17,7 +17,8 @@ use crate::subject;
 /// Whether boards' log lines are read.
 static READ: AtomicBool = AtomicBool::new(true);
 
-/// Ignores the logs of boards from now on, so that the program that decodes them is not needed.
+/// Ignores the logs of boards from now on, so that the program that decodes them is not needed. The messages of their
+/// emulators are still collected, but not printed.
 pub fn ignore() {
     READ.store(false, Ordering::Relaxed);
 }
@@ -61,7 +62,9 @@ impl Log {
 
     fn push(&self, name: &str, line: String) {
         // The test runner shows this when a test fails.
-        eprintln!("{name}: {line}");
+        if READ.load(Ordering::Relaxed) {
+            eprintln!("{name}: {line}");
+        }
         self.lock().push(line);
         self.grew.notify_all();
     }
