@@ -41,7 +41,7 @@ Usage: cargo xtask <task>
                    --all: also for the others, and everything else of a release
                    --c: only the archive for firmware in C
   size [--write]   measure the flash and RAM that each board's firmware takes; fails if it is over the limit
-                   --write: update the table in agent-embedded/README.md
+                   --write: update the table in docs/reference/rust-library.md
   sim [--seeds N] [--first SEED] [--nodes N]
                    simulate clusters with N seeds (default 20), starting with SEED (default 1)
   sim --scenario NAME [--short]

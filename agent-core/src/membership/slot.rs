@@ -90,7 +90,7 @@ const LEFT_THERE: u8 = 32;
 /// Flag: the member is to be removed as soon as it has left.
 const PRUNED: u8 = 64;
 
-// The memory budget of a device's table, see `agent-embedded/README.md`.
+// The memory budget of a device's table, see `docs/reference/rust-library.md`.
 const _: () = assert!(size_of::<MemberSlot>() <= 104);
 
 impl MemberSlot {

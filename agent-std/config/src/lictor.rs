@@ -9,24 +9,25 @@ settings! {
     /// Lictor's own settings.
     pub struct Lictor {
         /// Announces the agent by multicast DNS, so that others [can join without an
-        /// address](servers.md#without-addresses).
+        /// address](reference/servers.md#discovery-by-mdns).
         announce: bool;
-        /// File for the [audit log](security.md#who-did-what), rotated like `log_file`.
+        /// File for the [audit log](reference/security.md#audit-log), rotated like `log_file`.
         audit_log: String;
         /// Up to four `HOST:PORT` at which [remote boards](reference/servers.md#the-board-port) reach the servers, for
-        /// `device provision -remote`. Since 0.2.
+        /// `device provision -remote`.
         board_addresses: Vec<String>;
-        /// Makes a server accept [encrypted connections from boards](security.md#boards). Requires ACLs.
+        /// Makes a server accept [encrypted connections from boards](reference/security.md#the-channel-of-boards).
+        /// Requires ACLs.
         board_channel: bool;
         /// TCP port [only for remote boards](reference/servers.md#the-board-port), which may face the internet.
-        /// Requires `board_channel`. Since 0.2.
+        /// Requires `board_channel`.
         board_port: Option<NonZeroU32> => range(1, u16::MAX as i64, "Must be between 1 and 65535, or left out");
         /// Makes the agent a gateway for [sleeping devices](sleeping-devices.md), even if empty.
         devices: Option<Devices>;
-        /// Additional [host names for the web UI](ui.md#who-may-do-what), such as a reverse proxy's.
+        /// Additional [host names for the web UI](reference/ui.md#who-may-do-what), such as a reverse proxy's.
         http_hosts: Vec<String> => reload;
-        /// Keeps [dead boards](../boards/README.md#dead-boards) in the catalog as critical until removed. Set it on all
-        /// servers.
+        /// Keeps [dead boards](reference/board-settings.md#dead-boards) in the catalog as critical until removed.
+        /// Set it on all servers.
         keep_dead_boards: bool;
         /// [Gossip label](consul-users.md#members-and-gossip), at most 64 bytes. Members without the same label are
         /// ignored.

@@ -1,5 +1,6 @@
 //! A remote board without gossip, for chips with 32 KB of RAM. Its service `door` is healthy while a door is shut.
-//! `docs/remote-boards.md` says how to start it. For a product, copy this file, and replace what is below "The board".
+//! `docs/reference/board-settings.md` says how to start it. For a product, copy this file, and replace what is below
+//! "The board".
 #![no_std]
 #![no_main]
 

@@ -28,13 +28,15 @@ const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
 const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
 const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
-const RULES: &str = "these are the rules of a policy, which the test `acls` uses";
+const PROMETHEUS: &str = "the test `metrics` gives it to the real Prometheus";
+const FIRST_PAGE: &str = "the test of the first page runs it";
 const IDS: &str = "the reader writes an ID or a secret of his own here";
 
 const ALL: &[&str] = &["server-1", "server-2", "server-3", "client-1", "client-2"];
 const SERVERS: &[&str] = &["server-1", "server-2", "server-3"];
 const ONE: &[&str] = &["server-1"];
 const CLIENT: &[&str] = &["client-1"];
+const PC: &[&str] = &["pc"];
 const MOVED: &[&str] = &["server-1", "server-2", "server-3", "client-1"];
 
 /// A new cluster must not take longer than this from nothing. It takes some three seconds on an idle machine.
@@ -183,6 +185,14 @@ const PARTS: &[Part] = &[
             ("export", Runs(ONE)),
             ("lictor members", Shows("server-1", "alive")),
             ("lictor acl token create", Shows("server-1", "SecretID")),
+            // The service's own token registers it, and its check passes.
+            ("service {", Writes(ONE, "/etc/lictor/web.hcl")),
+            ("", StartsInstead(ONE, "python3 -m http.server --bind 127.0.0.1 80")),
+            ("", Instead(ONE, INSERT_WEB_TOKEN)),
+            ("", Instead(ONE, "lictor reload")),
+            ("", ShowsInstead("server-1", FOUND, "10.0.0.1")),
+            ("", Instead(ONE, "rm /etc/lictor/web.hcl && lictor reload")),
+            ("", ShowsInstead("server-1", GONE, "gone")),
             ("", Instead(ONE, "lictor kv put app/port 80")),
             ("", ShowsInstead("server-1", "lictor kv get -detailed app/port", "ModifyAccessorID ")),
             // The service of a client is found without a break while its agent restarts.
@@ -205,9 +215,23 @@ const PARTS: &[Part] = &[
             ("lictor agent", Starts(SERVERS)),
             ("lictor members", Shows("server-1", "10.0.0.3:8301  alive")),
             ("lictor operator raft list-peers", Shows("server-1", "leader")),
-            ("retry_join", IsValid("server-1")),
             ("", Stops("lictor agent")),
             ("lictor operator raft recover -dry-run", Runs(ONE)),
+        ],
+    },
+    Part {
+        page: "docs/reference/servers.md",
+        heading: "",
+        machines: ONE,
+        steps: &[("retry_join", IsValid("server-1"))],
+    },
+    Part {
+        page: "docs/reference/boards.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("0.124413 INFO", Skips("it is a board's log")),
+            ("cargo xtask hardware-test", Skips("the test `hardware` runs its steps on emulated boards")),
         ],
     },
     FIRST_SERVICE,
@@ -252,6 +276,7 @@ const PARTS: &[Part] = &[
         heading: "",
         machines: ONE,
         steps: &[
+            ("sudo lictor notify setup", Skips(FIRST_PAGE)),
             ("lictor {", Writes(ONE, "/etc/lictor/alerts.hcl")),
             // This machine has no way to ntfy.sh.
             ("", Instead(ONE, r#"sed -i 's,url = .*,args = ["tee"\, "/etc/lictor/sent"],' /etc/lictor/alerts.hcl"#)),
@@ -262,14 +287,23 @@ const PARTS: &[Part] = &[
             ("", ShowsInstead("server-1", "cat /etc/lictor/sent", "Lictor dc1: test")),
             ("Lictor dc1", Skips("a message")),
             ("lictor {", IsValid("server-1")),
-            ("{", Skips("a message")),
+            ("lictor {", IsValid("server-1")),
+        ],
+    },
+    Part {
+        page: "docs/status.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", StartsInstead(ONE, "lictor agent -dev")),
+            ("", ShowsInstead("server-1", "curl -s http://127.0.0.1:8500/v1/status/leader", ":8300")),
+            ("lictor status -check", Shows("server-1", "LICTOR OK")),
             ("", Instead(ONE, OVEN)),
             ("lictor silence oven -until", Shows("server-1", "Silenced oven until Mon ")),
             ("lictor silence oven -problem", Shows("server-1", "Silenced temperature on oven")),
             ("lictor silence -service", Shows("server-1", "Silenced the service web")),
             ("lictor silence oven -end", Runs(ONE)),
-            ("lictor {", IsValid("server-1")),
-            ("lictor status -check", Shows("server-1", "LICTOR OK - 1 silenced")),
+            ("", ShowsInstead("server-1", "lictor status -check", "LICTOR OK - 1 silenced")),
         ],
     },
     Part {
@@ -296,7 +330,6 @@ const PARTS: &[Part] = &[
             ("lictor device flash", Skips(BOARD)),
             ("echo panic", Skips(BOARD)),
             ("lictor device logs", Skips(BOARD)),
-            ("agent_embedded::log_ring!", Skips("the RP2040 template has this line")),
         ],
     },
     Part {
@@ -318,8 +351,13 @@ const PARTS: &[Part] = &[
             ("lictor device provision", Runs(ONE)),
             ("cargo xtask firmware run", Skips(BOARD)),
             ("lictor {", IsValid("server-1")),
-            ("lictor device policy", Shows("server-1", "device-gateway")),
         ],
+    },
+    Part {
+        page: "docs/reference/sleeping-devices.md",
+        heading: "",
+        machines: ONE,
+        steps: &[("lictor device policy", Shows("server-1", "device-gateway"))],
     },
     Part {
         page: "docs/mqtt-devices.md",
@@ -333,6 +371,27 @@ const PARTS: &[Part] = &[
             ("dig", Shows("server-1", "127.0.0.1")),
             ("mosquitto_pub", Runs(ONE)),
             ("lictor device list", Shows("server-1", "127.0.0.1:1883  critical")),
+        ],
+    },
+    Part {
+        page: "docs/mqtt-devices.md",
+        heading: "In your cluster",
+        machines: ONE,
+        steps: &[
+            // A running server that is no gateway yet.
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", StartsInstead(ONE, "mosquitto")),
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("lictor cluster create", Runs(ONE)),
+            ("lictor acl enable", Runs(ONE)),
+            ("lictor {", Writes(ONE, "cluster/server-1/gateway.hcl")),
+            ("", Instead(ONE, "cp -r cluster/server-1/. /etc/lictor")),
+            ("", Restarts(ONE)),
+            ("", ShowsInstead("server-1", LAMP, "")),
+            ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 kitchen-lamp.node.consul", "10.0.0.1")),
+            ("", Instead(ONE, "mosquitto_pub -r -n -t homeassistant/light/lamp/config")),
+            ("", ShowsInstead("server-1", "echo $(lictor catalog nodes | cut -d ' ' -f 1).", "Node server-1.")),
             (
                 "",
                 Instead(ONE, "lictor tls ca create && mkdir -p /etc/lictor && cp *-ca.pem /etc/lictor/authorities.pem"),
@@ -367,11 +426,8 @@ const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("cargo xtask demo --ota", Skips(UPDATES)),
-            ("$ lictor device update", Skips("it is the output of the demo")),
             ("lictor device key", Shows("server-1", "=")),
-            ("lictor device provision", Skips(UPDATES)),
-            ("cargo xtask firmware build", Skips(UPDATES)),
-            ("lictor device flash", Skips(UPDATES)),
+            ("lictor device setup", Skips(UPDATES)),
             ("cargo xtask firmware build", Skips(UPDATES)),
             ("lictor device sign", Skips(UPDATES)),
             ("lictor device update", Skips(UPDATES)),
@@ -391,15 +447,44 @@ const PARTS: &[Part] = &[
             ("", Instead(ONE, "scp -r cluster/server-1/. root@10.0.0.1:/etc/lictor")),
             ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
             ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
-            ("lictor device provision", Shows("server-1", "pump.img")),
+            ("lictor device setup", Skips("it flashes a real board; the test provisions one")),
+            ("", Instead(ONE, "lictor device provision -cluster=cluster -remote -out=pump.img pump")),
             ("", ShowsInstead("server-1", "lictor device show pump.img", "10.0.0.1:8300")),
             ("lictor {", Writes(ONE, "/etc/lictor/remote.hcl")),
             ("", Stops("lictor agent")),
             ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
             ("lictor device provision", Skips(UPDATES)),
             ("lictor device configure", Skips(UPDATES)),
+            (
+                "",
+                ShowsInstead(
+                    "server-1",
+                    "lictor device provision -cluster=cluster -remote -out=gate.img gate",
+                    "gate.img",
+                ),
+            ),
+            ("", ShowsInstead("server-1", "lictor device show gate.img", "boards.example.com:8304")),
+        ],
+    },
+    Part {
+        page: "docs/reference/board-settings.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("lictor device admit", Skips(IDS)),
+            ("lictor keygen", Runs(ONE)),
+            ("lictor agent -dev", Skips("it has the address of the reader's computer")),
+            ("echo", Runs(ONE)),
+            ("lictor device provision", Shows("server-1", "board.img")),
+            ("lictor device provision", Skips("it prompts, and needs a serial port")),
+            ("name,address", Writes(ONE, "boards.csv")),
+            ("", Instead(ONE, r#"echo '{"seeds": ["10.0.0.1"]}' > common.json"#)),
+            ("lictor device provision", Runs(ONE)),
+            ("", ShowsInstead("server-1", "lictor device show boards/south.img", "cellar")),
             ("lictor device provision", Shows("server-1", "door.img")),
-            ("", ShowsInstead("server-1", "lictor device show door.img", "boards.example.com:8304")),
             ("lictor device flash", Skips(BOARD)),
         ],
     },
@@ -421,12 +506,23 @@ const PARTS: &[Part] = &[
             ("lictor connect proxy -sidecar-for", Skips("the agent has this port; the test `mesh_proxy` starts one")),
             ("lictor connect proxy -service", Starts(ONE)),
             ("", ShowsInstead("server-1", "curl -I http://127.0.0.1:9192/", "200 OK")),
-            ("import", Writes(ONE, "call.py")),
-            ("python3 call.py", Shows("server-1", "200 OK")),
             ("openssl", Runs(ONE)),
             ("python3", Runs(ONE)),
             ("lictor connect ca set-config", Runs(ONE)),
             ("", ShowsInstead("server-1", "curl http://127.0.0.1:8500/v1/connect/ca/roots", "\"Active\": false")),
+        ],
+    },
+    Part {
+        page: "docs/reference/mesh.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", StartsInstead(ONE, "lictor agent -dev -hcl 'lictor { proxies = true }'")),
+            ("", StartsInstead(ONE, "python3 -m http.server --bind 127.0.0.1 8080")),
+            ("", Instead(ONE, SHOP)),
+            ("", ShowsInstead("server-1", "lictor services register shop.hcl", "Registered service: shop")),
+            ("import", Writes(ONE, "call.py")),
+            ("python3 call.py", Shows("server-1", "200 OK")),
         ],
     },
     Part {
@@ -445,7 +541,7 @@ const PARTS: &[Part] = &[
     Part {
         page: "docs/machine.md",
         heading: "",
-        machines: ONE,
+        machines: &["server-1", "pc"],
         steps: &[
             ("apt install", Skips(PACKAGE)),
             ("", Instead(ONE, INSTALL)),
@@ -455,7 +551,6 @@ const PARTS: &[Part] = &[
             ("systemctl enable --now lictor", Skips(SYSTEMD)),
             ("", StartsInstead(ONE, UNIT)),
             ("systemctl status", Skips(SYSTEMD)),
-            ("[Service]", Skips("it is an example")),
             ("[Resolve]", Writes(ONE, "/etc/systemd/resolved.conf.d/consul.conf")),
             ("systemctl restart systemd-resolved", Skips(RESOLVED)),
             ("server=", Writes(ONE, "/etc/dnsmasq.d/consul")),
@@ -469,16 +564,17 @@ const PARTS: &[Part] = &[
                     "dnsmasq --stop-dns-rebind --keep-in-foreground --user=root --no-resolv --conf-file=/etc/dnsmasq.d/consul",
                 ),
             ),
-            ("", ShowsInstead("server-1", "getent hosts consul.service.consul", "127.0.0.1")),
-            ("server:", Writes(ONE, "/etc/unbound/unbound.conf.d/consul.conf")),
-            ("systemctl restart unbound", Skips(SYSTEMD)),
-            ("", Instead(ONE, OTHER_ADDRESS)),
-            ("", StartsInstead(ONE, "unbound -d -p -c /etc/unbound/own.conf")),
             ("getent", Shows("server-1", "127.0.0.1")),
-            ("systemctl stop lictor", Skips(SYSTEMD)),
-            ("systemctl enable --now lictor-dns.socket", Skips(UNITS)),
-            ("systemctl start lictor", Skips(SYSTEMD)),
-            ("addresses {", Writes(ONE, "/etc/lictor/dns.hcl")),
+            // Names for other PCs.
+            // It ignores Ctrl-C.
+            ("", Instead(ONE, "kill $(cat /run/dnsmasq.pid)")),
+            ("", Stops("dnsmasq")),
+            ("", Instead(PC, "ip address add 10.0.0.254/24 dev eth0")),
+            ("", StartsInstead(PC, ROUTER)),
+            ("bind-dynamic", Writes(ONE, "/etc/dnsmasq.d/consul")),
+            ("", StartsInstead(ONE, DNSMASQ)),
+            ("nslookup", Shows("pc", "Address: 127.0.0.1")),
+            ("", ShowsInstead("pc", "dig +short @10.0.0.1 example.com", "192.0.2.1")),
             ("lictor snapshot save", Runs(ONE)),
             ("lictor operator raft list-peers", Shows("server-1", "leader")),
             ("apt install", Skips(PACKAGE)),
@@ -486,10 +582,29 @@ const PARTS: &[Part] = &[
             ("", StartsInstead(ONE, UNIT)),
             ("sed", Shows("server-1", "\"Healthy\": true")),
             ("lictor status", Shows("server-1", concat!("lictor ", env!("CARGO_PKG_VERSION")))),
-            // The restart has also applied `dns.hcl`.
+        ],
+    },
+    Part {
+        page: "docs/reference/installation.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", Instead(ONE, "mkdir -p /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -dev -config-dir=/etc/lictor")),
+            ("[Service]", Skips("it is an example")),
+            ("server:", Writes(ONE, "/etc/unbound/unbound.conf.d/consul.conf")),
+            ("systemctl restart unbound", Skips(SYSTEMD)),
+            ("", Instead(ONE, OTHER_ADDRESS)),
+            ("", StartsInstead(ONE, "unbound -d -p -c /etc/unbound/own.conf")),
+            ("", ShowsInstead("server-1", "getent hosts consul.service.consul", "127.0.0.1")),
+            ("systemctl stop lictor", Skips(SYSTEMD)),
+            ("systemctl enable --now lictor-dns.socket", Skips(UNITS)),
+            ("systemctl start lictor", Skips(SYSTEMD)),
+            ("addresses {", Writes(ONE, "/etc/lictor/dns.hcl")),
+            ("", Restarts(ONE)),
             ("", ShowsInstead("server-1", "dig +short @10.0.0.1 -p 8600 consul.service.consul", "127.0.0.1")),
             ("tar", Skips(PACKAGE)),
-            ("useradd", Skips("the machine has this user already")),
+            ("useradd", Runs(ONE)),
             ("install -d", Runs(ONE)),
             ("systemctl enable", Skips(SYSTEMD)),
             ("cargo xtask package --client", Skips(PROCESSORS)),
@@ -549,19 +664,33 @@ const PARTS: &[Part] = &[
         machines: ONE,
         steps: &[
             ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("", Instead(ONE, "export CONSUL_HTTP_TOKEN_FILE=cluster/management-token")),
+            ("key_prefix", Writes(ONE, "app.hcl")),
+            ("lictor acl policy create", Shows("server-1", "key_prefix")),
+            ("lictor acl token create", Shows("server-1", "SecretID")),
+            ("lictor acl token clone", Skips(IDS)),
+            ("lictor services register", Skips(IDS)),
+            ("lictor acl token delete", Skips(IDS)),
+            ("lictor cluster renew", Shows("server-1", "Renewed cluster/server-1, for 10.0.0.1")),
+        ],
+    },
+    Part {
+        page: "docs/reference/security.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
             ("", Instead(ONE, "rm /etc/lictor/acl.hcl && cp cluster/consul* .")),
             ("", Instead(ONE, "lictor tls cert create -cli && lictor tls cert create -server")),
             ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor -client=10.0.0.1 -https-port=8501")),
-            ("lictor cluster renew", Shows("server-1", "Renewed cluster/server-1, for 10.0.0.1")),
             ("lictor members", Shows("server-1", "alive")),
             ("# servers", IsValid("server-1")),
             ("# clients", IsValid("server-1")),
             ("lictor { board_channel", IsValid("server-1")),
             ("acl {", IsValid("server-1")),
-            ("key_prefix", Skips(RULES)),
-            ("lictor acl token clone", Skips(IDS)),
-            ("lictor services register", Skips(IDS)),
-            ("lictor acl token delete", Skips(IDS)),
+            ("lictor { audit_log", IsValid("server-1")),
         ],
     },
     Part {
@@ -603,7 +732,23 @@ const PARTS: &[Part] = &[
             ("", ShowsInstead("server-2", FOUND, "10.0.0.4")),
             ("", Stops("python3")),
             ("", ShowsInstead("server-2", GONE, "gone")),
-            ("lictor {", IsValid("server-1")),
+        ],
+    },
+    Part {
+        page: "docs/metrics.md",
+        heading: "",
+        machines: &["server-1", "pc"],
+        steps: &[
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
+            ("addresses {", Writes(ONE, "/etc/lictor/http.hcl")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            // Commands and DNS still work on the server, and another machine needs no token.
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("", ShowsInstead("server-1", "dig +short @127.0.0.1 -p 8600 consul.service.consul", "10.0.0.1")),
+            ("", ShowsInstead("pc", "curl -s 10.0.0.1:8500/v1/health/metrics", "\nlictor_health_complete 1")),
+            ("scrape_configs", Skips(PROMETHEUS)),
+            ("node_prefix", Skips(PROMETHEUS)),
+            ("groups", Skips(PROMETHEUS)),
         ],
     },
 ];
@@ -617,6 +762,19 @@ const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
 /// Registers a node with a service and a failing check.
 const OVEN: &str = r#"curl --fail -X PUT 127.0.0.1:8500/v1/catalog/register -d '{"Node": "oven", "Address": "10.0.0.9",
     "Service": {"Service": "web"}, "Check": {"CheckID": "temperature", "Status": "critical", "Output": "too hot"}}'"#;
+/// Creates a token for the service `web`, and writes its secret into the service's file.
+const INSERT_WEB_TOKEN: &str = r#"secret=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')
+    sed -i "s/SECRET/$secret/" /etc/lictor/web.hcl"#;
+/// Announces an MQTT lamp that is online.
+const LAMP: &str = r#"mosquitto_pub -r -t lamp/status -m online && mosquitto_pub -r -t homeassistant/light/lamp/config \
+    -m '{"availability_topic": "lamp/status", "device": {"identifiers": "0x01", "name": "Kitchen Lamp"}}'"#;
+/// Defines the service `shop` with a sidecar.
+const SHOP: &str = "echo 'service {\nname = \"shop\"\nport = 8080\nconnect { sidecar_service {} }\n}' > shop.hcl";
+/// Debian's service of dnsmasq, with the file of the page.
+const DNSMASQ: &str = "dnsmasq --keep-in-foreground --local-service --conf-file=/etc/dnsmasq.d/consul";
+/// A router that knows one name of the internet.
+const ROUTER: &str = "dnsmasq --keep-in-foreground --conf-file=/dev/null --no-resolv --bind-interfaces \
+                      --listen-address=10.0.0.254 --address=/example.com/192.0.2.1";
 const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
 const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
 
@@ -636,7 +794,7 @@ const UNIT: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../packaging/lictor.service)\""
 );
-/// Lets unbound answer beside dnsmasq, and without Debian's other files, which need data of the service.
+/// Lets unbound answer on an address of its own, and without Debian's other files, which need data of the service.
 const OTHER_ADDRESS: &str = "echo 'include: /etc/unbound/unbound.conf.d/consul.conf\nserver:\n interface: 127.0.0.2
  chroot: \"\"\n username: \"\"' > /etc/unbound/own.conf && echo nameserver 127.0.0.2 > /etc/resolv.conf";
 /// Settings of a cluster of Consul.

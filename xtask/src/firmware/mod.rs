@@ -1,7 +1,7 @@
 //! `cargo xtask firmware` and `cargo xtask size`: build the boards' firmware, run it under QEMU and measure its size.
 //!
 //! Every board is a package of its own below `boards/`. Building one needs a compiler with the board's target; see
-//! [`Toolchain`] for the ways to get one. The table of sizes is in `agent-embedded/README.md`.
+//! [`Toolchain`] for the ways to get one. The table of sizes is in `docs/reference/rust-library.md`.
 
 mod boards;
 mod size;
@@ -35,7 +35,7 @@ Usage: cargo xtask firmware <action>
                    `--tiny`: with room for 16 members, 2 services and 4 checks, which leaves more RAM;
                    `--door`: with the example of boards/README.md;
                    `--sleeper`: the example of docs/sleeping-devices.md;
-                   `--remote`: the firmware without gossip of docs/remote-boards.md;
+                   `--remote`: the firmware without gossip of docs/reference/board-settings.md;
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder

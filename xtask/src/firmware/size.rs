@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The page with the table of sizes, which is between two marker lines.
-const TABLE: &str = "agent-embedded/README.md";
+const TABLE: &str = "docs/reference/rust-library.md";
 const TABLE_BEGIN: &str = "<!-- written by `cargo xtask size --write` -->\n";
 const TABLE_END: &str = "<!-- end -->\n";
 /// A row of the table is reported as outdated if a number in it has changed by more than this. A new version of the
@@ -32,7 +32,7 @@ const REMOTE_FLASH: u32 = 100_000;
 const REMOTE_RAM: u32 = 24_000;
 
 /// Runs `cargo xtask size`: prints one line per board, and fails if one is over its limit. `--write` updates the table
-/// in `agent-embedded/README.md`.
+/// in `docs/reference/rust-library.md`.
 ///
 /// # Errors
 /// When a board does not build, is too large, or its stack cannot be measured.

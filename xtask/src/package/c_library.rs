@@ -17,6 +17,9 @@ use crate::{
 const CRATE: &str = "agent-embedded/c";
 /// The folder with everything that is built here.
 const FOLDER: &str = "target/c";
+/// The pages of the manual in the archive, and their names there. The first one links to the second.
+const PAGES: [(&str, &str); 2] =
+    [("docs/c-library.md", "README.md"), ("docs/reference/c-library.md", "reference/c-library.md")];
 
 /// The name of each library, and the features of its crate.
 const VARIANTS: [(&str, &str); 2] = [("lictor", "log"), ("lictor_quiet", "")];
@@ -71,9 +74,10 @@ pub fn pack(version: &str, folder: &Path) -> Result<()> {
     for processor in &processors {
         VARIANTS.into_iter().try_for_each(|variant| build(processor, variant, &files))?;
     }
-    let page = root().join("docs/c-library.md");
-    let page = fs::read_to_string(&page).map_err(|error| format!("cannot read {}: {error}", page.display()))?;
-    write(&files.join("README.md"), &page)?;
+    for (page, name) in PAGES {
+        let text = fs::read_to_string(root().join(page)).map_err(|error| format!("cannot read {page}: {error}"))?;
+        write(&files.join(name), &text)?;
+    }
     ["LICENSE-APACHE", "LICENSE-MIT"].iter().try_for_each(|file| copy(&root().join(file), &files))?;
     write(&files.join("THIRD-PARTY-LICENSES"), &licences::texts_of(&manifest(), "agent-c", &processors[0].target)?)?;
     let archive = folder.join(format!("{name}.tar"));
