@@ -40,6 +40,7 @@ mod qemu_sleeper;
 #[cfg(feature = "long")]
 mod qemu_smallest;
 mod qemu_tls;
+mod readme;
 #[cfg(feature = "long")]
 mod released_firmware;
 mod remote_networks;

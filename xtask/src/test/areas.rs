@@ -126,6 +126,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "templates", area: Boards, seconds: 2400, alone: false, long: true },
     module("flash_tools", Boards, 5),
+    module("readme", Boards, 50),
     module("remote_networks", Boards, 30),
     module("rollouts", Boards, 50),
     module("qemu_boot", Boards, 30),
