@@ -194,6 +194,8 @@ impl Observations {
         // The same for its check alone, whatever its node does.
         let mut failing_for = [0; SERVICES.len()];
         let mut calm_for = 0;
+        // A lost service stays down until it is up, also if instances come and go that never work.
+        let mut is_lost = false;
         let mut all: Vec<Was> = Vec::new();
         for (at, tick) in self.ticks.iter().enumerate() {
             calm_for = if tick.is_disturbed || !tick.is_clock_right { 0 } else { calm_for + 1 };
@@ -216,6 +218,7 @@ impl Observations {
                     Was::Down
                 }
                 Was::Lost(node) if nodes().next().is_none() => Was::Lost(node),
+                _ if is_lost => Was::Down,
                 Was::Down if nodes().next().is_none() => match hosts.iter().find(|host| critical_for[**host] >= 600) {
                     Some(host) if calm_for > UNKNOWN_BEFORE => Was::Lost(*host),
                     _ if is_certain => Was::Unknown,
@@ -233,6 +236,7 @@ impl Observations {
                 critical_for[*host] = if is_critical { critical_for[*host] + usize::from(tick.has_leader) } else { 0 };
             }
             not_up_for = if was == Was::Up { 0 } else { not_up_for + 1 };
+            is_lost = was != Was::Up && (is_lost || matches!(was, Was::Lost(_)));
             all.push(was);
         }
         all
