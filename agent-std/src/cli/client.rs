@@ -91,7 +91,7 @@ impl Client {
             let given = flags::value(matches, flag).filter(|value| !value.is_empty()).map(str::to_owned);
             given.or_else(|| context.env(variable))
         };
-        let own = Server::in_use(context, matches);
+        let own = Server::in_use(context, matches)?;
         let address = setting("http-addr", "CONSUL_HTTP_ADDR").or_else(|| own.as_ref().map(Server::http_address));
         let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
         let says = |variable: &str, word: bool| {

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{
     context::{Context, Failure, Outcome},
-    setup::home::cluster_directory,
+    setup::home::{check_agent, cluster_directory},
 };
 
 /// Heading of the flags for requests to an agent.
@@ -207,8 +207,12 @@ pub fn value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the directory of the flag `-cluster`, if it was given.
-pub fn cluster(context: &Context<'_>, matches: &ArgMatches) -> Option<PathBuf> {
-    value(matches, "cluster").map(|given| cluster_directory(context, given))
+///
+/// # Errors
+/// See [`check_agent`].
+pub fn cluster(context: &Context<'_>, matches: &ArgMatches) -> Result<Option<PathBuf>, String> {
+    let Some(given) = value(matches, "cluster") else { return Ok(None) };
+    check_agent(context, matches, given).map(|()| Some(cluster_directory(context, given)))
 }
 
 /// Returns all values of a repeatable flag, or all positional arguments if `name` is `args`.

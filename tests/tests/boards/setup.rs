@@ -50,6 +50,9 @@ fn a_server_without_root_can_be_repeated_and_keeps_its_token_to_itself() {
         run("cp $OWN/server.pid first && lictor setup | grep 'was already running' && cmp first $OWN/server.pid"),
         run("fails 'has the address 10.0.0.1' lictor setup -bind=172.17.0.1"),
         run("fails 403 as other lictor kv get colour"),
+        run("test -n \"$(XDG_DATA_HOME=/elsewhere lictor kv get colour)\""),
+        run("fails 'names an agent' lictor acl enable -http-addr=127.0.0.1:9"),
+        run("CONSUL_HTTP_ADDR=127.0.0.1:9 fails 'names an agent' lictor device setup -board=emulated oven"),
         // The server takes the next backup itself, after its start or within a minute.
         run("touch -d '25 hours ago' $OWN/backups/*.snap"),
         run("lictor setup -stop"),
@@ -97,6 +100,20 @@ fn another_agent_is_never_overwritten() {
 }
 
 #[test]
+fn a_new_machine_is_restored_and_no_other_user_can_take_it_meanwhile() {
+    on_a_machine(&[
+        run(
+            "sudo lictor setup && lictor kv put colour blue && systemctl start lictor-backup && sudo lictor setup -stop",
+        ),
+        run("mv $OWN/cluster . && rm -r $OWN/* /etc/lictor/* /var/lib/lictor && mv cluster $OWN"),
+        run("fails 'snapshot restore /var/lib/lictor-backup/lictor-000002' sudo lictor setup"),
+        run("fails 'no longer allowed' as other lictor acl bootstrap"),
+        run("sudo lictor snapshot restore /var/lib/lictor-backup/lictor-000002* && sudo lictor setup"),
+        run("test $(lictor kv get colour) = blue"),
+    ]);
+}
+
+#[test]
 fn boards_are_added_and_a_failure_leaves_nothing_behind() {
     on_a_machine(&[
         run("lictor setup"),
@@ -106,6 +123,7 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("fails 'Choose one of: emulated, esp32-c3' lictor device setup -board=esp32 lost"),
         run("fails 'only for boards with Wi-Fi' lictor device setup -board=emulated -wifi=home lost"),
         run("fails 'has no effect on oven' lictor device setup -node-meta=room:attic oven"),
+        run("fails 'with other firmware' lictor device setup -firmware=/usr/local/share/lictor/firmware oven"),
         // Its token lacks the firmware's service.
         run("fails 'lost was not added' lictor device setup -board=emulated -service=other -timeout=3s lost"),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),

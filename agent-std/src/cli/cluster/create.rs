@@ -23,7 +23,10 @@ use crate::cli::{
     context::{Context, Outcome, none},
     flags,
     input::credentials,
-    setup::{home::cluster_directory, server::Server},
+    setup::{
+        home::{check_agent, cluster_directory},
+        server::Server,
+    },
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -80,7 +83,7 @@ const GATEWAY: &str = "# Sleeping devices report to this agent, on UDP port 8304
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let given = |flag: &str| flags::value(matches, flag).filter(|text| !text.is_empty());
-    let folder = directory(context, given("dir").unwrap_or(folder::DEFAULT), &flags::values(matches, "server"))?;
+    let folder = directory(context, matches, given("dir").unwrap_or(folder::DEFAULT))?;
     let configs = folder::configs(&folder)?;
     let machines = machines(&flags::values(matches, "server"), &flags::values(matches, "client"), &configs)?;
     let gateways = gateways(&flags::values(matches, "gateway"), &machines)?;
@@ -160,12 +163,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Returns the directory to write to. That of `setup` is only taken if one of its servers is listed, because the user may
 /// also want a second cluster.
-fn directory(context: &Context<'_>, given: &str, servers: &[String]) -> Result<PathBuf, String> {
+fn directory(context: &Context<'_>, matches: &ArgMatches, given: &str) -> Result<PathBuf, String> {
+    let servers = flags::values(matches, "server");
     let found = cluster_directory(context, given);
     let is_listed = |config: &Config| {
         servers.iter().any(|text| text.rsplit('=').next().and_then(|address| address.parse().ok()) == config.address)
     };
-    Ok(if folder::configs(&found)?.iter().any(is_listed) { found } else { PathBuf::from(given) })
+    if !folder::configs(&found)?.iter().any(is_listed) {
+        return Ok(PathBuf::from(given));
+    }
+    check_agent(context, matches, given).map(|()| found)
 }
 
 /// Saves what the machines share, and updates their config files. Writes nothing if one of these cannot be updated.

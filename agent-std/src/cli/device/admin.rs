@@ -108,7 +108,7 @@ impl Admin {
     /// # Errors
     /// See [`Admin::connect`].
     pub fn of_flags(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, String> {
-        Admin::connect(context, matches, flags::cluster(context, matches).as_deref())
+        Admin::connect(context, matches, flags::cluster(context, matches)?.as_deref())
     }
 
     /// Reads a list. Go encodes an empty one as null.

@@ -151,7 +151,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::excludes(matches, "each", &["node"])?;
     let needed =
         |name: &str| flags::value(matches, name).ok_or_else(|| Failure::Usage(format!("The flag -{name} is needed.")));
-    let (key, cluster) = (needed("key")?, flags::cluster(context, matches));
+    let (key, cluster) = (needed("key")?, flags::cluster(context, matches)?);
     let gossip = if cluster.is_some() { flags::value(matches, "encrypt-file") } else { Some(needed("encrypt-file")?) };
     let plan = stages::plan(matches, Goal::Settings, "30s")?;
     let mut files = Files::new(context.input);

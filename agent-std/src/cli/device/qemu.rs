@@ -156,24 +156,31 @@ fn forward(advertised: SocketAddrV4, Ports { gossip, dns }: Ports, wanted: Forwa
 /// board has its own. Earlier releases named it after the kind of `board`, and such a file stays with its board.
 pub fn default_flash(folder: &Path, board: &str, settings: Option<(&str, &[u8])>, places: Places) -> PathBuf {
     let of_kind = folder.join(format!("{board}.flash"));
-    let Some((file, image)) = settings else {
-        let entries = fs::read_dir(folder.join(".")).into_iter().flatten().flatten().map(|entry| entry.path());
-        let files: Vec<PathBuf> = entries.filter(|path| path.extension().is_some_and(|it| it == "flash")).collect();
-        return match files.as_slice() {
-            [only] if !BOARDS.iter().any(|(kind, _)| only.file_stem().is_some_and(|stem| stem == *kind)) => {
-                only.clone()
-            }
-            _ => of_kind,
-        };
-    };
     let name_in = |page: &[u8]| Settings::decode(page).ok().map(|settings| settings.node_name.to_owned());
     let start = places.keep.into_iter().chain(places.settings).chain(places.credentials).min();
     let offset = places.settings.zip(start).map_or(0, |(settings, start)| (settings - start) as usize);
-    let is_ours = fs::read(&of_kind).is_ok_and(|flash| flash.get(offset..).and_then(name_in) == name_in(image));
+    let owner = |path: &Path| fs::read(path).ok()?.get(offset..).and_then(name_in);
+    let Some((file, image)) = settings else {
+        let entries = fs::read_dir(folder.join(".")).into_iter().flatten().flatten().map(|entry| entry.path());
+        let files: Vec<PathBuf> = entries.filter(|path| path.extension().is_some_and(|it| it == "flash")).collect();
+        let is_of_a_kind = |path: &Path| BOARDS.iter().any(|(kind, _)| path.file_stem().is_some_and(|it| it == *kind));
+        return match files.as_slice() {
+            [only] if !is_of_a_kind(only) && owner(only).is_some() && has_size(only, places) => only.clone(),
+            _ => of_kind,
+        };
+    };
+    let is_ours = of_kind.exists() && owner(&of_kind) == name_in(image);
     match Path::new(file).file_stem().filter(|_| file != "-" && !is_ours) {
         Some(stem) => folder.join(format!("{}.flash", stem.to_string_lossy())),
         None => of_kind,
     }
+}
+
+/// Whether a flash file is as long as this firmware needs it.
+fn has_size(file: &Path, Places { keep, settings, credentials }: Places) -> bool {
+    let start = keep.into_iter().chain(settings).chain(credentials).min();
+    let size = settings.max(credentials).zip(start).map(|(last, start)| last + PAGE - start);
+    fs::metadata(file).is_ok_and(|file| Some(file.len()) == size)
 }
 
 #[cfg(test)]
@@ -245,6 +252,8 @@ mod tests {
         assert_eq!(name(Some(("images/pump.img", &pump[..]))), "pump.flash");
         write("pump.flash", &pump);
         assert_eq!(name(None), "pump.flash", "the only board starts again without its settings");
+        let other = Places { credentials: Some(0x4_0000), ..places };
+        assert!(default_flash(folder, "mps2-an386", None, other).ends_with("mps2-an386.flash"));
 
         write("lm3s6965evb.flash", &oven);
         assert_eq!(name(Some(("oven.img", &oven[..]))), "lm3s6965evb.flash");

@@ -85,7 +85,7 @@ fn cluster_with_files(context: &Context<'_>, matches: &ArgMatches) -> Option<Pat
     if flags::is_given(matches, "datacenter") {
         return None;
     }
-    flags::cluster(context, matches).or_else(|| Some(Server::in_use(context, matches)?.home.cluster()))
+    flags::cluster(context, matches).ok()?.or_else(|| Some(Server::in_use(context, matches).ok()??.home.cluster()))
 }
 
 /// Deletes the tokens first and the policy last, so that a repeated command finds what is left.

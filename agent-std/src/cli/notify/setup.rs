@@ -16,6 +16,7 @@ use crate::cli::{
     context::{Context, Failure, Outcome, too_many},
     flags,
     input::{bounded, short},
+    interrupt::Interrupt,
     nested,
     setup::{
         control,
@@ -77,8 +78,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let before = path.exists().then(|| short(&path, &path.display().to_string())).transpose()?;
     let settings = settings(present_settings(&server)?, given, matches)?;
     let text = text_of(&settings);
+    let interrupt = Interrupt::listen()?;
     folder::write(&path, &text)?;
-    if let Err(why) = apply(context, &mut server) {
+    if let Err(why) = apply(context, &mut server).and_then(|()| interrupt.check()) {
         let reverted = revert(context, &mut server, &path, before.as_deref());
         let rest = reverted
             .map_or_else(|why| format!("The new settings may remain: {why}"), |()| "Nothing was changed.".to_owned());

@@ -15,6 +15,8 @@ use crate::cli::{
 
 /// The name of the policy, and of the service whose check takes the backups.
 const NAME: &str = "lictor-backup";
+/// The file with their token, in the cluster directory. It is the last thing that a new cluster gets.
+pub(super) const TOKEN: &str = "backup-token";
 /// The config file with that service.
 const FILE: &str = "backup.hcl";
 /// The environment of `lictor-backup.service`.
@@ -25,7 +27,7 @@ const ENVIRONMENT: &str = "/etc/default/lictor-backup";
 /// # Errors
 /// The token cannot be created, a file cannot be written, or the first backup fails.
 pub(super) fn enable(context: &mut Context<'_>, server: &mut Server) -> Result<&'static str, String> {
-    let file = server.home.path.join("backup-token");
+    let file = server.home.cluster().join(TOKEN);
     let secret = folder::secret(&file, || Ok(agent_base::text::uuid()))?;
     create_token(context, server, &file, &secret).map_err(|why| format!("Error creating the backups' token: {why}"))?;
     match server.record.runner {

@@ -3,14 +3,18 @@
 //! ```text
 //! ~/.local/share/lictor/setup.json      how the server runs
 //!                       cluster/        the directory of `cluster create`
-//!                       backup-token
 //!                       config/ data/ backups/ http.sock server.log    only without systemd
 //! ```
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use agent_base::{os, text::io_error_text};
+use clap::ArgMatches;
 
+use super::server::Server;
 use crate::cli::{cluster::folder, context::Context};
 
 /// The directory. It may not exist yet.
@@ -26,17 +30,14 @@ impl Home {
     /// The environment names no home directory.
     pub fn find(context: &Context<'_>) -> Result<Self, String> {
         let (variable, below) = os::USER_DATA;
-        let chosen = context.env("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-        if let Some(data) = chosen {
-            return Ok(Home::within(&data));
-        }
-        let own = context.env(variable).map(PathBuf::from).filter(|path| path.is_absolute());
-        let own = own.map(|home| Home::within(&home.join(below)));
-        let caller = context.env("SUDO_USER").filter(|_| os::is_root()).and_then(|user| os::home_of(&user));
-        let caller = caller.filter(|home| home.is_dir()).map(|home| Home::within(&home.join(below)));
-        let is_used = |home: &&Home| home.record().exists();
-        let used = [&caller, &own].into_iter().flatten().find(is_used).cloned();
-        used.or(caller).or(own).ok_or_else(|| format!("{variable} is not set, so there is no place for your files"))
+        let absolute = |name| context.env(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let chosen = absolute("XDG_DATA_HOME").map(|data| Home::within(&data));
+        let caller = context.env("SUDO_USER").filter(|_| os::is_root()).and_then(|user| home_of(&user));
+        let users = [caller, absolute(variable)].map(|home| Some(Home::within(&home?.join(below))));
+        // `sudo` drops XDG_DATA_HOME, so the files may be in the usual place although it is set.
+        let all: Vec<Home> = [chosen].into_iter().chain(users).flatten().collect();
+        let found = all.iter().find(|home| home.record().exists()).or(all.first());
+        found.cloned().ok_or_else(|| format!("{variable} is not set, so there is no place for your files"))
     }
 
     fn within(data: &Path) -> Self {
@@ -79,4 +80,29 @@ pub(in crate::cli) fn cluster_directory(context: &Context<'_>, given: &str) -> P
     }
     let own = Home::find(context).ok().filter(|home| home.record().exists());
     own.map_or(given, |home| home.cluster())
+}
+
+/// Refuses to take the directory of `setup` for `given` if the command names an agent, which would get its management token.
+///
+/// # Errors
+/// The text says how to name that directory, and another one.
+pub(in crate::cli) fn check_agent(context: &Context<'_>, matches: &ArgMatches, given: &str) -> Result<(), String> {
+    let found = cluster_directory(context, given);
+    if found == Path::new(given) || !Server::is_bypassed(context, matches) {
+        return Ok(());
+    }
+    Err(format!(
+        "-http-addr or CONSUL_HTTP_ADDR names an agent, which does not get your management token unless you ask for it. \
+         Remove that setting to use your own server. Or name the cluster directory: {}, or ./cluster for another cluster",
+        found.display()
+    ))
+}
+
+/// The static program only reads `/etc/passwd`, which lacks the users of a directory service.
+fn home_of(user: &str) -> Option<PathBuf> {
+    let from_service = || {
+        let entry = Command::new("getent").args(["passwd", "--", user]).output().ok()?;
+        Some(PathBuf::from(String::from_utf8(entry.stdout).ok()?.split(':').nth(5)?))
+    };
+    os::home_of(user).or_else(from_service).filter(|home| home.is_dir())
 }

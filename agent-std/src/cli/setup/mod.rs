@@ -9,20 +9,30 @@ pub(super) mod home;
 pub(super) mod install;
 pub(super) mod server;
 
-use std::{fs, net::IpAddr, path::Path};
+use std::{
+    fs,
+    net::IpAddr,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
 
-use agent_base::os;
+use agent_base::{os, text::uuid};
 use agent_config::load::Format;
 use clap::ArgMatches;
 use serde_json::Value;
 
 use self::{
+    backups::TOKEN as BACKUP_TOKEN,
     home::Home,
     server::{NAME, Runner, Server},
 };
 use super::{
     CommandKind, Spec, acl,
-    cluster::{self, folder},
+    cluster::{
+        self,
+        folder::{self, Config},
+    },
     context::{Context, Outcome},
     device::ask,
     flags, nested,
@@ -58,6 +68,12 @@ pub(super) const SPEC: Spec = Spec {
 
 /// The config file that gives commands their way to the server.
 const FILE: &str = "setup.hcl";
+/// The config file with the management token.
+const TOKEN_FILE: &str = "management.hcl";
+/// How long a new server may need until it leads, and knows that token.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time between two attempts to use it.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest path of a Unix socket on Linux and macOS, in bytes.
 const LONGEST_SOCKET: usize = 103;
 
@@ -77,12 +93,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(server) => check_known(context, server, bind)?,
         None => plan(context, home, bind)?,
     };
-    let is_new = !server.management_token().exists();
+    let has_lost_data = has_lost_data(&server)?;
     write_files(context, &server)?;
+    server.save()?;
     let was_started = control::start(context, &mut server)?;
     enable_acls(context, &server)?;
+    if has_lost_data {
+        return Err(how_to_restore(context, &server).into());
+    }
     let how_often = backups::enable(context, &mut server)?;
-    let state = if is_new || was_started { "is running" } else { "was already running" };
+    let state = if was_started { "is running" } else { "was already running" };
     report(context, &server, state, how_often);
     Ok(())
 }
@@ -97,10 +117,24 @@ fn stop(context: &mut Context<'_>, server: &Server) -> Outcome {
 /// Checks that a new server disturbs nothing, and only then writes its record.
 fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<Server, String> {
     let runner = if os::is_root() && control::has_service() { Runner::Systemd } else { Runner::User };
-    let address = bind.map_or_else(|| address::choose(context), Ok)?;
+    let restored = restored(&home)?;
+    let address = match (restored.as_ref().and_then(|config| config.address), bind) {
+        (Some(own), Some(bind)) if own != bind => return Err(format!("The cluster's server has the address {own}")),
+        (Some(address), _) | (None, Some(address)) => address,
+        (None, None) => address::choose(context)?,
+    };
     address::check_own(address)?;
     let server = Server::new(home, runner, address);
-    check_unused(&server)?;
+    if restored
+        .as_ref()
+        .is_some_and(|config| config.values["data_dir"].as_str().map(Path::new) != Some(&server.data_dir()))
+    {
+        return Err(format!(
+            "The server in {} had other directories. Set it up as before: with or without sudo, and as the same user",
+            server.home.cluster().display()
+        ));
+    }
+    check_unused(&server, restored.is_some())?;
     address::check_ports(address)?;
     let socket = server.socket().display().to_string();
     if socket.len() > LONGEST_SOCKET || socket.contains(char::is_whitespace) {
@@ -120,15 +154,40 @@ fn plan(context: &mut Context<'_>, home: Home, bind: Option<IpAddr>) -> Result<S
     Ok(server)
 }
 
+/// Returns the settings of the server if the user has put its cluster directory back from a backup.
+fn restored(home: &Home) -> Result<Option<Config>, String> {
+    let configs = folder::configs(&home.cluster())?;
+    Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(FILE).exists()))
+}
+
+/// Whether the only server of a cluster that has worked is about to start without data.
+fn has_lost_data(server: &Server) -> Result<bool, String> {
+    let servers = folder::configs(&server.home.cluster())?.iter().filter(|config| config.is_server()).count();
+    let has_worked = server.home.cluster().join(BACKUP_TOKEN).exists();
+    Ok(has_worked && servers == 1 && !server.data_dir().join("raft").exists())
+}
+
+fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
+    let (command, backups) = (server.command(context), server.backup_dir());
+    let newest = install::file_names(&backups).unwrap_or_default().into_iter().rfind(|name| name.ends_with(".snap"));
+    let file = newest.map_or("FILE".into(), |name| backups.join(name));
+    format!(
+        "The server had no data, so it runs with an empty cluster, which knows no board. Restore your newest backup, and \
+         then repeat this command:\n\n    {command} snapshot restore {}\n    {command} setup",
+        file.display()
+    )
+}
+
 /// Refuses the places of another agent, which may only be stopped.
-fn check_unused(server: &Server) -> Result<(), String> {
+fn check_unused(server: &Server, is_restored: bool) -> Result<(), String> {
     let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut config_dirs = vec![server.config_dir()];
     if server.record.runner == Runner::Systemd {
         config_dirs.push("/etc/consul.d".into());
     }
     let config = config_dirs.iter().flat_map(|folder| entries(folder)).find(|file| Format::of(file).is_some());
-    let found = config.or_else(|| entries(&server.data_dir()).chain(entries(&server.home.cluster())).next());
+    let cluster = entries(&server.home.cluster()).next().filter(|_| !is_restored);
+    let found = config.or_else(|| entries(&server.data_dir()).next()).or(cluster);
     match found {
         None => Ok(()),
         Some(path) => Err(format!(
@@ -170,7 +229,10 @@ fn start_over(context: &Context<'_>, server: &Server) -> String {
         Runner::Systemd => format!("{home}, and the files in /etc/lictor and /var/lib/lictor"),
         Runner::User => home.to_string(),
     };
-    format!("To start over with a new cluster, run `{command} setup -stop`, and delete {places}")
+    format!(
+        "To start over with a new cluster, switch your emulated boards off with `device setup -stop`, run `{command} setup \
+         -stop`, and delete {places}"
+    )
 }
 
 /// Creates the cluster directory, if it is missing.
@@ -189,11 +251,20 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         ];
         nested::quietly(context, &cluster::create::SPEC, &args)?;
     }
+    // Otherwise, the first user of the machine who calls `acl bootstrap` would own the cluster.
+    let secret = folder::secret(&server.management_token(), || Ok(uuid()))?;
+    let text = format!(
+        "# The server starts with this management token. `lictor setup` writes this file.\n\
+         acl {{\n  tokens {{\n    initial_management = {}\n  }}\n}}\n",
+        Value::from(secret)
+    );
+    folder::write(&master.join(TOKEN_FILE), &text)?;
     if master.join(FILE).exists() {
         return Ok(());
     }
     let mut text = format!(
         "# Commands send your token only to this socket, because any user can open a TCP port while the server is down.\n\
+         # To listen on another address, add it to this list.\n\
          addresses {{\n  http = {}\n}}\n",
         Value::from(format!("127.0.0.1 {}", server.http_address()))
     );
@@ -207,6 +278,11 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
 }
 
 fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
+    let (admin, deadline) = (server.connect(context, &server.management_token())?, Instant::now() + TOKEN_TIMEOUT);
+    // If the token never works, `acl enable` says why.
+    while admin.get("/v1/acl/token/self").is_err() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
+    }
     let args = [format!("-dir={}", server.home.cluster().display()), format!("-http-addr={}", server.http_address())];
     nested::quietly(context, &acl::enable::SPEC, &args).map_err(|why| {
         // Its further paragraphs are about flags that this command does not have.

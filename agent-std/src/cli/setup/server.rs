@@ -83,9 +83,19 @@ impl Server {
     }
 
     /// Returns the server of this user if it runs, and the command names no other agent.
-    pub fn in_use(context: &Context<'_>, matches: &ArgMatches) -> Option<Self> {
-        let names_agent = flags::is_given(matches, "http-addr") || context.env("CONSUL_HTTP_ADDR").is_some();
-        if names_agent { None } else { Server::of_user(context).filter(Server::answers) }
+    ///
+    /// # Errors
+    /// See [`Server::load`].
+    pub fn in_use(context: &Context<'_>, matches: &ArgMatches) -> Result<Option<Self>, String> {
+        match Home::find(context) {
+            Ok(home) if !Server::is_bypassed(context, matches) => Ok(Server::load(home)?.filter(Server::answers)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether the command names an agent.
+    pub fn is_bypassed(context: &Context<'_>, matches: &ArgMatches) -> bool {
+        flags::is_given(matches, "http-addr") || context.env("CONSUL_HTTP_ADDR").is_some()
     }
 
     /// Returns the address of the user's server if `cluster` is its directory. The management token in there must not
@@ -100,7 +110,9 @@ impl Server {
     /// The text names the file.
     pub fn save(&self) -> Result<(), String> {
         let text = serde_json::to_string_pretty(&self.record).map_err(|error| error.to_string())?;
-        folder::write(&self.home.record(), &(text + "\n"))
+        folder::write(&self.home.record(), &(text + "\n"))?;
+        // The user's other commands must be able to read it, also if this one is killed.
+        os::hand_over(&self.home.path).map_err(|error| format!("Error in {}: {error}", self.home.path.display()))
     }
 
     /// Its directory in that of the cluster, with the master copy of its config files.

@@ -38,7 +38,10 @@ use crate::cli::{
     },
     context::{Context, Outcome, none},
     flags, missing_servers,
-    setup::{home::cluster_directory, server::Server},
+    setup::{
+        home::{check_agent, cluster_directory},
+        server::Server,
+    },
 };
 
 pub(crate) const SPEC: Spec = Spec {
@@ -120,7 +123,9 @@ struct Machine {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
-    let folder = cluster_directory(context, given(matches, "dir").unwrap_or(folder::DEFAULT));
+    let dir = given(matches, "dir").unwrap_or(folder::DEFAULT);
+    check_agent(context, matches, dir)?;
+    let folder = cluster_directory(context, dir);
     let api = connect(context, matches, &folder)?;
     wait_for_leader(context, &api, &folder)?;
     let members = agents(&api, &folder)?;

@@ -67,7 +67,7 @@ fn node_metadata_comes_from_the_file_the_table_and_flags() {
         let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
         assert_eq!((&shown["node_meta"], &shown["services"][0]["name"]), (&meta, &"door".into()));
     }
-    assert!(provision("-node-meta=room=attic").err.contains("write key:value"));
+    assert!(provision("-node-meta=attic").err.contains("write key:value"));
     assert!(provision("-node-meta=release:7").err.contains("line 2: node_meta: the key \"release\" is reserved"));
 }
 

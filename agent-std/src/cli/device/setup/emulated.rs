@@ -11,7 +11,7 @@ use agent_base::text::io_error_text;
 use agent_embedded::provision::Settings;
 use serde::{Deserialize, Serialize};
 
-use super::{IMAGE, model::Model};
+use super::{IMAGE, NEW_IMAGE, model::Model};
 use crate::cli::{
     background::Background,
     cluster::folder,
@@ -23,6 +23,7 @@ use crate::cli::{
         qemu::{Emulated, Forward, Machine},
     },
     input::{credentials, short},
+    setup::home::Home,
 };
 
 /// The gossip ports of emulated boards, which share the server's address. They begin above the ports of agents.
@@ -68,6 +69,22 @@ impl Emulator {
     /// Returns the last output of QEMU.
     pub fn last_lines(&self) -> String {
         self.process.last_lines()
+    }
+
+    /// Whether it is this kind of board, with this firmware.
+    pub fn is(&self, model: &Model) -> bool {
+        self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && own.firmware == model.firmware)
+    }
+
+    /// Keeps other commands from choosing a port, until the result is dropped. They only hold it for a few requests.
+    ///
+    /// # Errors
+    /// The text names the directory.
+    pub fn lock_ports(&self) -> Result<fs::File, String> {
+        let boards = self.folder.parent().unwrap_or(&self.folder);
+        Home::create(boards)?;
+        let locked = fs::File::open(boards).and_then(|file| file.lock().map(|()| file));
+        locked.map_err(|error| format!("Error locking {}: {}", boards.display(), io_error_text(&error)))
     }
 
     /// Returns the address that the board has, or else one that no program uses, and no board that is switched off.
@@ -183,7 +200,8 @@ pub(super) fn stop(context: &mut Context<'_>, cluster: &Path, names: &[String]) 
 
 /// Returns the address in the settings of the board with this directory.
 fn address_in(folder: &Path) -> Option<SocketAddrV4> {
-    let (ip, port) = Settings::decode(&read(&folder.join(IMAGE)).ok()?).ok()?.advertise?;
+    let image = [IMAGE, NEW_IMAGE].iter().find_map(|file| read(&folder.join(file)).ok())?;
+    let (ip, port) = Settings::decode(&image).ok()?.advertise?;
     Some(SocketAddrV4::new(ip.into(), port)).filter(|_| PORTS.contains(&port))
 }
 

@@ -8,7 +8,7 @@ use std::{
 use agent_base::{os, text::io_error_text};
 use clap::ArgMatches;
 
-use super::{joining::Interrupt, model::Model};
+use super::model::Model;
 use crate::cli::{
     context::Context,
     device::{
@@ -17,7 +17,9 @@ use crate::cli::{
         flash::{self, Tool},
         settings::{self, Secrets},
     },
-    flags, nested,
+    flags,
+    interrupt::Interrupt,
+    nested,
 };
 
 /// The label of the drive that an RP2040 shows while it waits for firmware.

@@ -1,17 +1,12 @@
 //! Waits until a board has joined, and says what has become of it.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
     thread,
     time::{Duration, Instant},
 };
 
 use agent_base::{
     model::{PASSING, SERF_HEALTH, WARNING},
-    os::command_signals::Signals,
     text::one_line,
 };
 use agent_core::agent::START_KEY;
@@ -24,47 +19,13 @@ use crate::cli::{
     client::ClientError,
     context::Context,
     device::admin::{Admin, text},
+    interrupt::Interrupt,
 };
 
 /// Time between two looks at the catalog.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a board that has joined may need for its services, and for the first results of their checks.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Notes Ctrl-C, so that the command can clean up before it ends.
-pub(super) struct Interrupt(Arc<AtomicBool>);
-
-impl Interrupt {
-    /// From now on, Ctrl-C no longer ends the process.
-    ///
-    /// # Errors
-    /// The system's error.
-    pub fn listen() -> Result<Self, String> {
-        let failed = |error: std::io::Error| format!("Error listening for signals: {error}");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let mut signals = runtime.block_on(async { Signals::listen() }).map_err(failed)?;
-        let flag = Arc::new(AtomicBool::new(false));
-        let noted = flag.clone();
-        thread::spawn(move || {
-            runtime.block_on(signals.stop());
-            noted.store(true, Ordering::Relaxed);
-            // The second one does not wait for a server or a tool that hangs.
-            runtime.block_on(signals.stop());
-            std::process::exit(1);
-        });
-        Ok(Interrupt(flag))
-    }
-
-    pub fn has_come(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// # Errors
-    /// It has come.
-    pub fn check(&self) -> Result<(), String> {
-        if self.has_come() { Err("Interrupted.".to_owned()) } else { Ok(()) }
-    }
-}
 
 /// What the catalog has about a board.
 #[derive(Default)]

@@ -19,20 +19,17 @@ use std::{
 use agent_base::text::io_error_text;
 use clap::{ArgMatches, Command};
 
-use self::{
-    emulated::Emulator,
-    hardware::Hardware,
-    joining::{Interrupt, Waiter},
-    model::Model,
-};
+use self::{emulated::Emulator, hardware::Hardware, joining::Waiter, model::Model};
 use super::{admin::Admin, ask, control, flash::Tool, provision, remove};
 use crate::cli::{
     CommandKind, Spec,
     cluster::folder,
     context::{Context, Outcome},
-    flags, nested,
+    flags,
+    interrupt::Interrupt,
+    nested,
     setup::{
-        home::{Home, cluster_directory},
+        home::{Home, check_agent, cluster_directory},
         server::Server,
     },
 };
@@ -108,12 +105,14 @@ struct Job<'a> {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut names = flags::values(matches, "args");
     names.iter().try_for_each(|name| check_name(name))?;
-    let cluster = cluster_directory(context, flags::value(matches, "cluster").unwrap_or(folder::DEFAULT));
+    let given = flags::value(matches, "cluster").unwrap_or(folder::DEFAULT);
+    let cluster = cluster_directory(context, given);
     let cluster = std::path::absolute(&cluster).unwrap_or(cluster);
     if flags::is_on(matches, "stop") {
         refuse_flags(matches, &["stop", "cluster"], "cannot be used with -stop")?;
         return emulated::stop(context, &cluster, &names);
     }
+    check_agent(context, matches, given)?;
     let job = Job::new(context, matches, cluster)?;
     let has_new_settings = ["replace", "keep-token"].iter().any(|flag| flags::is_on(matches, flag));
     let is_known = |name: &String| !has_new_settings && Emulator::new(&job.cluster, name).exists();
@@ -122,11 +121,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         true => None,
         false => Some(Model::choose(context, matches)?),
     };
-    if let Some(name) = known.first() {
+    for name in &known {
         let why = format!("has no effect on {name}, which has its settings. Add -keep-token to change them");
         flags::refuse(matches, &SHARED, &why)?;
-        if model.as_ref().is_some_and(|model| !model.is_emulated()) {
-            return Err(format!("{name} is an emulated board. Choose another name, or pass -replace").into());
+        flags::refuse(matches, &["chip", "port", "wifi", "wifi-password-file"], &why)?;
+        let emulator = Emulator::new(&job.cluster, name);
+        if model.as_ref().map_or(flags::is_given(matches, "firmware"), |model| !emulator.is(model)) {
+            return Err(format!(
+                "{name} is an emulated board with other firmware. Choose another name, or pass -replace and -board"
+            )
+            .into());
         }
     }
     if names.is_empty() {
@@ -185,6 +189,9 @@ impl<'a> Job<'a> {
         let image = folder.join(NEW_IMAGE);
         let mut args = nested::pass_on(self.matches, &SHARED);
         args.extend(hardware.wifi_flags());
+        // A command that was killed may have left the board running. It stays the same board.
+        let is_same_board = flags::is_on(self.matches, "keep-token") || (image.exists() && emulator.is(model));
+        let ports = model.is_emulated().then(|| emulator.lock_ports()).transpose()?;
         if model.is_emulated() {
             args.push(format!("-advertise={}", emulator.free_address(&self.admin)?));
         }
@@ -196,11 +203,12 @@ impl<'a> Job<'a> {
             forget_draft(&folder);
             return Err(why);
         }
+        drop(ports);
         if flags::is_on(self.matches, "replace") {
             waiter.accept_present_start();
         }
         // An emulated board with this name gives way to the new one.
-        let started = emulator.discard(flags::is_on(self.matches, "keep-token")).and_then(|()| match model.tool {
+        let started = emulator.discard(is_same_board).and_then(|()| match model.tool {
             Tool::Qemu(_) => emulator.create(model, &image).and_then(|()| emulator.start(&image)),
             Tool::ProbeRs(_) | Tool::Espflash(_) => Ok(()),
         });
