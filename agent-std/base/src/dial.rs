@@ -4,8 +4,15 @@
 //! deadline, because only they can say whether the lookup or the connection has timed out. Their errors are complete
 //! messages in the form of Go's, such as `dial tcp 10.0.0.1:80: connect: no route to host`.
 
+mod aliases;
+mod builtin;
+mod files;
+mod hosts;
+mod literal;
 mod mdns;
+mod order;
 mod resolve;
+mod system;
 
 use std::{
     future::poll_fn,
@@ -30,6 +37,12 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// Head start of each address over the next one, and its minimum if the deadline is near (RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const MIN_ATTEMPT_DELAY: Duration = Duration::from_millis(10);
+
+/// The addresses of a name, at least one and with the port 0, or why there is none.
+type Found = Result<Vec<SocketAddr>, String>;
+
+const NO_SUCH_HOST: &str = "no such host";
+const TIMED_OUT: &str = "i/o timeout";
 
 /// Connects to `host:port`, with `TCP_NODELAY` and keepalive.
 ///
@@ -74,6 +87,11 @@ pub async fn udp_to(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
+/// Divides the time until `deadline` into `parts`.
+fn share_of(deadline: Instant, parts: usize) -> Duration {
+    deadline.saturating_duration_since(Instant::now()) / parts.max(1) as u32
+}
+
 /// Alternates between IPv6 and IPv4, and otherwise keeps the resolver's order (RFC 8305 §4).
 fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
@@ -87,8 +105,7 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
     deadline: Instant,
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    let share = deadline.saturating_duration_since(Instant::now()) / addresses.len().max(1) as u32;
-    let delay = share.clamp(MIN_ATTEMPT_DELAY, ATTEMPT_DELAY);
+    let delay = share_of(deadline, addresses.len()).clamp(MIN_ATTEMPT_DELAY, ATTEMPT_DELAY);
     let (mut waiting, mut failures) = (addresses.into_iter(), Vec::new());
     let mut attempts: Vec<(SocketAddr, Pin<Box<F>>)> = Vec::new();
     loop {

@@ -3,11 +3,11 @@
 //! Sockets exist only during a query. The crate `mdns-sd`, which announces agents, would keep a thread and port 5353
 //! in every agent and command.
 
+mod recent;
+
 use std::{
-    collections::BTreeMap,
-    io,
+    io::{self, ErrorKind},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -22,52 +22,66 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
+use self::recent::Recent;
+use super::{Found, aliases, share_of};
 use crate::os::{InterfaceAddress, MULTICAST, POINT_TO_POINT, UP, interface_addresses};
 
-pub(super) const NO_ANSWER: &str = "no such host (no answer by multicast DNS)";
+const NO_ANSWER: &str = "no such host (no answer by multicast DNS)";
+const NO_ANSWER_WITHOUT_PORT: &str = "no such host (no answer by multicast DNS; a firewall may drop it, because another \
+    program does not share port 5353: see Avahi's disallow-other-stacks)";
 
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
 const PORT: u16 = 5353;
 /// Maximum size of a message in bytes (RFC 6762 §17).
 const MAX_MESSAGE: usize = 9000;
-/// Wi-Fi does not retransmit multicast, so a query is sent three times.
+/// Maximum number of addresses of one name. A machine has one for each of its container networks.
+const MAX_ADDRESSES: usize = 256;
+/// Wi-Fi does not retransmit multicast, so a query is sent three times. For a name that has just failed, it is sent once.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an IPv4 address may follow an IPv6 address in another response (as in RFC 8305 §3).
+/// The query from port 5353 is only needed if the first one gets no response.
+const GROUP_DELAY: Duration = Duration::from_millis(250);
+/// A response over IPv6 may lack the IPv4 address, so IPv4 gets two attempts first.
+const IPV6_DELAY: Duration = Duration::from_millis(1500);
+/// How long further responses may follow the first: for other interfaces, or the other family (as in RFC 8305 §3).
 const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
-/// We do not see announcements of new addresses, so this is the TTL for one-shot queries (RFC 6762 §6.7).
-const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// The time and the addresses of recent responses, by name.
-static CACHE: Mutex<BTreeMap<String, (Instant, Vec<SocketAddr>)>> = Mutex::new(BTreeMap::new());
+static RECENT: Recent = Recent::new();
 
-/// Returns the result of a recent [`query`].
-pub(super) fn cached(host: &str) -> Option<Vec<SocketAddr>> {
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    cache.retain(|_, (received, _)| received.elapsed() < CACHE_TTL);
-    cache.get(host).map(|(_, found)| found.clone())
+/// Starts a query for `host`, unless there is a recent one. Its addresses have IPv4 first. The caller waits until `deadline`.
+pub(super) fn query(host: &str, deadline: Instant) -> recent::Query {
+    RECENT.query(host, |is_retry| look_up(host.to_owned(), is_retry, share_of(deadline, 2).min(IPV6_DELAY)))
 }
 
-/// Returns at least one address of `host`, IPv4 first and with the port 0, or why there is none.
-pub(super) async fn query(host: &str) -> Result<Vec<SocketAddr>, String> {
-    let name = Name::from_labels(host.split_terminator('.').map(str::as_bytes)).map_err(|_| "invalid host name")?;
+async fn look_up(host: String, is_retry: bool, ipv6_delay: Duration) -> Found {
+    let mut name = Name::from_labels(host.split_terminator('.').map(str::as_bytes)).map_err(|_| "invalid host name")?;
     let mut interfaces = interface_addresses().map_err(|error| format!("listing network interfaces: {error}"))?;
     interfaces.retain(|interface| interface.flags & (UP | MULTICAST | POINT_TO_POINT) == UP | MULTICAST);
     interfaces.dedup_by_key(|interface| (interface.index, interface.ip.is_ipv4()));
     if interfaces.is_empty() {
         return Err("no such host (no network interface for multicast DNS)".to_owned());
     }
-    let mut found = tokio::select! {
-        Ok(found) = Mode::OneShot.exchange(&name, &interfaces) => found,
-        Ok(found) = Mode::Group.exchange(&name, &interfaces) => found,
-        Ok(found) = Mode::OneShotV6.exchange(&name, &interfaces) => found,
-        () = sleep(TIMEOUT) => return Err(NO_ANSWER.to_owned()),
-    };
-    found.sort_unstable();
-    found.dedup();
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), (Instant::now(), found.clone()));
-    Ok(found)
+    let has_ipv4 = interfaces.iter().any(|interface| interface.ip.is_ipv4());
+    let ipv6_delay = if has_ipv4 { ipv6_delay } else { Duration::ZERO };
+    for _ in 0..aliases::MAX_CHAIN {
+        let Heard { mut addresses, alias_of } =
+            Question { name, interfaces: &interfaces, is_retry }.ask(ipv6_delay).await?;
+        match alias_of {
+            Some(target) if addresses.is_empty() => name = target,
+            _ => {
+                addresses.sort_unstable();
+                return Ok(addresses);
+            }
+        }
+    }
+    Err("no such host (its aliases in multicast DNS form a loop)".to_owned())
+}
+
+struct Question<'a> {
+    name: Name,
+    interfaces: &'a [InterfaceAddress],
+    is_retry: bool,
 }
 
 /// How a query is sent.
@@ -82,69 +96,98 @@ enum Mode {
     OneShotV6,
 }
 
-impl Mode {
-    /// Repeats the query until it is answered.
-    async fn exchange(self, name: &Name, interfaces: &[InterfaceAddress]) -> io::Result<Vec<SocketAddr>> {
-        let (delay_ms, local, id): (_, SocketAddr, _) = match self {
-            Mode::OneShot => (0, (Ipv4Addr::UNSPECIFIED, 0).into(), Some(rand::random())),
-            Mode::Group => (250, (GROUP_V4, PORT).into(), None),
-            // A response over IPv6 may lack the IPv4 address, so the others get two attempts first.
-            Mode::OneShotV6 => (1500, (Ipv6Addr::UNSPECIFIED, 0).into(), Some(rand::random())),
+impl Question<'_> {
+    /// Returns addresses or an alias, from the first mode that is answered.
+    async fn ask(&self, ipv6_delay: Duration) -> Result<Heard, &'static str> {
+        let mut failure = NO_ANSWER;
+        let group = async {
+            let heard = self.exchange(Mode::Group, GROUP_DELAY).await;
+            if heard.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+                failure = NO_ANSWER_WITHOUT_PORT;
+            }
+            heard
         };
-        sleep(Duration::from_millis(delay_ms)).await;
+        tokio::select! {
+            Ok(heard) = self.exchange(Mode::OneShot, Duration::ZERO) => Ok(heard),
+            Ok(heard) = group => Ok(heard),
+            Ok(heard) = self.exchange(Mode::OneShotV6, ipv6_delay) => Ok(heard),
+            () = sleep(TIMEOUT) => Err(failure),
+        }
+    }
+
+    /// Waits for `delay`, and then repeats the query until it is answered.
+    async fn exchange(&self, mode: Mode, delay: Duration) -> io::Result<Heard> {
+        let (local, id): (SocketAddr, _) = match mode {
+            Mode::OneShot => ((Ipv4Addr::UNSPECIFIED, 0).into(), Some(rand::random())),
+            Mode::Group => ((GROUP_V4, PORT).into(), None),
+            Mode::OneShotV6 => ((Ipv6Addr::UNSPECIFIED, 0).into(), Some(rand::random())),
+        };
+        sleep(delay).await;
         let socket = Socket::new(Domain::for_address(local), Type::DGRAM, None)?;
-        socket.set_reuse_address(self == Mode::Group)?;
+        socket.set_reuse_address(mode == Mode::Group)?;
         socket.set_nonblocking(true)?;
         socket.bind(&local.into())?;
+        let _memberships = (mode == Mode::Group).then(|| join_group(&socket, self.interfaces));
         let socket = UdpSocket::from_std(socket.into())?;
 
         let mut query = Message::new(id.unwrap_or(0), MessageType::Query, OpCode::Query);
-        query.add_queries([RecordType::A, RecordType::AAAA].map(|kind| Query::query(name.clone(), kind)));
+        query.add_queries([RecordType::A, RecordType::AAAA].map(|kind| Query::query(self.name.clone(), kind)));
         let query = query.to_vec().map_err(io::Error::other)?;
-        let (mut buffer, mut found) = (vec![0; MAX_MESSAGE], Vec::new());
-        while found.is_empty() {
-            for interface in interfaces.iter().filter(|interface| interface.ip.is_ipv4() == local.is_ipv4()) {
+        let mut buffer = vec![0; MAX_MESSAGE];
+        let mut heard = Heard::default();
+        while heard.is_empty() {
+            for interface in self.interfaces.iter().filter(|interface| interface.ip.is_ipv4() == local.is_ipv4()) {
                 // The host may be behind another interface.
-                let _ = self.send(&socket, &query, interface).await;
+                let _ = send(&socket, &query, interface).await;
             }
-            let mut until = Instant::now() + RETRY_INTERVAL;
-            while !found.iter().any(SocketAddr::is_ipv4)
-                && let Ok(received) = timeout_at(until, socket.recv_from(&mut buffer)).await
-            {
+            let mut until = Instant::now() + if self.is_retry { 2 * TIMEOUT } else { RETRY_INTERVAL };
+            while let Ok(received) = timeout_at(until, socket.recv_from(&mut buffer)).await {
                 let (len, from) = received?;
-                found.extend(addresses(&buffer[..len], from, name, id).unwrap_or_default());
-                if !found.is_empty() {
+                heard.add(&records(&buffer[..len], from, id).unwrap_or_default(), from, &self.name);
+                if !heard.is_empty() {
                     until = until.min(Instant::now() + RESOLUTION_DELAY);
                 }
             }
         }
-        Ok(found)
-    }
-
-    async fn send(self, socket: &UdpSocket, query: &[u8], interface: &InterfaceAddress) -> io::Result<usize> {
-        // Some responders ignore any other hop limit than 255 (RFC 6762 §11).
-        let group: SocketAddr = match interface.ip {
-            IpAddr::V4(ip) => {
-                if self == Mode::Group {
-                    // This fails if an earlier attempt has joined.
-                    let _ = socket.join_multicast_v4(GROUP_V4, ip);
-                }
-                socket.set_multicast_ttl_v4(255)?;
-                SockRef::from(socket).set_multicast_if_v4(&ip)?;
-                (GROUP_V4, PORT).into()
-            }
-            IpAddr::V6(_) => {
-                SockRef::from(socket).set_multicast_hops_v6(255)?;
-                SocketAddrV6::new(GROUP_V6, PORT, 0, interface.index).into()
-            }
-        };
-        socket.send_to(query, group).await
+        Ok(heard)
     }
 }
 
-/// Returns the addresses of `name` in a message, or `None` if it is no response to our query. A unicast response could
-/// come from another network, so it must repeat the random `id`.
-fn addresses(message: &[u8], from: SocketAddr, name: &Name, id: Option<u16>) -> Option<Vec<SocketAddr>> {
+/// Lets `socket` receive from the group on all interfaces, while the returned sockets are open. Linux allows a socket only
+/// 20 memberships, but gives it the datagrams of those of others, too.
+fn join_group(socket: &Socket, interfaces: &[InterfaceAddress]) -> Vec<Socket> {
+    let mut others = Vec::new();
+    for interface in interfaces {
+        if let IpAddr::V4(ip) = interface.ip
+            && others.last().unwrap_or(socket).join_multicast_v4(&GROUP_V4, &ip).is_err()
+            && let Ok(other) = Socket::new(Domain::IPV4, Type::DGRAM, None)
+            && other.join_multicast_v4(&GROUP_V4, &ip).is_ok()
+        {
+            others.push(other);
+        }
+    }
+    others
+}
+
+async fn send(socket: &UdpSocket, query: &[u8], interface: &InterfaceAddress) -> io::Result<usize> {
+    // Some responders ignore any other hop limit than 255 (RFC 6762 §11).
+    let group: SocketAddr = match interface.ip {
+        IpAddr::V4(ip) => {
+            socket.set_multicast_ttl_v4(255)?;
+            SockRef::from(socket).set_multicast_if_v4(&ip)?;
+            (GROUP_V4, PORT).into()
+        }
+        IpAddr::V6(_) => {
+            SockRef::from(socket).set_multicast_hops_v6(255)?;
+            SocketAddrV6::new(GROUP_V6, PORT, 0, interface.index).into()
+        }
+    };
+    socket.send_to(query, group).await
+}
+
+/// Returns the records of a message, or `None` if it is no response to our query. A unicast response could come from
+/// another network, so it must repeat the random `id`.
+fn records(message: &[u8], from: SocketAddr, id: Option<u16>) -> Option<Vec<Record>> {
     let mut rest = BinDecoder::new(message);
     let Header { metadata, counts } = Header::read(&mut rest).ok()?;
     if from.port() != PORT || metadata.message_type != MessageType::Response || id.is_some_and(|id| id != metadata.id) {
@@ -153,17 +196,48 @@ fn addresses(message: &[u8], from: SocketAddr, name: &Name, id: Option<u16>) -> 
     for _ in 0..counts.queries {
         Query::read(&mut rest).ok()?;
     }
-    // Addresses are also in the additional section. A TTL of zero withdraws one (RFC 6762 §10.1).
-    let records = std::iter::from_fn(|| Record::read(&mut rest).ok()).filter(|it| it.name == *name && it.ttl > 0);
-    let address = |record: Record| match record.data.ip_addr()? {
-        // It needs its interface, which only a response over IPv6 shows.
-        IpAddr::V6(ip) if ip.is_unicast_link_local() => match from {
-            SocketAddr::V6(from) if from.scope_id() != 0 => Some(SocketAddrV6::new(ip, 0, 0, from.scope_id()).into()),
-            _ => None,
-        },
-        ip => Some(SocketAddr::new(ip, 0)),
-    };
-    Some(records.filter_map(address).collect())
+    // Addresses are also in the additional section. A TTL of zero withdraws a record (RFC 6762 §10.1).
+    Some(std::iter::from_fn(|| Record::read(&mut rest).ok()).filter(|record| record.ttl > 0).collect())
+}
+
+/// What the responses so far say about a name.
+#[derive(Default)]
+struct Heard {
+    addresses: Vec<SocketAddr>,
+    /// The name at the end of its aliases.
+    alias_of: Option<Name>,
+}
+
+impl Heard {
+    fn is_empty(&self) -> bool {
+        self.addresses.is_empty() && self.alias_of.is_none()
+    }
+
+    fn add(&mut self, records: &[Record], from: SocketAddr, name: &Name) {
+        let target = aliases::follow(name, records);
+        // A neighbour must not speak for a name in unicast DNS.
+        if !target.iter().next_back().is_some_and(|domain| domain.eq_ignore_ascii_case(b"local")) {
+            return;
+        }
+        if target != name {
+            self.alias_of = Some(target.clone());
+        }
+        let address = |record: &Record| match record.data.ip_addr()? {
+            // It needs its interface, which only a response over IPv6 shows.
+            IpAddr::V6(ip) if ip.is_unicast_link_local() => match from {
+                SocketAddr::V6(from) if from.scope_id() != 0 => {
+                    Some(SocketAddrV6::new(ip, 0, 0, from.scope_id()).into())
+                }
+                _ => None,
+            },
+            ip => Some(SocketAddr::new(ip, 0)),
+        };
+        for address in records.iter().filter(|record| record.name == *target).filter_map(address) {
+            if self.addresses.len() < MAX_ADDRESSES && !self.addresses.contains(&address) {
+                self.addresses.push(address);
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -173,15 +247,25 @@ mod tests {
     use super::*;
 
     /// With the ID 7: an address with the cache-flush bit, a withdrawn one, that of another host, and a link-local one.
-    const RESPONSE: &[u8] = b"\0\x07\x84\0\0\0\0\x03\0\0\0\x01\
+    /// Then aliases: `www` for `pi`, `wiki` for `nas`, and `bank` for a name outside of `.local`.
+    const RESPONSE: &[u8] = b"\0\x07\x84\0\0\0\0\x03\0\0\0\x04\
         \x02PI\x05local\0\0\x01\x80\x01\0\0\0\x78\0\x04\x0a\0\0\x01\
         \xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04\x0a\0\0\x02\
         \x02tv\xc0\x0f\0\x01\0\x01\0\0\0\x78\0\x04\x0a\0\0\x03\
-        \xc0\x0c\0\x1c\x80\x01\0\0\0\x78\0\x10\xfe\x80\0\0\0\0\0\0\0\0\0\0\0\0\0\x01";
+        \xc0\x0c\0\x1c\x80\x01\0\0\0\x78\0\x10\xfe\x80\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\
+        \x03www\xc0\x0f\0\x05\0\x01\0\0\0\x78\0\x02\xc0\x0c\
+        \x04wiki\xc0\x0f\0\x05\0\x01\0\0\0\x78\0\x06\x03nas\xc0\x0f\
+        \x04bank\xc0\x0f\0\x05\0\x01\0\0\0\x78\0\x06\x04test\0";
+
+    fn hear(message: &[u8], from: &str, id: Option<u16>, host: &str) -> Heard {
+        let from = from.parse().unwrap();
+        let mut heard = Heard::default();
+        heard.add(&records(message, from, id).unwrap_or_default(), from, &Name::from_ascii(host).unwrap());
+        heard
+    }
 
     fn read(message: &[u8], from: &str, id: Option<u16>) -> Vec<String> {
-        let found = addresses(message, from.parse().unwrap(), &Name::from_ascii("pi.local.").unwrap(), id);
-        found.unwrap_or_default().iter().map(SocketAddr::to_string).collect()
+        hear(message, from, id, "pi.local.").addresses.iter().map(SocketAddr::to_string).collect()
     }
 
     #[test]
@@ -196,6 +280,14 @@ mod tests {
         assert!(read(RESPONSE, "10.0.0.1:53", Some(7)).is_empty());
         let query = [b"\0\0\0", &RESPONSE[3..]].concat();
         assert!(read(&query, "10.0.0.1:5353", None).is_empty());
+    }
+
+    #[test]
+    fn aliases_are_followed_within_local() {
+        let hear = |host| hear(RESPONSE, "10.0.0.1:5353", None, host);
+        assert_eq!(hear("www.local.").addresses, ["10.0.0.1:0".parse().unwrap()]);
+        assert_eq!(hear("wiki.local.").alias_of, Name::from_ascii("nas.local.").ok());
+        assert!(hear("bank.local.").is_empty());
     }
 
     proptest! {

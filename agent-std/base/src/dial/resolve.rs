@@ -1,25 +1,28 @@
-//! Finds the addresses of a host name: with the system's resolver, and for `NAME.local` also by multicast DNS, which
-//! the resolver of a static program lacks.
+//! Finds the addresses of a host name: with the system's resolver or the built-in one, and for `NAME.local` also by
+//! multicast DNS.
 
 use std::{
+    env,
     io::{self, ErrorKind},
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::SocketAddr,
     pin::pin,
-    thread,
+    sync::LazyLock,
     time::Duration,
 };
 
-use tokio::{
-    net::lookup_host,
-    sync::oneshot,
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::mdns;
-use crate::os::is_dns_failure;
+use super::{Found, TIMED_OUT, builtin, hosts, literal, mdns, share_of, system};
+use crate::os::{NEEDS_BUILTIN_RESOLVER, RESOLV_CONF};
 
-/// Head start of the system's resolver over multicast DNS. It is enough for `/etc/hosts` and a nearby DNS server.
-const HEAD_START: Duration = Duration::from_millis(250);
+/// The environment variable that selects the resolver.
+const VARIABLE: &str = "LICTOR_RESOLVER";
+/// How long a device may take to answer for a `.local` name that a DNS server knows, too. It is enough for a query from
+/// port 5353 to a device whose radio sleeps between beacons.
+const MULTICAST_HEAD_START: Duration = Duration::from_millis(600);
+
+static RESOLVER: LazyLock<Result<Resolver, String>> =
+    LazyLock::new(|| Resolver::named(&env::var_os(VARIABLE).unwrap_or_default().to_string_lossy()));
 
 /// Splits `host:port`. An IPv6 address keeps its brackets.
 ///
@@ -31,25 +34,60 @@ pub fn host_and_port(address: &str) -> io::Result<(&str, u16)> {
 }
 
 /// Returns at least one address of `host`, the preferred one first. `host` is a name or an IP address, with or without
-/// brackets.
+/// brackets. An IPv6 address may have a zone, as in `fe80::1%eth0`.
 ///
 /// # Errors
 /// Always of the kind [`ErrorKind::NotFound`]. The text has the name and the cause.
 pub async fn resolve(host: &str, port: u16, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if let Ok(ip) = host.parse() {
-        return Ok(vec![SocketAddr::new(ip, port)]);
-    }
-    let found = if is_link_local(host) {
+    let found = match literal::parse(host) {
+        Some(address) => address.map(|address| vec![address]),
         // Boxed, so that the futures of all other connections stay small.
-        let found = timeout_at(deadline, Box::pin(link_local(host))).await;
-        found.unwrap_or_else(|_| Err(mdns::NO_ANSWER.to_owned()))
-    } else {
-        timeout_at(deadline, lookup_host((host, 0))).await.map_or_else(|_| Err("i/o timeout".to_owned()), explained)
+        None => Box::pin(look_up(host, deadline)).await,
     };
     let mut found = found.map_err(|why| io::Error::new(ErrorKind::NotFound, format!("lookup {host}: {why}")))?;
     found.iter_mut().for_each(|address| address.set_port(port));
     Ok(found)
+}
+
+/// Who reads the hosts file and queries DNS servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resolver {
+    /// The C library, which follows `nsswitch.conf`.
+    System,
+    /// Our own, with the path of its `resolv.conf`.
+    Builtin(&'static str),
+}
+
+impl Resolver {
+    /// Reads the value of [`VARIABLE`].
+    fn named(name: &str) -> Result<Self, String> {
+        match name {
+            "system" => Ok(Resolver::System),
+            "" if !NEEDS_BUILTIN_RESOLVER => Ok(Resolver::System),
+            "" | "builtin" => {
+                RESOLV_CONF.map(Resolver::Builtin).ok_or_else(|| format!("{VARIABLE}=builtin needs /etc/resolv.conf"))
+            }
+            _ => Err(format!("{VARIABLE} is {name:?}: write builtin or system")),
+        }
+    }
+
+    /// The caller ends the wait at `deadline`.
+    async fn look_up(self, host: &str, deadline: Instant) -> Found {
+        match self {
+            Resolver::System => system::look_up(host).await,
+            Resolver::Builtin(resolv_conf) => builtin::look_up(host, resolv_conf, deadline).await,
+        }
+    }
+}
+
+async fn look_up(host: &str, deadline: Instant) -> Found {
+    let resolver = RESOLVER.clone()?;
+    let unicast = resolver.look_up(host, deadline);
+    if is_link_local(host) {
+        return link_local(host, unicast, deadline).await;
+    }
+    timeout_at(deadline, unicast).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
 }
 
 /// Whether `host` is one label and `.local` (RFC 6762 §3). Longer names belong to unicast domains such as
@@ -59,44 +97,45 @@ fn is_link_local(host: &str) -> bool {
     host.split_once('.').is_some_and(|(_, domain)| domain.eq_ignore_ascii_case("local"))
 }
 
-/// Queries the system's resolver, and also multicast DNS if that fails or is slow. The first addresses win.
-async fn link_local(host: &str) -> Result<Vec<SocketAddr>, String> {
-    if let Some(found) = mdns::cached(host) {
+/// Tries the hosts file, then multicast DNS, then `unicast`.
+async fn link_local(host: &str, unicast: impl Future<Output = Found>, deadline: Instant) -> Found {
+    if let Some(found) = timeout_at(deadline, hosts::find(host)).await.map_err(|_| TIMED_OUT)?? {
         return Ok(found);
     }
-    // A runtime waits for its blocking tasks when it ends, so there a silent DNS server would delay a command's exit.
-    let ((sender, receiver), name) = (oneshot::channel(), host.to_owned());
-    let lookup = move || drop(sender.send(explained((name.as_str(), 0).to_socket_addrs())));
-    thread::Builder::new().spawn(lookup).map_err(|error| error.to_string())?;
-    let mut system = pin!(async { receiver.await.ok()?.ok() });
-    let mut multicast = pin!(mdns::query(host));
-    let found = match timeout(HEAD_START, &mut system).await {
-        Ok(found) => found,
-        Err(_) => tokio::select! {
-            found = &mut system => found,
-            found = &mut multicast => return match found {
-                Ok(found) => Ok(found),
-                Err(why) => system.await.ok_or(why),
-            },
-        },
-    };
-    match found {
-        Some(found) => Ok(found),
-        None => multicast.await,
-    }
+    let query = mdns::query(host, deadline);
+    // A name that only a DNS server knows must not wait for each new attempt.
+    let head_start = if query.is_retry() { Duration::ZERO } else { share_of(deadline, 2).min(MULTICAST_HEAD_START) };
+    let found = timeout_at(deadline, prefer(query.clone().result(), unicast, head_start)).await;
+    found.unwrap_or_else(|_| Err(query.failure()))
 }
 
-/// Returns the addresses from the system's resolver, or why there are none.
-fn explained(found: io::Result<impl Iterator<Item = SocketAddr>>) -> Result<Vec<SocketAddr>, String> {
-    match found.map(Vec::from_iter) {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Err(error) if is_dns_failure(&error) => Err(format!("DNS is not available ({error})")),
-        _ => Err("no such host".to_owned()),
+/// Returns the addresses from `multicast`, unless it fails or `unicast` has some when the head start is over. Some DNS
+/// servers have an address for every name.
+async fn prefer(
+    multicast: impl Future<Output = Found>,
+    unicast: impl Future<Output = Found>,
+    head_start: Duration,
+) -> Found {
+    let mut multicast = pin!(multicast);
+    let mut unicast = pin!(unicast);
+    let result = match timeout(head_start, &mut multicast).await {
+        Ok(result) => result,
+        Err(_) => tokio::select! {
+            biased;
+            result = &mut multicast => result,
+            result = &mut unicast => return if result.is_ok() { result } else { multicast.await },
+        },
+    };
+    match result {
+        Ok(found) => Ok(found),
+        Err(why) => unicast.await.or(Err(why)),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[test]
@@ -111,10 +150,42 @@ mod tests {
 
     #[tokio::test]
     async fn ip_addresses_need_no_lookup() {
-        for (address, wanted) in [("127.0.0.1:80", "127.0.0.1:80"), ("[::1]:80", "[::1]:80"), ("::1:80", "[::1]:80")] {
+        for (address, wanted) in [
+            ("127.0.0.1:80", "127.0.0.1:80"),
+            ("[::1]:80", "[::1]:80"),
+            ("::1:80", "[::1]:80"),
+            ("[fe80::1%7]:80", "[fe80::1%7]:80"),
+        ] {
             let (host, port) = host_and_port(address).unwrap();
             assert_eq!(resolve(host, port, Instant::now()).await.unwrap(), [wanted.parse().unwrap()]);
         }
         assert_eq!(host_and_port("[::1]").unwrap_err().to_string(), "address [::1]: missing or invalid port");
+    }
+
+    #[test]
+    fn an_unknown_resolver_is_refused() {
+        assert_eq!(Resolver::named("system"), Ok(Resolver::System));
+        assert_eq!(Resolver::named("go").unwrap_err(), r#"LICTOR_RESOLVER is "go": write builtin or system"#);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn multicast_has_a_head_start_over_unicast() {
+        let answer = async |(delay_ms, port): (u64, u16)| {
+            sleep(Duration::from_millis(delay_ms)).await;
+            if port == 0 { Err(delay_ms.to_string()) } else { Ok(vec![([127, 0, 0, 1], port).into()]) }
+        };
+        // Each has a delay and a port, which is 0 for a failure.
+        for (multicast, unicast, wanted, after_ms) in [
+            ((500, 1), (0, 2), Ok(1), 500),
+            ((3000, 0), (10, 2), Ok(2), 610),
+            ((0, 0), (10, 2), Ok(2), 10),
+            ((2000, 1), (10, 0), Ok(1), 2000),
+            ((2000, 1), (9000, 2), Ok(1), 2000),
+            ((3000, 0), (10, 0), Err("3000".to_owned()), 3000),
+        ] {
+            let start = Instant::now();
+            let found = prefer(answer(multicast), answer(unicast), MULTICAST_HEAD_START).await;
+            assert_eq!((found.map(|found| found[0].port()), start.elapsed().as_millis()), (wanted, after_ms));
+        }
     }
 }

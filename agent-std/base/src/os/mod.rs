@@ -11,6 +11,7 @@ mod linux;
 mod other;
 #[cfg(any(windows, test))]
 mod powershell;
+mod resolver;
 mod types;
 #[cfg(unix)]
 mod unix;
@@ -22,6 +23,7 @@ pub use advice::{how_to_get_qemu, port_advice, serial_port_advice};
 pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use other::*;
+pub use resolver::{NEEDS_BUILTIN_RESOLVER, RESOLV_CONF, hosts_file};
 pub use types::{
     BROADCAST, InterfaceAddress, LOOPBACK, MULTICAST, MemoryUse, POINT_TO_POINT, ProcessUse, SocketFiles, UP,
 };

@@ -1,0 +1,150 @@
+//! The resolver of the static program. It follows the rules of glibc and Go: the hosts file, and then each name of the
+//! search list, at each server in turn, for each address family on its own. Nothing is cached.
+
+mod exchange;
+mod resolv_conf;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    future::poll_fn,
+    net::{IpAddr, SocketAddr},
+    pin::{Pin, pin},
+    sync::atomic::{AtomicUsize, Ordering},
+    task::Poll,
+    time::Duration,
+};
+
+use hickory_proto::{
+    op::Query,
+    rr::{Name, RecordType},
+};
+use tokio::time::{Instant, sleep, timeout};
+use url::Host;
+
+use self::{
+    exchange::{Answer, Failure},
+    resolv_conf::Config,
+};
+use super::{Found, NO_SUCH_HOST, files, hosts, order, share_of};
+use crate::os::host_name;
+
+/// How long IPv6 addresses may follow IPv4 addresses. Some servers and firewalls drop all queries for them.
+const WAIT_FOR_IPV6: Duration = Duration::from_millis(500);
+
+/// Counts the lookups, for `options rotate`.
+static TURN: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns the addresses of `host`. The caller ends the wait at `deadline`.
+pub(super) async fn look_up(host: &str, resolv_conf: &str, deadline: Instant) -> Found {
+    // The C libraries and curl also know forms such as `127.1`.
+    if let Ok(Host::Ipv4(ip)) = Host::parse(host) {
+        return Ok(vec![(ip, 0).into()]);
+    }
+    if let Some(found) = hosts::find(host).await? {
+        return Ok(found);
+    }
+    let mut config = files::read(resolv_conf.into(), |file| Config::read(file, &host_name())).await?;
+    config.rotate(TURN.fetch_add(1, Ordering::Relaxed));
+    let exchange = |server, query| exchange::ask(server, query, config.uses_tcp);
+    let found = Lookup { config: &config, exchange, deadline }.search(host).await?;
+    Ok(order::sorted(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()))
+}
+
+/// One lookup in DNS. `exchange` sends a query to a server.
+struct Lookup<'a, E> {
+    config: &'a Config,
+    exchange: E,
+    deadline: Instant,
+}
+
+impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
+    /// Returns the addresses of the first name of the search list that has some.
+    async fn search(&self, host: &str) -> Result<Vec<IpAddr>, String> {
+        let mut failure = None;
+        for name in self.config.names_for(host) {
+            match self.both_families(&name).await {
+                Ok(found) if found.is_empty() => {}
+                Ok(found) => return Ok(found),
+                // A server without an uplink refuses all names but its own, which may come later in the list.
+                Err(why) => failure = failure.or(Some(why)),
+            }
+        }
+        Err(failure.map_or_else(|| NO_SUCH_HOST.to_owned(), |failure| failure.to_string()))
+    }
+
+    /// An error of one family only counts if the other has no address.
+    async fn both_families(&self, name: &Name) -> Answer {
+        let mut ipv4 = pin!(self.ask_servers(name, RecordType::A));
+        if !self.config.asks_for_ipv6 {
+            return ipv4.await;
+        }
+        let mut ipv6 = pin!(self.ask_servers(name, RecordType::AAAA));
+        let (ipv4, ipv6) = tokio::select! {
+            biased;
+            first = &mut ipv4 => {
+                let second = self.after(&first, ipv6, WAIT_FOR_IPV6).await;
+                (first, second)
+            }
+            // IPv4 gets more time, because many machines reach no IPv6 address.
+            first = &mut ipv6, if self.config.asks_in_parallel => (self.after(&first, ipv4, Duration::MAX).await, first),
+        };
+        match (ipv4, ipv6) {
+            (Ok(ipv4), Ok(ipv6)) => Ok([ipv4, ipv6].concat()),
+            (Ok(found), Err(_)) | (Err(_), Ok(found)) if !found.is_empty() => Ok(found),
+            (Err(failure), _) | (_, Err(failure)) => Err(failure),
+        }
+    }
+
+    /// Waits for the second family. If the first has addresses, the wait is limited, and leaves time to connect.
+    async fn after(&self, first: &Answer, second: impl Future<Output = Answer>, limit: Duration) -> Answer {
+        if !first.as_ref().is_ok_and(|found| !found.is_empty()) {
+            return second.await;
+        }
+        timeout(share_of(self.deadline, 2).min(limit), second).await.unwrap_or(Ok(Vec::new()))
+    }
+
+    /// Asks the servers in their order, until one has an answer.
+    ///
+    /// If the deadline is too near to wait for a server's timeout, the next one is asked sooner. Its addresses count at
+    /// once. But its "no such name" waits for the earlier servers, which may know more names.
+    async fn ask_servers(&self, name: &Name, kind: RecordType) -> Answer {
+        let Config { servers, attempts, timeout: limit, .. } = self.config;
+        let patience = share_of(self.deadline, servers.len().max(2)).min(*limit);
+        let mut waiting = servers.iter().copied().enumerate().cycle().take(servers.len() * attempts);
+        // Each has the position of its server.
+        let mut running: Vec<(usize, Pin<Box<_>>)> = Vec::new();
+        let mut failure = Failure::Timeout;
+        let mut is_unknown = false;
+        loop {
+            let next = waiting.next().filter(|_| !is_unknown);
+            if let Some((position, server)) = next {
+                let answer = (self.exchange)(server, Query::query(name.clone(), kind));
+                running.push((position, Box::pin(timeout(*limit, answer))));
+            }
+            if running.is_empty() {
+                return if is_unknown { Ok(Vec::new()) } else { Err(failure) };
+            }
+            let ended = poll_fn(|cx| {
+                let attempts = running.iter_mut().enumerate();
+                let mut polls = attempts.map(|(at, (_, answer))| answer.as_mut().poll(cx).map(|answer| (at, answer)));
+                polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            });
+            let (at, answer) = tokio::select! {
+                biased;
+                ended = ended => ended,
+                () = sleep(patience), if next.is_some() && patience < *limit => continue,
+            };
+            let (position, _) = running.remove(at);
+            match answer.unwrap_or(Err(Failure::Timeout)) {
+                Ok(found) if found.is_empty() => {
+                    is_unknown = true;
+                    running.retain(|(other, _)| *other < position);
+                }
+                Ok(found) => return Ok(found),
+                // The order of failures must not matter, because each new output of a check is a write to the catalog.
+                Err(why) => failure = failure.min(why),
+            }
+        }
+    }
+}
