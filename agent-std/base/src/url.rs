@@ -37,6 +37,17 @@ pub fn unescape(text: &str, plus: bool) -> Result<String, BadEscape> {
     if !text.contains(['%', '+']) {
         return Ok(text.to_owned());
     }
+    Ok(match String::from_utf8(unescape_bytes(text, plus)?) {
+        Ok(text) => text,
+        Err(error) => String::from_utf8_lossy(error.as_bytes()).into_owned(),
+    })
+}
+
+/// Like [`unescape`], for bytes in any encoding.
+///
+/// # Errors
+/// A percent sign without two hexadecimal digits.
+pub fn unescape_bytes(text: &str, plus: bool) -> Result<Vec<u8>, BadEscape> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -51,10 +62,7 @@ pub fn unescape(text: &str, plus: bool) -> Result<String, BadEscape> {
             _ => byte,
         });
     }
-    Ok(match String::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => String::from_utf8_lossy(error.as_bytes()).into_owned(),
-    })
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -9,3 +9,4 @@ pub(crate) mod http;
 mod https_tests;
 pub(crate) mod last_results;
 pub(crate) mod probe;
+mod shown_url;

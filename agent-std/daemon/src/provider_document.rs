@@ -5,7 +5,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Uri, header};
 
-use crate::http_client::{Endpoint, begin};
+use crate::http_client::{Endpoint, address_of, begin, target_of};
 
 /// Maximum length of a document in bytes. Usual ones have a few thousand.
 const MAX_DOCUMENT: usize = 256 * 1024;
@@ -18,14 +18,12 @@ const MAX_DOCUMENT: usize = 256 * 1024;
 pub async fn fetch(url: &str, authorities: &str) -> Result<Vec<u8>, String> {
     let url: Uri = url.parse().map_err(|_| "it is no URL".to_owned())?;
     let host = url.host().unwrap_or_default();
-    let address = |port: u16| format!("{host}:{}", url.port_u16().unwrap_or(port));
     let endpoint = match url.scheme_str() {
-        Some("https") => Endpoint::Tls(address(443), WebTls::for_auth_method(authorities)?),
-        Some("http") => Endpoint::Tcp(address(80)),
+        Some("https") => Endpoint::Tls(address_of(&url, 443), WebTls::for_auth_method(authorities)?),
+        Some("http") => Endpoint::Tcp(address_of(&url, 80)),
         scheme => return Err(format!("unsupported protocol scheme {:?}", scheme.unwrap_or_default())),
     };
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    let request = Request::get(path)
+    let request = Request::get(target_of(&url))
         .header(header::HOST, url.port().map_or(host.to_owned(), |port| format!("{host}:{port}")))
         // Send no `Accept`. Kubernetes has its keys only as `application/jwk-set+json`, and others only as JSON.
         .header(header::USER_AGENT, concat!("Lictor/", env!("CARGO_PKG_VERSION")))

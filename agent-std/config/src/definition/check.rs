@@ -235,7 +235,8 @@ impl CheckKind {
 
 /// Whether the text has the form `host:port`.
 fn is_address(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+    text.rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && !host.contains('@') && port.parse::<u16>().is_ok())
 }
 
 /// Why a check cannot run here.
@@ -274,16 +275,25 @@ impl Check {
     /// output is this text.
     pub fn obstacle(&self) -> Option<Obstacle> {
         let why = match &self.kind {
-            CheckKind::Http { url, .. } => match url.split_once("://") {
-                Some(("http" | "https", _)) => url::fault(url)?,
-                Some((scheme, _)) => format!("its URL has the unsupported protocol scheme {scheme:?}"),
-                None => format!("its URL {url:?} has no scheme: begin it with http://"),
-            },
+            CheckKind::Http { url, .. } => {
+                match url.split_once("://").filter(|(scheme, _)| !scheme.contains([':', '@', '?'])) {
+                    Some(("http" | "https", _)) => url::fault(url)?,
+                    Some((scheme, _)) => format!("its URL has the unsupported protocol scheme {scheme:?}"),
+                    None => format!("its URL {:?} has no scheme: begin it with http://", url::quotable(url)),
+                }
+            }
             CheckKind::Grpc { target, .. } if target.split('/').next().is_some_and(is_address) => return None,
-            CheckKind::Grpc { target, .. } => format!("its address {target:?} does not begin with host:port"),
+            CheckKind::Grpc { target, .. } | CheckKind::Tcp { target, .. } | CheckKind::Probe { target, .. }
+                if target.contains('@') =>
+            {
+                "its address has a user or password: write only host:port".to_owned()
+            }
+            CheckKind::Grpc { target, .. } => {
+                format!("its address {:?} does not begin with host:port", url::quotable(target))
+            }
             CheckKind::Tcp { target, .. } | CheckKind::Probe { target, .. } if is_address(target) => return None,
             CheckKind::Tcp { target, .. } | CheckKind::Probe { target, .. } => {
-                format!("its address {target:?} is not of the form host:port")
+                format!("its address {:?} is not of the form host:port", url::quotable(target))
             }
             // An early version, which could not run such checks, has stored this one without its program.
             CheckKind::Docker { args, .. } if args.is_empty() => "its program is unknown: register it anew".to_owned(),

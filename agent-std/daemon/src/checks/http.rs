@@ -12,9 +12,10 @@ use hyper::{Method, Request, Response, Uri, body::Incoming, ext::ReasonPhrase, h
 use tokio::time::{Instant, timeout_at};
 use url::{Position, Url};
 
+use super::shown_url::ShownUrl;
 use crate::{
     driver::HostJob,
-    http_client::{Endpoint, TitleCase, basic, begin_by},
+    http_client::{Endpoint, TitleCase, address_of, basic, begin_by, target_of},
 };
 
 /// Maximum number of requests in one run, including redirects, as in Consul.
@@ -28,7 +29,7 @@ const CREDENTIALS: [&str; 4] = ["authorization", "cookie", "proxy-authorization"
 
 /// The request, and how much of the answer to keep.
 struct Check {
-    /// The URL as its owner wrote it.
+    /// The URL as its owner wrote it, without secrets.
     name: String,
     /// It is requested as written, which a [`Url`] would normalize.
     url: Uri,
@@ -51,8 +52,9 @@ pub fn job(kind: &CheckKind, most: usize, security: &Security) -> Option<HostJob
         return None;
     };
     let method = if method.is_empty() { "GET" } else { method };
+    let shown = ShownUrl::new(url, headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization")));
     let check = parse(url, method).map(|(parsed_url, parsed_method)| Check {
-        name: url.clone(),
+        name: shown.as_str().to_owned(),
         url: parsed_url,
         method: parsed_method,
         headers: headers.clone(),
@@ -63,21 +65,25 @@ pub fn job(kind: &CheckKind, most: usize, security: &Security) -> Option<HostJob
         follows: !disable_redirects,
         security: security.clone(),
     });
-    let (check, failed) = (Arc::new(check), format!("{} \"{url}\"", verb(method)));
+    let shared = Arc::new((check, shown, verb(method)));
     Some(HostJob::CheckFunction(Arc::new(move |limit| {
-        let (check, failed, deadline) = (check.clone(), failed.clone(), Instant::now() + limit);
+        let shared = shared.clone();
+        let deadline = Instant::now() + limit;
         Box::pin(async move {
-            let done = match &*check {
+            let (check, shown, verb) = &*shared;
+            let done = match check {
                 Ok(check) => check.run(deadline).await,
                 Err(why) => Err(why.clone()),
             };
-            done.unwrap_or_else(|why| (Health::Critical, format!("{failed}: {why}")))
+            done.unwrap_or_else(|why| (Health::Critical, shown.failure(verb, &why)))
         })
     })))
 }
 
 fn parse(url: &str, method: &str) -> Result<(Uri, Method), String> {
-    let url = url.parse().map_err(|error| format!("{error}"))?;
+    // Before 0.3, checks were stored with unescaped quotes in their query.
+    let (start, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    let url = format!("{start}{}", query.replace('"', "%22")).parse().map_err(|error| format!("{error}"))?;
     Ok((url, method.parse().map_err(|_| format!("net/http: invalid method {method:?}"))?))
 }
 
@@ -117,10 +123,10 @@ impl Check {
         deadline: Instant,
     ) -> Result<Response<Incoming>, String> {
         let authority = url.authority().ok_or("it has no host")?;
-        let path = url.path_and_query().map_or("/", |path| path.as_str());
-        let mut request = Request::builder().method(method).uri(path).header(header::CONNECTION, "close");
+        let mut request = Request::builder().method(method).uri(target_of(url)).header(header::CONNECTION, "close");
         // Only the target of a redirect can have a user.
         let (user, host) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
+        let host = without_zone(host);
         let is_same_origin = is_same_origin(&self.url, url);
         let is_same_host = is_same_origin || self.url.authority() == Some(authority);
         let mut given = [false; 3];
@@ -138,7 +144,7 @@ impl Check {
             request = request.header(name, value);
         }
         let usual = [
-            (header::HOST, host),
+            (header::HOST, host.as_str()),
             (header::USER_AGENT, "Consul Health Check"),
             (header::ACCEPT, "text/plain, text/*, */*"),
         ];
@@ -153,13 +159,12 @@ impl Check {
             request = request.header(header::CONTENT_LENGTH, 0);
         }
         let request = request.extension(TitleCase).body(Full::new(body.clone())).map_err(|error| error.to_string())?;
-        let at = |port: u16| format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(port));
         let endpoint = match url.scheme_str() {
             Some("https") => {
                 let tls = self.security.web(self.server_name.as_deref(), self.skip_verify)?;
-                Endpoint::Tls(at(443), tls.if_outdated(self.curl_advice()))
+                Endpoint::Tls(address_of(url, 443), tls.if_outdated(self.curl_advice()))
             }
-            Some("http") => Endpoint::Tcp(at(80)),
+            Some("http") => Endpoint::Tcp(address_of(url, 80)),
             _ => return Err("it sends us to something else than HTTP".to_owned()),
         };
         begin_by(&endpoint, request, deadline).await
@@ -224,13 +229,32 @@ fn resolve(from: &Uri, location: &[u8]) -> Result<Uri, String> {
     let escape = |&byte: &u8| if byte.is_ascii() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     let location: String = location.iter().map(escape).collect();
     let failed = |error: &dyn std::error::Error| format!("failed to parse Location header: {error}");
-    let url = Url::parse(&from.to_string()).and_then(|from| from.join(&location)).map_err(|error| failed(&error))?;
-    url[..Position::AfterQuery].parse().map_err(|error| failed(&error))
+    let base = as_url(from).map_err(|error| failed(&error))?;
+    let url = base.join(&location).map_err(|error| failed(&error))?;
+    // The same address keeps its zone.
+    let host = if url.host() == base.host() { from.host().filter(|host| host.contains('%')) } else { None };
+    let host = host.unwrap_or(&url[Position::BeforeHost..Position::AfterHost]);
+    let text = [&url[..Position::BeforeHost], host, &url[Position::AfterHost..Position::AfterQuery]].concat();
+    text.parse().map_err(|error| failed(&error))
+}
+
+/// A [`Url`] cannot have a zone.
+fn as_url(url: &Uri) -> Result<Url, url::ParseError> {
+    let host = url.host().unwrap_or_default();
+    Url::parse(&url.to_string().replacen(host, &without_zone(host), 1))
+}
+
+/// Removes the zone from `[fe80::1%25eth0]:80`. It has a meaning only on this machine (RFC 6874 §4).
+fn without_zone(authority: &str) -> String {
+    match (authority.split_once('%'), authority.rsplit_once(']')) {
+        (Some((address, _)), Some((_, port))) => format!("{address}]{port}"),
+        _ => authority.to_owned(),
+    }
 }
 
 /// Whether scheme, host and port are the same (RFC 6454).
 fn is_same_origin(one: &Uri, other: &Uri) -> bool {
-    let origin = |url: &Uri| Url::parse(&url.to_string()).map(|url| url.origin());
+    let origin = |url: &Uri| as_url(url).map(|url| url.origin());
     one == other || origin(one).is_ok_and(|one| origin(other) == Ok(one))
 }
 
@@ -294,6 +318,7 @@ mod tests {
             b"HTTP/1.1 200 Gr\xfcn\x01\r\n\r\nhi",
             b"HTTP/2.0 200 OK\r\n\r\nhi",
             b"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n",
+            b"HTTP/1.1 200 OK\r\nContent-Length: \r\nA: b\r\n\r\nhi",
             b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\n\r\nhi",
         ] {
             let (health, output) = run(response, json!({})).await;
@@ -330,6 +355,24 @@ mod tests {
         assert!(!output.contains("secret"), "{output}");
         for (other, is_same) in [("https://A:443/x", true), ("http://a/", false), ("https://b.a/", false)] {
             assert_eq!(is_same_origin(&Uri::from_static("https://a/"), &Uri::from_static(other)), is_same, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_stored_query_may_have_quotes() {
+        assert_eq!(target_of(&parse(r#"http://h?a="b""#, "GET").unwrap().0), "/?a=%22b%22");
+    }
+
+    #[test]
+    fn only_a_redirect_to_the_same_address_keeps_the_zone() {
+        let from = "http://[fe80::1%25eth0]:1/a".parse().unwrap();
+        for (location, wanted, is_same) in [
+            ("b", "http://[fe80::1%25eth0]:1/b", true),
+            ("https://[fe80::1]/", "https://[fe80::1%25eth0]/", false),
+            ("//[fe80::2]:1/", "http://[fe80::2]:1/", false),
+        ] {
+            let to = resolve(&from, location.as_bytes()).unwrap();
+            assert_eq!((to.to_string().as_str(), is_same_origin(&from, &to)), (wanted, is_same));
         }
     }
 

@@ -1,5 +1,5 @@
-//! Normalizes the status line of a response. Go or curl accept lines such as `HTTP/1.1  200 OK` and `HTTP/2 200`, for
-//! which hyper's client has no option.
+//! Normalizes the status line of a response. Go or curl accept lines such as `HTTP/1.1  200 OK` and `HTTP/2 200`, and
+//! after it an empty `Content-Length`, for which hyper's client has no option.
 
 use std::{
     io, mem,
@@ -11,15 +11,15 @@ use agent_rpc::read_hook::ReadHook;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// If the line has not ended after this many bytes, hyper gets it unchanged.
-const MAX_LINE: usize = 1024;
+/// After this many bytes, hyper gets the rest of the headers unchanged.
+const MAX_HEAD: usize = 16 * 1024;
 
 /// The hook for a connection with one request.
 #[derive(Default)]
 pub(super) enum StatusLine {
     #[default]
     Unread,
-    /// The start of the line.
+    /// The start of the response, without the end of its headers.
     Partial(Vec<u8>),
     /// What was read and not yet passed on.
     Complete(Bytes),
@@ -41,13 +41,17 @@ impl<S: AsyncRead> ReadHook<S> for StatusLine {
                     return Poll::Pending;
                 }
                 StatusLine::Partial(start) => {
-                    let mut space = [0; MAX_LINE];
+                    let mut space = [0; 1024];
                     let mut chunk = ReadBuf::new(&mut space);
                     ready!(stream.as_mut().poll_read(cx, &mut chunk))?;
+                    // The empty line may have begun in the last chunk.
+                    let searched = start.len().saturating_sub(2);
                     start.extend_from_slice(chunk.filled());
+                    let is_whole = head_len(&start[searched..]).is_some();
                     let is_http = start.iter().zip(b"HTTP/").all(|(byte, wanted)| byte.eq_ignore_ascii_case(wanted));
-                    if !is_http || chunk.filled().is_empty() || start.contains(&b'\n') || start.len() >= MAX_LINE {
-                        *self = StatusLine::Complete(normalize(start).unwrap_or_else(|| mem::take(start)).into());
+                    if !is_http || chunk.filled().is_empty() || is_whole || start.len() >= MAX_HEAD {
+                        let normal = normalize(start).map(|normal| without_empty_length(&normal));
+                        *self = StatusLine::Complete(normal.unwrap_or_else(|| mem::take(start)).into());
                     }
                 }
                 StatusLine::Complete(rest) if rest.is_empty() => return stream.poll_read(cx, buf),
@@ -73,6 +77,19 @@ fn normalize(start: &[u8]) -> Option<Vec<u8>> {
         .then(|| [format!("HTTP/1.1 {code} {reason}\r").as_bytes(), rest].concat())
 }
 
+/// Returns the position of the empty line after the headers.
+fn head_len(start: &[u8]) -> Option<usize> {
+    (1..start.len()).find(|&at| matches!(start[at - 1..], [b'\n', b'\n', ..] | [b'\n', b'\r', b'\n', ..]))
+}
+
+/// Removes a header `Content-Length` without a value. The body then ends with the connection.
+fn without_empty_length(start: &[u8]) -> Vec<u8> {
+    let (head, rest) = start.split_at(head_len(start).unwrap_or(0));
+    let lines = head.split_inclusive(|&byte| byte == b'\n');
+    let kept = lines.filter(|line| !line.trim_ascii_end().eq_ignore_ascii_case(b"content-length:"));
+    kept.chain([rest]).flatten().copied().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use agent_rpc::read_hook::Hooked;
@@ -83,11 +100,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_line_may_arrive_in_parts() {
-        let response = b"HTTP/1.0  200\n\nHTTP/1.0  body\n";
+        let response = b"HTTP/1.0  200\nContent-Length: \r\n\r\nHTTP/1.0  body\nContent-Length:\n";
         for at in 0..response.len() {
             let (stream, mut text) = (response[..at].chain(&response[at..]), String::new());
             Hooked { stream, hook: StatusLine::default() }.read_to_string(&mut text).await.unwrap();
-            assert_eq!(text, "HTTP/1.1 200 \r\n\nHTTP/1.0  body\n");
+            assert_eq!(text, "HTTP/1.1 200 \r\n\r\nHTTP/1.0  body\nContent-Length:\n");
         }
     }
 

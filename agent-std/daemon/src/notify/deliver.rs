@@ -22,7 +22,11 @@ use super::{
     sender::Failure,
     unix_millis,
 };
-use crate::{child, http_client::talk, watches};
+use crate::{
+    child,
+    http_client::{address_of, talk},
+    watches,
+};
 
 /// Timeout of one delivery, to a URL or a program.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -152,7 +156,7 @@ async fn exchange(
     deadline: Instant,
 ) -> Result<Response<Incoming>, Failure> {
     let (host, is_tls) = (uri.host().unwrap_or_default(), uri.scheme_str() == Some("https"));
-    let address = format!("{host}:{}", uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
+    let address = address_of(uri, if is_tls { 443 } else { 80 });
     let (limit, connected_by) = (deadline - Instant::now(), deadline.min(Instant::now() + SHORT_TIMEOUT));
     let late = || unsent(DeliveryError::Timeout, format!("timeout: no connection within {SHORT_TIMEOUT:?}"));
     let stream = dial::tcp(&address, connected_by).await.map_err(|error| match error.kind() {

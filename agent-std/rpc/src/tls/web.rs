@@ -146,7 +146,9 @@ impl WebTls {
     /// # Errors
     /// The reason for the failure, in one sentence.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> Result<WebStream, String> {
-        let name = self.name.as_deref().unwrap_or(host).trim_start_matches('[').trim_end_matches(']').to_owned();
+        let name = self.name.as_deref().unwrap_or(host).trim_start_matches('[').trim_end_matches(']');
+        // A certificate does not have the zone of an IPv6 address.
+        let name = name.split('%').next().unwrap_or_default().to_owned();
         let name = match ServerName::try_from(name.clone()) {
             Ok(name) => name,
             // An address is not sent to the server.

@@ -151,6 +151,9 @@ fn of_check(check: &definition::Check) -> Result<Check<'_>, String> {
             if url.starts_with("https://") {
                 return Err(format!("{id}: a board's checks have no TLS: give an http URL"));
             }
+            if url.split(['/', '?']).nth(2).is_some_and(|authority| authority.contains("%25")) {
+                return Err(format!("{id}: a board has one network interface: leave the zone out of the URL"));
+            }
             plain(
                 id,
                 &[

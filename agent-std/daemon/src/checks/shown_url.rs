@@ -1,0 +1,77 @@
+//! How the output of an HTTP check shows its URL. The user and password before the host have already become a header.
+
+use std::net::IpAddr;
+
+const HIDDEN: &str = "xxxxx";
+/// The value of a parameter is hidden if its name ends with one of these words.
+const SECRET_WORDS: [&str; 8] = ["password", "passwd", "pass", "pwd", "secret", "token", "apikey", "api_key"];
+
+/// A URL without its secrets.
+pub(super) struct ShownUrl {
+    text: String,
+    /// Whether the check has the header `Authorization`, which may come from its URL.
+    has_credentials: bool,
+}
+
+impl ShownUrl {
+    pub fn new(url: &str, has_credentials: bool) -> Self {
+        let Some((start, query)) = url.split_once('?') else {
+            return ShownUrl { text: url.to_owned(), has_credentials };
+        };
+        let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
+            Some((name, _)) if is_secret(name) => format!("{name}={HIDDEN}"),
+            _ => parameter.to_owned(),
+        });
+        ShownUrl { text: format!("{start}?{}", Vec::from_iter(parameters).join("&")), has_credentials }
+    }
+
+    /// The URL of a server that has responded.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the output for a request that got no response.
+    ///
+    /// A password with an unescaped slash can look like a valid URL: `user:12/34@host` has the port 12, and
+    /// `user:a@b/c@host` the host `b`. So what may be a password is hidden, as long as no server proves it to be none.
+    pub fn failure(&self, verb: &str, why: &str) -> String {
+        let (scheme, rest) = self.text.split_once("://").unwrap_or_default();
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let host = authority.split(':').next().unwrap_or_default();
+        let is_name = !host.starts_with('[') && host.parse::<IpAddr>().is_err();
+        match path.rsplit_once('@') {
+            Some((_, end)) if is_name && (self.has_credentials || authority.contains(':')) => {
+                let why = why.replace(&format!("lookup {host}:"), &format!("lookup {HIDDEN}:"));
+                format!("{verb} \"{scheme}://{HIDDEN}@{end}\": {why}. If a password precedes the @, write its / as %2F")
+            }
+            _ => format!("{verb} \"{}\": {why}", self.text),
+        }
+    }
+}
+
+fn is_secret(parameter: &str) -> bool {
+    let name = parameter.to_ascii_lowercase();
+    SECRET_WORDS.iter().any(|word| name.ends_with(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_parameters_are_hidden() {
+        let url = ShownUrl::new("http://h/token=a?user=b&loginPass=c&passing&access_token=d=e&tokens=1", false);
+        assert_eq!(url.as_str(), "http://h/token=a?user=b&loginPass=xxxxx&passing&access_token=xxxxx&tokens=1");
+    }
+
+    #[test]
+    fn a_failure_hides_what_may_be_a_password() {
+        for (url, host, has_credentials) in [("http://user:12/34@h/", "user", false), ("http://b/c@h/", "b", true)] {
+            let output = ShownUrl::new(url, has_credentials).failure("Get", &format!("lookup {host}: no such host"));
+            assert!(output.starts_with(r#"Get "http://xxxxx@h/": lookup xxxxx: no such host. If"#), "{output}");
+        }
+        for url in ["http://h:1/a", "http://h/@a/b", "http://10.0.0.1:1/a@b", "http://[::1]:1/a@b"] {
+            assert_eq!(ShownUrl::new(url, false).failure("Get", "EOF"), format!("Get \"{url}\": EOF"));
+        }
+    }
+}
