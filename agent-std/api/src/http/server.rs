@@ -74,6 +74,8 @@ pub struct ApiRequest {
     pub program: String,
     /// Value of `Cache-Control`. Empty if there is none.
     pub cache_control: String,
+    /// Whether a request for metrics asks for the format of Prometheus with `Accept`.
+    pub accepts_prometheus: bool,
     /// Maximum age of the answer if the request does not set one.
     pub max_stale: Option<Duration>,
     /// Body.
@@ -275,8 +277,21 @@ async fn receive(
         true => would_refuse::program(&parts.headers),
         false => String::new(),
     };
+    let accepts_prometheus = endpoint == Endpoint::AgentMetrics && v1::accepts_prometheus(&parts.headers);
     let method = parts.method;
-    let ask = ApiRequest { method, rest, params, token, subject, from, program, cache_control, max_stale, body };
+    let ask = ApiRequest {
+        method,
+        rest,
+        params,
+        token,
+        subject,
+        from,
+        program,
+        cache_control,
+        accepts_prometheus,
+        max_stale,
+        body,
+    };
     Received::ForHandler(endpoint, ask, style)
 }
 

@@ -45,6 +45,23 @@ async fn metrics_in_both_forms() {
 }
 
 #[tokio::test]
+async fn scrapers_get_text_without_a_parameter() {
+    let bench = Bench::start_with(json!({"telemetry": {"prometheus_retention_time": "1m"}})).await;
+    for (accept, wanted) in [
+        ("application/openmetrics-text; version=0.0.1,text/plain;version=0.0.4;q=0.5,*/*;q=0.1", "text/plain"),
+        ("application/json, Application/OpenMetrics-Text;q=0.1", "text/plain"),
+        ("application/vnd.google.protobuf;encoding=delimited;q=0.7,text/plain;version=0.0.4;q=0.3", "text/plain"),
+        ("text/plain; version=0.4.0", "text/plain"),
+        ("application/json, text/plain, */*", "application/json"),
+        ("*/*", "application/json"),
+    ] {
+        let head = "GET /v1/agent/metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close";
+        let page = bench.raw(format!("{head}\r\nAccept: {accept}\r\n\r\n").as_bytes()).await;
+        assert!(page.header("content-type").starts_with(wanted), "{accept}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_are_sent_to_all_receivers() {
     let [statsd, datadog] =
         [UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap()];

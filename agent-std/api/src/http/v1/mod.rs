@@ -32,6 +32,7 @@ mod status;
 mod txn;
 
 pub(super) use internal::NodeListCache;
+pub(super) use metrics::accepts_prometheus;
 
 use std::future::ready;
 
