@@ -77,7 +77,12 @@ fn number(what: &str, given: Option<&str>, find: impl Fn(&str) -> nix::Result<Op
     }
     let unknown =
         || io::Error::new(io::ErrorKind::NotFound, format!("unix_sockets.{what}: there is no {what} {name:?}"));
-    find(name)?.ok_or_else(unknown).map(Some)
+    match find(name) {
+        Ok(Some(number)) => Ok(Some(number)),
+        // A container may have no file with users or groups.
+        Ok(None) | Err(nix::Error::ENOENT) => Err(unknown()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 #[cfg(test)]
