@@ -13,6 +13,7 @@
 //! hostile       hostile messages, and an attacker that sends them
 //! hosts         machines with addresses of their own
 //! issuer        signs tokens for logins, and publishes its keys
+//! lookups       name lookups with real and broken DNS servers, compared with curl's
 //! mesh          services of the mesh, and their proxies
 //! nat           boards behind a router with NAT, a firewall and a bad uplink
 //! pages         runs the commands of the documentation
@@ -44,6 +45,7 @@ pub mod hardware;
 pub mod hostile;
 pub mod hosts;
 pub mod issuer;
+pub mod lookups;
 pub mod mesh;
 pub mod nat;
 pub mod pages;

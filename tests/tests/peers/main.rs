@@ -11,6 +11,7 @@ mod interop_join;
 mod interop_rpc;
 mod interop_snapshot;
 mod interop_wan;
+mod lookups;
 mod mdns;
 mod mesh_proxy;
 mod real_agents;

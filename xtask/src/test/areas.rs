@@ -105,7 +105,8 @@ pub const MODULES: &[Module] = &[
     module("subscribe", Servers, 20),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
-    module("dial", Peers, 10),
+    module("dial", Peers, 15),
+    module("lookups", Peers, 15),
     module("mdns", Peers, 20),
     module("mesh_proxy", Peers, 20),
     module("metrics", Cli, 20),
