@@ -1,13 +1,16 @@
 //! Installs the Debian package in place of Consul's, upgrades it, and removes it again. This happens in a root folder
 //! with Debian 11, whose C library is older than that of the machine where the program was compiled.
 
+mod differences;
+
 use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
+    sync::OnceLock,
 };
 
-use agent_tests::{Result, xtask};
+use agent_tests::{Result, peers, xtask};
 use tempfile::TempDir;
 
 /// The release with a package of Consul 1.8.7.
@@ -73,6 +76,49 @@ fn pack(arguments: &[&str]) -> Result<PathBuf> {
     package.ok_or_else(|| format!("no package in {}", folder.display()).into())
 }
 
+/// A folder with copies of what `cargo xtask package` builds, which a later run of it does not replace.
+struct Packages(PathBuf);
+
+impl Packages {
+    /// Builds them once for all tests.
+    fn get() -> &'static Packages {
+        static BUILT: OnceLock<Packages> = OnceLock::new();
+        BUILT.get_or_init(|| Packages::build().unwrap())
+    }
+
+    fn build() -> Result<Packages> {
+        let built = pack(&[])?;
+        let packages = Packages(peers::root().join("target/tested-package"));
+        if packages.0.exists() {
+            fs::remove_dir_all(&packages.0)?;
+        }
+        fs::create_dir_all(&packages.0)?;
+        fs::copy(&built, packages.debian())?;
+        let processor = output(Command::new("dpkg").arg("--print-architecture"))?;
+        let image = format!("lictor-{}-linux-{}.oci.tar", env!("CARGO_PKG_VERSION"), processor.trim());
+        fs::copy(built.with_file_name(image), packages.image())?;
+        output(Command::new("dpkg-deb").arg("--extract").arg(&built).arg(packages.files()))?;
+        Ok(packages)
+    }
+
+    fn debian(&self) -> PathBuf {
+        self.0.join("lictor.deb")
+    }
+
+    fn image(&self) -> PathBuf {
+        self.0.join("lictor.oci.tar")
+    }
+
+    /// The content of the Debian package.
+    fn files(&self) -> PathBuf {
+        self.0.join("files")
+    }
+
+    fn program(&self) -> PathBuf {
+        self.files().join("usr/bin/lictor")
+    }
+}
+
 const OURS: &str = "etc/lictor/agent.hcl";
 const OUR_DATA: &str = "var/lib/lictor/node-id";
 const BACKUP: &str = "var/lib/lictor-backup/lictor-000001-20261226T120000Z.snap";
@@ -82,16 +128,11 @@ const ALL: &[&str] = &[OURS, OUR_DATA, CONSULS, CONSULS_DATA];
 
 #[test]
 fn the_package_replaces_consul_and_each_leaves_the_others_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let package = folder.path().join("lictor.deb");
-    fs::copy(pack(&[]).unwrap(), &package).unwrap();
+    let packages = Packages::get();
+    let package = packages.debian();
     output(Command::new("lintian").args(["--allow-root", "--fail-on=error"]).arg(&package)).unwrap();
-    output(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(folder.path())).unwrap();
-    assert!(folder.path().join("usr/bin/lictor-defmt").exists(), "`device logs` needs it");
-    let program = folder.path().join("usr/bin/lictor").display().to_string();
-    // Otherwise an idle agent has 65 MB. Its allocator prints its options to the standard error.
-    let options = Command::new(&program).arg("version").env("MIMALLOC_VERBOSE", "1").output().unwrap().stderr;
-    assert!(String::from_utf8_lossy(&options).contains("'arena_eager_commit': 0 "));
+    assert!(packages.files().join("usr/bin/lictor-defmt").exists(), "`device logs` needs it");
+    let program = packages.program().display().to_string();
     let older = pack(&["--program", &program, "--version", "0.0.1"]).unwrap();
 
     let system = System::new().unwrap();
