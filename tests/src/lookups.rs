@@ -188,7 +188,7 @@ impl Subject<'_> {
         replace(&here, "resolv.conf", "nameserver 127.0.0.1\noptions timeout:30")?;
         replace(&here, "hosts", "10.9.0.1 own")?;
         let _silent = here.inside(|| Ok(UdpSocket::bind("127.0.0.1:53")?))?;
-        let agent = self.start(&here, &port_checks(CHECKS, "10s"))?;
+        let agent = self.start(&here, &port_checks(CHECKS, "10s", "1s"))?;
         here.until("all timeouts", TIMEOUT, |http| {
             let checks = http.get("/v1/agent/checks")?.to_string();
             wait::check(checks.matches(".lan: i/o timeout").count() == CHECKS, || checks.clone())
@@ -209,7 +209,8 @@ impl Subject<'_> {
         let here = host(&switch, 1)?;
         let server = here.inside(|| Ok(UdpSocket::bind("127.0.0.1:53")?))?;
         server.set_read_timeout(Some(TIMEOUT))?;
-        let mut agent = self.start(&here, &port_checks(100, "1s"))?;
+        // Only the first result of a check is logged, and that must be no timeout on a busy machine.
+        let mut agent = self.start(&here, &port_checks(100, "1s", "60s"))?;
         // An alias, its two addresses, and its zone.
         let records = [b"\xc0\x0c\0\x05\0\x01\0\0\0\0\0\x03\x01a\0\
             \x01a\0\0\x01\0\x01\0\0\0\0\0\x04\x7f\0\0\x09\
@@ -243,8 +244,8 @@ impl Subject<'_> {
     }
 }
 
-fn port_checks(count: usize, interval: &str) -> Vec<Value> {
-    let check = |name| json!({"name": name, "tcp": format!("{name}.lan:80"), "interval": interval, "timeout": "1s"});
+fn port_checks(count: usize, interval: &str, timeout: &str) -> Vec<Value> {
+    let check = |name| json!({"name": name, "tcp": format!("{name}.lan:80"), "interval": interval, "timeout": timeout});
     (0..count).map(|number| check(format!("host{number}"))).collect()
 }
 
