@@ -103,7 +103,7 @@ fn another_agent_is_never_overwritten() {
 fn a_new_machine_is_restored_and_no_other_user_can_take_it_meanwhile() {
     on_a_machine(&[
         run(
-            "sudo lictor setup && lictor kv put colour blue && systemctl start lictor-backup && sudo lictor setup -stop",
+            "sudo lictor setup && lictor kv put colour blue && sudo systemctl start lictor-backup && sudo lictor setup -stop",
         ),
         run("mv $OWN/cluster . && rm -r $OWN/* /etc/lictor/* /var/lib/lictor && mv cluster $OWN"),
         run("fails 'snapshot restore /var/lib/lictor-backup/lictor-000002' sudo lictor setup"),
