@@ -103,13 +103,7 @@ fn measure(boards: impl Iterator<Item = &'static Board>) -> Result<()> {
             board.ram_limit(),
             if board.runs() { stack.to_string() } else { "not measured".into() },
         );
-        if flash > board.flash_limit() {
-            over.push(format!("the flash of {}", board.name));
-        }
-        // For boards that are not run, the linker has checked that the statics fit.
-        if board.runs() && statics + stack > board.ram_limit() {
-            over.push(format!("the RAM of {}", board.name));
-        }
+        over.extend(excess(board, flash, statics + stack));
     }
     let (elf, (flash, statics)) = build_and_measure(&BOARDS[0], super::REMOTE)?;
     let stack = stack(&["qemu_remote"], &elf)?;
@@ -131,6 +125,19 @@ fn measure(boards: impl Iterator<Item = &'static Board>) -> Result<()> {
         BOARDS[0].ram.1 - BOARDS[0].ram_limit(),
     )
     .into())
+}
+
+/// Names the limits of `board` that firmware with these bytes of flash and RAM exceeds.
+fn excess(board: &Board, flash: u32, ram: u32) -> Vec<String> {
+    let mut over = Vec::new();
+    if flash > board.flash_limit() {
+        over.push(format!("the flash of {}", board.name));
+    }
+    // For boards that are not run, the linker has checked that the statics fit.
+    if board.runs() && ram > board.ram_limit() {
+        over.push(format!("the RAM of {}", board.name));
+    }
+    over
 }
 
 /// Splits a page into the parts before, inside and after its table.
@@ -199,8 +206,18 @@ mod tests {
     }
 
     #[test]
+    fn the_smallest_board_may_take_185_kb_of_flash_and_54_kb_of_ram() {
+        let board = &BOARDS[0];
+        assert!(board.runs(), "every test run measures it");
+        assert!(excess(board, 185_000, 54_000).is_empty());
+        assert_eq!(excess(board, 185_001, 54_000), ["the flash of lm3s6965evb"]);
+        assert_eq!(excess(board, 185_000, 54_001), ["the RAM of lm3s6965evb"]);
+        assert!(board.flash_limit() + board.reserved <= board.flash / 4 * 3);
+    }
+
+    #[test]
     fn a_quarter_of_the_flash_stays_free() {
-        for board in BOARDS {
+        for board in &BOARDS[1..] {
             let wanted = if board.name == "nucleo-h743zi" { 448 << 10 } else { board.flash / 4 * 3 };
             assert_eq!(board.flash_limit() + board.reserved, wanted, "{}", board.name);
         }
