@@ -76,6 +76,8 @@ pub mod mdns;
 #[cfg_attr(not(feature = "names"), path = "names_disabled.rs")]
 mod names;
 #[cfg(feature = "net")]
+mod neighbours;
+#[cfg(feature = "net")]
 mod old_names;
 #[cfg(feature = "net")]
 mod pace;

@@ -1,18 +1,30 @@
-//! Hands frames to the network stack one at a time, so that the agent can read each datagram before the next one comes.
+//! Sits between a network driver and the stack. Hands over frames one at a time, so that the agent can read each datagram
+//! before the next one comes, and lets [`Neighbours`] see and replace frames.
 
 use core::task::Context;
 
-use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState};
+use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState, RxToken, TxToken};
+
+use crate::neighbours::{ARP_LEN, Neighbours, OWN_LEN, Tenths, ask_instead};
 
 /// How often the stack's task must run before it gets the next frame. An executor may run this task twice before the
 /// agent's, but not three times.
 const TURNS: u8 = 2;
+/// Bytes of the longest usual Ethernet frame, without its checksum.
+const FRAME: usize = 1514;
 
-/// A network driver that hands over one frame at a time.
+/// A network driver that hands over one frame at a time, and keeps dead neighbours from blocking the stack.
 ///
 /// The agent's socket has room for a few short datagrams, or for a single long one. Most drivers hand over everything
 /// that has arrived at once, and the stack silently drops what does not fit. With this type around the driver, the rest
-/// waits there instead. [`Tap::wrap`](crate::Tap::wrap) does the same.
+/// waits there instead.
+///
+/// The stack sends one ARP request a second, and a host that is switched off would take them all. This type drops the
+/// packets for a host that does not answer, and asks for it less and less often, down to every 15 s. After 3 s without an
+/// answer, connecting to it fails with `ConnectionReset`. That also holds for the firmware's own sockets. The network's
+/// task needs 1.5 KB of stack for it.
+///
+/// [`Tap::wrap`](crate::Tap::wrap) does the same.
 ///
 /// ```no_run
 /// # use embassy_net::{Config, StackResources, driver::Driver};
@@ -24,42 +36,78 @@ pub struct Paced<D> {
     driver: D,
     /// Turns to wait until the next frame.
     wait: u8,
+    neighbours: Neighbours,
 }
 
 impl<D> Paced<D> {
     /// Wraps `driver`.
     pub const fn new(driver: D) -> Self {
-        Paced { driver, wait: 0 }
+        Paced { driver, wait: 0, neighbours: Neighbours::new() }
+    }
+}
+
+impl<D: Driver> Paced<D> {
+    /// [`Driver::receive`] at the time `now`. The stack calls it each time before it sends.
+    pub(crate) fn receive_at(
+        &mut self,
+        now: Tenths,
+        cx: &mut Context<'_>,
+    ) -> Option<(<Self as Driver>::RxToken<'_>, <Self as Driver>::TxToken<'_>)> {
+        let Paced { driver, wait, neighbours } = self;
+        neighbours.now = now;
+        if neighbours.take_refresh()
+            && let Some(token) = driver.transmit(cx)
+        {
+            let mut request = [0; ARP_LEN];
+            neighbours.write_refresh(&mut request);
+            send(token, ARP_LEN, Content::Written(&request));
+        }
+        let tokens = if *wait > 0 {
+            *wait -= 1;
+            cx.waker().wake_by_ref();
+            None
+        } else {
+            driver.receive(cx)
+        };
+        if tokens.is_some() {
+            *wait = TURNS;
+        } else if !neighbours.has_frame() {
+            return None;
+        }
+        let (token, answer) = tokens.unzip();
+        Some((PacedRx { token, neighbours }, PacedTx { token: answer, neighbours: None }))
     }
 }
 
 impl<D: Driver> Driver for Paced<D> {
     type RxToken<'a>
-        = D::RxToken<'a>
+        = PacedRx<'a, D::RxToken<'a>>
     where
         Self: 'a;
     type TxToken<'a>
-        = D::TxToken<'a>
+        = PacedTx<'a, D::TxToken<'a>>
     where
         Self: 'a;
 
     fn receive(&mut self, cx: &mut Context<'_>) -> Option<(Self::RxToken<'_>, Self::TxToken<'_>)> {
-        if self.wait > 0 {
-            self.wait -= 1;
-            cx.waker().wake_by_ref();
-            return None;
-        }
-        let frame = self.driver.receive(cx)?;
-        self.wait = TURNS;
-        Some(frame)
+        self.receive_at((embassy_time::Instant::now().as_micros() / 100_000) as Tenths, cx)
     }
 
     fn transmit(&mut self, cx: &mut Context<'_>) -> Option<Self::TxToken<'_>> {
-        self.driver.transmit(cx)
+        let has_arp = matches!(self.driver.hardware_address(), HardwareAddress::Ethernet(_));
+        Some(PacedTx { token: Some(self.driver.transmit(cx)?), neighbours: has_arp.then_some(&mut self.neighbours) })
     }
 
     fn link_state(&mut self, cx: &mut Context<'_>) -> LinkState {
-        self.driver.link_state(cx)
+        // The stack calls this after it has sent its frames.
+        if self.neighbours.is_urgent() {
+            cx.waker().wake_by_ref();
+        }
+        let state = self.driver.link_state(cx);
+        if state == LinkState::Down {
+            self.neighbours.on_link_down();
+        }
+        state
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -69,4 +117,89 @@ impl<D: Driver> Driver for Paced<D> {
     fn hardware_address(&self) -> HardwareAddress {
         self.driver.hardware_address()
     }
+}
+
+/// A frame that a [`Paced`] driver hands over.
+pub struct PacedRx<'a, T> {
+    /// `None`: the frame comes from `neighbours`.
+    token: Option<T>,
+    neighbours: &'a mut Neighbours,
+}
+
+impl<T: RxToken> RxToken for PacedRx<'_, T> {
+    fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, f: F) -> R {
+        let Some(token) = self.token else {
+            let mut frame = [0; OWN_LEN];
+            self.neighbours.take_frame(&mut frame);
+            return call(f, &mut frame);
+        };
+        token.consume(|frame| {
+            self.neighbours.on_received(frame);
+            call(f, frame)
+        })
+    }
+}
+
+#[inline(never)] // one copy of the stack's code
+fn call<R>(f: impl FnOnce(&mut [u8]) -> R, frame: &mut [u8]) -> R {
+    f(frame)
+}
+
+/// Permission to send a frame through a [`Paced`] driver.
+pub struct PacedTx<'a, T> {
+    /// `None` after a frame from [`Neighbours`], none of which has an answer.
+    token: Option<T>,
+    /// `None` for the stack's own answer to a frame, which it does not repeat, and on a link without ARP.
+    neighbours: Option<&'a mut Neighbours>,
+}
+
+impl<T: TxToken> TxToken for PacedTx<'_, T> {
+    fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, len: usize, f: F) -> R {
+        let mut f = Some(f);
+        let mut result = None;
+        self.send(len, &mut |frame| result = f.take().map(|f| f(frame)));
+        result.expect("every frame is written once")
+    }
+}
+
+impl<T: TxToken> PacedTx<'_, T> {
+    #[inline(never)] // one copy for all of the stack's callers
+    fn send(self, len: usize, write: Write<'_>) {
+        match self.token {
+            Some(token) if self.neighbours.is_none() || len > FRAME => send(token, len, Content::Unwritten(write)),
+            _ => self.send_or_drop(len, write),
+        }
+    }
+
+    /// A driver sends whatever is written to its buffer, so a frame that may be dropped needs another one.
+    #[inline(never)] // keeps the frame off the stack while a received one is there
+    fn send_or_drop(self, len: usize, write: Write<'_>) {
+        let mut frame = [0; FRAME];
+        write(&mut frame[..len]);
+        let (Some(token), Some(neighbours)) = (self.token, self.neighbours) else { return };
+        let len = neighbours.on_send(&mut frame[..len]);
+        if len > 0 {
+            send(token, len, Content::Written(&frame[..len]));
+        }
+    }
+}
+
+/// Lets the stack write a frame.
+type Write<'a> = &'a mut dyn FnMut(&mut [u8]);
+
+/// What is to be sent.
+enum Content<'a> {
+    Written(&'a [u8]),
+    Unwritten(Write<'a>),
+}
+
+#[inline(never)] // one copy of the driver's code
+fn send(token: impl TxToken, len: usize, content: Content<'_>) {
+    token.consume(len, |buffer| match content {
+        Content::Written(frame) => buffer.copy_from_slice(frame),
+        Content::Unwritten(write) => {
+            write(buffer);
+            ask_instead(buffer);
+        }
+    });
 }

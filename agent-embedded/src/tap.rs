@@ -10,7 +10,7 @@ use agent_core::config::Traffic;
 use embassy_net::driver::{Capabilities, Driver, HardwareAddress, LinkState, RxToken, TxToken};
 use embassy_sync::blocking_mutex::{Mutex, raw::CriticalSectionRawMutex};
 
-use crate::pace::Paced;
+use crate::pace::{Paced, PacedRx, PacedTx};
 
 /// Bytes of ARP for IPv4 in an Ethernet frame, up to the target's hardware address.
 const ARP: usize = 14 + 18;
@@ -50,13 +50,13 @@ impl Tap {
         Tap(Mutex::new(Cell::new(state)))
     }
 
-    /// Wraps `driver`, to watch what it sends and receives. Frames then arrive one at a time, as with
-    /// [`Paced`](crate::Paced).
+    /// Wraps `driver`, to watch what it sends and receives. It also does all that
+    /// [`Paced`](crate::Paced) does.
     pub fn wrap<D: Driver>(&self, driver: D) -> Tapped<'_, D> {
         if let HardwareAddress::Ethernet(mac) = driver.hardware_address() {
             self.change(|state| state.mac = mac);
         }
-        Tapped { driver: Paced::new(driver), tap: self }
+        Tapped(Paced::new(Watched { driver, tap: self }))
     }
 
     /// Bytes of all IPv4 packets so far. Wraps around at 2³².
@@ -132,12 +132,46 @@ fn is_for(frame: &[u8], address: Ipv4Addr, port: u16) -> bool {
 }
 
 /// A network driver whose traffic a [`Tap`] watches.
-pub struct Tapped<'t, D> {
-    driver: Paced<D>,
+pub struct Tapped<'t, D>(Paced<Watched<'t, D>>);
+
+impl<D: Driver> Driver for Tapped<'_, D> {
+    type RxToken<'a>
+        = PacedRx<'a, TappedToken<'a, D::RxToken<'a>>>
+    where
+        Self: 'a;
+    type TxToken<'a>
+        = PacedTx<'a, TappedToken<'a, D::TxToken<'a>>>
+    where
+        Self: 'a;
+
+    fn receive(&mut self, cx: &mut Context<'_>) -> Option<(Self::RxToken<'_>, Self::TxToken<'_>)> {
+        self.0.receive(cx)
+    }
+
+    fn transmit(&mut self, cx: &mut Context<'_>) -> Option<Self::TxToken<'_>> {
+        self.0.transmit(cx)
+    }
+
+    fn link_state(&mut self, cx: &mut Context<'_>) -> LinkState {
+        self.0.link_state(cx)
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn hardware_address(&self) -> HardwareAddress {
+        self.0.hardware_address()
+    }
+}
+
+/// The tap is next to the driver, so that it counts neither the frames that [`Paced`] drops nor those that it makes.
+struct Watched<'t, D> {
+    driver: D,
     tap: &'t Tap,
 }
 
-impl<D: Driver> Driver for Tapped<'_, D> {
+impl<D: Driver> Driver for Watched<'_, D> {
     type RxToken<'a>
         = TappedToken<'a, D::RxToken<'a>>
     where

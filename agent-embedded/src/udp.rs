@@ -2,8 +2,8 @@
 //! and counted.
 //!
 //! A smoltcp UDP socket stops at a datagram whose next hop does not answer ARP, and all later datagrams wait forever.
-//! One dead neighbour would silence the board. So a socket is closed and bound again as soon as a datagram is stuck in
-//! it.
+//! [`Paced`](crate::Paced) ends that wait after a second. For firmware without it, a socket is closed and bound again as
+//! soon as a datagram is stuck in it.
 //!
 //! The gossip socket must not stop even for that short time. It therefore sends only to next hops that are in the
 //! neighbour cache. These are the ones to which we have sent something before, and from which we have heard lately. All
@@ -278,7 +278,7 @@ impl Socket<'_> {
 
 #[cfg(test)]
 mod tests {
-    use core::cell::RefCell;
+    use core::{cell::RefCell, pin::Pin};
 
     use embassy_futures::{block_on, select::select3, yield_now};
     use embassy_net::{Config, Ipv4Cidr, StackResources, StaticConfigV4};
@@ -335,13 +335,23 @@ mod tests {
     /// Runs `test` on a network with two neighbours that answer and one that does not. `test` also gets what each was
     /// sent.
     fn on_network(test: impl AsyncFnOnce(&mut Udp<'_>, &RefCell<Vec<(Ipv4Addr, u8)>>)) {
+        on_network_with(true, test);
+    }
+
+    /// The same, with or without [`Paced`].
+    fn on_network_with(is_paced: bool, test: impl AsyncFnOnce(&mut Udp<'_>, &RefCell<Vec<(Ipv4Addr, u8)>>)) {
         let mut state = State::<1514, BURST, 4>::new();
         let (mut cable, device) = new(&mut state, HardwareAddress::Ethernet([2, 0, 0, 0, 0, 1]));
-        let device = Paced::new(device);
         let address = Ipv4Cidr::new(Ipv4Addr::new(10, 0, 0, 1), 24);
         let config = Config::ipv4_static(StaticConfigV4 { address, gateway: None, dns_servers: Default::default() });
         let mut resources = StackResources::<4>::new();
-        let (stack, mut runner) = embassy_net::new(device, config, &mut resources, 1);
+        let (stack, network): (_, Pin<Box<dyn Future<Output = ()>>>) = if is_paced {
+            let (stack, mut runner) = embassy_net::new(Paced::new(device), config, &mut resources, 1);
+            (stack, Box::pin(async move { runner.run().await }))
+        } else {
+            let (stack, mut runner) = embassy_net::new(device, config, &mut resources, 1);
+            (stack, Box::pin(async move { runner.run().await }))
+        };
         cable.set_link_state(embassy_net_driver_channel::driver::LinkState::Up);
         let (mut buffers, mut meta) = (UdpBuffers::EMPTY, Metadata::EMPTY);
         let mut udp = Udp::new(stack, Ports::default(), &mut buffers, &mut meta);
@@ -362,7 +372,7 @@ mod tests {
             stack.wait_config_up().await;
             test(&mut udp, &heard).await;
         };
-        block_on(select3(runner.run(), others, test));
+        block_on(select3(network, others, test));
     }
 
     /// Waits until all of `who` have heard `byte`. Returns how often a socket was emptied in the meantime.
@@ -476,7 +486,7 @@ mod tests {
 
     #[test]
     fn a_dead_neighbour_blocks_no_socket() {
-        on_network(async |udp, heard| {
+        on_network_with(false, async |udp, heard| {
             for (port, byte) in [(Port::Dns, b'd'), (Port::Gossip, b'g')] {
                 know(udp, DEAD);
                 assert!(udp.send(port, to(DEAD), b"x") == Sent::Yes);
@@ -496,7 +506,7 @@ mod tests {
     fn known_neighbours_do_not_wait_for_a_dead_one() {
         /// How long a ping waits for its ack on a LAN.
         const PROMPT: Duration = Duration::from_millis(500);
-        on_network(async |udp, heard| {
+        on_network_with(false, async |udp, heard| {
             // The stack knows the live neighbours, as it does after they have pinged.
             ALIVE.iter().for_each(|ip| assert!(udp.send(Port::Gossip, to(*ip), b"a") == Sent::Yes));
             hear(&ALIVE, b'a', udp, heard).await;
