@@ -126,6 +126,10 @@ impl<'a, 'm, H: Host> Dispatcher<'a, 'm, H> {
         link.with(|agent| {
             match agent.poll_output(packet) {
                 Output::Transmit { port, to, len } => return Step::Return(Drained::Send(port, to, len)),
+                // While it waited behind a connection to a dead host, a check would use up its own timeout.
+                Output::Connect { id, purpose: Purpose::Check { .. }, .. } if !link.has_free_socket() => {
+                    agent.postpone_check(now(), id);
+                }
                 Output::Connect { id, to, purpose, timeout } => {
                     let to = destination(to).filter(|_| !matches!(purpose, Purpose::Check { tls: Some(_), .. }));
                     let is_rpc = purpose == Purpose::Rpc;

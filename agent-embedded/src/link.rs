@@ -72,7 +72,7 @@ pub struct Counters {
     pub dropped: u32,
     /// Datagrams not sent because there was no route, the address was IPv6, or the queue was too short for them.
     pub unsendable: u32,
-    /// Times a socket was emptied because a datagram's next hop did not answer.
+    /// Times a socket was emptied because a datagram's next hop did not answer. With [`Paced`](crate::Paced), that is rare.
     pub stuck: u32,
     /// Connections refused because too many waited for a socket.
     pub refused: u32,
@@ -90,6 +90,8 @@ pub struct Counters {
 #[derive(Default)]
 pub(crate) struct Slot {
     pub(crate) id: Cell<Option<StreamId>>,
+    /// It has a socket that makes connections. A remote board has fewer sockets than slots.
+    pub(crate) is_dialer: Cell<bool>,
     /// A stream for RPC, whose first byte is still to be sent.
     pub(crate) is_rpc: Cell<bool>,
     /// The agent has bytes to send.
@@ -311,6 +313,12 @@ impl<'m> Link<'m> {
     /// Queues a connection; `false` when too many wait.
     pub(crate) fn queue(&self, job: Job) -> bool {
         self.jobs.borrow_mut().push(job).is_ok()
+    }
+
+    /// Whether a new connection would get a socket without waiting for another one to end.
+    pub(crate) fn has_free_socket(&self) -> bool {
+        let free = self.slots.iter().filter(|slot| slot.is_dialer.get() && slot.id.get().is_none());
+        free.count() > self.jobs.borrow().len()
     }
 
     /// Takes the oldest waiting connection.

@@ -56,6 +56,7 @@ impl TcpBuffers {
 pub(crate) async fn run(stack: Stack<'_>, link: &Link<'_>, number: usize, buffers: &mut TcpBuffers) -> ! {
     let mut socket = TcpSocket::new(stack, &mut buffers.rx, &mut buffers.tx);
     let (slot, is_listener) = (&link.slots[number], number < LISTENERS);
+    slot.is_dialer.set(!is_listener);
     // The connection of a remote board is silent between heartbeats, for which the agent has its own timeout.
     if !link.with_agent(Agent::is_remote) {
         socket.set_timeout(Some(if is_listener { LISTENER_SILENCE } else { SILENCE }));
@@ -170,7 +171,10 @@ impl Line<'_, '_> {
             Phase::Open | Phase::HalfOpen => self.exchange(cx),
             Phase::Closing | Phase::Ending if !is_late && pin!(self.socket.flush()).poll(cx).is_pending() => None,
             Phase::Closing => Some(self.end()),
-            Phase::Ending => Some(Phase::Idle),
+            Phase::Ending => {
+                self.clear();
+                Some(Phase::Idle)
+            }
             #[cfg(feature = "names")]
             Phase::LookingUp(..) => None,
             #[cfg(feature = "tls")]
@@ -269,8 +273,68 @@ impl Line<'_, '_> {
     fn end(&mut self) -> Phase {
         self.slot.id.set(None);
         self.slot.close.set(false);
+        let is_unanswered = self.socket.state() == State::SynSent;
         self.socket.abort();
-        self.until = now() + FAREWELL;
+        // A peer that has not answered needs no reset. If it answers later, the stack sends one.
+        self.until = if is_unanswered { Instant::ZERO } else { now() + FAREWELL };
         Phase::Ending
+    }
+
+    /// Drops a reset that could not be sent, for which the stack would ask ARP forever. Only a new use of the socket does
+    /// that, so it listens for a moment in which the stack does not run.
+    fn clear(&mut self) {
+        let _ = poll_once(self.socket.accept(1));
+        self.socket.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use embassy_futures::{block_on, select::select};
+    use embassy_net::{Config, Ipv4Address, Ipv4Cidr, StackResources, StaticConfigV4, driver::Driver};
+    use embassy_net_driver_channel::{
+        State as Channel,
+        driver::{HardwareAddress, LinkState},
+        new,
+    };
+    use embassy_time::with_timeout;
+
+    use super::*;
+    use crate::{Paced, link::tests::idle};
+
+    /// Connects to a neighbour that does not answer, until the socket is free again. Nothing may then wait in it.
+    fn dial_a_dead_host(device: impl Driver, until: Instant) {
+        let address = Ipv4Cidr::new(Ipv4Address::new(10, 0, 0, 1), 24);
+        let config = Config::ipv4_static(StaticConfigV4 { address, gateway: None, dns_servers: Default::default() });
+        let mut resources = StackResources::<2>::new();
+        let (stack, mut runner) = embassy_net::new(device, config, &mut resources, 1);
+        let link = idle(None);
+        let mut buffers = TcpBuffers::EMPTY;
+        let socket = TcpSocket::new(stack, &mut buffers.rx, &mut buffers.tx);
+        let slot = &link.slots[LISTENERS];
+        let mut line = Line { link: &link, slot, is_listener: false, socket, phase: Phase::Idle, until };
+        line.phase = line.connect(Some(([10, 0, 0, 9], 9100).into()));
+        assert!(matches!(line.phase, Phase::Opening));
+        let ended = poll_fn(|cx| {
+            let _ = line.poll(cx);
+            if matches!(line.phase, Phase::Idle) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        block_on(select(runner.run(), async { with_timeout(Duration::from_secs(30), ended).await.expect("it ends") }));
+        assert_eq!(line.socket.remote_endpoint(), None);
+    }
+
+    #[test]
+    fn a_connection_that_times_out_leaves_nothing_to_send() {
+        let mut channel = Channel::<1514, 1, 16>::new();
+        let (_cable, device) = new(&mut channel, HardwareAddress::Ethernet([2, 0, 0, 0, 0, 1]));
+        dial_a_dead_host(device, now() + time::Duration::from_millis(50));
+    }
+
+    #[test]
+    fn a_paced_driver_ends_a_connection_to_a_dead_host_before_its_timeout() {
+        let mut channel = Channel::<1514, 1, 16>::new();
+        let (mut cable, device) = new(&mut channel, HardwareAddress::Ethernet([2, 0, 0, 0, 0, 1]));
+        cable.set_link_state(LinkState::Up);
+        dial_a_dead_host(Paced::new(device), Instant::END);
     }
 }

@@ -2,7 +2,7 @@
 //! `local/state.rs` says when.
 
 use super::{
-    Agent, StreamInput,
+    Agent, Owner, StreamId, StreamInput,
     streams::{StreamOutput, Usage},
 };
 use crate::{
@@ -12,6 +12,21 @@ use crate::{
 };
 
 impl<'m> Agent<'m> {
+    /// Answers an [`Output::Connect`](super::Output::Connect) of a check for which the driver has no free socket. The run
+    /// does not count, and is tried again after a second. `id` is not valid any more. Any other stream is left as it is.
+    pub fn postpone_check(&mut self, now: Instant, id: StreamId) {
+        let Some(slot) = self.streams.find(id).filter(|_| id.owner == Owner::Agent) else { return };
+        let Some(entry) = self.streams.get(slot).filter(|entry| entry.usage == Usage::Check) else { return };
+        let index = usize::from(entry.index);
+        self.streams.forget(slot);
+        self.postpone(now, index);
+    }
+
+    fn postpone(&mut self, now: Instant, index: usize) {
+        self.stats.checks_postponed = self.stats.checks_postponed.wrapping_add(1);
+        self.check_run(now, index).postponed();
+    }
+
     /// The check in slot `index`, with all that its runs use and change.
     pub(super) fn check_run(&mut self, now: Instant, index: usize) -> CheckRun<'_, 'm> {
         CheckRun { now, rng: &mut self.rng, local: &mut self.local, index }
@@ -58,10 +73,7 @@ impl<'m> Agent<'m> {
                         self.streams.queue(slot, StreamOutput::Connect);
                         self.check_run(now, index).started();
                     }
-                    None => {
-                        self.stats.checks_postponed = self.stats.checks_postponed.wrapping_add(1);
-                        self.check_run(now, index).postponed();
-                    }
+                    None => self.postpone(now, index),
                 }
             }
         }

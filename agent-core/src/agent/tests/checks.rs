@@ -52,6 +52,30 @@ fn tcp_checks_connect() {
 }
 
 #[test]
+fn a_check_that_gets_no_socket_neither_fails_nor_times_out() {
+    let mut world = World::new(false);
+    world.peer = Peer::Silent;
+    world.register(CheckKind::Tcp { target: "127.0.0.1:80", interval: secs(5), timeout: secs(1) });
+    world.run(secs(6));
+    for _ in 0..20 {
+        world.now += secs(1);
+        world.agent.handle_timeout(world.now);
+        loop {
+            match world.agent.poll_output(&mut [0; MAX_DATAGRAM]) {
+                Output::Connect { id, .. } => world.agent.postpone_check(world.now, id),
+                Output::Wait { .. } => break,
+                _ => {}
+            }
+        }
+        assert_eq!(world.check().0, Health::Passing);
+    }
+    assert!(world.agent.stats().checks_postponed > 1);
+    world.peer = Peer::Refuses;
+    world.run(secs(5));
+    assert_eq!(world.check().0, Health::Critical, "it runs again");
+}
+
+#[test]
 fn http_checks_judge_the_status() {
     for (response, health, output) in [
         ("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nfine", Health::Passing, "200 OK Output: fine"),
