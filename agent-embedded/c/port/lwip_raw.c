@@ -20,6 +20,8 @@
 #error "Lictor needs MEMP_NUM_UDP_PCB of at least 2 in lwipopts.h, and one more each for DHCP and DNS"
 #endif
 
+#include "lwip_neighbours.h"
+
 /* What a socket is. ARRIVED: lwIP has accepted the connection, but the library has not. */
 enum { FREE, DATAGRAMS, LISTENER, CONNECTING, ARRIVED, OPEN };
 /* Datagrams that can wait for lictor_poll. Each holds buffers of the network driver. */
@@ -64,6 +66,7 @@ static void from_lwip(const ip_addr_t *ip, uint16_t port, lictor_address *out) {
 }
 
 static int claim(uint8_t kind) {
+    watch_neighbours();
     for (int at = 0; at < LICTOR_SOCKETS; at++) {
         if (sockets[at].kind != FREE) continue;
         sockets[at].kind = kind;
@@ -195,7 +198,10 @@ int lictor_port_connect(const lictor_address *to) {
 }
 
 int lictor_port_connected(int socket) {
-    return sockets[socket].kind == OPEN ? LICTOR_OK : sockets[socket].tcp ? LICTOR_AGAIN : sockets[socket].error;
+    const struct tcp_pcb *tcp = sockets[socket].tcp;
+    if (sockets[socket].kind == OPEN) return LICTOR_OK;
+    if (!tcp) return sockets[socket].error;
+    return is_unreachable(ip_2_ip4(&tcp->remote_ip)) ? LICTOR_SYSTEM : LICTOR_AGAIN;
 }
 
 int lictor_port_send(int socket, const uint8_t *bytes, size_t size) {
@@ -248,6 +254,7 @@ static void on_name(const char *name, const ip_addr_t *ip, void *hash) {
 
 int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     uintptr_t hash = 5381;
+    watch_neighbours();
     for (const char *letter = name; *letter; letter++) hash = hash * 33 + (uint8_t)*letter;
     if (hash != look_up.hash) {
         const err_t error = dns_gethostbyname_addrtype(name, &look_up.ip, on_name, (void *)hash, LWIP_DNS_ADDRTYPE_IPV4);

@@ -9,9 +9,10 @@
 #ifdef LICTOR_LWIP
 /* Only lwIP knows which errno it sets: its own with LWIP_PROVIDE_ERRNO, as in STM32Cube, or that of the C library. */
 #include "lwip/opt.h"
+#include "lwip/dns.h"
 #include "lwip/errno.h"
-#include "lwip/netdb.h"
 #include "lwip/sockets.h"
+#include "lwip/tcpip.h"
 #ifndef EAGAIN
 #include <errno.h>
 #endif
@@ -30,6 +31,8 @@
 #if !MEMP_MEM_MALLOC && MEMP_NUM_UDP_PCB < 2 + LWIP_DHCP + LWIP_DNS
 #error "Lictor needs MEMP_NUM_UDP_PCB of at least 2 in lwipopts.h, and one more each for DHCP and DNS"
 #endif
+
+#include "lwip_neighbours.h"
 #else
 #include <errno.h>
 #include <fcntl.h>
@@ -85,6 +88,9 @@ static int prepare(int socket, int type) {
 }
 
 static int open_socket(int type) {
+#ifdef LICTOR_LWIP
+    watch_neighbours();
+#endif
     return prepare(CALL(socket)(AF_INET, type, type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP), type);
 }
 
@@ -134,11 +140,25 @@ int lictor_port_connect(const lictor_address *to) {
     return begun == 0 || begun == LICTOR_AGAIN ? socket : give_up(socket);
 }
 
+/* The result for a connection that has had no answer yet. An operating system reports a dead neighbour by itself. */
+static int unanswered(int socket) {
+#ifdef LICTOR_LWIP
+    struct sockaddr_in peer;
+    socklen_t length = sizeof peer;
+    ip4_addr_t ip;
+    if (lwip_getpeername(socket, (struct sockaddr *)&peer, &length) < 0) return LICTOR_AGAIN;
+    memcpy(&ip, &peer.sin_addr, 4);
+    if (is_unreachable(&ip)) return LICTOR_SYSTEM;
+#endif
+    (void)socket;
+    return LICTOR_AGAIN;
+}
+
 int lictor_port_connected(int socket) {
     struct pollfd entry = {.fd = socket, .events = POLLOUT};
     int error = 0;
     socklen_t length = sizeof error;
-    if (CALL(poll)(&entry, 1, 0) <= 0) return LICTOR_AGAIN;
+    if (CALL(poll)(&entry, 1, 0) <= 0) return unanswered(socket);
     if (CALL(getsockopt)(socket, SOL_SOCKET, SO_ERROR, &error, &length) < 0) return LICTOR_SYSTEM;
     return error ? failure(error) : LICTOR_OK;
 }
@@ -151,20 +171,63 @@ int lictor_port_receive(int socket, uint8_t *bytes, size_t size) { return result
 
 void lictor_port_close(int socket) { CALL(close)(socket); }
 
+#ifndef LICTOR_LWIP
 /* This blocks until the name server answers. */
 int lictor_port_resolve(const char *name, uint8_t ip[4]) {
-#if defined(LICTOR_LWIP) && !LWIP_DNS
+    struct addrinfo hints = {.ai_family = AF_INET, .ai_socktype = SOCK_STREAM}, *found;
+    if (getaddrinfo(name, NULL, &hints, &found) != 0) return LICTOR_UNKNOWN;
+    memcpy(ip, &((const struct sockaddr_in *)(const void *)found->ai_addr)->sin_addr, 4);
+    freeaddrinfo(found);
+    return LICTOR_OK;
+}
+#elif LWIP_DNS
+/* The one look-up. It belongs to lwIP's task while its result is LICTOR_AGAIN. lwip_getaddrinfo would stop the agent for as
+ * long as a dead name server is asked. */
+static struct {
+    char name[128]; /* the longest that the library has; empty after the result was taken */
+    int result;
+    ip_addr_t ip;
+} look_up;
+
+static void on_name(const char *name, const ip_addr_t *ip, void *arg) {
+    (void)name, (void)arg;
+    if (ip) look_up.ip = *ip;
+    SYS_ARCH_SET(look_up.result, ip ? LICTOR_OK : LICTOR_UNKNOWN);
+}
+
+static void begin_look_up(void *arg) {
+    ip_addr_t ip;
+    const err_t error = dns_gethostbyname_addrtype(look_up.name, &ip, on_name, arg, LWIP_DNS_ADDRTYPE_IPV4);
+    if (error != ERR_INPROGRESS) on_name(look_up.name, error == ERR_OK ? &ip : NULL, arg);
+}
+
+int lictor_port_resolve(const char *name, uint8_t ip[4]) {
+    int found;
+    SYS_ARCH_GET(look_up.result, found);
+    if (found == LICTOR_AGAIN) return found;
+    if (!*name || strlen(name) >= sizeof look_up.name) return LICTOR_UNKNOWN;
+    if (!strcmp(name, look_up.name)) {
+        look_up.name[0] = 0;
+        if (found == LICTOR_OK) memcpy(ip, ip_2_ip4(&look_up.ip), 4);
+        return found;
+    }
+    watch_neighbours();
+    strcpy(look_up.name, name);
+    look_up.result = LICTOR_AGAIN;
+    if (tcpip_try_callback(begin_look_up, NULL) != ERR_OK) {
+        /* The next call tries again. */
+        look_up.name[0] = 0;
+        look_up.result = LICTOR_UNKNOWN;
+    }
+    return LICTOR_AGAIN;
+}
+#else
+int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     (void)name, (void)ip;
     lictor_port_log(1, "host names need LWIP_DNS");
     return LICTOR_UNKNOWN;
-#else
-    struct addrinfo hints = {.ai_family = AF_INET, .ai_socktype = SOCK_STREAM}, *found;
-    if (CALL(getaddrinfo)(name, NULL, &hints, &found) != 0) return LICTOR_UNKNOWN;
-    memcpy(ip, &((const struct sockaddr_in *)(const void *)found->ai_addr)->sin_addr, 4);
-    CALL(freeaddrinfo)(found);
-    return LICTOR_OK;
-#endif
 }
+#endif
 
 void lictor_port_wait(const lictor_interest *list, size_t count, int ms) {
     struct pollfd entries[LICTOR_SOCKETS];
