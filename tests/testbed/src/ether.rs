@@ -135,6 +135,16 @@ impl Switch {
         frames.iter().any(|frame| frame.windows(bytes.len()).any(|window| window == bytes))
     }
 
+    /// The number of recorded ARP requests for `address` that were broadcast.
+    pub fn count_arp_broadcasts(&self, address: Ipv4Addr) -> usize {
+        let is_it = |frame: &&Vec<u8>| {
+            frame.starts_with(&[0xff; 6])
+                && frame.get(12..14) == Some(&[8, 6])
+                && frame.get(38..42) == Some(&address.octets())
+        };
+        self.shared.recorded().iter().flatten().filter(is_it).count()
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<(Arc<UdpSocket>, Conditions)>> {
         self.shared.ports.lock().expect("no thread panics while holding it")
     }

@@ -25,6 +25,7 @@ use agent_tests::{
 };
 use base64::Engine as _;
 use rustix::io::{FdFlags, fcntl_setfd};
+use serde_json::json;
 use tempfile::TempDir;
 
 /// The limits on a Cortex-M4, in bytes: flash without log texts, RAM for 16 members, and stack.
@@ -166,6 +167,22 @@ fn the_ports_refuse_the_default_limits_of_lwip() {
     }
 }
 
+#[test]
+fn lwip_spends_little_on_dead_neighbours() -> Result<()> {
+    let archive = unpack()?;
+    let lwip = FILES.1.join("lwip/src");
+    let mut cc = Command::new("cc");
+    cc.args(["-DNO_SYS=1", "-Iinclude", "-o", "program", "port/lwip_raw.c"]).arg(source("neighbours.c"));
+    cc.arg("-I").arg(lwip.join("include")).arg("-I").arg(source("board")).arg(lwip.join("netif/ethernet.c"));
+    for folder in ["core", "core/ipv4"] {
+        let files = fs::read_dir(lwip.join(folder))?.flatten().map(|file| file.path());
+        cc.args(files.filter(|file| file.extension() == Some("c".as_ref())));
+    }
+    run(cc.current_dir(archive.path()))?;
+    assert_eq!(run(&mut Command::new(archive.path().join("program")))?, "all right\n");
+    Ok(())
+}
+
 /// Starts the firmware `elf` on a new cable of `switch`.
 fn start(board: &Board, elf: &Path, switch: &Switch, input: &Path, log: &Path) -> Result<Process> {
     let (_, cable) = switch.plug()?;
@@ -273,6 +290,36 @@ fn the_library_for_every_cortex_m_runs_in_hard_float_firmware() {
 #[test]
 fn a_risc_v_without_an_operating_system_is_a_member() {
     runs(&VIRT).unwrap();
+}
+
+/// The board checks a host that is off, also by a name for which the name server stops answering.
+#[test]
+fn a_board_with_freertos_goes_on_beside_a_dead_host_and_a_silent_name_server() -> Result<()> {
+    let (_archive, build) = build(&MPS2, "", LIBC_ERRNO)?;
+    let cluster = SecureCluster::start(1)?;
+    let (switch, gateway) = network(&cluster.network)?;
+    gateway.set_name("printer.lan", gateway.address_of(9).into());
+    let check = |id: &str, target: String| json!({ "id": id, "name": id, "tcp": target, "interval": "1s" });
+    let checks =
+        [check("printer", format!("{}:9100", gateway.address_of(9))), check("named", "printer.lan:9100".into())];
+    fs::write(cluster.path("kitchen.json"), json!({ "name": NAME, "checks": checks }).to_string())?;
+    cluster.run(&["device", "provision", "-cluster=cluster", "-watch-key=order", "-out=page", "kitchen.json"])?;
+    let launch = |input: &Path, log: &Path| start(&MPS2, &build.join("lictor.elf"), &switch, input, log);
+    let _device = Device::start(&launch, &fs::read(cluster.path("page"))?, &[])?;
+    wait::until("a failure before the check's timeout", TIMEOUT, || {
+        let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
+        wait::check(checks.contains("printer.lan:9100: connection failed"), || checks)
+    })?;
+
+    gateway.silence_dns();
+    let all_is_well = || cluster.shows_check(NAME, "serfHealth", "passing");
+    wait::holds("the first minute", Duration::from_secs(60), all_is_well)?;
+    switch.start_recording();
+    wait::holds("the second minute", Duration::from_secs(60), all_is_well)?;
+    let broadcasts = switch.count_arp_broadcasts(gateway.address_of(9));
+    assert!((1..=5).contains(&broadcasts), "{broadcasts}");
+    assert!(switch.has_carried(b"\x07printer\x03lan"), "the name server is still asked");
+    Ok(())
 }
 
 /// As with STM32Cube's settings.

@@ -33,6 +33,8 @@ mod qemu_door;
 mod qemu_hostile;
 mod qemu_join;
 mod qemu_links;
+#[cfg(feature = "long")]
+mod qemu_neighbours;
 mod qemu_remote;
 mod qemu_rpc;
 mod qemu_secure;

@@ -140,6 +140,8 @@ pub const MODULES: &[Module] = &[
     module("qemu_hostile", Boards, 60),
     module("qemu_join", Boards, 90),
     module("qemu_links", Boards, 120),
+    // It waits until boards have forgotten their neighbours twice.
+    Module { name: "qemu_neighbours", area: Boards, seconds: 240, alone: false, long: true },
     module("qemu_remote", Boards, 40),
     module("qemu_rpc", Boards, 90),
     module("qemu_secure", Boards, 100),

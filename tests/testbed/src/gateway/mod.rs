@@ -138,6 +138,11 @@ impl Gateway {
         self.lock().name = Some((name, address));
     }
 
+    /// Makes DNS stop answering. Boards keep its address until they renew their leases.
+    pub fn silence_dns(&self) {
+        self.lock().name = None;
+    }
+
     /// Lets an agent with this gossip address announce itself in the boards' network.
     pub fn announce(&self, agent: SocketAddr) {
         let SocketAddr::V4(agent) = agent else { unreachable!("loopback networks are 127.0.0.0/8") };
