@@ -13,7 +13,7 @@ use agent_core::{
     time::Duration,
 };
 use agent_embedded::{
-    Board, Place, Probe, Probes, REMOTE_SOCKETS, RemoteBuffers, Runner, Text,
+    Board, Paced, Place, Probe, Probes, REMOTE_SOCKETS, RemoteBuffers, Runner, Text,
     provision::Settings,
     report::{BOARD, FIRMWARE},
 };
@@ -54,13 +54,13 @@ fn spawn_tasks(spawner: Spawner) {
     let [a, b, c, d, ..] = random();
     let resources = RESOURCES.init_with(StackResources::new);
     let seed = u32::from_le_bytes([a, b, c, d]).into();
-    let (stack, runner) = embassy_net::new(eth::start(), settings.network.into(), resources, seed);
+    let (stack, runner) = embassy_net::new(Paced::new(eth::start()), settings.network.into(), resources, seed);
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(agent(spawner, stack, settings).expect("started once"));
 }
 
 #[embassy_executor::task]
-async fn network(mut runner: embassy_net::Runner<'static, Ethernet<eth::Controller>>) -> ! {
+async fn network(mut runner: embassy_net::Runner<'static, Paced<Ethernet<eth::Controller>>>) -> ! {
     runner.run().await
 }
 
