@@ -10,7 +10,10 @@ use std::{
     future::poll_fn,
     net::{IpAddr, SocketAddr},
     pin::{Pin, pin},
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::Poll,
     time::Duration,
 };
@@ -47,7 +50,7 @@ pub(super) async fn look_up(host: &str, resolv_conf: &str, deadline: Instant) ->
     let mut config = files::read(resolv_conf.into(), |file| Config::read(file, &host_name())).await?;
     config.rotate(TURN.fetch_add(1, Ordering::Relaxed));
     let exchange = |server, query| exchange::ask(server, query, config.uses_tcp);
-    let found = Lookup { config: &config, exchange, deadline }.search(host).await?;
+    let found = Lookup::new(&config, exchange, deadline).search(host).await?;
     Ok(order::sorted(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()))
 }
 
@@ -56,14 +59,23 @@ struct Lookup<'a, E> {
     config: &'a Config,
     exchange: E,
     deadline: Instant,
+    /// The servers that have left a query of this type unanswered. For further names of the search list, they come last.
+    silent: Mutex<Vec<(SocketAddr, RecordType)>>,
 }
 
-impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
+impl<'a, E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'a, E> {
+    fn new(config: &'a Config, exchange: E, deadline: Instant) -> Self {
+        Lookup { config, exchange, deadline, silent: Mutex::default() }
+    }
+
     /// Returns the addresses of the first name of the search list that has some.
     async fn search(&self, host: &str) -> Result<Vec<IpAddr>, String> {
         let mut failure = None;
-        for name in self.config.names_for(host) {
-            match self.both_families(&name).await {
+        let names = Vec::from_iter(self.config.names_for(host));
+        for (number, name) in (1..).zip(&names) {
+            // After a denial, an answer that is missing must leave time for the other names.
+            let doubt = (number < names.len()).then(|| share_of(self.deadline, 4));
+            match self.both_families(name, doubt).await {
                 Ok(found) if found.is_empty() => {}
                 Ok(found) => return Ok(found),
                 // A server without an uplink refuses all names but its own, which may come later in the list.
@@ -73,17 +85,21 @@ impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
         Err(failure.map_or_else(|| NO_SUCH_HOST.to_owned(), |failure| failure.to_string()))
     }
 
-    /// An error of one family only counts if the other has no address.
-    async fn both_families(&self, name: &Name) -> Answer {
-        let mut ipv4 = pin!(self.ask_servers(name, RecordType::A));
+    /// An error of one family only counts if the other has no address. `doubt` limits the wait for an answer that could
+    /// contradict a denial.
+    async fn both_families(&self, name: &Name, doubt: Option<Duration>) -> Answer {
+        let mut ipv4 = pin!(self.ask_servers(name, RecordType::A, doubt));
         if !self.config.asks_for_ipv6 {
             return ipv4.await;
         }
-        let mut ipv6 = pin!(self.ask_servers(name, RecordType::AAAA));
+        let mut ipv6 = pin!(self.ask_servers(name, RecordType::AAAA, doubt));
         let (ipv4, ipv6) = tokio::select! {
             biased;
             first = &mut ipv4 => {
-                let second = self.after(&first, ipv6, WAIT_FOR_IPV6).await;
+                let second = match doubt.filter(|_| first.as_ref().is_ok_and(Vec::is_empty)) {
+                    Some(limit) => timeout(limit, ipv6).await.unwrap_or(Err(Failure::Timeout)),
+                    None => self.after(&first, ipv6, WAIT_FOR_IPV6).await,
+                };
                 (first, second)
             }
             // IPv4 gets more time, because many machines reach no IPv6 address.
@@ -108,9 +124,11 @@ impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
     ///
     /// If the deadline is too near to wait for a server's timeout, the next one is asked sooner. Its addresses count at
     /// once. But its "no such name" waits for the earlier servers, which may know more names.
-    async fn ask_servers(&self, name: &Name, kind: RecordType) -> Answer {
+    async fn ask_servers(&self, name: &Name, kind: RecordType, doubt: Option<Duration>) -> Answer {
         let Config { servers, attempts, timeout: limit, .. } = self.config;
         let patience = share_of(self.deadline, servers.len().max(2)).min(*limit);
+        let mut servers = servers.to_vec();
+        servers.sort_by_key(|server| self.silent().contains(&(*server, kind)));
         let mut waiting = servers.iter().copied().enumerate().cycle().take(servers.len() * attempts);
         // Each has the position of its server.
         let mut running: Vec<(usize, Pin<Box<_>>)> = Vec::new();
@@ -134,8 +152,15 @@ impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
                 biased;
                 ended = ended => ended,
                 () = sleep(patience), if next.is_some() && patience < *limit => continue,
+                () = sleep(doubt.unwrap_or_default()), if is_unknown && doubt.is_some() => {
+                    self.silent().extend(running.iter().map(|(position, _)| (servers[*position], kind)));
+                    return Ok(Vec::new());
+                }
             };
             let (position, _) = running.remove(at);
+            if answer.is_err() {
+                self.silent().push((servers[position], kind));
+            }
             match answer.unwrap_or(Err(Failure::Timeout)) {
                 Ok(found) if found.is_empty() => {
                     is_unknown = true;
@@ -146,5 +171,9 @@ impl<E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'_, E> {
                 Err(why) => failure = failure.min(why),
             }
         }
+    }
+
+    fn silent(&self) -> MutexGuard<'_, Vec<(SocketAddr, RecordType)>> {
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -57,6 +57,7 @@ pub(super) fn query(host: &str, deadline: Instant) -> recent::Query {
 async fn look_up(host: String, is_retry: bool, ipv6_delay: Duration) -> Found {
     let mut name = Name::from_labels(host.split_terminator('.').map(str::as_bytes)).map_err(|_| "invalid host name")?;
     let mut interfaces = interface_addresses().map_err(|error| format!("listing network interfaces: {error}"))?;
+    let own = interfaces.clone();
     interfaces.retain(|interface| interface.flags & (UP | MULTICAST | POINT_TO_POINT) == UP | MULTICAST);
     interfaces.dedup_by_key(|interface| (interface.index, interface.ip.is_ipv4()));
     if interfaces.is_empty() {
@@ -66,7 +67,7 @@ async fn look_up(host: String, is_retry: bool, ipv6_delay: Duration) -> Found {
     let ipv6_delay = if has_ipv4 { ipv6_delay } else { Duration::ZERO };
     for _ in 0..aliases::MAX_CHAIN {
         let Heard { mut addresses, alias_of } =
-            Question { name, interfaces: &interfaces, is_retry }.ask(ipv6_delay).await?;
+            Question { name, interfaces: &interfaces, own: &own, is_retry }.ask(ipv6_delay).await?;
         match alias_of {
             Some(target) if addresses.is_empty() => name = target,
             _ => {
@@ -81,6 +82,8 @@ async fn look_up(host: String, is_retry: bool, ipv6_delay: Duration) -> Found {
 struct Question<'a> {
     name: Name,
     interfaces: &'a [InterfaceAddress],
+    /// All addresses of this machine.
+    own: &'a [InterfaceAddress],
     is_retry: bool,
 }
 
@@ -143,7 +146,9 @@ impl Question<'_> {
             let mut until = Instant::now() + if self.is_retry { 2 * TIMEOUT } else { RETRY_INTERVAL };
             while let Ok(received) = timeout_at(until, socket.recv_from(&mut buffer)).await {
                 let (len, from) = received?;
-                heard.add(&records(&buffer[..len], from, id).unwrap_or_default(), from, &self.name);
+                let mut records = records(&buffer[..len], from, id).unwrap_or_default();
+                records.retain(|record| !record.data.ip_addr().is_some_and(|ip| leads_back(ip, from.ip(), self.own)));
+                heard.add(&records, from, &self.name);
                 if !heard.is_empty() {
                     until = until.min(Instant::now() + RESOLUTION_DELAY);
                 }
@@ -198,6 +203,17 @@ fn records(message: &[u8], from: SocketAddr, id: Option<u16>) -> Option<Vec<Reco
     }
     // Addresses are also in the additional section. A TTL of zero withdraws a record (RFC 6762 §10.1).
     Some(std::iter::from_fn(|| Record::read(&mut rest).ok()).filter(|record| record.ttl > 0).collect())
+}
+
+/// Whether an address from another host would lead to this machine instead, such as that of a Docker bridge which both have.
+/// A neighbour may only name our address in the network that we share.
+fn leads_back(address: IpAddr, sender: IpAddr, own: &[InterfaceAddress]) -> bool {
+    let is_shared = |ours: &InterfaceAddress| match (ours.ip, sender) {
+        (IpAddr::V4(ip), IpAddr::V4(sender)) => (ip.to_bits() ^ sender.to_bits()).leading_zeros() >= ours.prefix.into(),
+        _ => false,
+    };
+    let is_from_here = own.iter().any(|ours| ours.ip == sender);
+    !is_from_here && own.iter().any(|ours| ours.ip == address && !is_shared(ours))
 }
 
 /// What the responses so far say about a name.
@@ -272,6 +288,23 @@ mod tests {
     fn only_usable_addresses_of_the_name_count() {
         assert_eq!(read(RESPONSE, "10.0.0.1:5353", None), ["10.0.0.1:0"]);
         assert_eq!(read(RESPONSE, "[fe80::1%3]:5353", Some(7)), ["10.0.0.1:0", "[fe80::1%3]:0"]);
+    }
+
+    #[test]
+    fn a_neighbours_bridge_is_not_taken_for_ours() {
+        let own = ["10.0.0.1", "172.17.0.1"].map(|ip| InterfaceAddress {
+            name: String::new(),
+            index: 1,
+            flags: UP,
+            ip: ip.parse().unwrap(),
+            prefix: 24,
+        });
+        let is_dropped =
+            |address: &str, sender: &str| leads_back(address.parse().unwrap(), sender.parse().unwrap(), &own);
+        assert!(is_dropped("172.17.0.1", "10.0.0.5"));
+        assert!(!is_dropped("172.17.0.1", "10.0.0.1"));
+        assert!(!is_dropped("10.0.0.1", "10.0.0.5"));
+        assert!(!is_dropped("172.18.0.1", "10.0.0.5"));
     }
 
     #[test]

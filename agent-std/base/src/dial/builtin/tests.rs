@@ -45,7 +45,7 @@ async fn run(servers: &[u8], rest_of_file: &str, host: &str, limit_seconds: u64)
     };
     let start = Instant::now();
     let deadline = start + Duration::from_secs(limit_seconds);
-    let found = timeout_at(deadline, Lookup { config: &config, exchange, deadline }.search(host)).await.unwrap();
+    let found = timeout_at(deadline, Lookup::new(&config, exchange, deadline).search(host)).await.unwrap();
     let text = found.map_or_else(|why| why, |found| Vec::from_iter(found.iter().map(IpAddr::to_string)).join(" "));
     (text, start.elapsed().as_millis(), asked.take())
 }
@@ -93,6 +93,16 @@ async fn the_search_goes_on_after_unknown_and_refused_names() {
     assert_eq!(run(&[WORKS], "search other lan", "nas", 10).await.0, "10.0.0.1 fd00::1");
     assert_eq!(run(&[NO_UPLINK], "search other lan", "nas", 10).await.0, "10.0.0.6");
     assert_eq!(run(&[WORKS], "search lan", "nas.", 10).await.0, "no such host");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_answer_leaves_time_for_the_whole_search_list() {
+    for limit_seconds in [1, 5, 10] {
+        let search = "search a b c lan";
+        assert_eq!(run(&[SILENT, WORKS], search, "nas", limit_seconds).await.0, "10.0.0.1 fd00::1");
+        assert_eq!(run(&[DROPS_IPV6], search, "nas", limit_seconds).await.0, "10.0.0.7");
+    }
+    assert_eq!(run(&[SLOW, KNOWS_NOTHING], "search a lan", "nas", 10).await.0, "10.0.0.2 fd00::2");
 }
 
 #[tokio::test(start_paused = true)]
