@@ -47,7 +47,12 @@ pub(crate) fn quotable(text: &str) -> &str {
 }
 
 fn after_password(text: &str) -> &str {
-    text.rsplit('@').next().unwrap_or_default()
+    match text.rsplit_once('@') {
+        // The `@` may be within a password in the query, so either side may be secret.
+        Some((before, _)) if before.contains('?') && before.contains('=') => "xxxxx",
+        Some((_, after)) => after,
+        None => text,
+    }
 }
 
 fn is_port(text: &str) -> bool {
@@ -196,6 +201,7 @@ mod tests {
         }
         assert_eq!(read("user:word@h:1/x").url, "h:1/x");
         assert_eq!(read("user:wo://rd@h").url, "h");
+        assert_eq!(read("h:1/?password=wo@rd").url, "xxxxx");
     }
 
     proptest! {

@@ -18,11 +18,14 @@ impl ShownUrl {
         let Some((start, query)) = url.split_once('?') else {
             return ShownUrl { text: url.to_owned(), has_credentials };
         };
-        let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
-            Some((name, _)) if is_secret(name) => format!("{name}={HIDDEN}"),
+        let parameters = parameters(query).into_iter().map(|parameter| match parameter.split_once('=') {
+            Some((name, value)) if is_secret(name) => {
+                let separator = &value[value.trim_end_matches(['&', ';']).len()..];
+                format!("{name}={HIDDEN}{separator}")
+            }
             _ => parameter.to_owned(),
         });
-        ShownUrl { text: format!("{start}?{}", Vec::from_iter(parameters).join("&")), has_credentials }
+        ShownUrl { text: format!("{start}?{}", String::from_iter(parameters)), has_credentials }
     }
 
     /// The URL of a server that has responded.
@@ -40,6 +43,15 @@ impl ShownUrl {
         let host = authority.split(':').next().unwrap_or_default();
         let is_name = !host.starts_with('[') && host.parse::<IpAddr>().is_err();
         match path.rsplit_once('@') {
+            // The host exists, and the `@` is in the value of a parameter.
+            Some((before, _))
+                if before.contains('?')
+                    && before.contains('=')
+                    && !why.contains("lookup ")
+                    && !self.has_credentials =>
+            {
+                format!("{verb} \"{}\": {why}", self.text)
+            }
             Some((_, end)) if is_name && (self.has_credentials || authority.contains(':')) => {
                 let why = why.replace(&format!("lookup {host}:"), &format!("lookup {HIDDEN}:"));
                 format!("{verb} \"{scheme}://{HIDDEN}@{end}\": {why}. If a password precedes the @, write its / as %2F")
@@ -47,6 +59,21 @@ impl ShownUrl {
             _ => format!("{verb} \"{}\": {why}", self.text),
         }
     }
+}
+
+/// Splits a query after each separator. A semicolon only counts before another `name=`, because a password may contain one.
+fn parameters(query: &str) -> Vec<&str> {
+    let mut all = Vec::new();
+    let mut start = 0;
+    for (at, separator) in query.match_indices(['&', ';']) {
+        let next = query[at + 1..].split(['&', ';']).next().unwrap_or_default();
+        if separator == "&" || next.contains('=') {
+            all.push(&query[start..=at]);
+            start = at + 1;
+        }
+    }
+    all.push(&query[start..]);
+    all
 }
 
 fn is_secret(parameter: &str) -> bool {
@@ -62,6 +89,8 @@ mod tests {
     fn secret_parameters_are_hidden() {
         let url = ShownUrl::new("http://h/token=a?user=b&loginPass=c&passing&access_token=d=e&tokens=1", false);
         assert_eq!(url.as_str(), "http://h/token=a?user=b&loginPass=xxxxx&passing&access_token=xxxxx&tokens=1");
+        let url = ShownUrl::new("http://h/?user=a;password=b;c;next=d", false);
+        assert_eq!(url.as_str(), "http://h/?user=a;password=xxxxx;next=d");
     }
 
     #[test]
@@ -70,7 +99,9 @@ mod tests {
             let output = ShownUrl::new(url, has_credentials).failure("Get", &format!("lookup {host}: no such host"));
             assert!(output.starts_with(r#"Get "http://xxxxx@h/": lookup xxxxx: no such host. If"#), "{output}");
         }
-        for url in ["http://h:1/a", "http://h/@a/b", "http://10.0.0.1:1/a@b", "http://[::1]:1/a@b"] {
+        for url in
+            ["http://h:1/a", "http://h/@a/b", "http://10.0.0.1:1/a@b", "http://[::1]:1/a@b", "http://h:1/?mail=a@b.c"]
+        {
             assert_eq!(ShownUrl::new(url, false).failure("Get", "EOF"), format!("Get \"{url}\": EOF"));
         }
     }
