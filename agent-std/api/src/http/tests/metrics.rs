@@ -62,6 +62,14 @@ async fn scrapers_get_text_without_a_parameter() {
 }
 
 #[tokio::test]
+async fn without_the_text_format_a_scraper_gets_json() {
+    let bench = Bench::start_with(json!({})).await;
+    let head = "GET /v1/agent/metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close";
+    let page = bench.raw(format!("{head}\r\nAccept: text/plain;version=0.0.4,*/*\r\n\r\n").as_bytes()).await;
+    assert!(page.header("content-type").starts_with("application/json"));
+}
+
+#[tokio::test]
 async fn metrics_are_sent_to_all_receivers() {
     let [statsd, datadog] =
         [UdpSocket::bind("127.0.0.1:0").await.unwrap(), UdpSocket::bind("127.0.0.1:0").await.unwrap()];

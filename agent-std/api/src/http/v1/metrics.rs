@@ -29,7 +29,7 @@ pub(in crate::http) fn accepts_prometheus(headers: &HeaderMap) -> bool {
 
 pub(super) async fn get(api: &Api, ask: &ApiRequest) -> Result {
     let settings = api.options.current().telemetry.clone();
-    if ask.params.first("format") != "prometheus" && !ask.accepts_prometheus {
+    if ask.params.first("format") != "prometheus" && !(ask.accepts_prometheus && settings.prometheus) {
         return Ok(Reply::json(&telemetry::interval(&settings, api).await));
     }
     if !settings.prometheus {
