@@ -110,6 +110,18 @@ fn a_new_machine_is_restored_and_no_other_user_can_take_it_meanwhile() {
         run("fails 'no longer allowed' as other lictor acl bootstrap"),
         run("sudo lictor snapshot restore /var/lib/lictor-backup/lictor-000002* && sudo lictor setup"),
         run("test $(lictor kv get colour) = blue"),
+        // systemd starts the server without its data, before anybody runs the command.
+        run("sudo lictor setup -stop && rm -r /var/lib/lictor && sudo systemctl enable --now lictor"),
+        run("fails 'probably lost its data' sudo lictor setup && fails 'probably lost its data' sudo lictor setup"),
+        run("sudo lictor snapshot restore /var/lib/lictor-backup/lictor-000002* && sudo lictor setup"),
+        // A revoked management token does not return.
+        run("cp $OWN/cluster/management-token old && chmod 644 old"),
+        run("lictor acl token create -policy-name=global-management | sed -n 's/^SecretID: *//p' > new"),
+        run(
+            "id=$(lictor acl token read -self | sed -n 's/^AccessorID: *//p') && cat new > $OWN/cluster/management-token && \
+             lictor acl token delete -id=$id",
+        ),
+        run("sudo lictor setup -stop && sudo lictor setup && fails 403 lictor kv get -token-file=old colour"),
     ]);
 }
 

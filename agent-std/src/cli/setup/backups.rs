@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use agent_base::text::uuid;
 use serde_json::{Value, json};
 
 use super::{
@@ -9,13 +10,11 @@ use super::{
     home::Home,
     server::{Runner, Server},
 };
-use crate::cli::{
-    client::ClientError, cluster::folder, context::Context, input::credentials, nested, snapshot::backup,
-};
+use crate::cli::{cluster::folder, context::Context, input::credentials, nested, snapshot::backup};
 
 /// The name of the policy, and of the service whose check takes the backups.
 const NAME: &str = "lictor-backup";
-/// The file with their token, in the cluster directory. It is the last thing that a new cluster gets.
+/// The file with their token, in the cluster directory.
 pub(super) const TOKEN: &str = "backup-token";
 /// The config file with that service.
 const FILE: &str = "backup.hcl";
@@ -28,19 +27,20 @@ const ENVIRONMENT: &str = "/etc/default/lictor-backup";
 /// The token cannot be created, a file cannot be written, or the first backup fails.
 pub(super) fn enable(context: &mut Context<'_>, server: &mut Server) -> Result<&'static str, String> {
     let file = server.home.cluster().join(TOKEN);
-    let secret = folder::secret(&file, || Ok(agent_base::text::uuid()))?;
-    create_token(context, server, &file, &secret).map_err(|why| format!("Error creating the backups' token: {why}"))?;
+    if !file.exists() {
+        // A file with a token that the cluster does not know would mean that the server has lost its data.
+        let secret = uuid();
+        create_token(context, server, &secret).map_err(|why| format!("Error creating the backups' token: {why}"))?;
+        folder::write(&file, &format!("{secret}\n"))?;
+    }
+    let secret = folder::secret(&file, || Ok(uuid()))?;
     match server.record.runner {
         Runner::Systemd => with_timer(server, &secret).map(|()| "every six hours"),
         Runner::User => with_check(context, server, &file, &secret).map(|()| "daily"),
     }
 }
 
-fn create_token(context: &Context<'_>, server: &Server, file: &Path, secret: &str) -> Result<(), String> {
-    match server.connect(context, file)?.get("/v1/acl/token/self") {
-        Err(ClientError::Status { status: 403, .. }) => {}
-        known => return known.map(drop).map_err(|error| error.to_string()),
-    }
+fn create_token(context: &Context<'_>, server: &Server, secret: &str) -> Result<(), String> {
     let admin = server.connect(context, &server.management_token())?;
     let policies: Vec<Value> = admin.list("/v1/acl/policies", &[]).map_err(|error| error.to_string())?;
     if policies.iter().all(|policy| policy["Name"] != NAME) {

@@ -5,19 +5,14 @@
 mod address;
 mod backups;
 pub(super) mod control;
+mod first_token;
 pub(super) mod home;
 pub(super) mod install;
 pub(super) mod server;
 
-use std::{
-    fs,
-    net::IpAddr,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, net::IpAddr, path::Path};
 
-use agent_base::{os, text::uuid};
+use agent_base::os;
 use agent_config::load::Format;
 use clap::ArgMatches;
 use serde_json::Value;
@@ -68,12 +63,6 @@ pub(super) const SPEC: Spec = Spec {
 
 /// The config file that gives commands their way to the server.
 const FILE: &str = "setup.hcl";
-/// The config file with the management token.
-const TOKEN_FILE: &str = "management.hcl";
-/// How long a new server may need until it leads, and knows that token.
-const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time between two attempts to use it.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest path of a Unix socket on Linux and macOS, in bytes.
 const LONGEST_SOCKET: usize = 103;
 
@@ -93,12 +82,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(server) => check_known(context, server, bind)?,
         None => plan(context, home, bind)?,
     };
-    let has_lost_data = has_lost_data(&server)?;
     write_files(context, &server)?;
     server.save()?;
-    let was_started = control::start(context, &mut server)?;
+    let was_started = first_token::start(context, &mut server)?;
     enable_acls(context, &server)?;
-    if has_lost_data {
+    let backup_token = server.home.cluster().join(BACKUP_TOKEN);
+    if backup_token.exists() && first_token::is_unknown(context, &server, &backup_token)? {
         return Err(how_to_restore(context, &server).into());
     }
     let how_often = backups::enable(context, &mut server)?;
@@ -160,21 +149,16 @@ fn restored(home: &Home) -> Result<Option<Config>, String> {
     Ok(configs.into_iter().find(|config| config.name == NAME && config.path.with_file_name(FILE).exists()))
 }
 
-/// Whether the only server of a cluster that has worked is about to start without data.
-fn has_lost_data(server: &Server) -> Result<bool, String> {
-    let servers = folder::configs(&server.home.cluster())?.iter().filter(|config| config.is_server()).count();
-    let has_worked = server.home.cluster().join(BACKUP_TOKEN).exists();
-    Ok(has_worked && servers == 1 && !server.data_dir().join("raft").exists())
-}
-
 fn how_to_restore(context: &Context<'_>, server: &Server) -> String {
     let (command, backups) = (server.command(context), server.backup_dir());
     let newest = install::file_names(&backups).unwrap_or_default().into_iter().rfind(|name| name.ends_with(".snap"));
     let file = newest.map_or("FILE".into(), |name| backups.join(name));
     format!(
-        "The server had no data, so it runs with an empty cluster, which knows no board. Restore your newest backup, and \
-         then repeat this command:\n\n    {command} snapshot restore {}\n    {command} setup",
-        file.display()
+        "The cluster does not know the token of its backups, so the server has probably lost its data. Restore your newest \
+         backup, and then repeat this command:\n\n    {command} snapshot restore {}\n    {command} setup\n\n\
+         To go on with the cluster as it is, delete {} instead.",
+        file.display(),
+        server.home.cluster().join(BACKUP_TOKEN).display()
     )
 }
 
@@ -251,14 +235,6 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
         ];
         nested::quietly(context, &cluster::create::SPEC, &args)?;
     }
-    // Otherwise, the first user of the machine who calls `acl bootstrap` would own the cluster.
-    let secret = folder::secret(&server.management_token(), || Ok(uuid()))?;
-    let text = format!(
-        "# The server starts with this management token. `lictor setup` writes this file.\n\
-         acl {{\n  tokens {{\n    initial_management = {}\n  }}\n}}\n",
-        Value::from(secret)
-    );
-    folder::write(&master.join(TOKEN_FILE), &text)?;
     if master.join(FILE).exists() {
         return Ok(());
     }
@@ -278,11 +254,6 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
 }
 
 fn enable_acls(context: &Context<'_>, server: &Server) -> Result<(), String> {
-    let (admin, deadline) = (server.connect(context, &server.management_token())?, Instant::now() + TOKEN_TIMEOUT);
-    // If the token never works, `acl enable` says why.
-    while admin.get("/v1/acl/token/self").is_err() && Instant::now() < deadline {
-        thread::sleep(POLL_INTERVAL);
-    }
     let args = [format!("-dir={}", server.home.cluster().display()), format!("-http-addr={}", server.http_address())];
     nested::quietly(context, &acl::enable::SPEC, &args).map_err(|why| {
         // Its further paragraphs are about flags that this command does not have.
