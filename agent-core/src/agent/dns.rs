@@ -333,6 +333,7 @@ impl Agent<'_> {
     fn look_up(&mut self, lookup: &Lookup, key: u64) -> Stage {
         if !self.session.is_free() {
             self.interrupt_heartbeat();
+            self.watch.give_way();
             return Stage::Blocked;
         }
         let Some(slot) = self.dns.claim(key) else { return Stage::Blocked };

@@ -31,6 +31,10 @@ pub const HEARTBEAT_SECS: RangeInclusive<u16> = 10..=900;
 /// How long the connection stays free after a reply, before a heartbeat occupies it. Calls come in series, such as the
 /// chunks of an OTA update, and interrupting a heartbeat costs a round trip.
 const LINGER: Duration = Duration::from_secs(1);
+/// Time between two heartbeats during a download. None is held then, and only their replies announce changed keys and
+/// operators' requests.
+#[cfg(feature = "watch")]
+const DURING_DOWNLOAD: Duration = Duration::from_secs(1);
 /// The leader waits at least this long for a heartbeat that is overdue. Until then, the agent retries quickly.
 const GRACE: Duration = Duration::from_secs(60);
 /// The wait before the next address is tried, and the jitter that is added to it.
@@ -92,6 +96,12 @@ impl Remote {
     /// Whether calls other than heartbeats may be made.
     pub(super) fn may_call(&self) -> bool {
         self.is_accepted && self.leave == Leave::No
+    }
+
+    /// A chunk of a download is about to occupy the connection.
+    #[cfg(feature = "watch")]
+    pub(super) fn hasten(&mut self, now: Instant) {
+        self.due = self.due.min(now + DURING_DOWNLOAD);
     }
 
     pub(super) fn leave(&mut self, now: Instant) -> Result<Ticket, CommandError> {

@@ -15,6 +15,8 @@
 //! An agent that can have only one connection polls instead: its reads do not wait, and are calls like all others. A
 //! remote agent does the same, but only reads a key again when the reply to a heartbeat says that it has changed.
 
+mod turns;
+
 use super::{
     Agent, CommandError, Event, StreamInput,
     calls::identity,
@@ -31,6 +33,7 @@ use crate::{
         rpc::{Item, Method, Text, request},
     },
 };
+use turns::{Known, SHARE};
 
 /// 50 s: the server is asked to wait this long for a change, and adds up to a sixteenth of this time. Routers on the
 /// way may drop connections that are silent for more than a minute.
@@ -73,17 +76,6 @@ enum Way {
     HasPolled,
 }
 
-/// What is known about a key.
-#[derive(Clone, Copy, Default)]
-struct Known {
-    /// The index of the last answer. With 0, the server answers the next read at once.
-    index: u64,
-    /// The state that was reported last.
-    told: Option<State>,
-    /// A heartbeat will report the next change, so the key need not be read.
-    is_current: bool,
-}
-
 /// The watched keys, and the connection to a server on which they are read.
 pub(super) struct Watch<'m> {
     key: &'m mut [u8],
@@ -108,6 +100,8 @@ pub(super) struct Watch<'m> {
     arriving: State,
     /// The state in `arriving` still has to be reported.
     news: bool,
+    /// A look-up has found the connection busy with a poll, so the next poll leaves it free for a moment.
+    gives_way: bool,
 }
 
 impl<'m> Watch<'m> {
@@ -127,6 +121,7 @@ impl<'m> Watch<'m> {
             due: now,
             arriving: ABSENT,
             news: false,
+            gives_way: false,
         }
     }
 
@@ -151,9 +146,15 @@ impl<'m> Watch<'m> {
         }
     }
 
+    /// A look-up needs the connection of all other calls, which is busy. [`Finder`](super::Finder) only tries again after a
+    /// while, and would never find it free between the chunks of a download.
+    pub(super) fn give_way(&mut self) {
+        self.gives_way |= self.way == Way::HasPolled;
+    }
+
     /// When a key has to be read.
     pub(super) fn poll_due(&self) -> Instant {
-        if (0..KEYS).any(|key| self.wants(key)) { self.due } else { Instant::END }
+        if self.wanted().next().is_some() { self.due } else { Instant::END }
     }
 
     /// The indices of the two keys for which a heartbeat has room.
@@ -206,18 +207,12 @@ impl<'m> Watch<'m> {
         [stored(self.key, self.key_len), self.second, self.updates.as_str()][key]
     }
 
-    /// Whether a key is watched, and has to be read for that.
-    fn wants(&self, key: usize) -> bool {
-        let is_watched = [self.key_len > 0, !self.second.is_empty(), !self.updates.is_empty()][key];
-        is_watched && !self.known[key].is_current
-    }
-
     /// Lets the next read be that of `key`, about which nothing is known.
     fn begin(&mut self, now: Instant, key: usize) {
-        self.known[key] = Known::default();
+        self.known[key] = Known::new(now);
         if self.news {
             // That value is never reported, so it must be read again.
-            self.known[self.turn] = Known::default();
+            self.known[self.turn] = Known::new(now);
         }
         (self.turn, self.news, self.due) = ((key + KEYS - 1) % KEYS, false, now);
         if self.way == Way::HasPolled {
@@ -234,6 +229,7 @@ impl<'m> Watch<'m> {
         known.index = if index < known.index { 0 } else { index };
         self.news = known.told != Some(self.arriving);
         known.told = Some(self.arriving);
+        known.overdue_at = now + SHARE;
         self.due = self.due.max(if self.news { now + REACTION } else { now });
     }
 }
@@ -286,6 +282,9 @@ impl<'m> Agent<'m> {
     /// Watches the key that OTA updates need next, in place of their last one. The two keys of the application are not
     /// affected. All keys are read in turn, into the same memory. An empty `key` ends this watch.
     ///
+    /// While this is called for one chunk after the other, the application's keys are read between them every 5 s, and a
+    /// remote agent sends a heartbeat every second.
+    ///
     /// # Errors
     /// The agent has no memory to watch keys, or the key has more than 128 bytes. Nothing was changed.
     pub fn watch_for_updates(&mut self, now: Instant, key: &str) -> Result<(), CommandError> {
@@ -297,6 +296,7 @@ impl<'m> Agent<'m> {
         }
         self.watch.updates = Text::new(key);
         self.begin_watch(now, UPDATES);
+        self.remote.hasten(now);
         self.settle(now);
         Ok(())
     }
@@ -362,16 +362,24 @@ impl Agent<'_> {
         if self.watch.news || now < self.read_due() {
             return;
         }
+        if core::mem::take(&mut self.watch.gives_way) {
+            self.watch.due = now + REACTION;
+            return;
+        }
         let upgrades = self.may_upgrade(now);
         let is_remote = self.is_remote();
         let watch = &mut self.watch;
         let polls = watch.way != Way::Waits;
-        let mut wanted = (1..=KEYS).map(|step| (watch.turn + step) % KEYS).filter(|key| watch.wants(*key));
-        let turn = wanted.next().unwrap_or(watch.turn);
         // A key waits for all others, and that takes half of `WAIT` at most.
-        let wait = WAIT / (1 << wanted.count());
-        watch.turn = turn;
-        (watch.due, watch.arriving) = (now + if polls && !is_remote { POLL } else { PAUSE }, ABSENT);
+        let wait = WAIT / (1 << watch.wanted().skip(1).count());
+        watch.turn = watch.next_turn(now);
+        watch.known[watch.turn].is_new = false;
+        watch.arriving = ABSENT;
+        if watch.new_key().is_some() {
+            watch.known[watch.turn].index = 0;
+        } else {
+            watch.due = now + if polls && !is_remote { POLL } else { PAUSE };
+        }
         let Watch { key, key_len, second, updates, known, turn, way, session, .. } = watch;
         let session = if polls { &mut self.session } else { session };
         let name = [stored(key, *key_len), *second, updates.as_str()][*turn];
@@ -467,7 +475,11 @@ impl Agent<'_> {
         if self.watch.turn == UPDATES {
             self.watch.is_denied = error.is_denied();
         }
-        self.pause_watch(now);
+        self.watch.known[self.watch.turn].overdue_at = now + RETRY;
+        // A key that the token may not read must not hold up a download.
+        if self.watch.new_key().is_none() {
+            self.pause_watch(now);
+        }
     }
 
     fn pause_watch(&mut self, now: Instant) {

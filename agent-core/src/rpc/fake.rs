@@ -27,6 +27,8 @@ pub(crate) struct Server {
     pub(crate) calls: Vec<(String, Value)>,
     /// The errors to return, by method.
     pub(crate) errors: BTreeMap<&'static str, String>,
+    /// The key whose reads are refused.
+    pub(crate) denied_key: Option<&'static str>,
     /// Fixed replies by method. They replace those of the catalog.
     pub(crate) canned: BTreeMap<&'static str, Value>,
 }
@@ -54,6 +56,7 @@ impl Server {
             return None;
         }
         let error = self.errors.iter().find(|(name, _)| method.ends_with(**name)).map(|(_, text)| text.clone());
+        let error = error.or(self.denied_key.filter(|key| args["Key"] == *key).map(|_| "Permission denied".into()));
         let reply = match &error {
             Some(_) => json!({}),
             None => self.call(&method, &args),

@@ -13,7 +13,7 @@ use crate::{
 
 impl World {
     /// A registered board that can restart and blink.
-    fn board() -> Self {
+    pub(super) fn board() -> Self {
         let mut world = World::new(true);
         world.agent.report_start(world.now, true);
         world.agent.allow_restart(true);
@@ -24,7 +24,7 @@ impl World {
         world
     }
 
-    fn ping(&mut self, seq: u32) {
+    pub(super) fn ping(&mut self, seq: u32) {
         let mut packet = [0; 128];
         let mut w = Writer::new(&mut packet);
         Ping { node: "n1", seq, source: None, source_node: "" }.emit(&mut w);

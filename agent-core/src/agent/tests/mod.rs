@@ -6,6 +6,8 @@ mod channel;
 mod checks;
 mod control;
 mod dns;
+#[cfg(feature = "watch")]
+mod download;
 #[cfg(all(feature = "channel", feature = "watch"))]
 mod remote;
 #[cfg(feature = "watch")]
@@ -60,6 +62,8 @@ struct World {
     requests: Vec<String>,
     /// The reported values of the watched keys, and their lengths in bytes.
     watched: Vec<(Option<String>, u32)>,
+    /// The keys of these values.
+    watched_keys: Vec<String>,
     /// Replies arrive in pieces of this many bytes.
     piece: usize,
 }
@@ -99,6 +103,7 @@ impl World {
             answers: vec![],
             requests: vec![],
             watched: vec![],
+            watched_keys: vec![],
             piece: 5,
         }
     }
@@ -172,6 +177,7 @@ impl World {
                 Output::RunCheck { id, check, .. } => self.asked.push((id, check.key)),
                 Output::Event(Event::Watched { key, value, octets: len }) => {
                     assert!(["a/b", "c", "d"].contains(&key), "{key}");
+                    self.watched_keys.push(key.into());
                     self.watched.push((value.map(|value| String::from_utf8(value.into()).unwrap()), len));
                 }
                 Output::Transmit { .. } | Output::Resume { .. } | Output::Resolve { .. } | Output::Event(_) => {}

@@ -4,7 +4,10 @@ use core::task::Poll;
 
 use serde_json::Value;
 
-use super::*;
+use super::{
+    download::{self, Board},
+    *,
+};
 use crate::{
     agent::Memory as _,
     rpc::fake::{pack, unpack},
@@ -178,7 +181,8 @@ impl Site {
         let index = self.catalog.entry.as_ref().map_or(0, |(_, index)| *index);
         let differs = |key: &Value| u64::from(key["Key"] != "" && key["Index"] != index);
         let keys = &line.heartbeat["Keys"];
-        let changed = u64::from(self.wants_sync) | differs(&keys[0]) << 1 | differs(&keys[1]) << 2;
+        let has_request = u64::from(!self.catalog.requests.is_empty());
+        let changed = u64::from(self.wants_sync) | differs(&keys[0]) << 1 | differs(&keys[1]) << 2 | has_request << 3;
         if let Some((seq, _)) = line.held.take_if(|(_, until)| at_once || changed != 0 || *until <= self.now) {
             self.wants_sync = false;
             self.send(&[pack(&json!({"Error": self.error, "Seq": seq})), pack(&json!({"Changed": changed}))].concat());
@@ -215,6 +219,35 @@ impl Site {
         let times: Vec<Instant> = self.heartbeats.iter().map(|(at, _)| *at).chain([self.now]).collect();
         times.windows(2).map(|pair| pair[1].saturating_since(pair[0])).max().unwrap()
     }
+}
+
+impl Board for Site {
+    fn agent(&mut self) -> (&mut Agent<'static>, Instant) {
+        (self.agent, self.now)
+    }
+
+    fn server(&mut self) -> &mut Server {
+        &mut self.catalog
+    }
+
+    /// The reply to the next heartbeat does that.
+    fn wake(&mut self) {}
+
+    fn step(&mut self, span: Duration) -> Vec<String> {
+        self.now += span;
+        self.run(0);
+        self.events.drain(..).map(|event| event.split('=').next().unwrap().to_owned()).collect()
+    }
+}
+
+#[test]
+fn a_download_starves_nothing() {
+    download::starves_nothing(|| {
+        let site = Site::idle();
+        site.agent.report_start(site.now, true);
+        site.agent.allow_identify(true);
+        site
+    });
 }
 
 #[test]
