@@ -32,6 +32,7 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 //! - [`provision`]: the settings in flash, which differ from board to board
 //! - [`registration`]: services and checks in those settings
 //! - [`report`]: what a board reports about itself in the catalog
+//! - `crash`: the handler of panics and faults
 //! - [`serial`]: how a board without settings receives them
 //! - [`credentials`]: certificates for RPC through TLS 1.3, which the feature `tls` adds
 //! - [`identity`]: turns the settings into the agent's configuration
@@ -46,6 +47,8 @@ A [`Tap`] around the network driver counts what the link carries, and finds othe
 mod clock;
 #[cfg(feature = "net")]
 mod control;
+#[cfg(feature = "net")]
+pub mod crash;
 pub mod credentials;
 #[cfg(feature = "mdns")]
 pub mod discover;

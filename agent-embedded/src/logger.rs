@@ -13,7 +13,8 @@ use heapless::Vec;
 /// - `section`: RAM that neither a reset nor the start of the program overwrites.
 /// - `code`: the linker's symbols at both ends of the section `.text`, which must be aligned for words. Its checksum
 ///   identifies the ELF file. For an ESP32, define them with the linker's options `--defsym=__stext=ADDR(.text)` and
-///   `--defsym=__etext=ADDR(.text)+SIZEOF(.text)`.
+///   `--defsym=__etext=ADDR(.text)+SIZEOF(.text)`. If nobody reads the ring, name one symbol twice, which saves the time
+///   for the checksum.
 /// - `output`: where the lines go besides the ring. `rtt` is for a debug probe, and needs the crate `rtt-target`. `espflash`
 ///   needs `esp-println`, without its feature `defmt-espflash`. Anything else is a `fn(&[u8])`, such as `|_| {}`, which
 ///   gets the encoded stream in a critical section.
@@ -44,6 +45,13 @@ macro_rules! log_ring {
     (bytes: $bytes:expr, section: $section:literal, code: $start:ident..$end:ident, output: $output:expr $(,)?) => {
         $crate::log_ring!(@define $bytes, $section, $start, $end, &[], $output);
     };
+    (@address $symbol:ident) => {{
+        unsafe extern "C" {
+            // An address only, from the linker script.
+            static $symbol: u8;
+        }
+        &raw const $symbol
+    }};
     (@define $bytes:expr, $section:literal, $start:ident, $end:ident, $prefix:expr, $output:expr) => {
         /// The latest log lines, including those from before the last reset.
         pub fn log_ring() -> &'static $crate::core::log_ring::LogRing {
@@ -113,15 +121,11 @@ macro_rules! log_ring {
                 unsafe fn flush() {}
             }
 
-            unsafe extern "C" {
-                // Addresses only, from the linker script.
-                static $start: u8;
-                static $end: u8;
-            }
             ::critical_section::with(|_| {
                 if !IS_RESUMED.load(Relaxed) {
                     IS_RESUMED.store(true, Relaxed);
-                    let (start, end) = ((&raw const $start).cast::<u32>(), (&raw const $end).addr());
+                    let start = $crate::log_ring!(@address $start).cast::<u32>();
+                    let end = $crate::log_ring!(@address $end).addr();
                     // SAFETY: these are words of the program's code. An ESP32 cannot read single bytes of it.
                     let word = |nth| unsafe { start.wrapping_add(nth).read_volatile() }.to_ne_bytes();
                     let code = (0..(end - start.addr()) / 4).flat_map(word);

@@ -14,6 +14,8 @@ const PINS = { select: 17, reset: 20, interrupt: 21 };
 const POWER = 23;
 /** The interrupt of the first serial port. */
 const UART0 = 20;
+/** The number of the exception. */
+const HARD_FAULT = 3;
 /** The converter's channel with the thermometer. */
 const THERMOMETER = 4;
 
@@ -57,6 +59,12 @@ export class Board {
   /** Sets a pin from outside. */
   setPin(number, isHigh) {
     this.chip.gpio[number].setInputValue(isHigh);
+  }
+
+  /** Lets the processor enter its handler of hard faults. */
+  fault() {
+    this.chip.core.exceptionEntry(HARD_FAULT);
+    this.chip.core.waiting = false;
   }
 
   /** Nanoseconds since its start. */

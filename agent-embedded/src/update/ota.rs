@@ -203,8 +203,8 @@ impl<C: Chip> Ota<C> {
         self.reset
     }
 
-    /// Where the firmware has panicked just before this start, if it has called [`restart_after_panic`]. After a rollback, that
-    /// was the other release.
+    /// Where the firmware has panicked just before this start, if it has called [`restart_after_panic`] or a handler of
+    /// [`crash`](crate::crash). After a rollback, that was the other release.
     pub fn last_panic(&self) -> Option<Panic> {
         self.panic
     }
@@ -292,6 +292,8 @@ pub fn restart<C: Chip>() -> ! {
 }
 
 /// Keeps the file and the line of a panic for [`Ota::last_panic`], and restarts the board. Call it in the panic handler.
+///
+/// [`crash::panicked`](crate::crash::panicked) also logs the panic.
 pub fn restart_after_panic<C: Chip>(info: &PanicInfo<'_>) -> ! {
     if let Some(place) = info.location() {
         C::write_panic(Panic::new(place.file(), place.line()).encode());

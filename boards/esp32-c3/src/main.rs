@@ -9,7 +9,7 @@ use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
-    Board, Place,
+    Board, Place, crash,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
 };
@@ -168,9 +168,9 @@ async fn guard(mut watchdog: Rwdt) -> ! {
     }
 }
 
-/// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
+/// Logs where the panic was, then restarts, because nobody may be near to press the reset button. esp-hal turns faults of
+/// the processor into panics, whose message has the address.
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Esp32>(info)
+    crash::panicked::<Esp32>(info)
 }

@@ -9,12 +9,11 @@ use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
-    Board, Place, Secure,
+    Board, Place, Secure, crash,
     report::{BOARD, FIRMWARE},
     tls::{self, TlsBuffers},
     update::{self, Ota, OtaMemory, Product},
 };
-use cortex_m::peripheral::SCB;
 use embassy_executor::{InterruptExecutor, Spawner};
 use embassy_stm32::{
     Config, Peripherals, bind_interrupts,
@@ -31,7 +30,7 @@ use embassy_stm32::{
     wdg::IndependentWatchdog,
 };
 use shared::{
-    entropy, log, reg, serial, settings,
+    entropy, reg, serial, settings,
     store::Store,
     thermometer::{self, STATUS_LED, Start, Tls},
     watchdog,
@@ -232,13 +231,11 @@ fn clocks() -> Config {
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    cortex_m::interrupt::disable();
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Stm32>(info)
+    crash::panicked::<Stm32>(info)
 }
 
 /// Does the same for a fault of the processor.
 #[cortex_m_rt::exception]
 unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
-    log::faulted(frame.pc(), frame.lr(), SCB::sys_reset)
+    crash::faulted::<Stm32>(frame.pc(), frame.lr(), log_ring())
 }

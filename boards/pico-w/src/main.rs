@@ -9,7 +9,7 @@ use core::panic::PanicInfo;
 
 use agent_core::agent::REQUEST_MIN;
 use agent_embedded::{
-    Board, Place,
+    Board, Place, crash,
     report::{BOARD, FIRMWARE},
     update::{self, Ota, OtaMemory, Product},
 };
@@ -203,7 +203,11 @@ fn tenths(reading: u16) -> i32 {
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    cortex_m::interrupt::disable();
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Rp2040>(info)
+    crash::panicked::<Rp2040>(info)
+}
+
+/// Does the same for a fault of the processor.
+#[cortex_m_rt::exception]
+unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
+    crash::faulted::<Rp2040>(frame.pc(), frame.lr(), log_ring())
 }

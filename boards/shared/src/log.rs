@@ -1,5 +1,7 @@
 //! Writes log lines, and ends the firmware after a panic or a fault.
 
+use agent_embedded::crash;
+
 /// `log!(info, "format", …)` writes a log line with defmt, or does nothing if the feature `log` is off. The compiler
 /// sees the arguments as used in both cases. A crate that calls this macro needs its own feature `log`, which enables
 /// defmt.
@@ -51,8 +53,8 @@ defmt::timestamp!("{=u64:us}", embassy_time::Instant::now().as_micros());
 pub fn panicked(_info: &core::panic::PanicInfo<'_>, reset: fn() -> !) -> ! {
     #[cfg(feature = "logs")]
     if let Some(place) = _info.location() {
-        log!(error, "panic at {=str}:{=u32}", place.file(), place.line());
         crate::control::note_place(agent_embedded::update::Panic::new(place.file(), place.line()));
+        crash::log_panic(_info);
     }
     #[cfg(all(feature = "semihosting", not(feature = "logs")))]
     {
@@ -64,10 +66,13 @@ pub fn panicked(_info: &core::panic::PanicInfo<'_>, reset: fn() -> !) -> ! {
 
 /// Logs where the processor faulted, then ends like [`panicked`].
 pub fn faulted(at: u32, from: u32, reset: fn() -> !) -> ! {
-    log!(error, "hard fault at {=u32:#x}, called from {=u32:#x}", at, from);
-    // `lictor device logs` shows this as a file and a line. `from` may be stale, and would mislead.
     #[cfg(feature = "logs")]
-    log_ring().write(agent_core::log_ring::Kind::Backtrace, &at.to_le_bytes());
+    {
+        crate::control::note_place(agent_embedded::update::Panic::at_address(at));
+        crash::log_fault(at, from, Some(log_ring()));
+    }
+    #[cfg(not(feature = "logs"))]
+    crash::log_fault(at, from, None);
     end(reset)
 }
 

@@ -13,7 +13,7 @@ use agent_core::{
     time::Duration,
 };
 use agent_embedded::{
-    Board, Guard, Handle, Paced, Place, Probes, SOCKETS, StatusLed,
+    Board, Guard, Handle, Paced, Place, Probes, SOCKETS, StatusLed, crash,
     identity::SavedState,
     persist::StateStore,
     report::{self, BOARD, FIRMWARE, Reset},
@@ -297,7 +297,11 @@ fn tenths(reading: u16) -> i32 {
 /// Logs where the panic was, then restarts, because nobody may be near to press the reset button.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    cortex_m::interrupt::disable();
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Rp2040>(info)
+    crash::panicked::<Rp2040>(info)
+}
+
+/// Does the same for a fault of the processor.
+#[cortex_m_rt::exception]
+unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
+    crash::faulted::<Rp2040>(frame.pc(), frame.lr(), log_ring())
 }

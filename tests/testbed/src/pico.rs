@@ -237,6 +237,14 @@ impl Pico {
         self.tell(&format!("celsius {degrees}"))
     }
 
+    /// Lets the processor take a hard fault.
+    ///
+    /// # Errors
+    /// When the emulator has ended.
+    pub fn fault(&mut self) -> Result<()> {
+        self.tell("fault")
+    }
+
     fn tell(&mut self, line: &str) -> Result<()> {
         let input = self.emulator.stdin.as_mut().ok_or("its input is a pipe")?;
         Ok(input.write_all(format!("{line}\n").as_bytes())?)

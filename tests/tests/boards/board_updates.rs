@@ -124,10 +124,12 @@ fn fails(fleet: &mut Fleet, fault: Fault, old: u32, release: u32) -> Result<()> 
     println!("release {release} has the fault {fault:?}");
     fleet.is_well()?;
     let file = fleet.owner.sign_with(fault, release)?;
+    // An earlier release may have logged a panic.
+    let lines = fleet.boards[0].log.lines();
     let update = fleet.update(0, &file)?;
     if fault == Fault::NeverJoins {
         // It waits for a confirmation that it cannot read.
-        fleet.boards[0].log.wait_for("refused: other datacenter", PATIENCE);
+        fleet.boards[0].log.wait_for_new(lines, "refused: other datacenter", PATIENCE);
         fleet.boards[0].skip(TRIAL)?;
     }
     let output = ended(update)?;

@@ -24,7 +24,7 @@ use agent_tests::{
     releases::Owner,
     scenario::{KEY, KEY_BYTES},
     secure_cluster::SecureCluster,
-    subject::Program,
+    subject::{self, Program},
     wait,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -223,20 +223,36 @@ fn a_board_that_starts_without_its_network_joins_later() {
     waits_for_its_network().unwrap();
 }
 
-/// The catalog says where the firmware panicked.
+/// The catalog says why the firmware has restarted, and its log has the details.
 fn tells_why() -> Result<()> {
     let site = Site::start(Program::Lictor)?;
-    let board = site.board(WIFI, true)?;
-    site.is_well()?;
-    let lines = board.log.lines();
+    let mut board = site.board(WIFI, true)?;
+    let has_started = |board: &Pico, count| {
+        let is_done = || wait::check(board.log.count("starting the radio") == count, || board.log.text());
+        wait::until("the restart", START_TIMEOUT, is_done)?;
+        site.is_well()
+    };
+    has_started(&board, 1)?;
     UnixStream::connect(board.serial_path())?.write_all(b"panic\n")?;
-    board.log.wait_for_new(lines, "starting the radio", START_TIMEOUT);
-    site.is_well()?;
-    site.tells("reset=panic commands.rs:")
+    has_started(&board, 2)?;
+    site.tells("reset=panic commands.rs:")?;
+    board.fault()?;
+    has_started(&board, 3)?;
+    site.tells("reset=panic 0x100")?;
+
+    // The command finds the decoder beside its own program.
+    subject::built("agent-log", "lictor-defmt")?;
+    let elf = format!("-elf={}", firmware::built(pico::WIFI_NAME, &[]).display());
+    let output = Command::new(Program::Lictor.program()?)
+        .args(["device", "logs", &format!("-http-addr={}", site.server.http.address()), &elf, NAME])
+        .output()?;
+    let log = String::from_utf8_lossy(&output.stdout);
+    let found = ["src/commands.rs:", "as the serial port asked", "hard fault at 0x100"].map(|text| log.find(text));
+    wait::check(found[0].is_some() && found.is_sorted(), || format!("{output:?}"))
 }
 
 #[test]
-fn a_board_reports_its_panic_after_the_restart() {
+fn a_board_reports_its_panic_and_its_fault_after_the_restart() {
     let _turn = emulator();
     tells_why().unwrap();
 }

@@ -1,11 +1,6 @@
 //! The hardware: an ESP32-C3 or ESP32-C6 with at least 4 MB of flash, on Wi-Fi.
 
-use agent_embedded::{
-    Guard, Handle, Paced, SOCKETS,
-    provision::Settings,
-    report::Reset,
-    update::{self, Panic},
-};
+use agent_embedded::{Guard, Handle, Paced, SOCKETS, crash, provision::Settings, report::Reset, update::Panic};
 use agent_esp32::Station;
 pub use agent_esp32::{Esp32 as Chip, Flash, STATE};
 use embassy_executor::Spawner;
@@ -20,11 +15,13 @@ use esp_hal::{
     rtc_cntl::{Rtc, Rwdt},
     timer::timg::TimerGroup,
 };
-use esp_println as _; // carries the log lines
 use esp_radio::wifi::{self, Interface};
 use static_cell::StaticCell;
 
 esp_bootloader_esp_idf::esp_app_desc!();
+
+// Log lines go to espflash, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".noinit", code: __stext..__etext, output: espflash }
 
 /// Nothing arrives, although the radio has a link.
 static REJOIN: Signal<CriticalSectionRawMutex, ()> = Signal::new();
@@ -128,6 +125,5 @@ pub async fn watch(
 /// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Chip>(info)
+    crash::panicked::<Chip>(info)
 }

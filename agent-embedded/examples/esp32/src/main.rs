@@ -61,6 +61,7 @@ async fn main(spawner: Spawner) {
     let (lictor, runner) = agent_embedded::resume(LICTOR.take(), stack, settings, &board, &saved.unwrap_or_default())
         .expect("the settings were checked");
     lictor.use_channel(Some(&board::random()), ota.more_settings().require_channel);
+    lictor.use_log_ring(board::log_ring());
     lictor.command(Command::Register(&SERVICE)).expect("there is room for four");
     spawner.spawn(board::watch(guard, lictor, stack, card, ota.reset_cause(), ota.last_panic()).expect("started once"));
     spawner.spawn(save(store, lictor).expect("started once"));

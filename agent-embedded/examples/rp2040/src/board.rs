@@ -1,10 +1,7 @@
 //! The hardware: a W5500-EVB-Pico, or a Raspberry Pi Pico with a W5500 at the same pins.
 
 use agent_embedded::{
-    Guard, Handle, Paced, SOCKETS, StatusLed,
-    provision::Settings,
-    report::Reset,
-    update::{self, Panic},
+    Guard, Handle, Paced, SOCKETS, StatusLed, crash, provision::Settings, report::Reset, update::Panic,
 };
 pub use agent_rp2040::{Flash, Rp2040 as Chip, STATE, random};
 use agent_rp2040::{
@@ -139,6 +136,11 @@ pub async fn show(mut led: Output<'static>, lictor: Handle, stack: Stack<'static
 /// Restarts the board, which then reports the place of the panic. If that happens again and again, the previous release returns.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    defmt::error!("{}", defmt::Display2Format(info));
-    update::restart_after_panic::<Chip>(info)
+    crash::panicked::<Chip>(info)
+}
+
+/// Does the same for a fault of the processor.
+#[cortex_m_rt::exception]
+unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
+    crash::faulted::<Chip>(frame.pc(), frame.lr(), log_ring())
 }

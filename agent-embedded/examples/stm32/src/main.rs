@@ -9,10 +9,9 @@ use core::fmt::Write as _;
 
 use agent_core::{agent::Command, checks::Health, local::CheckDef, local::ServiceDef, time::Duration};
 use agent_embedded::{
-    Board, Level, Paced, Place, Probes, SOCKETS, Text,
+    Board, Level, Paced, Place, Probes, SOCKETS, Text, crash,
     provision::{Ports, Settings},
 };
-use defmt_rtt as _; // carries the log lines
 use embassy_executor::Spawner;
 use embassy_net::{Config, StackResources};
 use embassy_stm32::eth::{self, Ethernet, GenericPhy, PacketQueue, Sma};
@@ -26,6 +25,9 @@ bind_interrupts!(struct Irqs {
     ETH => eth::InterruptHandler;
     RNG => rng::InterruptHandler<RNG>;
 });
+
+// Log lines go to a debug probe, and the latest ones stay in RAM for `lictor device logs`.
+agent_embedded::log_ring! { bytes: 4096, section: ".uninit.log", code: __stext..__etext, output: rtt }
 
 type Card = Ethernet<'static, ETH, GenericPhy<Sma<'static, ETH_SMA>>>;
 
@@ -94,6 +96,7 @@ async fn main(spawner: Spawner) {
     let (lictor, runner) =
         agent_embedded::start(LICTOR.take(), stack, settings, &board).expect("an address and a name");
     lictor.use_channel(Some(&entropy), TOKEN.is_some());
+    lictor.use_log_ring(log_ring());
     lictor.command(Command::Register(&SERVICE)).expect("there is room for two");
 
     // The blue button connects this pin with the supply.
@@ -112,8 +115,17 @@ async fn network(mut runner: embassy_net::Runner<'static, Paced<Card>>) -> ! {
     runner.run().await
 }
 
+/// Logs the panic, and restarts the board.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    defmt::error!("{}", defmt::Display2Format(info));
+    cortex_m::interrupt::disable();
+    crash::log_panic(info);
+    cortex_m::peripheral::SCB::sys_reset()
+}
+
+/// Does the same for a fault of the processor.
+#[cortex_m_rt::exception]
+unsafe fn HardFault(frame: &cortex_m_rt::ExceptionFrame) -> ! {
+    crash::log_fault(frame.pc(), frame.lr(), Some(log_ring()));
     cortex_m::peripheral::SCB::sys_reset()
 }

@@ -13,12 +13,14 @@ use embedded_storage::ReadStorage;
 use esp_hal::gpio::{Input, InputConfig, Pull};
 use esp_hal::rtc_cntl::{Rtc, sleep::TimerWakeupSource};
 use esp_hal::{interrupt::software::SoftwareInterruptControl, timer::timg::TimerGroup};
-use esp_println as _; // carries the log lines
 use esp_radio::wifi::{self, Interface, WifiController, sta::StationConfig};
 use esp_storage::FlashStorage;
 use static_cell::StaticCell;
 
 esp_bootloader_esp_idf::esp_app_desc!();
+
+// Log lines go to espflash. Nobody can read the ring of a device that sleeps, so it is small and has no checksum of the code.
+agent_embedded::log_ring! { bytes: 260, section: ".noinit", code: __stext..__stext, output: espflash }
 
 /// The promise to report again, in seconds.
 const WITHIN: u32 = 600;
@@ -103,7 +105,7 @@ async fn network(mut runner: Runner<'static, Interface<'static>>) -> ! {
 /// A device that cannot work must not empty its battery either.
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    defmt::error!("{}", defmt::Display2Format(info));
+    agent_embedded::crash::log_panic(info);
     let hour = TimerWakeupSource::new(core::time::Duration::from_secs(3600));
     // SAFETY: nothing else runs any more.
     Rtc::new(unsafe { esp_hal::peripherals::LPWR::steal() }).sleep_deep(&[&hour])
