@@ -6,7 +6,10 @@ use agent_core::{
     local::CheckDef,
     time::{Duration, Instant},
 };
-use embassy_futures::select::{Either, select};
+use embassy_futures::{
+    select::{Either, select},
+    yield_now,
+};
 use embassy_net::Stack;
 use embassy_time::{Timer, with_timeout};
 
@@ -86,7 +89,9 @@ impl<W: Watchdog> Guard<W> {
     /// Feeds the watchdog while the agent and the network work, and then lets it reset the board.
     ///
     /// It reports the uptime, `reset` and the `panic` before it in the TTL check [`report::CHECK`], which it registers unless the
-    /// firmware has done so. It calls `restart_network` when the network chip [seems to hang](Liveness::needs_network_reset). That must return
+    /// firmware has done so. The [reason of the start](Link::set_start_reason), such as `requested`, replaces `reset`.
+    ///
+    /// It calls `restart_network` when the network chip [seems to hang](Liveness::needs_network_reset). That must return
     /// before the watchdog's timeout.
     pub async fn run(
         mut self,
@@ -96,6 +101,8 @@ impl<W: Watchdog> Guard<W> {
         panic: Option<Panic>,
         mut restart_network: impl AsyncFnMut(),
     ) -> ! {
+        // Let the task for updates set the reason first: a corrected output would take minutes to reach the catalog.
+        yield_now().await;
         if !report(lictor, reset, panic) && lictor.command(Command::RegisterCheck(&CHECK)).is_err() {
             log!(error, "the agent has no room for the check {}", CHECK.id);
             lictor.mark_incomplete();
@@ -128,7 +135,7 @@ fn report(lictor: &Link<'_>, reset: Reset, panic: Option<Panic>) -> bool {
     // Without a signal and traffic, both fit.
     let _ = match panic {
         Some(panic) => report.write_after_panic(panic.text().as_str(), &mut output),
-        None => report.write(&mut output),
+        None => lictor.with_agent(|agent| report.write_for(agent, &mut output)),
     };
     lictor.report(CHECK.id, Health::Passing, &output).is_ok()
 }

@@ -97,7 +97,7 @@ impl Report {
     /// # Errors
     /// `out` is full; 96 bytes are enough.
     pub fn write(&self, out: &mut StringView) -> Result<(), CapacityError> {
-        self.write_with("", out)
+        self.write_with([self.reset.as_str(), ""], out)
     }
 
     /// Like [`Report::write`], for a board that has panicked before this start. `place` says where, e.g. `udp.rs:212`. The
@@ -106,11 +106,23 @@ impl Report {
     /// # Errors
     /// `out` is full; 96 bytes and the length of `place` are enough.
     pub fn write_after_panic(&self, place: &str, out: &mut StringView) -> Result<(), CapacityError> {
-        self.write_with(place, out)
+        if place.is_empty() { self.write(out) } else { self.write_with(["panic ", place], out) }
     }
 
-    /// `panic`: where the board panicked, or an empty text.
-    fn write_with(&self, panic: &str, out: &mut StringView) -> Result<(), CapacityError> {
+    /// Like [`Report::write`], with the reason that `agent` [reports](Agent::start_reason) for the history. That tells a
+    /// planned restart or a panic from `software`. [`Report::reset`] takes its place if there is none, or it does not fit.
+    ///
+    /// # Errors
+    /// `out` is full; 96 bytes are enough.
+    pub fn write_for(&self, agent: &Agent<'_>, out: &mut StringView) -> Result<(), CapacityError> {
+        match agent.start_reason() {
+            "" => self.write(out),
+            reason => self.write_with([reason, ""], out).or_else(|_| self.write(out)),
+        }
+    }
+
+    /// `reason` has the two parts of the value of `reset`.
+    fn write_with(&self, reason: [&str; 2], out: &mut StringView) -> Result<(), CapacityError> {
         let (value, unit) = rounded(self.uptime);
         let mut text = Text::<96>::new(" uptime=");
         text.push_number(value);
@@ -130,9 +142,9 @@ impl Report {
                 text.push(b"k");
             }
         }
-        let reason = if panic.is_empty() { self.reset.as_str() } else { "panic " };
         let before = out.len();
-        let written = ["reset=", reason, panic, text.as_str()].into_iter().try_for_each(|part| out.push_str(part));
+        let written =
+            ["reset=", reason[0], reason[1], text.as_str()].into_iter().try_for_each(|part| out.push_str(part));
         if written.is_err() {
             out.truncate(before);
         }
@@ -197,6 +209,28 @@ mod tests {
         let mut out = String::<96>::new();
         report.write_after_panic("udp.rs:212", &mut out).unwrap();
         assert_eq!(out, "reset=panic udp.rs:212 uptime=0m");
+    }
+
+    #[cfg(feature = "net")]
+    #[test]
+    fn the_reason_is_that_of_the_history() {
+        let report = Report { reset: Reset::Software, uptime: Duration::ZERO, writes: None, rssi: None, hour: None };
+        let link = crate::link::tests::idle(None);
+        let output = || {
+            let mut out = String::<32>::new();
+            link.with_agent(|agent| report.write_for(agent, &mut out)).unwrap();
+            out
+        };
+        assert_eq!(output(), "reset=software uptime=0m");
+        for (reason, expected) in [
+            (StartReason::Requested, "reset=requested uptime=0m"),
+            (StartReason::Update, "reset=update uptime=0m"),
+            (StartReason::Panic("a.rs:1"), "reset=panic a.rs:1 uptime=0m"),
+            (StartReason::Panic("too_long_for_it.rs:1"), "reset=software uptime=0m"),
+        ] {
+            link.set_start_reason(reason);
+            assert_eq!(output(), expected);
+        }
     }
 
     #[test]

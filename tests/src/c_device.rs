@@ -344,6 +344,7 @@ impl<'a> Trial<'a> {
             Ok(command.join().map_err(|_| "the command's thread has panicked")??)
         })?;
         wait::check(said.contains("has restarted") && !said.contains("Warning"), || said)?;
+        self.is_listed(&[("/Report/reset", "requested")])?;
         let log = wait::until("the log", TIMEOUT, || cluster.manage(&["device", "logs", NAME]))?;
         let found = ["INFO blinking for 7 s", "WARN last  [2Jwords", "-- reset --"].map(|text| log.rfind(text));
         wait::check(found[0].is_some() && found.is_sorted(), || log)?;

@@ -41,4 +41,10 @@ impl Agent<'_> {
         }
         self.sync.on_moved(self.now, &mut self.local);
     }
+
+    /// The reason of [`Agent::set_start_reason`], such as `requested` or `panic udp.rs:212`. It is empty if none was set.
+    pub fn start_reason(&self) -> &str {
+        let start = self.start.as_str();
+        start.bytes().position(|byte| byte == b' ').and_then(|space| start.get(space + 1..)).unwrap_or("")
+    }
 }

@@ -299,8 +299,9 @@ impl Poller {
         let uptime = now.saturating_since(Instant::ZERO);
         let mut text = String::<96>::new();
         let reset = if let StartReason::Reset(reset) = self.reason { reset } else { Reset::Software };
+        let report = Report { reset, uptime, writes: self.store.writes(), rssi: None, hour: None };
         // A report never has more bytes.
-        let _ = Report { reset, uptime, writes: self.store.writes(), rssi: None, hour: None }.write(&mut text);
+        let _ = report.write_for(agent, &mut text);
         // A change of the output waits for minutes before it is synced, unless the check had none. The report is rounded,
         // so it changes rarely, and need not wait.
         let has_changed = agent.local().check(CHECK).is_some_and(|check| check.output() != text.as_str());

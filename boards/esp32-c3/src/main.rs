@@ -114,8 +114,7 @@ async fn main(spawner: Spawner) {
     };
     spawner.spawn(join(station).expect("started once"));
     spawner.spawn(network(runner).expect("started once"));
-    let (reset, panic) = (ota.reset_cause(), ota.last_panic());
-    let start = Start { settings, board, entropy: Some(secret), reset, panic, store };
+    let start = Start { settings, board, entropy: Some(secret), reset: ota.reset_cause(), store };
     let pin = Input::new(chip.GPIO9, InputConfig::default().with_pull(Pull::Up));
     spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));

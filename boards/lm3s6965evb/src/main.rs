@@ -102,7 +102,7 @@ fn main() -> ! {
 fn start(spawner: Spawner) {
     let board = Board { mac: eth::mac(), seed: entropy::of_host(), meta: META };
     let (settings, store) = settings::load_or_wait::<Uart0, _>(Store::new(Flash::find(), 0), board, flash::restart);
-    let start = Start { settings, board, entropy: entropy::of_host(), reset: reset::cause(), panic: None, store };
+    let start = Start { settings, board, entropy: entropy::of_host(), reset: reset::cause(), store };
     spawn_tasks(spawner, eth::start(), start);
     spawner.spawn(guard().expect("started once"));
     #[cfg(feature = "buttons")]

@@ -101,7 +101,7 @@ fn main() -> ! {
     let credentials = settings::credentials();
     let tls = credentials.map(|credentials| Tls { secure: &SECURE, time_server: tls::time_server(credentials) });
     // The board does not say why it started.
-    let start = Start { settings, board, entropy: entropy::of_host(), reset: Reset::Unknown, panic: None, store, tls };
+    let start = Start { settings, board, entropy: entropy::of_host(), reset: Reset::Unknown, store, tls };
     let executor = line_executor::start(WORK, |spawner| {
         spawn_tasks(spawner, card, start);
         spawner.spawn(guard().expect("started once"));

@@ -152,8 +152,7 @@ async fn work(chip: Peripherals, seed: [u8; 32], entropy: [u8; 32], tls: Option<
     );
     let (stack, runner) = thermometer::network(card, settings, &board);
     spawner.spawn(network(runner).expect("started once"));
-    let panic = ota.last_panic();
-    let start = Start { settings, board, entropy: Some(entropy), reset: ota.reset_cause(), panic, store, tls };
+    let start = Start { settings, board, entropy: Some(entropy), reset: ota.reset_cause(), store, tls };
     // The green LED.
     spawner.spawn(show(Output::new(chip.PB0, Level::Low, Speed::Low)).expect("started once"));
     let pin = ExtiInput::new(chip.PC13, chip.EXTI13, Pull::None, Irqs);

@@ -84,7 +84,7 @@ async fn main(spawner: Spawner) {
     watchdog.start(LONGEST);
     spawner.spawn(guard(watchdog).expect("started once"));
     let mut ota = Ota::start(Rp2040::new(chip.FLASH), &PRODUCT, OTA.take());
-    let (reset, panic) = (ota.reset_cause(), ota.last_panic());
+    let reset = ota.reset_cause();
 
     // The connections between RP2040 and CYW43439 on this board.
     let (power, select) = (Output::new(chip.PIN_23, Level::Low), Output::new(chip.PIN_25, Level::High));
@@ -125,7 +125,7 @@ async fn main(spawner: Spawner) {
     spawner.spawn(network(runner).expect("started once"));
     spawner.spawn(join(Station::new(control, stack, settings.wifi)).expect("started once"));
     let entropy = Some(random());
-    let start = Start { settings, board, entropy, reset, panic, store };
+    let start = Start { settings, board, entropy, reset, store };
     let pin = Input::new(chip.PIN_2, Pull::Up);
     spawner.spawn(lictor(spawner, stack, start, pin, ota).expect("started once"));
     spawner.spawn(listen(port).expect("started once"));

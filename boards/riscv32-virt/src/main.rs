@@ -60,7 +60,7 @@ fn start(spawner: Spawner) {
     let store = Store::new(HostFile::find(), 0);
     let (settings, store) = settings::load_or_wait::<Uart0, _>(store, board, store::restart);
     // The machine does not say why it started.
-    let start = Start { settings, board, entropy: entropy::of_host(), reset: Reset::Unknown, panic: None, store };
+    let start = Start { settings, board, entropy: entropy::of_host(), reset: Reset::Unknown, store };
     spawn_tasks(spawner, card, start);
 }
 

@@ -9,19 +9,10 @@ use agent_embedded::{
 };
 use embassy_net::driver::Driver;
 
-use crate::thermometer::Panic;
-
 /// Strength of the radio's signal in dBm; 0 if there is no radio or no signal.
 static SIGNAL: AtomicI32 = AtomicI32::new(0);
 /// Counts the traffic on the link, and detects other machines with our address.
 static TAP: Tap = Tap::new();
-
-/// Why the board started.
-pub(crate) struct Why {
-    pub reset: Reset,
-    /// Where it panicked before that, if it did.
-    pub panic: Option<Panic>,
-}
 
 /// A network card whose traffic is counted.
 pub type Metered<D> = Tapped<'static, D>;
@@ -55,20 +46,14 @@ pub(crate) fn begin(lictor: Handle) {
 
 /// Writes the check's output and returns its health, which is a warning if `low_bandwidth` is set and the link carries
 /// more than that allows.
-pub(crate) fn report(lictor: Handle, why: &Why, low_bandwidth: bool, output: &mut Text) -> Health {
+pub(crate) fn report(lictor: Handle, reset: Reset, low_bandwidth: bool, output: &mut Text) -> Health {
     let hour = lictor.last_hour().map(|hour| hour.traffic);
     let is_dear = low_bandwidth && hour.is_some_and(|hour| !hour.is_within(LOW_BANDWIDTH));
     let (uptime, writes) = (now().saturating_since(Instant::ZERO), lictor.counters().kept);
     let writes = cfg!(feature = "persist").then_some(writes);
     let rssi = i8::try_from(SIGNAL.load(Ordering::Relaxed)).ok().filter(|&dbm| dbm != 0);
-    let report = Report { reset: why.reset, uptime, writes, rssi, hour };
-    // Without the place of a panic, the report never has more bytes than the output.
-    #[cfg(feature = "update")]
-    let written = why.panic.is_some_and(|place| report.write_after_panic(place.text().as_str(), output).is_ok());
-    #[cfg(not(feature = "update"))]
-    let written = why.panic.is_some();
-    if !written {
-        let _ = report.write(output);
-    }
+    let report = Report { reset, uptime, writes, rssi, hour };
+    // The report never has more bytes than the output.
+    let _ = lictor.with_agent(|agent| report.write_for(agent, output));
     if is_dear { Health::Warning } else { Health::Passing }
 }

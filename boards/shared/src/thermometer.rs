@@ -69,13 +69,6 @@ pub type Network<D> = embassy_net::Runner<'static, Metered<D>>;
 /// The network stack itself needs two sockets: for DHCP and for name look-ups.
 type Resources = StackResources<{ SOCKETS + 2 }>;
 
-/// The place of a panic.
-#[cfg(feature = "update")]
-pub type Panic = agent_embedded::update::Panic;
-/// Only boards with OTA updates keep the place of a panic. This takes no memory.
-#[cfg(not(feature = "update"))]
-pub type Panic = core::convert::Infallible;
-
 /// What the application needs to know about the board.
 pub struct Start<F> {
     /// Its settings.
@@ -86,8 +79,6 @@ pub struct Start<F> {
     pub entropy: Option<[u8; 32]>,
     /// Why it started.
     pub reset: Reset,
-    /// Where it panicked before that, if it did.
-    pub panic: Option<Panic>,
     /// Where it saves its state.
     pub store: Store<F>,
     /// TLS for its RPC, if it has credentials.
@@ -154,7 +145,7 @@ fn begin<M: Memory, F: NorFlash>(
     start: &mut Start<F>,
     keeper: &mut StateKeeper<F>,
 ) -> Option<Handle> {
-    let Start { settings, reset, panic, .. } = *start;
+    let Start { settings, reset, .. } = *start;
     let saved = keeper.open(&mut start.store, settings);
     // Without entropy, the seed is made from the number of starts, so that nonces do not repeat. This is only possible
     // if the starts are counted in flash.
@@ -174,7 +165,7 @@ fn begin<M: Memory, F: NorFlash>(
         let name = agent.pool().local().name;
         log!(info, "agent {=str} up, start {=u64}, incarnation {=u32}", name, saved.epoch, incarnation);
     });
-    // With OTA updates, a more exact reason replaces it.
+    // `own` may replace it with a more exact reason, before the first report.
     lictor.set_start_reason(StartReason::Reset(reset));
     metered::begin(lictor);
     if lictor.command(Command::Register(&THERMOMETER)).is_err() {
@@ -198,8 +189,7 @@ fn begin<M: Memory, F: NorFlash>(
     spawner.spawn(agent(runner).expect("started once"));
     #[cfg(feature = "words")]
     spawner.spawn(crate::commands::obey(lictor).expect("started once"));
-    let why = metered::Why { reset, panic };
-    spawner.spawn(work(lictor, stack, why, settings.low_bandwidth).expect("started once"));
+    spawner.spawn(work(lictor, stack, reset, settings.low_bandwidth).expect("started once"));
     Some(lictor)
 }
 
@@ -250,7 +240,7 @@ fn celsius(tenths: i32) -> rpc::Text<24> {
 /// signals that the watchdog can be fed. If the agent no longer works, this task panics, which restarts the board at
 /// once.
 #[embassy_executor::task]
-async fn work(lictor: Handle, stack: Stack, why: metered::Why, low_bandwidth: bool) {
+async fn work(lictor: Handle, stack: Stack, reset: Reset, low_bandwidth: bool) {
     let mut liveness = if cfg!(feature = "radio") { Liveness::for_wifi() } else { Liveness::default() };
     while lictor.healthy() {
         #[cfg(feature = "faulty")]
@@ -263,7 +253,7 @@ async fn work(lictor: Handle, stack: Stack, why: metered::Why, low_bandwidth: bo
             crate::radio::DEAF.signal(());
         }
         let mut output = Text::new();
-        let health = metered::report(lictor, &why, low_bandwidth, &mut output);
+        let health = metered::report(lictor, reset, low_bandwidth, &mut output);
         if lictor.report(LOOP.id, health, &output).is_err() {
             log!(warn, "the board's check is not registered");
         }

@@ -221,7 +221,7 @@ fn update(run: &mut Run<'_>) -> Result<Outcome> {
     let seconds = start.elapsed().as_secs();
     ends(command, true)?;
     wait::check(!was_lost, || "the board has stopped answering while it wrote its flash".to_owned())?;
-    Ok(Outcome::Passed(format!("{seconds} s from the download to the trial; {}", run.is_healthy("reset=software")?)))
+    Ok(Outcome::Passed(format!("{seconds} s from the download to the trial; {}", run.is_healthy("reset=update")?)))
 }
 
 fn roll_back(run: &mut Run<'_>) -> Result<Outcome> {

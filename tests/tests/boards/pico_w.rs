@@ -239,16 +239,22 @@ fn tells_why() -> Result<()> {
     board.fault()?;
     has_started(&board, 3)?;
     site.tells("reset=panic 0x100")?;
+    let command = |args: &[&str]| -> Result<String> {
+        let address = format!("-http-addr={}", site.server.http.address());
+        let output =
+            Command::new(Program::Lictor.program()?).arg("device").args(args).args([&address, NAME]).output()?;
+        wait::check(output.status.success(), || format!("{output:?}"))?;
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    command(&["restart"])?;
+    site.tells("reset=requested")?;
 
     // The command finds the decoder beside its own program.
     subject::built("agent-log", "lictor-defmt")?;
     let elf = format!("-elf={}", firmware::built(pico::WIFI_NAME, &[]).display());
-    let output = Command::new(Program::Lictor.program()?)
-        .args(["device", "logs", &format!("-http-addr={}", site.server.http.address()), &elf, NAME])
-        .output()?;
-    let log = String::from_utf8_lossy(&output.stdout);
+    let log = command(&["logs", &elf])?;
     let found = ["src/commands.rs:", "as the serial port asked", "hard fault at 0x100"].map(|text| log.find(text));
-    wait::check(found[0].is_some() && found.is_sorted(), || format!("{output:?}"))
+    wait::check(found[0].is_some() && found.is_sorted(), || log)
 }
 
 #[test]

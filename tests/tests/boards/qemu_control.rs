@@ -91,6 +91,10 @@ fn a_board_restarts_blinks_and_shows_its_log_from_before_a_panic() -> Result<()>
     }
     follows("blinking for 60 s")?;
     restarts_once(&cluster, "oven")?;
+    wait::until("the reason in the check", TIMEOUT, || {
+        let checks = cluster.get("/v1/health/node/oven")?.to_string();
+        wait::check(checks.contains("reset=requested "), || checks)
+    })?;
     follows("up, start 3")?;
     let log = fs::read_to_string(cluster.path("followed"))?;
     wait::check(log.matches("blinking for").count() == 1, || log)

@@ -54,8 +54,10 @@ fn the_first_registration_has_the_start_and_is_not_repeated() {
     let config = Config { pool: PoolConfig { epoch: 12, ..world.agent.config.pool }, ..*world.agent.config };
     world.agent.config = Box::leak(Box::new(config));
     world.agent.report_start(world.now, true);
+    assert_eq!(world.agent.start_reason(), "");
     world.agent.set_start_reason(&["software"]);
     world.agent.set_start_reason(&["panic", "main.rs:83"]);
+    assert_eq!(world.agent.start_reason(), "panic main.rs:83");
     world.agent.set_meta(world.now, &[("room", "attic")]);
     world.meet_server();
     world.run(secs(600));
