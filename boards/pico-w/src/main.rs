@@ -100,9 +100,9 @@ async fn main(spawner: Spawner) {
     let (card, mut control, runner) = cyw43::new(state, power, bus, firmware::PROGRAM, firmware::BOARD).await;
     spawner.spawn(carry(runner).expect("started once"));
     control.init(firmware::COUNTRIES).await;
-    // While the radio sleeps, the access point keeps frames back for a tenth of a second or more, and other members wait
-    // for our answers. In this mode, it sleeps little.
-    control.set_power_management(PowerManagementMode::Performance).await;
+    // While the radio sleeps, the access point keeps frames back for a tenth of a second or more, and DNS clients and the
+    // service's own wait for our answers. Even `Performance` sleeps 20 ms after a frame. Staying awake costs about 35 mA.
+    control.set_power_management(PowerManagementMode::None).await;
 
     let board = Board { mac: control.address().await, seed: Some(random()), meta: META };
     let store = Store { flash: ota.flash(), keep: agent_rp2040::STATE, settings: agent_rp2040::SETTINGS };
