@@ -20,7 +20,7 @@ use agent_embedded::{
 };
 use agent_rp2040::{
     Flash, PolledPin, Rp2040, RunningWatchdog, random,
-    w5500::{BusMemory, SharedBus},
+    w5500::{BusMemory, SPI_HZ, SharedBus},
 };
 use static_cell::ConstStaticCell;
 // end
@@ -144,7 +144,7 @@ async fn main(spawner: Spawner) {
 
     // The connections between RP2040 and W5500 on this board.
     let mut config = spi::Config::default();
-    config.frequency = 33_000_000;
+    config.frequency = SPI_HZ;
     let bus = Spi::new(chip.SPI0, chip.PIN_18, chip.PIN_19, chip.PIN_16, chip.DMA_CH0, chip.DMA_CH1, Irqs, config);
     let chosen = Output::new(chip.PIN_17, Level::High);
     let (interrupt, reset) = (PolledPin(Input::new(chip.PIN_21, Pull::Up)), Output::new(chip.PIN_20, Level::High));

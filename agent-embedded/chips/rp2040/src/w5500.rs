@@ -13,6 +13,10 @@ use embedded_hal_async::{
     spi::{ErrorType, Operation, SpiDevice},
 };
 
+/// The clock for the SPI bus, in Hz. The chip takes 33 MHz, but jumper wires do not, and embassy-net-wiznet 0.3 panics if it
+/// reads a frame's length wrongly.
+pub const SPI_HZ: u32 = 10_000_000;
+
 /// The memory of a [`SharedBus`]. Keep it in a static.
 pub type BusMemory<D> = Mutex<NoopRawMutex, D>;
 

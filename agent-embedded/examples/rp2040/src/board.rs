@@ -6,7 +6,7 @@ use agent_embedded::{
 pub use agent_rp2040::{Flash, Rp2040 as Chip, STATE, random};
 use agent_rp2040::{
     PolledPin, RunningWatchdog as Watchdog,
-    w5500::{BusMemory, SharedBus},
+    w5500::{BusMemory, SPI_HZ, SharedBus},
 };
 use embassy_executor::Spawner;
 use embassy_futures::join::join3;
@@ -62,7 +62,7 @@ pub fn start() -> Parts {
     let guard = Guard::new(Watchdog::start(p.WATCHDOG));
     let mut chip = Chip::new(p.FLASH);
     let mut config = spi::Config::default();
-    config.frequency = 33_000_000;
+    config.frequency = SPI_HZ;
     let bus = Spi::new(p.SPI0, p.PIN_18, p.PIN_19, p.PIN_16, p.DMA_CH0, p.DMA_CH1, Irqs, config);
     let Ok(bus) = ExclusiveDevice::new(bus, Output::new(p.PIN_17, Level::High), Delay);
     let (interrupt, reset) = (PolledPin(Input::new(p.PIN_21, Pull::Up)), Output::new(p.PIN_20, Level::High));
