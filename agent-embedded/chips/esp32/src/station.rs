@@ -4,12 +4,15 @@ use core::ffi::c_char;
 
 use agent_embedded::{
     provision::Wifi,
+    update,
     wifi::{JoinError, Radio},
 };
 use esp_radio::wifi::{
     AuthenticationMethod, Config, DisconnectReason, WifiController, WifiError,
     sta::{ScanMethod, StationConfig},
 };
+
+use crate::Esp32;
 
 unsafe extern "C" {
     /// Sets the country, and whether an access point may name another one. Espressif's library has this function, and
@@ -55,11 +58,14 @@ impl Station {
     }
 
     /// Stops the radio and starts it again. Its library has no call for this, but does it after an invalid configuration.
+    ///
+    /// If it does not start, the board restarts. esp-radio 0.18 panics at any further call then, which would count as a crash.
     fn restart(&mut self) {
         let invalid = StationConfig::default().with_beacon_timeout(0);
         let _ = self.controller.set_config(&Config::Station(invalid));
         if self.controller.set_config(&Config::Station(self.network.clone())).is_err() {
-            defmt::warn!("the radio does not start again");
+            defmt::error!("the radio does not start again: restarting the board");
+            update::restart::<Esp32>();
         }
     }
 }
