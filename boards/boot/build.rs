@@ -8,9 +8,12 @@ fn main() {
     let slot = if env::var_os("CARGO_FEATURE_SECOND").is_some() { "0x100FF000" } else { "0x10004000" };
     let is_stm32 = env::var_os("CARGO_FEATURE_STM32H743").is_some();
     let (origin, length) = if is_stm32 { ("0x08000000", "128K") } else { ("0x10000100", "8K - 0x100") };
-    for (folder, origin, length) in [("boot", origin, length), ("slot", slot, "1004K")] {
+    // The stack must spare the firmware's log ring. On the STM32H743, it is in RAM that the firmware does not use. On the
+    // RP2040, it is at the top, where the firmware has its own.
+    let ram = if is_stm32 { "128K" } else { "264K" };
+    for (folder, origin, length, ram) in [("boot", origin, length, ram), ("slot", slot, "1004K", "128K")] {
         let text = format!(
-            "MEMORY\n{{\n  FLASH : ORIGIN = {origin}, LENGTH = {length}\n  RAM : ORIGIN = 0x20000000, LENGTH = 128K\n}}\n"
+            "MEMORY\n{{\n  FLASH : ORIGIN = {origin}, LENGTH = {length}\n  RAM : ORIGIN = 0x20000000, LENGTH = {ram}\n}}\n"
         );
         let folder = out.join(folder);
         fs::create_dir_all(&folder)
