@@ -3,8 +3,10 @@
 #![no_std]
 #![no_main]
 
-use agent_embedded::provision::{MAX_IMAGE, Settings, Wifi};
+use agent_embedded::provision::{MAX_IMAGE, MoreSettings, Settings};
 use agent_embedded::sleeping::{Device, Exchange, MAX_DATAGRAM, Memory, PORT, Progress, Report, Status};
+use agent_embedded::wifi::{JoinError, Radio as _};
+use agent_esp32::Station;
 use embassy_executor::Spawner;
 use embassy_net::udp::{PacketMetadata, UdpSocket};
 use embassy_net::{Ipv4Address, Runner, Stack, StackResources};
@@ -13,7 +15,7 @@ use embedded_storage::ReadStorage;
 use esp_hal::gpio::{Input, InputConfig, Pull};
 use esp_hal::rtc_cntl::{Rtc, sleep::TimerWakeupSource};
 use esp_hal::{interrupt::software::SoftwareInterruptControl, timer::timg::TimerGroup};
-use esp_radio::wifi::{self, Interface, WifiController, sta::StationConfig};
+use esp_radio::wifi::{self, Interface};
 use esp_storage::FlashStorage;
 use static_cell::StaticCell;
 
@@ -53,12 +55,14 @@ async fn main(spawner: Spawner) {
     let memory = unsafe { (&raw const MEMORY).read() };
     let mut exchange = Exchange::new(device, memory, Report { status, within: WITHIN, text });
 
-    let (mut radio, interfaces) = wifi::new(chip.WIFI, Default::default()).expect("the radio starts");
+    let (radio, interfaces) = wifi::new(chip.WIFI, Default::default()).expect("the radio starts");
+    let country = MoreSettings::decode(&page).unwrap_or_default().country;
+    let mut radio = Station::new(radio, settings.wifi, country).expect("the settings have a Wi-Fi network");
     let resources = RESOURCES.init_with(StackResources::new);
     // A fixed address in the settings saves the time and the energy that DHCP takes.
     let (stack, runner) = embassy_net::new(interfaces.station, settings.network.into(), resources, memory.count.into());
     spawner.spawn(network(runner).expect("started once"));
-    let reported = with_timeout(AWAKE, report(&mut exchange, &mut radio, stack, settings.wifi)).await;
+    let reported = with_timeout(AWAKE, report(&mut exchange, &mut radio, stack)).await;
     let is_answered = reported.unwrap_or(false);
     let sleep = exchange.finish(is_answered);
     defmt::info!("{=str}, answered: {=bool}, and now sleep for {=u32} s", text, is_answered, sleep);
@@ -68,13 +72,21 @@ async fn main(spawner: Spawner) {
     Rtc::new(chip.LPWR).sleep_deep(&[&TimerWakeupSource::new(core::time::Duration::from_secs(sleep.into()))])
 }
 
-/// Joins the network and reports. Returns whether a gateway has answered.
-async fn report(exchange: &mut Exchange<'_>, radio: &mut WifiController<'_>, stack: Stack<'_>, wifi: Wifi<'_>) -> bool {
-    let station = StationConfig::default().with_ssid(wifi.name).with_password(wifi.password.into());
-    radio.set_config(&wifi::Config::Station(station)).expect("name and password are valid");
-    while radio.connect_async().await.is_err() {
+/// Joins the network. An access point that refuses the radio may accept another power.
+async fn join(radio: &mut Station) {
+    let mut refusals = 0;
+    loop {
+        radio.set_power(Station::POWERS[refusals % Station::POWERS.len()]);
+        let Err(why) = radio.join().await else { return };
+        defmt::warn!("cannot join the Wi-Fi network: {=str}", why.as_str());
+        refusals += usize::from(why == JoinError::Refused);
         Timer::after_millis(100).await;
     }
+}
+
+/// Joins the network and reports. Returns whether a gateway has answered.
+async fn report(exchange: &mut Exchange<'_>, radio: &mut Station, stack: Stack<'_>) -> bool {
+    join(radio).await;
     stack.wait_config_up().await;
 
     let (mut places, mut buffers) = ([[PacketMetadata::EMPTY; 2]; 2], [[0; 2 * MAX_DATAGRAM]; 2]);
