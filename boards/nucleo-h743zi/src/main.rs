@@ -92,6 +92,8 @@ async fn main(_spawner: Spawner) {
     static BUFFERS: ConstStaticCell<TlsBuffers> = ConstStaticCell::new(TlsBuffers::EMPTY);
 
     let mut chip = embassy_stm32::init(clocks());
+    // Otherwise the processor waits for the flash. The data cache stays off, because Ethernet's DMA would not see through it.
+    cortex_m::Peripherals::take().expect("main runs once").SCB.enable_icache();
     let mut generator = Rng::new(chip.RNG.reborrow(), Irqs);
     let [seed, entropy, secret] = [(); 3].map(|()| entropy::draw(|out| generator.fill_bytes(out)));
     drop(generator);
