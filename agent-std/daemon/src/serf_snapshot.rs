@@ -208,6 +208,10 @@ pub fn incarnation() -> u32 {
     u32::try_from(now.as_secs().saturating_sub(YEAR_2020)).unwrap_or(0)
 }
 
+/// The pauses before further attempts to join a member that accepts connections. They end well before the ten seconds after which
+/// a leader takes a missing board for dead.
+const REJOIN_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(3)];
+
 /// Joins the members of the last run until all that can be reached are members again. Usually one of them is enough,
 /// because it knows all others. But a device knows only some members, and members that are not found in time are
 /// removed from the catalog. The core joins one seed after the other, so we test in parallel which ones can be reached.
@@ -219,30 +223,56 @@ pub async fn rejoin<K: MachineKind>(handle: Handle<K>, seeds: Vec<Seed>) {
     let name = |seed: &SocketAddr| names.get(seed).map_or("", String::as_str);
     let dial = async |seed| matches!(timeout(DIAL_TIMEOUT, tcp_to(seed, None)).await, Ok(Ok(_)));
     let mut reached = Reached::new(names.keys().copied().collect(), dial);
-    let (mut known, mut joined_any) = (HashSet::new(), false);
+    let mut known = HashSet::new();
+    let mut failed = Vec::new();
     while let Some(seed) = reached.next().await {
         if known.contains(&seed) {
             continue;
         }
-        let text = seed.to_string();
-        log::info!("serf: Attempting re-join to previously known node: {}: {seed}", name(&seed));
-        let joined = handle
-            .finish(move |machine, now| machine.command(now, Command::Join { seed: &text, ignore_old: true }))
-            .await;
-        match joined {
-            Ok(Outcome::Joined(1..)) => {
-                log::info!("serf: Re-joined to previously known node: {}: {seed}", name(&seed));
-                joined_any = true;
-                let Ok(members) = handle.with(|machine, _| addresses(machine.pool())).await else { return };
+        match join_one(&handle, name(&seed), seed).await {
+            Some(members) => known = members,
+            None => failed.push(seed),
+        }
+        reached.waiting.retain(|seed| !known.contains(seed));
+    }
+    // A board accepts one connection at a time, and may still have been closing that of the test.
+    for pause in REJOIN_PAUSES {
+        failed.retain(|seed| !known.contains(seed));
+        if failed.is_empty() {
+            break;
+        }
+        tokio::time::sleep(pause).await;
+        for seed in &failed {
+            if !known.contains(seed)
+                && let Some(members) = join_one(&handle, name(seed), *seed).await
+            {
                 known = members;
-                reached.waiting.retain(|seed| !known.contains(seed));
             }
-            Ok(_) => {}
-            Err(error) => log::debug!("joining {seed} again: {error}"),
         }
     }
-    if !joined_any {
+    if known.is_empty() {
         log::warn!("serf: Failed to re-join any previously known node");
+    }
+}
+
+/// Returns the addresses of all live members if the join has worked.
+async fn join_one<K: MachineKind>(handle: &Handle<K>, name: &str, seed: SocketAddr) -> Option<HashSet<SocketAddr>> {
+    let text = seed.to_string();
+    log::info!("serf: Attempting re-join to previously known node: {name}: {seed}");
+    let joined =
+        handle.finish(move |machine, now| machine.command(now, Command::Join { seed: &text, ignore_old: true })).await;
+    match joined {
+        Ok(Outcome::Joined(1..)) => {
+            log::info!("serf: Re-joined to previously known node: {name}: {seed}");
+            let mut members = handle.with(|machine, _| addresses(machine.pool())).await.ok()?;
+            members.insert(seed);
+            Some(members)
+        }
+        Ok(_) => None,
+        Err(error) => {
+            log::debug!("joining {seed} again: {error}");
+            None
+        }
     }
 }
 
