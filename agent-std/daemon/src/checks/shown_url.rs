@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 const HIDDEN: &str = "xxxxx";
 /// The value of a parameter is hidden if its name ends with one of these words.
-const SECRET_WORDS: [&str; 8] = ["password", "passwd", "pass", "pwd", "secret", "token", "apikey", "api_key"];
+const SECRET_WORDS: [&str; 9] =
+    ["password", "passwd", "pass", "pwd", "secret", "token", "apikey", "api_key", "api-key"];
 
 /// A URL without its secrets.
 pub(super) struct ShownUrl {
@@ -15,6 +16,8 @@ pub(super) struct ShownUrl {
 
 impl ShownUrl {
     pub fn new(url: &str, has_credentials: bool) -> Self {
+        // No server gets the fragment, and web apps keep tokens there.
+        let url = url.split_once('#').filter(|(_, fragment)| fragment.contains('=')).map_or(url, |(sent, _)| sent);
         let Some((start, query)) = url.split_once('?') else {
             return ShownUrl { text: url.to_owned(), has_credentials };
         };
@@ -91,6 +94,7 @@ mod tests {
         assert_eq!(url.as_str(), "http://h/token=a?user=b&loginPass=xxxxx&passing&access_token=xxxxx&tokens=1");
         let url = ShownUrl::new("http://h/?user=a;password=b;c;next=d", false);
         assert_eq!(url.as_str(), "http://h/?user=a;password=xxxxx;next=d");
+        assert_eq!(ShownUrl::new("http://h/?api-key=a#token=b", false).as_str(), "http://h/?api-key=xxxxx");
     }
 
     #[test]
