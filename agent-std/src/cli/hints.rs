@@ -104,9 +104,13 @@ pub fn after(context: &Context<'_>, spec: &Spec, failure: &Failure) -> Option<St
     }
     let failed = context.terminal.failed.lock().ok()?.take()?;
     let command = context.product.command();
-    let own = Server::of_user(context);
-    if let Some(server) = own.filter(|server| failed.kind == ErrorKind::NotListening && !server.answers()) {
-        return Some(format!("your server is not running: `{} setup` starts it", server.command(context)));
+    let is_explained =
+        failed.kind == ErrorKind::NotListening || (failed.kind == ErrorKind::Denied && failed.remote.token.is_none());
+    if let Some(server) = Server::of_user(context).filter(|server| is_explained && !server.answers()) {
+        return Some(format!(
+            "your own server does not answer: `{} setup` starts it, or says why not",
+            server.command(context)
+        ));
     }
     match failed.kind {
         ErrorKind::NotListening if failed.status == 0 => Some(format!(

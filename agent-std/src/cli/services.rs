@@ -135,6 +135,11 @@ fn surprise(context: &Context<'_>, client: &Client, service: &Value) -> Vec<Stri
     if name.len() > 63 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         found.push(format!("DNS will not find {name:?}: use 1 to 63 letters, digits and dashes"));
     }
+    let url = service["check"]["http"].as_str().and_then(|url| url.parse::<hyper::Uri>().ok());
+    let is_elsewhere = |host: &str| !["localhost", "[::1]"].contains(&host) && !host.starts_with("127.");
+    if text("address").is_none() && url.as_ref().and_then(hyper::Uri::host).is_some_and(is_elsewhere) {
+        found.push(format!("DNS returns this node's address for {name}. If it runs on another machine, add -address"));
+    }
     let id = text("id").unwrap_or(name);
     let known = client.find::<Known>(&format!("/v1/agent/service/{}", url::escape_path(id)), &[]).ok().flatten();
     if let Some(Known { port }) = known
@@ -187,6 +192,10 @@ fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
         return Err("-http is empty, so the service would have no check: write -http=/".to_owned());
     }
     let text = |flag: &str| flags::value(matches, flag).unwrap_or_default();
+    if text("address").contains('/') && (flags::is_on(matches, "tcp") || text("http").starts_with('/')) {
+        return Err("-address takes a host name or an IP address. Write the port into -port, and the path into -http"
+            .to_owned());
+    }
     let meta: Map<String, Value> =
         flags::pairs(matches, "meta")?.into_iter().map(|(key, value)| (key, value.into())).collect();
     let mut service = json!({
@@ -312,6 +321,9 @@ mod tests {
             }),
             (&["services", "register", "-name=a", "-interval=1s"], "-interval needs -http or -tcp\n"),
             (&["services", "register", "-name=a", "-tcp"], "-tcp needs -port\n"),
+            (&["services", "register", "-name=a", "-address=http://nas", "-port=80", "-http=/"], {
+                "-address takes a host name or an IP address. Write the port into -port, and the path into -http\n"
+            }),
             (&["services", "register", "-name=a", "-port=1", "-tcp", "-http=/"], "-http cannot be used with -tcp\n"),
             (&["services", "deregister"], "Service deregistration requires at least one argument or -id.\n"),
             (

@@ -91,6 +91,16 @@ fn another_agent_is_never_overwritten() {
         run("! test -e $OWN && test -z \"$(ls /etc/lictor)\" && rmdir /var/lib/lictor/raft"),
         run("sudo lictor setup && fails 'needs root' lictor setup"),
         run("echo '# mine' >> /etc/lictor/boards.hcl && sudo lictor setup && grep mine /etc/lictor/boards.hcl"),
+        // A mistake in the master copy stops nothing, and can be corrected there.
+        run(
+            "cp /run/lictor.pid before && echo 'node_meta {' > $OWN/cluster/server-1/my.hcl && fails my.hcl sudo lictor setup",
+        ),
+        run("echo 'addresses { http = \"127.0.0.1\" }' > $OWN/cluster/server-1/my.hcl"),
+        run("fails 'must also have unix://' sudo lictor setup && cmp before /run/lictor.pid"),
+        run(
+            "echo 'addresses { http = \"127.0.0.1 10.0.0.1 unix:///run/lictor/http.sock\" }' > $OWN/cluster/server-1/my.hcl",
+        ),
+        run("sudo lictor setup && curl --fail 10.0.0.1:8500/v1/status/leader"),
         run("fails 'must begin with https://' sudo lictor notify setup ntfy.sh/topic"),
         run("fails 'Nothing was changed' sudo lictor notify setup http://127.0.0.1:9/"),
         run("fails 'invalid duration' sudo lictor notify setup -after=soon http://127.0.0.1:9/"),
@@ -147,6 +157,16 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("lictor device setup -board=emulated -keep-token -node-meta=room=attic pump"),
         ShowsInstead("server-1", "lictor catalog nodes -node-meta=room:attic", "pump"),
     ]);
+}
+
+#[test]
+fn a_single_server_finds_its_board_after_each_restart() {
+    let restart = [
+        run("lictor setup -stop && lictor setup"),
+        ShowsInstead("server-1", "cat $OWN/server.log", "Re-joined to previously known node: oven"),
+    ];
+    let start = [run("lictor setup && lictor device setup -board=emulated oven")];
+    on_a_machine(&[&start[..], &restart.repeat(6)].concat());
 }
 
 #[test]

@@ -163,13 +163,20 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Returns the directory to write to. That of `setup` is only taken if one of its servers is listed, because the user may
 /// also want a second cluster.
-fn directory(context: &Context<'_>, matches: &ArgMatches, given: &str) -> Result<PathBuf, String> {
+fn directory(context: &mut Context<'_>, matches: &ArgMatches, given: &str) -> Result<PathBuf, String> {
     let servers = flags::values(matches, "server");
     let found = cluster_directory(context, given);
     let is_listed = |config: &Config| {
         servers.iter().any(|text| text.rsplit('=').next().and_then(|address| address.parse().ok()) == config.address)
     };
     if !folder::configs(&found)?.iter().any(is_listed) {
+        if found != Path::new(given) {
+            context.complain(&format!(
+                "Warning: no -server is a machine of your cluster in {}, so this is another cluster, in ./{given}. If an \
+                 address is mistyped, delete that directory",
+                found.display()
+            ));
+        }
         return Ok(PathBuf::from(given));
     }
     check_agent(context, matches, given).map(|()| found)

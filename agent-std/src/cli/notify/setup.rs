@@ -17,14 +17,12 @@ use crate::cli::{
     flags,
     input::{bounded, short},
     interrupt::Interrupt,
-    nested,
     setup::{
         control,
         home::Home,
         install::file_names,
         server::{NAME, Server},
     },
-    validate,
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {
@@ -160,15 +158,13 @@ fn text_of(settings: &Map<String, Value>) -> String {
 }
 
 /// Installs the file, and sends the test message.
-fn apply(context: &mut Context<'_>, server: &mut Server) -> Result<(), String> {
-    // An invalid file would keep the server from its next start.
-    nested::quietly(context, &validate::SPEC, &[server.master_dir().display().to_string()])?;
+fn apply(context: &Context<'_>, server: &mut Server) -> Result<(), String> {
     control::reload(context, server, FILE)?;
     super::send_test(&server.connect(context, &server.management_token())?.client.with_timeout(super::TIMEOUT))
         .map(drop)
 }
 
-fn revert(context: &mut Context<'_>, server: &mut Server, path: &Path, before: Option<&[u8]>) -> Result<(), String> {
+fn revert(context: &Context<'_>, server: &mut Server, path: &Path, before: Option<&[u8]>) -> Result<(), String> {
     match before {
         Some(before) => folder::write(path, &String::from_utf8_lossy(before))?,
         None => fs::remove_file(path)
@@ -206,6 +202,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::nested;
 
     fn changed(present: Value, url: Option<&str>, flags: &[&str]) -> Value {
         let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();

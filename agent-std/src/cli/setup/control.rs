@@ -12,7 +12,7 @@ use bytes::Bytes;
 use hyper::Method;
 
 use super::{
-    install::{Copied, copy_files},
+    install::{Copied, check, copy_files},
     server::{Runner, Server},
 };
 use crate::cli::{background::Background, context::Context};
@@ -35,16 +35,22 @@ pub(super) fn has_service() -> bool {
 /// # Errors
 /// A file cannot be copied, or the server does not start. The text has the cause, or says where to find it.
 pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bool, String> {
-    let copied = install(context, server)?;
-    let must_start = !copied.changed.is_empty() || !server.answers();
+    for name in install(server, None)?.conflicts {
+        context.complain(&format!(
+            "Warning: {} was changed by hand, so it stays. Merge {} into it, or delete it and repeat this command",
+            server.config_dir().join(&name).display(),
+            server.master_dir().join(&name).display()
+        ));
+    }
+    let must_start = server.record.needs_restart || !server.answers();
     if server.record.runner == Runner::Systemd {
         systemctl(&["enable", "--quiet", "lictor"])?;
     }
     if must_start {
         restart(context, server)?;
+        server.record.needs_restart = false;
+        server.save()?;
     }
-    server.record.installed = copied.hashes;
-    server.save()?;
     Ok(must_start)
 }
 
@@ -52,18 +58,11 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
 ///
 /// # Errors
 /// A file cannot be copied, was also changed by hand, or the server refuses it.
-pub(in crate::cli) fn reload(context: &mut Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
-    let copied = copy_files(server)?;
-    if copied.conflicts.iter().any(|name| name == file) {
+pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &str) -> Result<(), String> {
+    if install(server, Some(file))?.conflicts.iter().any(|name| name == file) {
         let path = server.config_dir().join(file);
         return Err(format!("{} was changed by hand. Edit that file, or delete it and repeat this", path.display()));
     }
-    // Other files may need a restart, so the next `setup` must still see them as changed.
-    match copied.hashes.get(file) {
-        Some(hash) => server.record.installed.insert(file.to_owned(), hash.clone()),
-        None => server.record.installed.remove(file),
-    };
-    server.save()?;
     if server.record.runner == Runner::Systemd {
         // This lets the agent read new files, but does not wait for it.
         systemctl(&["reload", "lictor"])?;
@@ -105,15 +104,15 @@ pub(super) fn systemctl(args: &[&str]) -> Result<(), String> {
     Err(format!("`systemctl {}` failed: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }
 
-fn install(context: &mut Context<'_>, server: &Server) -> Result<Copied, String> {
+/// Copies the files if they are valid, and notes whether they need a restart. The one that is `reloaded` does not.
+fn install(server: &mut Server, reloaded: Option<&str>) -> Result<Copied, String> {
+    check(server, &server.master_dir())?;
     let copied = copy_files(server)?;
-    for name in &copied.conflicts {
-        context.complain(&format!(
-            "Warning: {} was changed by hand, so it stays. Merge {} into it, or delete it and repeat this command",
-            server.config_dir().join(name).display(),
-            server.master_dir().join(name).display()
-        ));
-    }
+    server.record.needs_restart |= copied.changed.iter().any(|name| Some(name.as_str()) != reloaded);
+    server.record.installed.clone_from(&copied.hashes);
+    server.save()?;
+    // It may also have files of the user's own.
+    check(server, &server.config_dir())?;
     Ok(copied)
 }
 

@@ -6,6 +6,10 @@ use agent_base::{
     text::{hex, io_error_text},
     whole_file,
 };
+use agent_config::{
+    Settings,
+    load::{self, Sources},
+};
 use sha2::{Digest as _, Sha256};
 
 use super::{home::Home, server::Server};
@@ -14,9 +18,9 @@ use crate::cli::input::short;
 /// The state of the config directory after [`copy_files`].
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Copied {
-    /// For [`Record::installed`](super::server::Record::installed), once the server has read the files.
+    /// For [`Record::installed`](super::server::Record::installed).
     pub hashes: BTreeMap<String, String>,
-    /// The files that differ from what the server has read.
+    /// The files that differ from those in the record.
     pub changed: Vec<String>,
     /// The files that were changed in both places. They were not copied.
     pub conflicts: Vec<String>,
@@ -57,6 +61,23 @@ pub(in crate::cli) fn copy_files(server: &Server) -> Result<Copied, String> {
         copied.changed.push(name.clone());
     }
     Ok(copied)
+}
+
+/// Checks the config files in `folder`, so that a mistake does not stop a server that runs.
+///
+/// # Errors
+/// They are invalid, or would take the socket away through which commands reach the server.
+pub(in crate::cli) fn check(server: &Server, folder: &Path) -> Result<(), String> {
+    let failed = |why: String| format!("Error in the config files of {}: {}", folder.display(), why.trim_end());
+    let written = load::read_all(&Sources { paths: vec![folder.to_owned()], ..Sources::default() });
+    let settings = written.and_then(load::Loaded::whole).and_then(|written| Settings::resolve(written, false));
+    if settings.map_err(failed)?.http.iter().any(|listen| listen.to_string() == server.http_address()) {
+        return Ok(());
+    }
+    Err(failed(format!(
+        "addresses.http must also have {}, through which commands reach the server",
+        server.http_address()
+    )))
 }
 
 /// Whether a file in the config directory is the one that was copied there.
@@ -113,7 +134,7 @@ mod tests {
         }
         assert_eq!(copy_files(&server).unwrap().changed.len(), 5);
         let copied = copy_files(&server).unwrap();
-        assert_eq!(copied.changed.len(), 5, "the server has not read them yet");
+        assert_eq!(copied.changed.len(), 5, "the record does not have them yet");
         server.record.installed = copied.hashes;
         assert!(copy_files(&server).unwrap().changed.is_empty());
 

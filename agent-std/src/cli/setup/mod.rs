@@ -61,8 +61,8 @@ pub(super) const SPEC: Spec = Spec {
     ours: true,
 };
 
-/// The config file that gives commands their way to the server.
-const FILE: &str = "setup.hcl";
+/// The config file that gives commands their way to the server. It is read first, so that the user's own settings count.
+const FILE: &str = "00-setup.hcl";
 /// The longest path of a Unix socket on Linux and macOS, in bytes.
 const LONGEST_SOCKET: usize = 103;
 
@@ -240,7 +240,7 @@ fn write_files(context: &Context<'_>, server: &Server) -> Result<(), String> {
     }
     let mut text = format!(
         "# Commands send your token only to this socket, because any user can open a TCP port while the server is down.\n\
-         # To listen on another address, add it to this list.\n\
+         # If you set this list in another file, keep the socket in it.\n\
          addresses {{\n  http = {}\n}}\n",
         Value::from(format!("127.0.0.1 {}", server.http_address()))
     );
@@ -282,5 +282,7 @@ fn report(context: &mut Context<'_>, server: &Server, state: &str, how_often: &s
             context.say(&format!("\nBoards store this address, so reserve {address} for this machine in your router."))
         }
     }
-    context.say(&format!("\nNext, add a board:\n\n    {command} device setup"));
+    if !fs::read_dir(folder::board(&server.home.cluster(), "")).is_ok_and(|mut boards| boards.next().is_some()) {
+        context.say(&format!("\nNext, add a board:\n\n    {command} device setup"));
+    }
 }

@@ -43,8 +43,11 @@ pub(in crate::cli) struct Record {
     format: u32,
     pub runner: Runner,
     pub address: IpAddr,
-    /// The SHA-256 of each config file, as the server last read it.
+    /// The SHA-256 of each file that was copied to the config directory.
     pub installed: BTreeMap<String, String>,
+    /// Whether the server has not read all of them yet.
+    #[serde(default)]
+    pub needs_restart: bool,
 }
 
 /// The server of this user.
@@ -56,7 +59,10 @@ pub(in crate::cli) struct Server {
 impl Server {
     /// Describes a server that has no files yet.
     pub fn new(home: Home, runner: Runner, address: IpAddr) -> Self {
-        Server { home, record: Record { format: FORMAT, runner, address, installed: BTreeMap::new() } }
+        Server {
+            home,
+            record: Record { format: FORMAT, runner, address, installed: BTreeMap::new(), needs_restart: false },
+        }
     }
 
     /// Returns the server of `home`, or `None` if `setup` has not run there.

@@ -414,7 +414,7 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
         context.say(&format!("These have not joined yet, and cannot register services until they do: {names}"));
     }
     if let Some(address) = web_ui(api) {
-        context.say(&format!("\nThe web UI is at {address}. Log in there with this token."));
+        context.say(&format!("\nThe web UI is at {address}. Log in there with the management token."));
     }
     if management.exists() && Server::address_for(context, folder).is_none() {
         context.say(&format!(
