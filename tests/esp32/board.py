@@ -1,4 +1,4 @@
-"""A board that is flashed, started, updated and crashed.
+"""A board for `test_boot.py` that is flashed, started, updated and crashed.
 
 There is no network, so no order reaches the firmware. `begin_trial` and `confirm` stand in for that part of the
 updater: they write the image and the record, and call the firmware's own function to write `otadata`. That call relies
@@ -11,19 +11,15 @@ import re
 import struct
 
 import layout
-from chips import CHIPS
+from access_point import AccessPoint
+from chips import CHIPS, POWER_ON, SOFTWARE, WATCHDOG
+from clock import Clock
 from defmt import Decoder
 from elf import Elf
 from flash import SIZE as FLASH_SIZE
-from flash import Flash
 from layout import Record
 from machine import Machine
 from radio import Radio
-
-# Causes of a reset, as the chips number them.
-POWER_ON = 0x01
-SOFTWARE = 0x03
-WATCHDOG = {"reset core": 0x09, "reset system": 0x10}
 
 # States of an entry in `otadata`.
 NEW, VALID = 0, 2
@@ -57,12 +53,7 @@ class Files:
 
     def flashed(self):
         """Returns the flash after `lictor device flash`."""
-        flash = Flash()
-        flash.load(0, layout.for_4_mb(self.boot_loader))
-        flash.load(layout.PARTITION_TABLE, layout.partition_table(self.partitions))
-        flash.load(self.address("ota_0"), self.image)
-        flash.load(self.address("settings"), self.settings)
-        return flash
+        return layout.flashed(self.boot_loader, self.partitions, self.image, self.settings)
 
 
 class Board:
@@ -107,7 +98,8 @@ class Board:
     def start_and_join(self):
         """Powers the chip on, and runs until the firmware tries to join a network. Returns the radio."""
         self._reset(POWER_ON)
-        radio = Radio(self.machine, self.files.firmware)
+        self.machine.stop_at(self.files.firmware.symbols["esp_wifi_connect_internal"], "join")
+        radio = Radio(self.machine, self.files.firmware, AccessPoint(), Clock())
         reason = self.machine.run()
         assert reason == "join", (reason, self.files.decoder.lines(self.machine.peripherals.serial))
         return radio

@@ -1,12 +1,17 @@
-"""The processor and its memory, from one reset to the next. It has no interrupts."""
+"""The processor and its memory, from one reset to the next. `interrupts.py` adds its interrupts."""
 
 import ctypes
 import hashlib
+from collections.abc import Callable
 
-from unicorn import UC_ARCH_RISCV, UC_HOOK_CODE, UC_HOOK_INTR, UC_MODE_RISCV32, UC_PROT_ALL, Uc, UcError
+from unicorn import UC_ARCH_RISCV, UC_HOOK_CODE, UC_HOOK_INTR, UC_MODE_RISCV32, UC_PROT_ALL
 from unicorn.riscv_const import UC_RISCV_REG_A0, UC_RISCV_REG_PC, UC_RISCV_REG_RA, UC_RISCV_REG_SP, UC_RISCV_REG_X0
+from unicorn.unicorn_py3.unicorn import Uc, UcError
 
 import peripherals
+from chips import Chip
+from elf import Elf
+from flash import Flash
 
 RTC_MEMORY = 0x5000_0000
 FLASH_WINDOW_SIZE = 16 << 20
@@ -20,11 +25,24 @@ SYSTEM_OPCODE = 0x73
 CYCLE_COUNTERS = (0x7E2, 0x802)
 
 # Functions of the ROM that only wait, or that control hardware which is not emulated.
-SKIPPED = """
-    ets_delay_us uart_tx_wait_idle uart_tx_flush ets_sha_enable ets_sha_disable ets_sha_starts ROM_Boot_Cache_Init
-    Cache_Enable_ICache Cache_Disable_ICache Cache_Suspend_ICache Cache_Resume_ICache Cache_Invalidate_ICache_All
-    Cache_Invalidate_Addr
-""".split()
+SKIPPED = [
+    "ets_delay_us",
+    "uart_tx_wait_idle",
+    "uart_tx_flush",
+    "ets_sha_enable",
+    "ets_sha_disable",
+    "ets_sha_starts",
+    "ROM_Boot_Cache_Init",
+    "Cache_Enable_ICache",
+    "Cache_Disable_ICache",
+    "Cache_Suspend_ICache",
+    "Cache_Resume_ICache",
+    "Cache_Invalidate_ICache_All",
+    "Cache_Invalidate_Addr",
+]
+
+# It gets the first four arguments of a function of the chip.
+Handler = Callable[[int, int, int, int], int | None]
 
 
 class Stuck(Exception):
@@ -34,10 +52,12 @@ class Stuck(Exception):
 class Machine:
     """A chip just after a reset. `programs` are the ELF files of its ROM and of the firmware."""
 
-    def __init__(self, chip, programs, flash, rtc_memory, reset_cause):
+    def __init__(
+        self, chip: Chip, programs: list[Elf], flash: Flash, rtc_memory: ctypes.Array[ctypes.c_char], reset_cause: int
+    ) -> None:
         self.chip = chip
         self.programs = programs
-        self.stop_reason = None
+        self.stop_reason: str | None = None
         self.uc = Uc(UC_ARCH_RISCV, UC_MODE_RISCV32)
         self.peripherals = peripherals.Peripherals(chip, flash, reset_cause, self._map_page, lambda: self.stop("reset"))
         self._map_memory(rtc_memory)
@@ -51,71 +71,84 @@ class Machine:
         self.uc.reg_write(UC_RISCV_REG_PC, rom.symbols["main"])
         self.stop_at(RETURN_ADDRESS, "returned")
 
-    def run(self):
+    def run(self) -> str:
         """Runs until something calls `stop`, and returns the reason."""
+        reason = self.resume(TIMEOUT_SECONDS)
+        if reason is None:
+            raise self._stuck("the processor hangs")
+        return reason
+
+    def resume(self, timeout_seconds: int = 0) -> str | None:
+        """Like `run`, but returns None if the processor waits for an interrupt, or after a timeout other than 0."""
         self.stop_reason = None
         try:
-            self.uc.emu_start(self.uc.reg_read(UC_RISCV_REG_PC), 0, timeout=TIMEOUT_SECONDS * 1_000_000)
+            self.uc.emu_start(self.uc.reg_read(UC_RISCV_REG_PC), 0, timeout=timeout_seconds * 1_000_000)
         except UcError as error:
-            raise self._stuck(error) from None
-        if self.stop_reason is None:
-            raise self._stuck("the processor hangs")
+            raise self._stuck(str(error)) from None
         return self.stop_reason
 
-    def stop(self, reason):
-        """Ends `run`."""
+    def stop(self, reason: str) -> None:
+        """Ends `run`. If a load or a store has caused this, the next run repeats that instruction."""
         self.stop_reason = reason
         self.uc.emu_stop()
 
-    def call(self, address, *arguments):
+    def call(self, address: int, *arguments: int) -> str:
         """Runs a function of the firmware instead of the code that has stopped. Returns why it has ended."""
-        for number, value in enumerate(arguments):
-            self.uc.reg_write(UC_RISCV_REG_A0 + number, value)
         self.uc.reg_write(UC_RISCV_REG_RA, RETURN_ADDRESS)
-        self.uc.reg_write(UC_RISCV_REG_PC, address)
+        self.jump(address, *arguments)
         return self.run()
 
-    def push(self, data):
+    def jump(self, address: int, *arguments: int) -> None:
+        """Continues with a function, which returns to the caller of the current one."""
+        for number, value in enumerate(arguments):
+            self.uc.reg_write(UC_RISCV_REG_A0 + number, value)
+        self.uc.reg_write(UC_RISCV_REG_PC, address)
+
+    def leave(self, result: int) -> None:
+        """Returns from a function that has just begun."""
+        self.jump(self.uc.reg_read(UC_RISCV_REG_RA), result & 0xFFFF_FFFF)
+
+    def push(self, data: bytes) -> int:
         """Copies bytes to the stack, and returns their address."""
-        address = self.uc.reg_read(UC_RISCV_REG_SP) - len(data) & ~15
+        address: int = self.uc.reg_read(UC_RISCV_REG_SP) - len(data) & ~15
         self.uc.reg_write(UC_RISCV_REG_SP, address)
         self.uc.mem_write(address, data)
         return address
 
-    def read(self, address, length):
+    def read(self, address: int, length: int) -> bytes:
         """Returns bytes of the memory."""
         return bytes(self.uc.mem_read(address, length))
 
-    def write(self, address, data):
+    def write(self, address: int, data: bytes) -> None:
         """Changes bytes of the memory."""
         self.uc.mem_write(address, data)
 
-    def result(self):
+    def result(self) -> int:
         """Returns what the last function has returned."""
-        return self.uc.reg_read(UC_RISCV_REG_A0)
+        return int(self.uc.reg_read(UC_RISCV_REG_A0))
 
-    def watch(self, address, callback):
+    def watch(self, address: int, callback: Handler) -> None:
         """Calls `callback` with the first four arguments whenever the function at `address` begins."""
 
-        def hook(*_):
+        def hook(*_: object) -> None:
             callback(*(self.uc.reg_read(UC_RISCV_REG_A0 + number) for number in range(4)))
 
         self.uc.hook_add(UC_HOOK_CODE, hook, begin=address, end=address)
 
-    def stop_at(self, address, reason):
+    def stop_at(self, address: int, reason: str) -> None:
         """Ends `run` before the instruction at `address`."""
         self.watch(address, lambda *_: self.stop(reason))
 
-    def replace(self, address, function):
+    def replace(self, address: int, function: Handler) -> None:
         """Replaces the function at `address`. If `function` returns None, the caller gets 0."""
+        self.watch(address, lambda *arguments: self.leave(function(*arguments) or 0))
 
-        def callback(*arguments):
-            self.uc.reg_write(UC_RISCV_REG_A0, function(*arguments) or 0)
-            self.uc.reg_write(UC_RISCV_REG_PC, self.uc.reg_read(UC_RISCV_REG_RA))
+    def place(self, address: int) -> str:
+        """Returns an address with the name of its function."""
+        names = filter(None, (program.function_at(address) for program in self.programs))
+        return f"{address:#x} ({next(names, 'no symbol')})"
 
-        self.watch(address, callback)
-
-    def _map_memory(self, rtc_memory):
+    def _map_memory(self, rtc_memory: ctypes.Array[ctypes.c_char]) -> None:
         # Unicorn does not keep the buffers alive.
         self.buffers = [ctypes.create_string_buffer(size) for size, _ in self.chip.memory]
         for buffer, (size, views) in zip(self.buffers, self.chip.memory):
@@ -124,15 +157,18 @@ class Machine:
         self.uc.mem_map_ptr(RTC_MEMORY, len(rtc_memory), UC_PROT_ALL, ctypes.addressof(rtc_memory))
         for window in self.chip.flash_windows:
             self.uc.mem_map(window, FLASH_WINDOW_SIZE)
-        self.uc.mmio_map(peripherals.BASE, peripherals.SIZE, self.peripherals.read, None, self.peripherals.write, None)
+        for block in filter(None, [peripherals.REGISTERS, self.chip.core_registers]):
+            base = block.start
+            self.uc.mmio_map(base, len(block), self.peripherals.read, base, self.peripherals.write, base)
 
-    def _map_page(self, offset, data):
+    def _map_page(self, offset: int, data: bytes) -> None:
         for window in self.chip.flash_windows:
             self.uc.mem_write(window + offset, data)
 
-    def _replace_rom_functions(self, symbols):
-        hashes, analog = {}, self.peripherals.analog
-        replacements = {
+    def _replace_rom_functions(self, symbols: dict[str, int]) -> None:
+        hashes: dict[int, hashlib._Hash] = {}
+        analog = self.peripherals.analog
+        replacements: dict[str, Handler] = {
             **dict.fromkeys(SKIPPED, lambda *_: None),
             "uart_tx_one_char": lambda byte, *_: self.peripherals.print(byte),
             # The accelerator for SHA-256.
@@ -146,7 +182,7 @@ class Machine:
         for name in replacements.keys() & symbols.keys():
             self.replace(symbols[name], replacements[name])
 
-    def _on_exception(self, uc, cause, _data):
+    def _on_exception(self, uc: Uc, cause: int, _data: object) -> None:
         """Emulates an access to a control register that only Espressif's cores have. The PC is already behind it."""
         instruction = int.from_bytes(self.read(uc.reg_read(UC_RISCV_REG_PC) - 4, 4), "little")
         if cause != ILLEGAL_INSTRUCTION or instruction & 0x7F != SYSTEM_OPCODE or not instruction >> 12 & 7:
@@ -155,11 +191,8 @@ class Machine:
             value = self.peripherals.advance(16_000) if instruction >> 20 in CYCLE_COUNTERS else 0
             uc.reg_write(UC_RISCV_REG_X0 + destination, value)
 
-    def _stuck(self, what):
-        def place(register):
-            address = self.uc.reg_read(register)
-            names = filter(None, (program.function_at(address) for program in self.programs))
-            return f"{address:#x} ({next(names, 'no symbol')})"
-
+    def _stuck(self, what: str) -> Stuck:
+        place = self.place(self.uc.reg_read(UC_RISCV_REG_PC))
+        caller = self.place(self.uc.reg_read(UC_RISCV_REG_RA))
         output = bytes(self.peripherals.serial[-600:])
-        return Stuck(f"{what} at {place(UC_RISCV_REG_PC)}, called from {place(UC_RISCV_REG_RA)}, after {output}")
+        return Stuck(f"{what} at {place}, called from {caller}, after {output!r}")

@@ -2,6 +2,8 @@
 
 import struct
 
+from flash import Flash
+
 # Offsets of registers.
 COMMAND = 0x00
 ADDRESS = 0x04
@@ -44,13 +46,13 @@ ID = bytes([0x20, 0x40, 0x16])
 class Spi:
     """The controller with its flash. Each command is complete at once."""
 
-    def __init__(self, registers, base, flash):
+    def __init__(self, registers: dict[int, int], base: int, flash: Flash) -> None:
         self.registers = registers
         self.base = base
         self.flash = flash
         self.is_writable = False
 
-    def execute(self, command):
+    def execute(self, command: int) -> None:
         """Handles a write to the register COMMAND."""
         command &= ~PROGRAMS_OR_ERASES
         if command == USER:
@@ -60,7 +62,7 @@ class Spi:
             self._send(BUILT_IN[command], self._get(ADDRESS) >> 24)
         self.registers[self.base + COMMAND] = 0
 
-    def _send(self, opcode, length):
+    def _send(self, opcode: int, length: int) -> None:
         address = self._get(ADDRESS) & 0xFF_FFFF
         if opcode in READS:
             self._receive(self.flash.read(address, (self._get(RECEIVE_BITS) + 1) // 8))
@@ -82,9 +84,9 @@ class Spi:
             # Such as WAKE_UP, and reads of the other status registers.
             self._receive(b"")
 
-    def _get(self, offset):
+    def _get(self, offset: int) -> int:
         return self.registers.get(self.base + offset, 0)
 
-    def _receive(self, data):
+    def _receive(self, data: bytes) -> None:
         for offset, word in zip(BUFFER, struct.unpack("<16I", data.ljust(64, b"\0"))):
             self.registers[self.base + offset] = word

@@ -84,7 +84,7 @@ class FirstStart(Case):
     def test_main_tries_to_join_the_network_of_its_settings(self):
         board = Board(files, files.flashed())
         radio = board.start_and_join()
-        self.assertEqual((radio.is_started, radio.ssid, radio.country), (True, "workshop", "DE"))
+        self.assertEqual((radio.is_started, radio.ssid, radio.country), (True, b"workshop", b"DE"))
 
     def test_the_watchdog_runs_before_the_radio_starts(self):
         actions = ("reset core", "reset system") if files.chip is C6 else ("reset system", "off")
