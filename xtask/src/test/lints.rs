@@ -6,7 +6,7 @@ use std::{process::Command, sync::OnceLock, thread};
 use super::{
     areas::Area,
     build::{self, LONG},
-    semver,
+    python, semver,
     skipped::{self, if_long},
     systems, workflows,
 };
@@ -83,6 +83,7 @@ fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
         }
         ends.push(licences());
         ends.push(types());
+        ends.push(python::check());
         ends.push(workflows::check());
         // They check the links of the docs and the workflow's matrix. A whole run has them among its test programs.
         if areas != Area::ALL {

@@ -12,6 +12,7 @@ mod areas;
 mod build;
 mod lints;
 mod programs;
+mod python;
 mod semver;
 mod skipped;
 mod systems;
