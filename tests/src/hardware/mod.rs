@@ -1,5 +1,5 @@
-//! `cargo xtask hardware-test`: nine steps with one board, in a secure cluster whose keys are thrown away. The test `hardware` runs
-//! them on an emulated Pico W and Nucleo.
+//! `cargo xtask hardware-test`: nine steps with one board, in a secure cluster whose keys are thrown away. The tests `esp32`,
+//! `hardware` and `nucleo` run them on an emulated ESP32-C3, Pico W and Nucleo.
 
 mod monitor;
 mod real;

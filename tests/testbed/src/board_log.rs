@@ -1,7 +1,7 @@
 //! The log of an emulated board, as text.
 
 use std::{
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Read},
     path::Path,
     process::{Child, ChildStdout, Command, Stdio},
     sync::{
@@ -39,9 +39,19 @@ impl Log {
             let (log, name, elf) = (self.clone(), name.to_owned(), elf.to_owned());
             move || log.decode(&name, &elf, stdout)
         });
+        self.add_lines(name, stderr);
+    }
+
+    /// Like [`Log::follow`], for an emulator that writes only text.
+    pub(crate) fn follow_text(self: &Arc<Self>, name: &str, emulator: &mut Child) {
+        self.add_lines(name, emulator.stdout.take().expect("piped"));
+        self.add_lines(name, emulator.stderr.take().expect("piped"));
+    }
+
+    fn add_lines(self: &Arc<Self>, name: &str, text: impl Read + Send + 'static) {
         let (log, name) = (self.clone(), name.to_owned());
         thread::spawn(move || {
-            BufReader::new(stderr).lines().map_while(|line| line.ok()).for_each(|line| log.push(&name, line));
+            BufReader::new(text).lines().map_while(|line| line.ok()).for_each(|line| log.push(&name, line));
         });
     }
 

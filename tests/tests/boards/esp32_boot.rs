@@ -1,24 +1,9 @@
 //! The start of the ESP32 boards in an emulator: the chip's ROM, Espressif's boot loader and our firmware, with trials, rollbacks
 //! and power cuts. The cases are in `tests/esp32/test_boot.py`.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{path::Path, process::Command};
 
-use agent_tests::{Result, firmware, peers::root, skip, subject::Program, wait};
-
-/// Downloads the emulator, the ROMs and the boot loaders, and returns their folder. Skips the test if this machine cannot.
-fn install() -> Result<PathBuf> {
-    let folder = root().join("target/esp32");
-    let output = Command::new("bash").arg(root().join("tests/esp32/install.sh")).arg(&folder).output()?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    match output.status.code() {
-        Some(0) => Ok(folder),
-        Some(2) => skip::test(&errors),
-        _ => Err(errors.into_owned().into()),
-    }
-}
+use agent_tests::{Result, esp32::Tools, firmware, peers::root, subject::Program, wait};
 
 /// Runs a command, and returns its standard output.
 fn run(command: &mut Command) -> Result<String> {
@@ -41,13 +26,12 @@ fn sign_and_provision(board: &str, elf: &Path, folder: &Path) -> Result<()> {
 }
 
 fn passes(board: &'static str) -> Result<()> {
-    let (tools, folder) = (install()?, tempfile::tempdir()?);
+    let (tools, folder) = (Tools::install_or_skip()?, tempfile::tempdir()?);
     let elf = firmware::built(board, &[]);
     sign_and_provision(board, elf, folder.path())?;
-    let mut python = Command::new(tools.join("venv/bin/python"));
-    // Without `-B`, Python writes its cache beside the scripts.
-    python.current_dir(folder.path()).arg("-B").arg(root().join("tests/esp32/test_boot.py")).arg(board);
-    print!("{}", run(python.arg(tools.join("espflash")).arg(elf).args(["release.update", "board.img"]))?);
+    let mut python = tools.script("test_boot.py");
+    python.current_dir(folder.path()).arg(board);
+    print!("{}", run(python.arg(tools.espflash()).arg(elf).args(["release.update", "board.img"]))?);
     Ok(())
 }
 

@@ -12,6 +12,8 @@ mod boot_loader;
 mod c_archive;
 mod c_library;
 #[cfg(feature = "long")]
+mod esp32;
+#[cfg(feature = "long")]
 mod esp32_boot;
 mod flash_tools;
 mod fleet;

@@ -77,6 +77,8 @@ pub const MODULES: &[Module] = &[
     module("consul_command", Cli, 20),
     module("current_client", Servers, 10),
     module("current_consul", Servers, 30),
+    // Building their firmware takes minutes.
+    Module { name: "esp32", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
     module("expensive_reads", Servers, 15),
     module("fleet", Boards, 150),
