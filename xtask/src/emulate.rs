@@ -1,4 +1,4 @@
-//! `cargo xtask emulate`: runs firmware for an RP2040 or the Nucleo in an emulator, as a board of the user's cluster.
+//! `cargo xtask emulate`: runs firmware for an ESP32, an RP2040 or the Nucleo in an emulator, as a board of the user's cluster.
 
 use std::process::Command;
 

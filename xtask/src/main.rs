@@ -35,7 +35,8 @@ Usage: cargo xtask <task>
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options
   demo [--ota]     start servers and emulated boards, and show an outage or an OTA update; `--help` lists the options
   emulate --settings IMAGE ELF
-                   emulate an RP2040 (needs Node.js) or a Nucleo (Renode) with your firmware, as a board of your cluster
+                   emulate an ESP32-C3 or C6 (needs Python), an RP2040 (Node.js) or a Nucleo (Renode) with your firmware,
+                   as a board of your cluster
   firmware         build and run boards' firmware; `cargo xtask firmware` lists the actions
   package [--all]  build a Debian package, an archive and a container image for this machine's processor
                    --all: also for the others, and everything else of a release
