@@ -39,13 +39,16 @@ const MAX_TEXT: usize = MAX_CONTENT - OVERHEAD;
 /// Ends a message that was cut.
 const CUT: &str = "...";
 
+/// Whether a panic is being handled. Formatting its message may panic too.
+static IS_NESTED: AtomicBool = AtomicBool::new(false);
+
 /// Logs a panic, keeps its place for [`Ota::last_panic`](crate::update::Ota::last_panic), and restarts the board. No other
 /// task or interrupt handler runs any more.
 #[cfg(feature = "update")]
 pub fn panicked<C: Chip>(info: &PanicInfo<'_>) -> ! {
     CriticalSectionMutex::new(()).lock(|()| {
         // This comes first, because formatting the message may hang.
-        if let Some(place) = info.location() {
+        if let Some(place) = info.location().filter(|_| !IS_NESTED.load(Relaxed)) {
             C::write_panic(Panic::new(place.file(), place.line()).encode());
         }
         log_panic(info);
@@ -63,9 +66,6 @@ pub fn faulted<C: Chip>(address: u32, caller: u32, ring: &LogRing) -> ! {
 
 /// Logs two errors: the place of a panic, and its message. Each has at most 224 bytes of text.
 pub fn log_panic(info: &PanicInfo<'_>) {
-    /// Formatting a message may panic too.
-    static IS_NESTED: AtomicBool = AtomicBool::new(false);
-
     if let Some(place) = info.location() {
         log_place(place);
     }
