@@ -129,10 +129,25 @@ fn follows_its_access_point_and_is_updated_despite_a_power_cut(model: Model) -> 
     has_logged(&board, "starts release 0 in slot 0, reset: power-on", 2)?;
     site.is_healthy_with(&[("release", "1"), ("reset", "software")])?;
 
+    // Its watched key arrives during a download.
+    let seen = board.log.lines();
+    let release = site.owner.sign(model.name, 2, elf.parent().unwrap())?;
+    std::thread::scope(|scope| -> Result<()> {
+        let rollout = scope.spawn(|| site.roll_out(&release).map_err(|error| error.to_string()));
+        wait::until("the download", TIMEOUT, || {
+            let meta = &site.cluster.get(&format!("/v1/catalog/node/{NODE}"))?["Node"]["Meta"];
+            wait::check(text(meta, "update").starts_with("2 loading"), || meta.to_string())
+        })?;
+        site.cluster.manage(&["kv", "put", "thermo/message", "during"])?;
+        board.log.wait_for_new(seen, "bytes: during", TIMEOUT);
+        assert_eq!(board.log.count("trying release 2"), 0, "the key has only arrived after the download");
+        Ok(rollout.join().unwrap().map(drop)?)
+    })?;
+
     let seen = board.log.lines();
     board.power_cycle()?;
-    board.log.wait_for_new(seen, "starts release 1 in slot 1, reset: power-on", TIMEOUT);
-    site.is_healthy_with(&[("release", "1"), ("reset", "power-on")])
+    board.log.wait_for_new(seen, "starts release 2 in slot 0, reset: power-on", TIMEOUT);
+    site.is_healthy_with(&[("release", "2"), ("reset", "power-on")])
 }
 
 #[test]
@@ -150,7 +165,9 @@ fn rolls_back_a_release_that_panics_and_one_that_hangs(model: Model) -> Result<(
     let site = Site::start(model)?;
     let board = site.board(&programs, WIFI, &site.provision(&["-remote"])?)?;
     site.is_healthy_with(&[("release", "0"), ("secured_by", "remote")])?;
-    assert!(site.cluster.sees(NODE, Status::Alive).is_err(), "it is no member");
+    let members = site.cluster.get("/v1/agent/members")?.to_string();
+    assert!(members.contains("server-1"), "{members}");
+    assert!(!members.contains(NODE), "{members}");
     site.is_found_by(site.cluster.servers[0].dns)?;
 
     for (number, fault, reset) in [(1, Fault::Panics, "software"), (2, Fault::Hangs, "watchdog")] {
@@ -161,6 +178,11 @@ fn rolls_back_a_release_that_panics_and_one_that_hangs(model: Model) -> Result<(
         has_logged(&board, &format!("starts release {number} in slot 1"), 1)?;
         site.is_healthy_with(&[("release", "0"), ("update", &format!("{number} returned")), ("reset", reset)])?;
     }
+    site.cluster.manage(&["device", "restart", NODE])?;
+    wait::until("the reason of the restart", TIMEOUT, || {
+        let list = site.cluster.manage(&["device", "list"])?;
+        wait::check(list.contains("requested"), || list)
+    })?;
     has_logged(&board, "a fault of this release", 1)?;
     site.is_found_by(site.cluster.servers[0].dns)
 }
