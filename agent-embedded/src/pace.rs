@@ -20,7 +20,7 @@ const FRAME: usize = 1514;
 /// waits there instead.
 ///
 /// The stack sends one ARP request a second, and a host that is switched off would take them all. This type drops the
-/// packets for a host that does not answer, and asks for it less and less often, down to every 15 s. After 3 s without an
+/// packets for a host that does not answer, and asks for it less and less often, down to twice in 30 s. After 3 s without an
 /// answer, connecting to it fails with `ConnectionReset`. That also holds for the firmware's own sockets. The network's
 /// task needs 1.5 KB of stack for it.
 ///

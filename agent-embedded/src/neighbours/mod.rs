@@ -29,8 +29,9 @@ pub(crate) type Tenths = u16;
 const ANSWER: Tenths = 9;
 /// A neighbour counts as dead after this time without an answer, as in Linux.
 const DEAD: Tenths = 30;
-/// The pause between two requests is a quarter of the time without an answer, up to this.
-const LONGEST_PAUSE: Tenths = 150;
+/// The pause before a request is half of the time without an answer, up to this. After a long pause, two requests follow each
+/// other, because a radio that dozes may miss the first one every time.
+const LONGEST_PAUSE: Tenths = 290;
 /// The router is asked again after this time, which is half of that for which the stack remembers it.
 const REFRESH: Tenths = 300;
 /// Number of silent neighbours that are remembered. The stack itself asks for any others, once a minute.
@@ -60,6 +61,8 @@ struct Silent {
     asked: Tenths,
     /// Whether the stack has got the placeholder since that request.
     is_replaced: bool,
+    /// Whether that request is the first of two.
+    is_first: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -162,13 +165,13 @@ impl Neighbours {
         // If more neighbours are dead than there are places, they must not displace each other with a request each time.
         let Some(silent) = self.remember(ip, false) else { return false };
         // With this limit, the age does not wrap around.
-        let age = now.wrapping_sub(silent.since).min(4 * LONGEST_PAUSE);
+        let age = now.wrapping_sub(silent.since).min(2 * LONGEST_PAUSE);
         silent.since = now.wrapping_sub(age);
         let waited = now.wrapping_sub(silent.asked);
-        let pause = (age / 4).max(ANSWER);
+        let pause = (age / 2).max(ANSWER);
         // Only a recent request counts. After an older one, the connection waits for the answer to the next.
-        let is_dead = age >= DEAD && (ANSWER..pause.max(DEAD)).contains(&waited);
-        let is_due = waited >= pause;
+        let is_dead = age >= DEAD && !silent.is_first && (ANSWER..pause.max(DEAD)).contains(&waited);
+        let is_due = waited >= pause || (silent.is_first && waited >= ANSWER);
         if is_due {
             silent.ask(now);
         }
@@ -209,15 +212,20 @@ impl Neighbours {
         }
         if self.silent.is_full() {
             let unused = self.silent.iter().position(|silent| now.wrapping_sub(silent.asked) > 2 * LONGEST_PAUSE);
-            self.silent.swap_remove(unused.or(is_urgent.then_some(SILENT - 1))?);
+            // Otherwise the latest one gives way, unless that is the router.
+            let latest = SILENT - 1 - usize::from(self.find(self.router.station.ip) == Some(SILENT - 1));
+            self.silent.swap_remove(unused.or(is_urgent.then_some(latest))?);
         }
-        self.silent.push(Silent { ip, since: now, asked: now.wrapping_sub(ANSWER), is_replaced: true }).ok()?;
+        self.silent
+            .push(Silent { ip, since: now, asked: now.wrapping_sub(ANSWER), is_replaced: true, is_first: false })
+            .ok()?;
         self.silent.last_mut()
     }
 }
 
 impl Silent {
     fn ask(&mut self, now: Tenths) {
+        self.is_first = now.wrapping_sub(self.asked) >= DEAD;
         self.asked = now;
         self.is_replaced = false;
     }

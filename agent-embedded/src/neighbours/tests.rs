@@ -56,6 +56,9 @@ struct Link {
     /// How long an answer takes.
     delay: u64,
     is_down: bool,
+    /// Hosts only answer a request that follows another within two seconds.
+    is_drowsy: bool,
+    last_request: u64,
     /// Frames for the board, each with its time.
     arriving: VecDeque<(u64, Vec<u8>)>,
     /// The hosts for which a broadcast has asked.
@@ -71,7 +74,8 @@ impl Link {
         if bytes[12..14] == [8, 6] {
             let host = bytes[41];
             self.asked.extend(is_broadcast.then_some(host));
-            if self.alive.contains(&host) {
+            let pause = self.now - core::mem::replace(&mut self.last_request, self.now);
+            if self.alive.contains(&host) && (!self.is_drowsy || pause < 2 * SECOND) {
                 let reply = arp(frame::REPLY, host, station(OWN));
                 self.arriving.push_back((self.now + self.delay, reply));
             }
@@ -340,7 +344,7 @@ fn a_connection_to_a_dead_host_is_reset_within_seconds() {
     for pause in [SECOND, 10 * SECOND, 10 * SECOND, MINUTE, 5 * MINUTE] {
         board.wait(pause);
         let attempt = board.check(ip(PRINTER));
-        assert!(matches!(attempt, Attempt::Reset(0..=SECOND)), "{attempt:?} after {pause} ms");
+        assert!(matches!(attempt, Attempt::Reset(0..=THIRD_SEGMENT)), "{attempt:?} after {pause} ms");
     }
 }
 
@@ -366,13 +370,28 @@ fn a_host_that_announces_its_return_passes_its_next_check() {
 }
 
 #[test]
-fn a_host_that_returns_silently_is_found_within_15_seconds() {
-    for outage in (120..135).step_by(3) {
+fn a_host_that_returns_silently_is_found_within_30_seconds() {
+    for outage in (120..150).step_by(3) {
         let mut board = Board::new();
         board.miss_the_printer(outage * SECOND);
         board.link().alive.insert(PRINTER);
-        board.wait(15 * SECOND);
+        board.wait(30 * SECOND);
         assert!(matches!(board.check(ip(PRINTER)), Attempt::Arrived(0..=SECOND)), "after {outage} s");
+    }
+}
+
+#[test]
+fn a_host_that_misses_each_first_request_is_found_again() {
+    for interval in [SECOND, 20 * SECOND, 5 * MINUTE] {
+        let mut board = Board::new();
+        board.miss_the_printer(2 * MINUTE);
+        board.link().alive.insert(PRINTER);
+        board.link().is_drowsy = true;
+        let since = board.now();
+        while !matches!(board.check(ip(PRINTER)), Attempt::Arrived(_)) {
+            assert!(board.now() <= since + 31 * SECOND + interval, "with a check every {interval} ms");
+            board.wait(interval);
+        }
     }
 }
 
@@ -385,7 +404,7 @@ fn a_host_that_takes_seconds_to_answer_is_not_dead() {
 
 #[test]
 fn a_router_is_found_again_after_its_outage_and_at_once_after_that_of_the_link() {
-    for (is_down, limit) in [(false, 15 * SECOND), (true, SECOND)] {
+    for (is_down, limit) in [(false, 30 * SECOND), (true, SECOND)] {
         let mut board = Board::new();
         let socket = board.udp();
         assert!(board.reaches(socket, SERVER));

@@ -71,10 +71,10 @@ fn dead_neighbours_cost_only_their_own_checks() -> Result<()> {
     all_show("printer", "critical")?;
     println!("{} runs of the healthy check", runs.get());
     assert!(runs.get() >= 20, "the healthy check has run {} times", runs.get());
-    // Each board asks every 15 s.
+    // Each board asks twice in 30 s, so the recording has up to three such pairs.
     for scanner in [first_scanner, second_scanner] {
         let broadcasts = switch.count_arp_broadcasts(scanner);
-        assert!((1..=5 * CHECKERS.len()).contains(&broadcasts), "{broadcasts} broadcasts for {scanner}");
+        assert!((1..=6 * CHECKERS.len()).contains(&broadcasts), "{broadcasts} broadcasts for {scanner}");
     }
 
     printer_board.power_on();
