@@ -181,7 +181,8 @@ fn alert_with_apprise(mut machine: Machine, services: &[&str]) -> Result<()> {
     let lines = services.iter().map(line).collect::<Option<Vec<_>>>().ok_or("a service has no line")?.join("\n");
     let lines = lines.replace("BOT_TOKEN/CHAT_ID", "123:TOKEN/456").replace("WORKFLOW_HOST", SERVICE_HOSTS[4]);
     fs::write(opt.join("etc/lictor/apprise.txt"), lines)?;
-    fs::write(opt.join("etc/lictor/check.hcl"), r#"check { name = "smoke", ttl = "9m" }"#)?;
+    // It fails at once. A check without a first result would only cause an alert after 30 s.
+    fs::write(opt.join("etc/lictor/check.hcl"), r#"check { name = "smoke", tcp = "127.0.0.1:9", interval = "1s" }"#)?;
 
     fs::write(opt.join("hosts"), format!("127.0.0.1 localhost {}\n", SERVICE_HOSTS.join(" ")))?;
     succeeds(machine.host.command("mount").args(["--bind", "/opt/hosts", "/etc/hosts"]))?;
