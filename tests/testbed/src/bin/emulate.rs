@@ -173,7 +173,7 @@ fn check_firmware(elf: &[u8]) -> std::result::Result<Chip, &'static str> {
         return chip.ok_or("is not for an ESP32-C3 or ESP32-C6 with esp-hal");
     }
     let chip = FLASH.into_iter().find_map(|(chip, start)| has_part(start).then_some(chip));
-    chip.ok_or("does not start an RP2040 or STM32H743: use the program for the first slot, not the second")
+    chip.ok_or("is for no chip that this emulates, or for the second slot instead of the first. `lictor device flash` starts QEMU's boards")
 }
 
 #[cfg(test)]
