@@ -1,0 +1,49 @@
+//! The commands that the test runs beside those of the pages, or in their place.
+
+/// Starts an agent without ACLs.
+pub const OPEN: &str = "lictor agent -config-dir=/etc/lictor -data-dir=/var/lib/lictor -retry-join=10.0.0.1";
+/// Copies the settings of the servers.
+pub const COPY: &str = "for n in 1 2 3; do scp -r cluster/server-$n/. root@10.0.0.$n:/etc/lictor; done";
+pub const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
+    "check": {"http": "http://127.0.0.1:8080/", "interval": "1s"}}}' > web.json"#;
+/// Registers a node with a service and a failing check.
+pub const OVEN: &str = r#"curl --fail -X PUT 127.0.0.1:8500/v1/catalog/register -d '{"Node": "oven", "Address": "10.0.0.9",
+    "Service": {"Service": "web"}, "Check": {"CheckID": "temperature", "Status": "critical", "Output": "too hot"}}'"#;
+/// Creates a token for the service `web`, and writes its secret into the service's file.
+pub const INSERT_WEB_TOKEN: &str = r#"secret=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')
+    sed -i "s/SECRET/$secret/" /etc/lictor/web.hcl"#;
+/// Announces an MQTT lamp that is online.
+pub const LAMP: &str = r#"mosquitto_pub -r -t lamp/status -m online && mosquitto_pub -r -t homeassistant/light/lamp/config \
+    -m '{"availability_topic": "lamp/status", "device": {"identifiers": "0x01", "name": "Kitchen Lamp"}}'"#;
+/// Defines the service `shop` with a sidecar.
+pub const SHOP: &str = "echo 'service {\nname = \"shop\"\nport = 8080\nconnect { sidecar_service {} }\n}' > shop.hcl";
+/// Debian's service of dnsmasq, with the file of the page.
+pub const DNSMASQ: &str = "dnsmasq --keep-in-foreground --local-service --conf-file=/etc/dnsmasq.d/consul";
+/// A router that knows one name of the internet.
+pub const ROUTER: &str = "dnsmasq --keep-in-foreground --conf-file=/dev/null --no-resolv --bind-interfaces \
+                      --listen-address=10.0.0.254 --address=/example.com/192.0.2.1";
+pub const FOUND: &str = "dig +short @127.0.0.1 -p 8600 web.service.consul";
+pub const GONE: &str = "[ -z \"$(dig +short @127.0.0.1 -p 8600 web.service.consul)\" ] && echo gone";
+
+/// Asks for the service until the file `restarted` exists, and then 50 times more.
+pub const LOOKS: &str = "sh -c 'n=0; while [ $n -lt 50 ]; do dig +short @127.0.0.1 -p 8600 web.service.consul | grep . || \
+                     echo missed; [ -e restarted ] && n=$((n + 1)); sleep 0.02; done > looks; echo over >> looks'";
+
+/// What the package does when it is installed.
+pub const INSTALL: &str =
+    "useradd --system --home-dir /var/lib/lictor lictor && install -d -g lictor /etc/consul.d /etc/lictor";
+/// What systemd does with the folder for data.
+pub const OWN_DATA: &str = "chown -R lictor /var/lib/lictor";
+/// What the package's unit starts, with its user.
+pub const UNIT: &str = concat!(
+    "setpriv --reuid=lictor --regid=lictor --clear-groups env DAEMON_ARGS=-config-dir=/etc/consul.d \
+     sh -c \"exec $(sed -n 's,^ExecStart=/usr/bin/,,p' ",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../packaging/lictor.service)\""
+);
+/// Lets unbound answer on an address of its own, and without Debian's other files, which need data of the service.
+pub const OTHER_ADDRESS: &str = "echo 'include: /etc/unbound/unbound.conf.d/consul.conf\nserver:\n interface: 127.0.0.2
+ chroot: \"\"\n username: \"\"' > /etc/unbound/own.conf && echo nameserver 127.0.0.2 > /etc/resolv.conf";
+/// Settings of a cluster of Consul.
+pub const CONSULS_SETTINGS: &str =
+    "echo 'disable_update_check = true\nretry_join = [\"10.0.0.1\"]' > /etc/consul.d/own.hcl";
