@@ -6,6 +6,7 @@
 use crate::peer::{Peer, Version};
 
 const V0_2: Version = Version(0, 2, 0);
+const V0_3: Version = Version(0, 3, 0);
 
 /// Something that older agents lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub enum Marker {
 impl Feature {
     /// Boards that do not gossip.
     pub const REMOTE_BOARDS: Self = Feature::since("remote boards", V0_2);
+    /// Sites. An older server shows a board the nodes of all sites.
+    pub const SITES: Self = Feature::since("sites", V0_3);
     /// The history, silences, and boards that were provisioned and have not joined.
     pub const HISTORY: Self = Feature::since("the history and silences", V0_2);
     /// `device restart`, `identify` and `logs`.

@@ -34,6 +34,8 @@ pub fn follows_the_manual() -> Result<()> {
     an_existing_token_gets_the_role(&cluster)?;
     a_board_is_removed(&cluster)?;
     deleted_rights_are_restored(&cluster)?;
+    a_board_keeps_its_site(&cluster)?;
+    a_table_has_sites(&cluster)?;
     a_device_reports(&cluster, port)?;
     cluster.servers[0].set(&json!({ "lictor": { "devices": devices, "board_channel": false } }))?;
     cluster.restart()?;
@@ -174,6 +176,52 @@ fn deleted_rights_are_restored(cluster: &SecureCluster) -> Result<()> {
     })?;
     lose("policy", "lictor-board-hot")?;
     says(cluster.run(&["device", "remove", "-cluster=cluster", "hot"]), "and deleted its token")
+}
+
+fn a_board_keeps_its_site(cluster: &SecureCluster) -> Result<()> {
+    let has = |flags: &[&str], site: &[&str]| has_sites(cluster, &cluster.provision("pump", flags)?, site);
+    refuses(cluster.provision("pump", &["-site="]), "one DNS label")?;
+    refuses(cluster.provision("pump", &["-site=acme", "-node-meta=site:other"]), "but the board's site is acme")?;
+    refuses(cluster.run(&["device", "provision", "-site=acme", "-out=x.img", "oven.json"]), "-site needs -cluster")?;
+    has(&["-remote", "-site=Acme"], &["acme"])?;
+    let node = cluster.get("/v1/catalog/node/pump")?;
+    wait::check(node["Node"]["Meta"]["site"] == "acme", || node.to_string())?;
+    has(&["-remote"], &["acme"])?;
+    fs::remove_file(cluster.path("pump.img"))?;
+    has(&["-remote", "-replace"], &["acme"])?;
+    cluster.manage(&["acl", "role", "delete", "-name=lictor-site-acme"])?;
+    has(&["-remote"], &["acme"])?;
+    let shipped = fs::read(cluster.path("pump.img"))?;
+    refuses(cluster.provision("pump", &["-keep-token", "-no-site", "-out=no/folder"]), "Error writing")?;
+    has_sites(cluster, &shipped, &["acme"])?;
+    cluster.provision("pump", &["-remote", "-keep-token", "-site=other"])?;
+    has_sites(cluster, &shipped, &["other"])?;
+    has(&["-remote", "-keep-token", "-no-site"], &[])?;
+    has(&["-remote"], &[])?;
+    let label = ["device", "provision", "-cluster=cluster", "-node-meta=site:acme", "-out=pump.img", "pump"];
+    says(cluster.run(&label), "binds no token to a site")?;
+    has_sites(cluster, &shipped, &[])
+}
+
+fn a_table_has_sites(cluster: &SecureCluster) -> Result<()> {
+    let each = |table: &str| {
+        fs::write(cluster.path("sites.csv"), table)?;
+        cluster.run(&["device", "provision", "-cluster=cluster", "-remote", "-each=sites.csv", "-out=sites"])
+    };
+    says(each("name,site\nleft,Main Street 5\n"), "the column site is ignored")?;
+    refuses(each("name,site\nleft,Main Street 5\nright,acme\n"), "line 2: the site \"Main Street 5\"")?;
+    says(each("name,Site\nleft,\nright,acme\n"), "left has no site")?;
+    each("name,site\nleft,other\nright,\n")?;
+    has_sites(cluster, &fs::read(cluster.path("sites/left.img"))?, &["other"])?;
+    has_sites(cluster, &fs::read(cluster.path("sites/right.img"))?, &["acme"])
+}
+
+/// Checks the sites to which the token in an image is bound.
+fn has_sites(cluster: &SecureCluster, image: &[u8], wanted: &[&str]) -> Result<()> {
+    let own = cluster.servers[0].request("GET", "/v1/acl/token/self", &token(image)?, "")?;
+    let roles = list(&own["Roles"]).iter().map(|role| text(role, "Name"));
+    let sites: Vec<&str> = roles.filter_map(|role| role.strip_prefix("lictor-site-")).collect();
+    wait::check(sites == wanted, || format!("the token has the sites {sites:?}, not {wanted:?}"))
 }
 
 fn token(image: &[u8]) -> Result<String> {

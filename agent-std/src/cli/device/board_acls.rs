@@ -2,6 +2,7 @@
 //!
 //! A token of a board has its policy, the role and its description. It is still found if one of the three was lost.
 
+use agent_base::{site, text::is_uuid};
 use agent_core::wire::channel::ROLE;
 use serde_json::{Value, json};
 
@@ -42,6 +43,19 @@ impl BoardAcls {
         let mut own: Vec<&Value> = self.tokens.iter().filter(is_own).collect();
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
         own.into_iter().map(|token| text(token, "AccessorID").to_owned()).collect()
+    }
+
+    /// Returns a board's tokens with their secrets, the newest first.
+    ///
+    /// # Errors
+    /// One cannot be read.
+    pub fn read_tokens(&self, admin: &Admin, board: &str) -> Result<Vec<Value>, String> {
+        let read = |accessor: &String| match admin.get(&token_path(accessor)) {
+            Ok(token) if is_uuid(text(&token, "SecretID")) => Ok(token),
+            Ok(_) => Err(format!("the token of {board} cannot be read: that needs acl = \"write\"")),
+            Err(error) => Err(format!("the token of {board} cannot be read: {error}")),
+        };
+        self.tokens_of(board).iter().map(read).collect()
     }
 }
 
@@ -86,21 +100,51 @@ pub fn links<'a>(token: &'a Value, field: &str) -> impl Iterator<Item = &'a Valu
     token[field].as_array().into_iter().flatten()
 }
 
+/// Returns the sites to which a token is bound. Only a token that was changed by hand has several.
+pub fn sites(token: &Value) -> impl Iterator<Item = String> {
+    links(token, "Roles").filter_map(|link| site::of_role(text(link, "Name"))).map(str::to_ascii_lowercase)
+}
+
 /// Returns the ID of the role for boards, and creates it if it is missing. The role grants no rights.
 ///
 /// # Errors
 /// The role can neither be read nor created.
 pub fn role(admin: &Admin) -> Result<String, String> {
-    let read = || admin.get(&format!("/v1/acl/role/name/{ROLE}"));
+    role_without_rights(admin, ROLE, "Makes a token a key of the encrypted channel of boards")
+}
+
+/// The same for the role that binds a token to a site.
+///
+/// # Errors
+/// See [`role`].
+pub fn site_role(admin: &Admin, name: &str) -> Result<String, String> {
+    role_without_rights(admin, &site::role_name(name), &format!("Binds the token of a board to the site {name}"))
+}
+
+fn role_without_rights(admin: &Admin, name: &str, description: &str) -> Result<String, String> {
+    let read = || admin.get(&format!("/v1/acl/role/name/{name}"));
     let role = match read() {
         Err(ClientError::Status { status: 404, .. }) => {
-            let role = json!({ "Name": ROLE, "Description": "Makes a token a key of the encrypted channel of boards" });
+            let role = json!({ "Name": name, "Description": description });
             // Another command may have created it in the meantime.
             admin.put("/v1/acl/role", &role).or_else(|error| read().map_err(|_| error))
         }
         found => found,
     };
-    role.map(|role| text(&role, "ID").to_owned()).map_err(|error| format!("Error creating the role {ROLE}: {error}"))
+    role.map(|role| text(&role, "ID").to_owned()).map_err(|error| format!("Error creating the role {name}: {error}"))
+}
+
+/// Returns a board's token with links to its policy and to `roles`, and to no other site. It keeps all other links.
+pub fn linked(token: &Value, policy: &str, roles: &[String]) -> Value {
+    let mut linked = token.clone();
+    if links(token, "Policies").all(|link| link["ID"] != policy) {
+        linked["Policies"] = links(token, "Policies").cloned().chain([json!({ "ID": policy })]).collect();
+    }
+    let stays = |link: &&Value| site::of_role(text(link, "Name")).is_none() || roles.iter().any(|id| link["ID"] == *id);
+    let missing = roles.iter().filter(|id| links(token, "Roles").all(|link| link["ID"] != **id));
+    linked["Roles"] =
+        links(token, "Roles").filter(stays).cloned().chain(missing.map(|id| json!({ "ID": id }))).collect();
+    linked
 }
 
 /// Returns the path of the token with this accessor ID.

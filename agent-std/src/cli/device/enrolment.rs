@@ -7,11 +7,15 @@
 //!
 //! Only `finish` deletes something that existed before, so a failed command leaves working boards as they are.
 
-use std::path::Path;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use agent_base::{
     model::{CRITICAL, Map},
-    text::{is_uuid, uuid},
+    site::META,
+    text::uuid,
 };
 use agent_embedded::update::StoreKey;
 use agent_embedded::{
@@ -31,6 +35,7 @@ use super::{
     policy::{self, Needs, Rule},
     provision::Board,
     remote,
+    site::{self, Recorded, Wanted},
 };
 use crate::cli::{client::ClientError, context::Context, flags};
 
@@ -43,23 +48,31 @@ enum Existing {
 }
 
 /// What happens to one board.
+#[derive(Default)]
 struct Plan {
     name: String,
     secret: String,
-    /// The token that the board keeps. `None`: a new one is to be created.
-    kept: Option<Value>,
-    /// The accessor IDs of the tokens that the new one replaces. `None`: no board is replaced.
-    replaces: Option<Vec<String>>,
-    /// The node metadata in its settings.
+    /// The tokens that stay valid. Unless one of them has the secret, a new one is to be created.
+    kept: Vec<Value>,
+    /// The tokens that the new one replaces. `None`: no board is replaced.
+    replaces: Option<Vec<Value>>,
+    /// The node metadata in its settings, and its site.
     meta: Map<String>,
+    site: Option<String>,
+}
+
+impl Plan {
+    fn has_new_token(&self) -> bool {
+        self.kept.iter().all(|token| token["SecretID"] != self.secret)
+    }
 }
 
 /// A step that reverts a change.
 enum Undo {
     /// Delete the object at this path.
     Delete(String),
-    /// Write this policy back.
-    Restore(Value),
+    /// Write this policy or token back to its path.
+    Restore(String, Value),
 }
 
 /// The changes to a cluster for some boards.
@@ -113,9 +126,9 @@ impl Enrolment {
             context.complain(&warning);
         }
         let mut enrolment = Enrolment { admin, acls, nodes, services, keys, plans: Vec::new(), undo: Vec::new() };
-        for board in &*boards {
-            let plan = enrolment.plan_one(board, existing).map_err(|why| board.error(&why))?;
-            let was_known = plan.kept.is_some() || plan.replaces.is_some();
+        for board in &mut *boards {
+            let plan = enrolment.plan_one(context, board, existing).map_err(|why| board.error(&why))?;
+            let was_known = !plan.kept.is_empty() || plan.replaces.is_some();
             if was_known && !is_remote && remote::status(&enrolment.admin, &plan.name).is_some() {
                 let name = &plan.name;
                 context
@@ -124,11 +137,16 @@ impl Enrolment {
             enrolment.plans.push(plan);
         }
         // In a table, new boards may stand beside those that keep their tokens.
-        if existing == Existing::KeepToken && enrolment.plans.iter().all(|plan| plan.kept.is_none()) {
+        if existing == Existing::KeepToken && enrolment.plans.iter().all(Plan::has_new_token) {
             return Err(
                 "-keep-token: there is no token to keep. Check the name, or leave the flag out for a new board"
                     .to_owned(),
             );
+        }
+        if enrolment.plans.iter().any(|plan| plan.site.is_some()) {
+            for Plan { name, .. } in enrolment.plans.iter().filter(|plan| plan.site.is_none()) {
+                context.complain(&format!("Warning: {name} has no site, so it sees all sites"));
+            }
         }
         let gossip_keys = if is_remote { String::new() } else { cluster_settings::gossip_keys(&enrolment.admin)? };
         for (board, plan) in boards.iter_mut().zip(&enrolment.plans) {
@@ -147,38 +165,51 @@ impl Enrolment {
     /// A request has failed. Call [`Enrolment::undo`].
     pub fn create(&mut self, images: &[Vec<u8>]) -> Result<(), String> {
         let role = board_acls::role(&self.admin)?;
+        let mut site_roles = BTreeMap::new();
+        for site in self.plans.iter().filter_map(|plan| plan.site.as_ref()) {
+            if !site_roles.contains_key(site) {
+                site_roles.insert(site.clone(), board_acls::site_role(&self.admin, site)?);
+            }
+        }
         for (number, image) in images.iter().enumerate() {
             let name = self.plans[number].name.clone();
             let rules = self.rules(&name, image)?;
-            let policy = self.write_policy(&name, rules, self.plans[number].kept.is_none());
+            let policy = self.write_policy(&name, rules, self.plans[number].kept.is_empty());
             let policy = policy.map_err(|error| format!("Error writing the policy of {name}: {error}"))?;
-            let Plan { secret, kept, .. } = &self.plans[number];
-            if let Some(token) = kept {
-                self.repair(token, &policy, &role)
-                    .map_err(|error| format!("Error writing the token of {name}: {error}"))?;
+            let plan = &self.plans[number];
+            let roles = [Some(&role), plan.site.as_ref().map(|site| &site_roles[site])];
+            let roles: Vec<String> = roles.into_iter().flatten().cloned().collect();
+            for token in &plan.kept {
+                let linked = board_acls::linked(token, &policy, &roles);
+                if linked != *token {
+                    let path = token_path(text(token, "AccessorID"));
+                    self.undo.push(Undo::Restore(path.clone(), token.clone()));
+                    let written = self.admin.put(&path, &linked);
+                    written.map_err(|error| format!("Error writing the token of {name}: {error}"))?;
+                }
+            }
+            if !plan.has_new_token() {
                 continue;
             }
             // With an ID of our own, the token can also be deleted if the answer gets lost.
             let accessor = uuid();
             self.undo.push(Undo::Delete(token_path(&accessor)));
-            let token = json!({
-                "AccessorID": accessor, "SecretID": secret, "Description": board_acls::description(&name),
-                "Policies": [{ "ID": policy }], "Roles": [{ "ID": role }],
-            });
-            let created = self.admin.put("/v1/acl/token", &token);
+            let description = board_acls::description(&name);
+            let token = json!({ "AccessorID": accessor, "SecretID": plan.secret, "Description": description });
+            let created = self.admin.put("/v1/acl/token", &board_acls::linked(&token, &policy, &roles));
             created.map_err(|error| format!("Error creating the token of {name}: {error}"))?;
         }
         Ok(())
     }
 
-    /// Reverts [`Enrolment::create`]. The role stays: it grants nothing, and another command may use it by now.
+    /// Reverts [`Enrolment::create`]. The roles stay: they grant nothing, and another command may use them by now.
     ///
     /// # Errors
     /// A request has failed, and the remaining steps were not tried.
     pub fn undo(self) -> Result<(), String> {
         let reverted = self.undo.iter().rev().try_for_each(|step| match step {
             Undo::Delete(path) => self.admin.delete(path),
-            Undo::Restore(policy) => self.admin.put(&policy_path(text(policy, "ID")), policy).map(drop),
+            Undo::Restore(path, object) => self.admin.put(path, object).map(drop),
         });
         reverted.map_err(|error| {
             format!("Some new tokens or policies may remain, so repeat the command with -keep-token: {error}")
@@ -191,14 +222,22 @@ impl Enrolment {
     /// # Errors
     /// A request has failed. The new settings are valid.
     pub fn finish(self, context: &mut Context<'_>) -> Result<(), String> {
-        for Plan { name, kept, replaces, meta, .. } in &self.plans {
-            context.say(&match kept.is_none() {
+        for plan @ Plan { name, kept, replaces, meta, site, .. } in &self.plans {
+            context.say(&match plan.has_new_token() {
                 true => format!("Created the token of {name}, with the policy {}", board_acls::policy_name(name)),
                 false => format!("{name} keeps its token, with the policy {}", board_acls::policy_name(name)),
             });
+            match (site, kept.iter().flat_map(board_acls::sites).find(|former| Some(former) != site.as_ref())) {
+                (Some(site), Some(former)) => {
+                    context.say(&format!("{name} has moved from the site {former} to {site}"))
+                }
+                (Some(site), None) => context.say(&format!("{name} is bound to the site {site}")),
+                (None, Some(former)) => context.say(&format!("{name} has left the site {former}, and sees all sites")),
+                (None, None) => {}
+            }
             let is_gone = replaces.as_ref().map_or(Ok(false), |tokens| self.lock_out(context, name, tokens))?;
             let is_free =
-                self.nodes.is_new(name) || (kept.is_none() && replaces.is_none() && self.nodes.is_stray(name));
+                self.nodes.is_new(name) || (kept.is_empty() && replaces.is_none() && self.nodes.is_stray(name));
             if self.nodes.can_expect() && (is_gone || is_free) {
                 self.nodes.expect(&self.admin, name, meta.clone()).map_err(|error| {
                     format!(
@@ -217,9 +256,9 @@ impl Enrolment {
     }
 
     /// Deletes the old tokens of a board. Returns whether its node is free for another board.
-    fn lock_out(&self, context: &mut Context<'_>, name: &str, tokens: &[String]) -> Result<bool, String> {
+    fn lock_out(&self, context: &mut Context<'_>, name: &str, tokens: &[Value]) -> Result<bool, String> {
         let is_alive = self.nodes.is_alive(name) || remote::status(&self.admin, name).is_some_and(|it| it != CRITICAL);
-        for accessor in tokens {
+        for accessor in tokens.iter().map(|token| text(token, "AccessorID")) {
             self.admin.delete(&token_path(accessor)).map_err(|error| {
                 format!(
                     "Error deleting the old token of {name}: {error}. The new settings are valid. Repeat the command, or \
@@ -241,7 +280,8 @@ impl Enrolment {
         Ok(!is_alive || !tokens.is_empty())
     }
 
-    fn plan_one(&self, board: &Board, existing: Existing) -> Result<Plan, String> {
+    /// Chooses the token and the site of a board, and adds the site to its settings.
+    fn plan_one(&self, context: &mut Context<'_>, board: &mut Board, existing: Existing) -> Result<Plan, String> {
         let name = board.input.name.trim().to_owned();
         self.check_conflicts(&name, board)?;
         let previous = board.out.as_deref().and_then(files::previous).filter(|bytes| !bytes.is_empty());
@@ -251,13 +291,40 @@ impl Enrolment {
                 "-out names a file that is not the image of a board: choose another one, or delete it".to_owned()
             );
         }
-        let tokens = self.acls.tokens_of(&name);
-        let registered = self.nodes.registered_kind(&self.admin, &name)?;
+        let previous = previous.as_deref().and_then(|image| Settings::decode(image).ok());
+        let tokens = self.acls.read_tokens(&self.admin, &name)?;
+        let mut plan = self.choose_token(&name, &tokens, previous.as_ref(), existing)?;
+        let own_image = previous.filter(|previous| previous.node_name.eq_ignore_ascii_case(&name));
+        plan.site = self.choose_site(context, board, &plan, &tokens, own_image.as_ref())?;
+        plan.meta.clone_from(&board.input.node_meta);
+        if let Some(site) = &plan.site {
+            site::check_servers(&self.nodes.members)
+                .map_err(|why| format!("it cannot have the site {site}, because {why}"))?;
+            if !site::record(&mut board.input.node_meta, site)? {
+                context.complain(&format!(
+                    "Warning: the node metadata of {name} leaves no room for its site in the image. The site holds, but \
+                     you must name it again if a restore loses the token"
+                ));
+            }
+            plan.meta.insert(META.to_owned(), site.clone());
+            board.site = Wanted::Site(site.clone());
+        }
+        Ok(plan)
+    }
+
+    /// `tokens` are those that the name has now, and `previous` is the image in the output file.
+    fn choose_token(
+        &self,
+        name: &str,
+        tokens: &[Value],
+        previous: Option<&Settings<'_>>,
+        existing: Existing,
+    ) -> Result<Plan, String> {
+        let registered = self.nodes.registered_kind(&self.admin, name)?;
         // A stolen board must not prevent its replacement by the tags of a machine.
         let is_board = !tokens.is_empty() && registered == Some(NodeKind::Member);
-        let kind = if is_board { Some(NodeKind::Board) } else { self.nodes.kind(&name, registered) };
-        let meta = &board.input.node_meta;
-        let new = |replaces| Plan { name: name.clone(), secret: uuid(), kept: None, replaces, meta: meta.clone() };
+        let kind = if is_board { Some(NodeKind::Board) } else { self.nodes.kind(name, registered) };
+        let new = Plan { name: name.to_owned(), secret: uuid(), ..Plan::default() };
         match kind {
             Some(kind) if kind.is_machine() => {
                 return Err(format!("{name} is the name of a machine: choose another one"));
@@ -265,23 +332,16 @@ impl Enrolment {
             Some(kind) if kind.is_device() => {
                 return Err(format!("{name} is the name of a sleeping device: choose another one"));
             }
-            None if tokens.is_empty() => return Ok(new(None)),
-            _ if existing == Existing::Replace => return Ok(new(Some(tokens))),
-            _ if tokens.is_empty() && self.nodes.is_stray(&name) => return Ok(new(None)),
+            None if tokens.is_empty() => return Ok(new),
+            _ if existing == Existing::Replace => return Ok(Plan { replaces: Some(tokens.to_vec()), ..new }),
+            _ if tokens.is_empty() && self.nodes.is_stray(name) => return Ok(new),
             _ => {}
         }
         // If the output file has the board's token, the command is being repeated for the same board.
-        let previous = previous.as_deref().and_then(|image| Settings::decode(image).ok());
-        for accessor in &tokens {
-            let token = self.admin.get(&token_path(accessor));
-            let token = token.map_err(|error| format!("the token of {name} cannot be read: {error}"))?;
-            let secret = text(&token, "SecretID");
-            if !is_uuid(secret) {
-                return Err(format!("the token of {name} cannot be read: that needs acl = \"write\""));
-            }
-            if existing == Existing::KeepToken || previous.as_ref().is_some_and(|previous| previous.token == secret) {
-                return Ok(Plan { secret: secret.to_owned(), kept: Some(token.clone()), ..new(None) });
-            }
+        let is_repeated = |token: &&Value| previous.is_some_and(|previous| token["SecretID"] == previous.token);
+        let newest = tokens.first().filter(|_| existing == Existing::KeepToken);
+        if let Some(token) = newest.or_else(|| tokens.iter().find(is_repeated)) {
+            return Ok(Plan { secret: text(token, "SecretID").to_owned(), kept: tokens.to_vec(), ..new });
         }
         Err(match tokens.is_empty() {
             true => format!(
@@ -295,18 +355,51 @@ impl Enrolment {
         })
     }
 
-    /// Links a board's token to its policy and the role again, if it has lost one of them.
-    fn repair(&self, token: &Value, policy: &str, role: &str) -> Result<(), ClientError> {
-        let mut repaired = token.clone();
-        for (field, id) in [("Policies", policy), ("Roles", role)] {
-            if board_acls::links(token, field).all(|link| link["ID"] != id) {
-                repaired[field] = board_acls::links(token, field).cloned().chain([json!({ "ID": id })]).collect();
+    /// Returns the site of a board. Unless the user says otherwise, it is that of its tokens. A restore or a deleted role
+    /// may have unbound them, so its previous `image` comes next, and then its node.
+    fn choose_site(
+        &self,
+        context: &mut Context<'_>,
+        board: &Board,
+        plan: &Plan,
+        tokens: &[Value],
+        image: Option<&Settings<'_>>,
+    ) -> Result<Option<String>, String> {
+        let name = &plan.name;
+        match &board.site {
+            Wanted::Site(site) => return Ok(Some(site.clone())),
+            Wanted::NoSite => return Ok(None),
+            Wanted::Unchanged => {}
+        }
+        let is_known = !plan.kept.is_empty() || plan.replaces.is_some();
+        let recorded = image.filter(|_| is_known).map_or(Recorded::NoSite, Recorded::of);
+        let mut bound: BTreeSet<String> = tokens.iter().flat_map(board_acls::sites).collect();
+        if let Some(site) = bound.pop_first() {
+            if let Some(other) = bound.first() {
+                return Err(format!("{name} is bound to the sites {site} and {other}: choose one with -site"));
             }
+            if let Recorded::Site(other) = recorded
+                && other != site
+            {
+                context.complain(&format!(
+                    "Warning: the previous image of {name} has the site {other}, but its token has {site}. If a restore \
+                     has undone a move, pass -site={other}"
+                ));
+            }
+            return Ok(Some(site));
         }
-        if repaired == *token {
-            return Ok(());
+        // In these cases, the metadata is a mere label.
+        if board.input.node_meta.contains_key(META) || site::check_servers(&self.nodes.members).is_err() {
+            return Ok(None);
         }
-        self.admin.put(&token_path(text(token, "AccessorID")), &repaired).map(drop)
+        let of_node = self.nodes.meta(name, META).filter(|_| is_known && tokens.is_empty());
+        match (recorded, of_node.and_then(|site| agent_base::site::parse(site).ok())) {
+            (Recorded::Site(site), _) | (_, Some(site)) => Ok(Some(site)),
+            (Recorded::Unnamed, None) => {
+                Err(format!("{name} had a site, which its image does not name: pass -site or -no-site"))
+            }
+            (Recorded::Unknown | Recorded::NoSite, None) => Ok(None),
+        }
     }
 
     /// Refuses a node ID or an address that another member has.
@@ -368,7 +461,7 @@ impl Enrolment {
         let mut after = before.clone();
         after["Rules"] = policy::extend(if is_new { "" } else { text(&before, "Rules") }, &rules).into();
         if after != before {
-            self.undo.push(Undo::Restore(before));
+            self.undo.push(Undo::Restore(policy_path(id), before));
             self.admin.put(&policy_path(id), &after)?;
         }
         Ok(id.to_owned())

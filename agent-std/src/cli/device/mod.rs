@@ -37,6 +37,7 @@ mod settings;
 pub(super) mod setup;
 pub(super) mod show;
 pub(super) mod sign;
+mod site;
 mod sleeping;
 mod stages;
 mod table;

@@ -68,6 +68,11 @@ impl Nodes {
         }
     }
 
+    /// Returns a value of the node metadata in the catalog.
+    pub fn meta(&self, name: &str, key: &str) -> Option<&str> {
+        self.node(name)?["Meta"][key].as_str()
+    }
+
     /// Whether a member with this name runs.
     pub fn is_alive(&self, name: &str) -> bool {
         self.member(name).is_some_and(Member::answers)

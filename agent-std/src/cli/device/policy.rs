@@ -24,6 +24,9 @@ pub(crate) const SPEC: Spec = Spec {
             -token-file.\n\n\
             $ {cmd} device policy board-1 | {cmd} acl policy create -name board-1 -rules -\n\n\
             $ {cmd} acl token create -policy-name board-1\n\n\
+            A role without rights binds such a token to a site. Its name is lictor-site- and that of the site:\n\n\
+            $ {cmd} acl role create -name lictor-site-acme\n\n\
+            $ {cmd} acl token update -accessor-id ID -append-role-name lictor-site-acme\n\n\
             With -gateway, NODE is a gateway for sleeping devices, and the rules are what it needs for them.\n\n\
             $ {cmd} device policy -gateway -prefix=sensor- -service=thermo gw-1",
     kind: CommandKind::Leaf {

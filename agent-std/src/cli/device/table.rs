@@ -31,10 +31,12 @@ enum Column<'a> {
     WifiPassword,
     /// The key of a device that sleeps.
     Key,
+    /// The site to which the token is bound.
+    Site,
 }
 
 /// Names of columns, without spaces, hyphens and underscores, and in small letters.
-const COLUMNS: [(&str, Column<'_>); 16] = [
+const COLUMNS: [(&str, Column<'_>); 17] = [
     ("name", Column::Text("name")),
     ("nodename", Column::Text("name")),
     ("nodeid", Column::Text("node_id")),
@@ -51,6 +53,7 @@ const COLUMNS: [(&str, Column<'_>); 16] = [
     ("acltoken", Column::Token),
     ("wifipassword", Column::WifiPassword),
     ("key", Column::Key),
+    ("site", Column::Site),
 ];
 
 /// One board.
@@ -66,6 +69,8 @@ pub struct Board {
     pub wifi_password: Option<String>,
     /// Only devices that sleep have one.
     pub key: Option<String>,
+    /// Its cell in the column `site`, which may have any text.
+    pub site: Option<String>,
 }
 
 /// The boards of a table, and the names of columns that mean nothing here.
@@ -119,7 +124,7 @@ fn values<'a>(cells: &'a [Cell], columns: &[Option<Column<'_>>]) -> Result<(Vec<
         let column = columns.get(number).copied().flatten();
         let is_wifi = matches!(column, Some(Column::Text("wifi") | Column::WifiPassword));
         let value = if is_wifi && *is_quoted { text } else { text.trim() };
-        if !matches!(column, None | Some(Column::Meta(_))) && value.contains(char::is_control) {
+        if !matches!(column, None | Some(Column::Meta(_) | Column::Site)) && value.contains(char::is_control) {
             return refuse("the cell has a line break or another control character");
         }
         if is_wifi && !is_quoted && value.starts_with(CURLY_QUOTES) && value.ends_with(CURLY_QUOTES) {
@@ -169,6 +174,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
         return Err(format!("{cell} has no column. Put a text with a separator between quotes"));
     }
     let (mut token, mut wifi_password, mut key) = (None, None, None);
+    let mut site = None;
     for (&cell, column) in record.iter().zip(columns).filter(|(cell, _)| !cell.is_empty()) {
         match column {
             None => {}
@@ -190,6 +196,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
             Some(Column::Token) => token = Some(cell.to_owned()),
             Some(Column::WifiPassword) => wifi_password = Some(cell.to_owned()),
             Some(Column::Key) => key = Some(cell.to_owned()),
+            Some(Column::Site) => site = Some(cell.to_owned()),
         }
     }
     // A name for all boards would be no name for one of them.
@@ -201,7 +208,7 @@ fn board(record: &[&str], columns: &[Option<Column<'_>>], mut settings: Map<Stri
     if name.contains(['/', '\\']) || name.starts_with('.') {
         return Err(format!("{name:?} cannot be the name of a file"));
     }
-    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), token, wifi_password, key })
+    Ok(Board { line: 0, name, settings: Value::Object(settings).to_string(), token, wifi_password, key, site })
 }
 
 /// Sets a part of `network`, which is "dhcp" or missing if only the table has addresses. An address without a prefix gets

@@ -1,0 +1,166 @@
+//! The site of a board: what the user asks for, and the copy in the board's image.
+//!
+//! Only the role of the token counts. The copy is there for a restore, after which the image is all that is left.
+
+use std::collections::BTreeMap;
+
+use agent_base::{
+    feature::Feature,
+    site::{self, META},
+};
+use agent_embedded::provision::{NodeMeta, Settings};
+use clap::{Arg, ArgMatches};
+
+use super::{admin::Member, table};
+use crate::cli::{context::Failure, flags};
+
+/// What the user has said about the site of a board.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Wanted {
+    /// Nothing, so the board keeps the site that it has.
+    #[default]
+    Unchanged,
+    Site(String),
+    NoSite,
+}
+
+/// What an image says about the site of its board.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Recorded {
+    Site(String),
+    /// The board has a site whose name did not fit.
+    Unnamed,
+    /// The node metadata is full, so the board may have a site or not.
+    Unknown,
+    NoSite,
+}
+
+/// Returns the flags `-site` and `-no-site`, with their help.
+pub fn args(site: &'static str, no_site: &'static str) -> [Arg; 2] {
+    [flags::text("site", "name", site), flags::switch("no-site", no_site)]
+}
+
+impl Wanted {
+    /// Reads the flags.
+    ///
+    /// # Errors
+    /// They contradict each other, or the name is invalid. An empty one is usually a variable that is not set.
+    pub fn of_flags(matches: &ArgMatches) -> Result<Self, Failure> {
+        match (flags::value(matches, "site"), flags::is_on(matches, "no-site")) {
+            (Some(_), true) => Err(Failure::Usage("-site and -no-site contradict each other.".to_owned())),
+            (Some(given), false) => {
+                site::parse(given).map(Wanted::Site).map_err(|why| Failure::Usage(format!("-site={given}: {why}.")))
+            }
+            (None, true) => Ok(Wanted::NoSite),
+            (None, false) => Ok(Wanted::Unchanged),
+        }
+    }
+
+    /// Adds a board's cell in the column `site` to the flags.
+    ///
+    /// # Errors
+    /// The cell is invalid, or contradicts the flags.
+    pub fn with_cell(&self, cell: Option<&str>) -> Result<Self, String> {
+        let Some(cell) = cell else { return Ok(self.clone()) };
+        let own = site::parse(cell).map(Wanted::Site).map_err(|why| {
+            format!("the site {cell:?}: {why}. If the column is only a note, give it another name, such as location")
+        })?;
+        if *self != Wanted::Unchanged && *self != own {
+            return Err(format!("the site {cell:?} contradicts -site or -no-site: remove the flag, or the cell"));
+        }
+        Ok(own)
+    }
+}
+
+/// Returns why the column `site` of a table is only a note, as in tables that are older than sites. `None`: it counts.
+pub fn unused_column(boards: &[table::Board], has_cluster: bool) -> Option<String> {
+    let mut cells = boards.iter().filter_map(|board| board.site.as_deref()).peekable();
+    cells.peek()?;
+    if !has_cluster {
+        return Some("only -cluster binds a token to a site".to_owned());
+    }
+    cells.all(|cell| site::parse(cell).is_err()).then(|| site::InvalidSite.to_string())
+}
+
+impl Recorded {
+    /// Reads the node metadata of an image.
+    pub fn of(settings: &Settings<'_>) -> Self {
+        let meta = || settings.node_meta();
+        match meta().find(|(key, _)| *key == META) {
+            Some((_, "")) => Recorded::Unnamed,
+            Some((_, name)) => site::parse(name).map_or(Recorded::NoSite, Recorded::Site),
+            None if fits(meta(), "") => Recorded::NoSite,
+            None => Recorded::Unknown,
+        }
+    }
+}
+
+/// Adds a site to the node metadata of an image. Returns whether its name fits.
+///
+/// # Errors
+/// The metadata names another site.
+pub fn record(meta: &mut BTreeMap<String, String>, name: &str) -> Result<bool, String> {
+    if let Some(label) = meta.remove(META).filter(|label| !label.trim().eq_ignore_ascii_case(name)) {
+        return Err(format!(
+            "the node metadata {META} is {label:?}, but the board's site is {name}. Remove that key, and choose the site \
+             with -site or -no-site"
+        ));
+    }
+    let pairs = || meta.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let value = [name, ""].into_iter().find(|value| fits(pairs(), value));
+    meta.extend(value.map(|value| (META.to_owned(), value.to_owned())));
+    Ok(value == Some(name))
+}
+
+/// Checks that all servers know sites, because a board may connect to each.
+///
+/// # Errors
+/// One does not, and would show a board all sites.
+pub fn check_servers(members: &[Member]) -> Result<(), String> {
+    let mut servers = members.iter().filter(|member| member.is_server() && !member.has_left());
+    servers.try_for_each(|server| Feature::SITES.require(&server.name, server.peer()))
+}
+
+/// Whether an image has room for a site beside this metadata.
+fn fits<'a>(meta: impl Iterator<Item = (&'a str, &'a str)>, name: &str) -> bool {
+    let lengths: Vec<usize> = meta.map(|(key, value)| key.len() + value.len()).collect();
+    lengths.len() < NodeMeta::MAX_PAIRS && lengths.iter().sum::<usize>() + META.len() + name.len() <= NodeMeta::MAX_TEXT
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{super::node_meta, *};
+
+    #[test]
+    fn an_image_never_denies_the_site_of_its_board() {
+        let recorded = |meta: serde_json::Value| {
+            let mut meta = serde_json::from_value(meta).unwrap();
+            let fits = record(&mut meta, "acme").unwrap();
+            let registrations = &node_meta::encode(&meta).unwrap();
+            (fits, Recorded::of(&Settings { registrations, ..Settings::default() }))
+        };
+        let acme = (true, Recorded::Site("acme".to_owned()));
+        assert_eq!(recorded(json!({})), acme);
+        assert_eq!(recorded(json!({"a": "", "b": "", "c": "", "site": "Acme"})), acme);
+        assert_eq!(recorded(json!({"a": "x".repeat(71)})), acme);
+        assert_eq!(recorded(json!({"a": "x".repeat(72)})), (false, Recorded::Unnamed));
+        assert_eq!(recorded(json!({"a": "x".repeat(76)})), (false, Recorded::Unknown));
+        assert_eq!(recorded(json!({"a": "", "b": "", "c": "", "d": ""})), (false, Recorded::Unknown));
+        assert_eq!(Recorded::of(&Settings::default()), Recorded::NoSite);
+    }
+
+    #[test]
+    fn an_older_server_is_named() {
+        let server = |build: &str| {
+            let tags = json!({"role": "consul", "build": build});
+            let member = json!({"Name": "server-2", "Addr": "10.0.0.1", "Port": 1, "Status": 1, "Tags": tags});
+            check_servers(&[serde_json::from_value(member).unwrap()])
+        };
+        assert_eq!(server("1.8.7:lictor-0.3.0+later"), Ok(()));
+        for old in ["1.8.7:lictor-0.2.0+later", "1.20.1:abc"] {
+            assert!(server(old).unwrap_err().contains("\"server-2\" does not support sites"), "{old}");
+        }
+    }
+}
