@@ -4,16 +4,30 @@
 
 use std::fmt;
 
+use crate::{model::Map, name_case::same};
+
 /// The key of the node metadata that shows a node's site.
 pub const META: &str = "site";
 
 const ROLE_PREFIX: &str = "lictor-site-";
 /// Maximum length of a DNS label, in bytes.
 const MAX_LEN: usize = 63;
+/// With one of these, `NAME.service.SITE.site.consul` would be a name of Consul in the datacenter `site`.
+const DNS_KEYWORDS: [&str; 6] = ["addr", "connect", "ingress", "node", "query", "service"];
 
 /// A text that cannot be the name of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InvalidSite;
+
+/// Returns the site in the metadata of a node. It is empty if there is none. Sites ignore case.
+pub fn of(meta: Option<&Map<String>>) -> &str {
+    meta.and_then(|meta| meta.get(META)).map_or("", String::as_str)
+}
+
+/// Whether a node with this metadata is at the site `wanted`. An empty one selects all nodes.
+pub fn is_selected(meta: Option<&Map<String>>, wanted: &str) -> bool {
+    wanted.is_empty() || same(of(meta), wanted)
+}
 
 /// Returns the name of the role that binds a token to `site`.
 pub fn role_name(site: &str) -> String {
@@ -32,19 +46,24 @@ pub fn of_role(role_name: &str) -> Option<&str> {
 /// Returns the name of a site without surrounding white space, and in lower case.
 ///
 /// # Errors
-/// It is not one DNS label.
+/// It is not one DNS label, or is a keyword of DNS names.
 pub fn parse(given: &str) -> Result<String, InvalidSite> {
     let site = given.trim();
     let is_label = (1..=MAX_LEN).contains(&site.len())
         && site.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         && !site.starts_with('-')
-        && !site.ends_with('-');
+        && !site.ends_with('-')
+        && !DNS_KEYWORDS.iter().any(|word| site.eq_ignore_ascii_case(word));
     if is_label { Ok(site.to_ascii_lowercase()) } else { Err(InvalidSite) }
 }
 
 impl fmt::Display for InvalidSite {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "a site is one DNS label: 1 to {MAX_LEN} letters, digits or hyphens, with no hyphen at either end")
+        write!(
+            out,
+            "a site is one DNS label: 1 to {MAX_LEN} letters, digits or hyphens, with no hyphen at either end"
+        )?;
+        write!(out, ", and none of the words {}", DNS_KEYWORDS.join(", "))
     }
 }
 
@@ -58,7 +77,7 @@ mod tests {
     fn a_site_is_one_label() {
         assert_eq!(parse(" Acme-2\n").as_deref(), Ok("acme-2"));
         assert_eq!(parse(&"a".repeat(63)), Ok("a".repeat(63)));
-        for wrong in ["", " ", "-a", "a-", "a.b", "a_b", "Main Street 5", "köln", &"a".repeat(64)] {
+        for wrong in ["", " ", "-a", "a-", "a.b", "a_b", "Main Street 5", "köln", "Node", &"a".repeat(64)] {
             assert_eq!(parse(wrong), Err(InvalidSite), "{wrong}");
         }
     }

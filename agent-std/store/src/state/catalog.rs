@@ -95,7 +95,12 @@ impl Change {
             Some(known) => NodeEntry { node: fresh.node, name: fresh.name, ..(**known).clone() },
             None => fresh,
         };
+        // Instances are listed by the site of their node.
+        let former = self.state.nodes.get(&key).filter(|known| known.site() != entry.site());
+        let moved = former.map(|known| known.services.clone());
+        moved.iter().flatten().for_each(|service| self.state.leave_instance(&key, service));
         self.state.nodes.insert(Arc::clone(&key), Arc::new(entry));
+        moved.iter().flatten().for_each(|service| self.state.enter_instance(&key, service));
         if !id.is_empty() {
             self.state.node_ids.insert(id, Arc::clone(&key));
         }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use agent_base::model::{CONNECT_PROXY, Map};
+use agent_base::{
+    model::{CONNECT_PROXY, Map},
+    site,
+};
 use imbl::{OrdMap, OrdSet};
 
 use super::{
@@ -17,6 +20,8 @@ pub(super) struct ServiceEntry {
     pub index: u64,
     /// Node and service id of each instance.
     pub instances: OrdSet<(Name, Name)>,
+    /// The same with the site in front, in lower case. To save memory, it stays empty until an instance has a site.
+    by_site: OrdSet<(Name, Name, Name)>,
     /// The service's names as they were registered. Names that differ only in case are the same service, but lists show
     /// each of them.
     spellings: OrdMap<Name, Spelling>,
@@ -34,15 +39,25 @@ struct Spelling {
 
 impl ServiceEntry {
     /// Adds the instance `service` on `node`. An earlier instance with the same id must have been removed with `leave`.
-    fn enter(&mut self, node: &Name, service: &ServiceRecord) {
+    fn enter(&mut self, site: Option<Name>, node: &Name, service: &ServiceRecord) {
+        if site.is_some() || !self.by_site.is_empty() {
+            if self.by_site.is_empty() {
+                let all = self.instances.iter().cloned();
+                self.by_site = all.map(|(node, id)| (Name::default(), node, id)).collect();
+            }
+            self.by_site.insert((site.unwrap_or_default(), Arc::clone(node), Arc::clone(service.shared_id())));
+        }
         self.instances.insert((Arc::clone(node), Arc::clone(service.shared_id())));
         let spelling = entry(&mut self.spellings, service.name());
         spelling.instances += 1;
         service.tags().for_each(|tag| *entry(&mut spelling.tags, tag) += 1);
     }
 
-    /// Removes the instance `service` on `node`. The record must be the one that was added.
-    fn leave(&mut self, node: &Name, service: &ServiceRecord) {
+    /// Removes the instance `service` on `node`. The record and the site must be those that were added.
+    fn leave(&mut self, site: Option<Name>, node: &Name, service: &ServiceRecord) {
+        if !self.by_site.is_empty() {
+            self.by_site.remove(&(site.unwrap_or_default(), Arc::clone(node), Arc::clone(service.shared_id())));
+        }
         self.instances.remove(&(Arc::clone(node), Arc::clone(service.shared_id())));
         let Some(spelling) = self.spellings.get_mut(service.name()) else { return };
         spelling.instances -= 1;
@@ -78,13 +93,21 @@ fn entry<'a, T: Clone + Default>(map: &'a mut OrdMap<Name, T>, name: &str) -> &'
     map.get_mut(name).expect("put there when it was missing")
 }
 
+impl NodeEntry {
+    /// The node's site. It is empty if it has none.
+    pub fn site(&self) -> &str {
+        site::of(self.node.meta.as_ref())
+    }
+}
+
 impl State {
     /// Adds an instance to the lists. An earlier one with the same id must have been removed with
     /// [`State::leave_instance`].
     pub(super) fn enter_instance(&mut self, node: &Name, service: &ServiceRecord) {
         let name = fold(service.name());
+        let site = self.site_of(node);
         let known = Arc::make_mut(self.services.entry(Arc::clone(&name)).or_default());
-        known.enter(node, service);
+        known.enter(site, node, service);
         if let Some(destination) = destination(service) {
             *entry(&mut known.destinations, &destination) += 1;
             entry(&mut self.mesh, &destination).insert(name);
@@ -94,8 +117,9 @@ impl State {
     /// Removes an instance from the lists. The record must be the one that was added.
     pub(super) fn leave_instance(&mut self, node: &Name, service: &ServiceRecord) {
         let name = fold(service.name());
+        let site = self.site_of(node);
         let Some(known) = self.services.get_mut(&name).map(Arc::make_mut) else { return };
-        known.leave(node, service);
+        known.leave(site, node, service);
         let Some(destination) = destination(service) else { return };
         let count = entry(&mut known.destinations, &destination);
         *count -= 1;
@@ -107,6 +131,30 @@ impl State {
                 self.mesh.remove(&destination);
             }
         }
+    }
+
+    /// The site of a node in lower case, if it has one.
+    fn site_of(&self, node: &str) -> Option<Name> {
+        Some(self.nodes.get(node)?.site()).filter(|site| !site.is_empty()).map(fold)
+    }
+
+    /// The instances of a service at one site, or those without a site if that is empty. It reads no others.
+    pub fn instances_at<'s>(
+        &'s self,
+        service: &str,
+        site: &str,
+    ) -> impl Iterator<Item = (&'s NodeEntry, &'s ServiceRecord)> + use<'s> {
+        let entry = self.services.get(&fold(service));
+        let site = fold(site);
+        let has_no_sites = entry.filter(|entry| entry.by_site.is_empty() && site.is_empty());
+        let all = has_no_sites.into_iter().flat_map(|entry| &entry.instances).map(|(node, id)| (node, id));
+        let first = (Arc::clone(&site), Name::default(), Name::default());
+        let from_there = entry.map(|entry| entry.by_site.range(first..)).into_iter().flatten();
+        let at_site = from_there.take_while(move |(own, ..)| *own == site).map(|(_, node, id)| (node, id));
+        all.chain(at_site).filter_map(|(node, id)| {
+            let entry = self.nodes.get(node)?;
+            Some((&**entry, &**entry.services.get(&**id)?))
+        })
     }
 
     /// The services that have proxies or native instances for `destination`, which is in lower case.

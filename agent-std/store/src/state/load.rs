@@ -15,6 +15,11 @@ use super::{
 };
 
 impl State {
+    /// Whether it is a long read to look at these instances.
+    pub fn are_many<'a>(instances: impl Iterator<Item = (&'a NodeEntry, &'a ServiceRecord)>) -> bool {
+        sum(instances.map(|(node, service)| of_instance(node, service))) >= LONG
+    }
+
     /// Returns how much has to be done to read what `interest` stands for, in the unit of [`LONG`]. Does not count much
     /// further than that.
     pub(super) fn load(&self, interest: &Interest) -> usize {

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use super::*;
 
 mod mesh_reads;
+mod sites;
 
 /// Applies commands at the indexes 1, 2, 3 and so on, one second apart.
 #[derive(Default)]

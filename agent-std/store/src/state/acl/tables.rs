@@ -11,7 +11,10 @@ use serde::Deserialize;
 
 use crate::{
     acl_builtin::{GLOBAL_MANAGEMENT, MANAGEMENT},
-    state::tables::{Name, State, fold},
+    state::{
+        kv::with_prefix,
+        tables::{Name, State, fold},
+    },
 };
 
 // Kinds of records in Consul's archives.
@@ -73,6 +76,11 @@ impl<T: Labelled> Named<T> {
     /// All objects, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
         self.by_id.values()
+    }
+
+    /// Whether any name begins with `prefix`, which is in lower case.
+    pub fn has_name_with(&self, prefix: &str) -> bool {
+        with_prefix(&self.ids, prefix).next().is_some()
     }
 
     /// Returns whether another object has the same name.
