@@ -53,6 +53,8 @@ pub struct Lookup {
     name: Span,
     tag: Span,
     datacenter: Span,
+    #[cfg(feature = "sites")]
+    site: Span,
     address: Option<IpAddr>,
     /// The whole name in lower case, with a dot before each label; ASCII only.
     text: [u8; MAX_TEXT],
@@ -74,8 +76,16 @@ pub(super) enum Scope {
 
 impl Lookup {
     /// The servers of this datacenter.
-    pub(super) const SERVERS: Self =
-        Lookup { text: [0; MAX_TEXT], kind: Kind::Servers, name: NONE, tag: NONE, datacenter: NONE, address: None };
+    pub(super) const SERVERS: Self = Lookup {
+        text: [0; MAX_TEXT],
+        kind: Kind::Servers,
+        name: NONE,
+        tag: NONE,
+        datacenter: NONE,
+        #[cfg(feature = "sites")]
+        site: NONE,
+        address: None,
+    };
 
     /// The instances of a service in this datacenter. `None`: no DNS label is like its name.
     pub(crate) fn of_service(name: &str) -> Option<Self> {
@@ -105,6 +115,14 @@ impl Lookup {
     /// Datacenter given in the name, in lower case; empty: this one.
     pub fn datacenter(&self) -> &str {
         self.part(self.datacenter)
+    }
+
+    /// Site at which the instances must be, in lower case; empty: any. It is always empty without the feature `sites`.
+    pub fn site(&self) -> &str {
+        #[cfg(feature = "sites")]
+        return self.part(self.site);
+        #[cfg(not(feature = "sites"))]
+        ""
     }
 
     /// The address of a reverse look-up.
@@ -148,8 +166,28 @@ impl Lookup {
             rtype::SOA | rtype::NS => Scope::Zone,
             rtype::AXFR => Scope::Nowhere(Rcode::NotImp),
             _ if odd => Scope::Nowhere(Rcode::NxDomain),
+            #[cfg(feature = "sites")]
+            _ => {
+                self.inside(len, rtype).or_else(|| self.at_site(len, rtype)).unwrap_or(Scope::Nowhere(Rcode::NxDomain))
+            }
+            #[cfg(not(feature = "sites"))]
             _ => self.inside(len, rtype).unwrap_or(Scope::Nowhere(Rcode::NxDomain)),
         }
+    }
+
+    /// Reads the name of a service that is followed by `SITE.site`, and perhaps by pairs such as `NAME.dc`. It is only tried
+    /// for names that mean nothing to Consul.
+    #[cfg(feature = "sites")]
+    fn at_site(&mut self, whole: usize, rtype: u16) -> Option<Scope> {
+        let (end, datacenter) = without_pairs(&self.text[..whole])?;
+        let before = before_zone(&self.text[..end], "site")?;
+        let dot = last_dot(before)?;
+        let site = Span::of(dot + 1, before.len());
+        let scope = self.inside(dot, rtype)?;
+        let is_service = scope == Scope::Zone && self.kind == Kind::Service && self.datacenter().is_empty();
+        self.site = site;
+        self.datacenter = datacenter;
+        is_service.then_some(scope)
     }
 
     /// Turns the result of [`Self::read`] for a name outside our zones into the look-up of a host. `wire` is the length
@@ -229,6 +267,7 @@ impl PartialEq for Lookup {
             && self.name() == other.name()
             && self.tag() == other.tag()
             && self.datacenter() == other.datacenter()
+            && self.site() == other.site()
     }
 }
 
@@ -241,6 +280,7 @@ impl core::fmt::Debug for Lookup {
             .field("name", &self.name())
             .field("tag", &self.tag())
             .field("datacenter", &self.datacenter())
+            .field("site", &self.site())
             .field("address", &self.address)
             .finish()
     }
@@ -347,6 +387,35 @@ mod tests {
         for more in ["team.ns", "team.ap", "a.peer", "a.dc.b.dc", "a.b.dc", "default.ns.dc1"] {
             assert_eq!(lookup(&std::format!("web.service.{more}.consul"), rtype::A), None, "{more}");
         }
+    }
+
+    #[test]
+    #[cfg(feature = "sites")]
+    fn a_site_follows_the_name_of_a_service() {
+        let read = |name: &str, rtype| match locate(name, rtype) {
+            (Scope::Zone, it) => Some([it.name(), it.tag(), it.site(), it.datacenter()].join("/")),
+            _ => None,
+        };
+        for (name, expected) in [
+            ("web.service.Acme.site.consul", Some("web//acme/")),
+            ("v1.web.service.acme.site.dc2.dc.consul", Some("web/v1/acme/dc2")),
+            ("web.service.site.site.consul", Some("web//site/")),
+            ("web.service.dc.site.consul", Some("web//dc/")),
+            // These have a meaning in Consul: a datacenter, a tag, and a node.
+            ("web.service.site.consul", Some("web///site")),
+            ("acme.site.web.service.consul", Some("web/acme.site//")),
+            ("web.service.node.site.consul", Some("web.service///site")),
+            ("web.service.dc2.acme.site.consul", None),
+            ("web.service.a.site.b.site.consul", None),
+            ("oven.node.acme.site.consul", None),
+            ("near.query.acme.site.consul", None),
+            ("0a060209.addr.acme.site.consul", None),
+            ("acme.site.consul", None),
+        ] {
+            assert_eq!(read(name, rtype::A).as_deref(), expected, "{name}");
+        }
+        assert_eq!(read("_web._tcp.service.acme.site.consul", rtype::SRV).as_deref(), Some("web//acme/"));
+        assert_eq!(read("_web._tcp.acme.site.consul", rtype::SRV).as_deref(), Some("web//acme/"));
     }
 
     #[test]

@@ -142,7 +142,8 @@ impl ServeStaleSource {
     /// Returns the answer from the cache and from this agent's own services, or `None` if there is nothing to return.
     async fn stale_answer(&self, lookup: &Lookup, cached: Option<Arc<[Row]>>) -> Option<Arc<[Row]>> {
         let (ours, wanted) = (self.is_ours(lookup.datacenter()), lookup.clone());
-        let is_service = ours && lookup.kind() == Kind::Service;
+        // Only the servers decide which instances are at a site.
+        let is_service = ours && lookup.kind() == Kind::Service && lookup.site().is_empty();
         let names: Vec<String> = cached.iter().flat_map(|rows| rows.iter()).map(|row| row.node.clone()).collect();
         let look = self.handle.with(move |agent, _| {
             let mut own = Vec::new();
@@ -210,8 +211,8 @@ impl Source for ServeStaleSource {
 
 fn name_of(lookup: &Lookup) -> String {
     let Some(address) = lookup.address() else {
-        return format!("{:?}/{}/{}/{}", lookup.kind(), lookup.name(), lookup.tag(), lookup.datacenter())
-            .to_ascii_lowercase();
+        let parts = [lookup.name(), lookup.tag(), lookup.datacenter(), lookup.site()];
+        return format!("{:?}/{}", lookup.kind(), parts.join("/")).to_ascii_lowercase();
     };
     format!("{:?}/{address}", lookup.kind())
 }

@@ -40,6 +40,9 @@ impl Directory for AgentDirectory<'_, '_> {
             Kind::Connect | Kind::Ingress | Kind::Query => return Found::No,
             #[cfg(feature = "recursors")]
             Kind::Host => return Found::No,
+            // The calls of boards have no field for a site.
+            #[cfg(feature = "sites")]
+            Kind::Service if !lookup.site().is_empty() => return Found::No,
             Kind::Service => {}
             Kind::Node | Kind::Reverse | Kind::Servers => {
                 if self.is_ours(lookup) && self.members(lookup, visit) {

@@ -14,6 +14,7 @@ use agent_base::{
         NodesReply, PASSING, QueryExecuteReply, QueryExecuteRequest, QueryMeta, QueryOptions, QuerySource,
         ServiceNodesReply, ServiceRequest, Weights,
     },
+    site,
 };
 use agent_core::{
     checks::Health,
@@ -72,7 +73,7 @@ struct Condition {
 
 /// The part of a look-up by which its answer is found.
 fn hashed(lookup: &Lookup) -> impl Hash + use<'_> {
-    (lookup.name(), lookup.tag(), lookup.datacenter())
+    (lookup.name(), lookup.tag(), lookup.datacenter(), lookup.site())
 }
 
 /// Returns the current ACL token.
@@ -213,7 +214,8 @@ impl RpcSource {
                 let tags = (!lookup.tag().is_empty()).then(|| vec![lookup.tag().to_string()]);
                 let tag_filter = tags.is_some();
                 let request = self.request(datacenter, lookup.name());
-                self.service(ServiceRequest { service_tags: tags, tag_filter, ..request }).await
+                let site = lookup.site().to_owned();
+                self.service(ServiceRequest { service_tags: tags, tag_filter, site, ..request }).await
             }
             Kind::Connect => {
                 let request = self.request(datacenter, lookup.name());
@@ -241,10 +243,14 @@ impl RpcSource {
     }
 
     async fn service(&self, request: ServiceRequest) -> Result<Option<Vec<Row>>, RpcError> {
+        let wanted = &request.site;
         let request = |options| ServiceRequest { options, brief: true, ..request.clone() };
         let reply: CheckServiceNodesReply =
             self.read("Health.ServiceNodes", request, |reply: &CheckServiceNodesReply| &reply.meta).await?;
-        let rows: Vec<_> = reply.nodes.unwrap_or_default().into_iter().flat_map(instance_rows).collect();
+        let mut instances = reply.nodes.unwrap_or_default();
+        // Older servers and Consul's send those of all sites.
+        instances.retain(|instance| site::is_selected(instance.node.meta.as_ref(), wanted));
+        let rows: Vec<_> = instances.into_iter().flat_map(instance_rows).collect();
         Ok((!rows.is_empty()).then_some(rows))
     }
 

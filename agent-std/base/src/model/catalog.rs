@@ -323,6 +323,9 @@ pub struct ServiceRequest {
     /// 0.3 and Consul's ignore this, and send everything.
     #[serde(skip_serializing_if = "is_zero")]
     pub brief: bool,
+    /// For DNS: only instances at this site. Servers before 0.3 and Consul's ignore this.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub site: String,
     /// Where the request comes from.
     #[serde(skip_serializing_if = "is_zero")]
     pub source: QuerySource,
