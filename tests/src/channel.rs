@@ -33,6 +33,8 @@ pub fn heartbeat(node: &str, id: &str, address: IpAddr, interval_secs: usize) ->
 pub struct Channel {
     /// The traffic of all calls, if each record is a segment that is acknowledged by itself.
     pub ip_bytes: usize,
+    /// The last reply, as msgpack.
+    pub last_reply: Vec<u8>,
     stream: TcpStream,
     sealer: Sealer,
     opener: Opener,
@@ -56,7 +58,7 @@ impl Channel {
         wait::check(status == [ACCEPTED], || format!("the channel is refused with {status:?}"))?;
         stream.read_exact(&mut answer)?;
         let (sealer, opener) = initiator.finish(&answer).ok_or("the server's answer is invalid")?;
-        Ok(Channel { ip_bytes: 0, stream, sealer, opener })
+        Ok(Channel { ip_bytes: 0, last_reply: Vec::new(), stream, sealer, opener })
     }
 
     /// Calls a method. Returns the reply's field `Changed` or 0, or else the server's error.
@@ -100,7 +102,8 @@ impl Channel {
             self.ip_bytes += bytes.len() + HEADERS;
             reply.extend(self.opener.open(&mut record, &mut &bytes[..])?.ok_or("half a record")?);
         }
-        let (mut reader, mut error, mut changed) = (Reader::new(&reply), None, 0);
+        self.last_reply = reply;
+        let (mut reader, mut error, mut changed) = (Reader::new(&self.last_reply), None, 0);
         for _part in ["header", "body"] {
             for _ in 0..reader.map()? {
                 match reader.text()? {

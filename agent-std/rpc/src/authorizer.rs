@@ -112,6 +112,11 @@ pub trait Authorizer: Send + Sync + 'static {
         self.allows_all()
     }
 
+    /// The site that the token is bound to, in lower case. It reads no node of another site then.
+    fn site(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether the token may read or change tokens, policies and roles.
     fn allows_acl(&self, access: Access) -> bool {
         self.allows(access, Resource::Everything)

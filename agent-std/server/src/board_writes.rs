@@ -3,6 +3,7 @@
 
 pub(crate) mod node_id;
 pub(crate) mod quota;
+pub(crate) mod site;
 
 use agent_base::model::{
     CRITICAL, DeregisterRequest, NODE_MAINTENANCE, PASSING, RegisterRequest, SERF_HEALTH, WARNING,

@@ -36,8 +36,8 @@ const CHECKS: [&str; 8] = [
     "new",
 ];
 
-/// Keys of node metadata that say what a node is.
-const LABELS: [&str; 4] = ["board", "device", "consul-network-segment", "lictor-unregistered"];
+/// Keys of node metadata that say what or where a node is.
+const LABELS: [&str; 5] = ["board", "device", "consul-network-segment", "lictor-unregistered", "site"];
 /// The methods that the channel serves, besides those that only Lictor has.
 const METHODS: [Method; 9] = [
     Method::Register,
@@ -70,6 +70,8 @@ pub struct Thief {
     channels: Vec<Channel>,
     /// `None` for a remote board.
     gossip: Option<Gossip>,
+    /// All replies to its random calls, as msgpack.
+    pub replies: Vec<u8>,
 }
 
 impl Thief {
@@ -105,7 +107,7 @@ impl Thief {
             };
             channels.push(channel);
         }
-        Ok(Thief { name, token, ip, targets: Vec::new(), servers, channels, gossip })
+        Ok(Thief { name, token, ip, targets: Vec::new(), servers, channels, gossip, replies: Vec::new() })
     }
 
     /// Uses the names and IDs of these rows of `/v1/catalog/nodes` from now on, and a few that nobody has.
@@ -147,6 +149,7 @@ impl Thief {
         args["Token"] = if rng.below(8) == 0 { "" } else { &self.token }.into();
         let server = rng.below(self.channels.len());
         let answer = self.channels[server].call(method.name(), &args)?;
+        self.replies.extend(&self.channels[server].last_reply);
         if let Some(field) = unknown {
             let is_refused = answer.as_ref().is_err_and(|error| error.contains("boards do not send"));
             wait::check(is_refused, || format!("the field {field} is not refused: {shown}: {answer:?}"))?;

@@ -318,6 +318,58 @@ fn the_board_port_allows_no_exception() -> Result<()> {
     Ok(())
 }
 
+/// Registers a node that has `mark` in all that a board could read of it.
+fn register_marked(cluster: &SecureCluster, name: &str, site: Option<&str>, mark: &str) -> Result<()> {
+    let mut node = json!({
+        "Node": name, "Address": cluster.network.address(30), "NodeMeta": {"note": mark},
+        "Service": {"Service": "thermo", "Tags": [mark]}, "Check": {"Name": mark, "Status": "passing"},
+    });
+    if let Some(site) = site {
+        node["NodeMeta"]["site"] = site.into();
+    }
+    register(cluster, &node)
+}
+
+#[test]
+fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
+    let port = Network::free(1)?.ports.server;
+    let mut cluster = SecureCluster::create(1, &[], &json!({"lictor": {"board_port": port}}))?;
+    cluster.enable_acls()?;
+    // The anonymous token must not be a way around the site.
+    let rules = r#"node_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
+    cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "all", "Rules": rules}).to_string())?;
+    let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002";
+    cluster.request("PUT", anonymous, &json!({"Policies": [{"Name": "all"}]}).to_string())?;
+    register_marked(&cluster, "broker", None, "of-everybody")?;
+    register_marked(&cluster, "fridge", Some("Acme"), "of-its-site")?;
+    register_marked(&cluster, "vault", Some("rival"), "of-the-rival")?;
+    let has = |replies: &[u8], mark: &str| replies.windows(mark.len()).any(|part| part == mark.as_bytes());
+
+    let first: u32 = std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse())?;
+    for (name, site, port) in
+        [(STOLEN, "acme", port), (STOLEN, "acme", cluster.network.ports.server), (REMOTE, "", port)]
+    {
+        let flags = if site.is_empty() { vec!["-remote"] } else { vec!["-remote", "-site=acme"] };
+        let servers = vec![(cluster.network.address(1), port).into()];
+        let mut thief = Thief::remote(&cluster.provision(name, &flags)?, cluster.network.address(9), servers)?;
+        thief.aim(list(&cluster.get("/v1/catalog/nodes")?))?;
+        for seed in first..first + repetitions(5, 100) {
+            let mut rng = Rng::from_seed(&std::array::from_fn(|at| seed.to_le_bytes()[at % 4]));
+            for _ in 0..STEPS {
+                let step = thief.step(&mut rng)?;
+                let node = cluster.get(&format!("/v1/catalog/node/{name}"))?;
+                assert_eq!(text(&node["Node"]["Meta"], "site"), site, "LICTOR_SEED={seed}: {step}");
+            }
+        }
+        assert!(has(&thief.replies, "of-everybody"), "{name} at port {port}");
+        assert!(has(&thief.replies, "of-its-site"), "{name} at port {port}");
+        assert_eq!(has(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");
+        cluster.run(&["device", "remove", "-cluster=cluster", name])?;
+        fs::remove_file(cluster.path(&format!("{name}.img")))?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_board_that_registers_much_meets_its_quota_and_is_a_problem() -> Result<()> {
     let cluster = SecureCluster::start(1)?;

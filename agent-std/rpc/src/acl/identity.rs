@@ -5,6 +5,7 @@ use std::sync::Arc;
 use agent_base::{
     acl_template::Template,
     model::{AclNodeIdentity, AclPolicy, AclRole, AclServiceIdentity, AclTemplatedPolicy, AclToken},
+    site,
 };
 
 use super::{Rules, Verdict};
@@ -20,6 +21,9 @@ pub struct TokenRules {
     pub nodes: Vec<AclNodeIdentity>,
     /// The templated policies of the token and its roles.
     pub templates: Vec<AclTemplatedPolicy>,
+    /// The site that one of its roles binds it to. Of several, the first in the alphabet counts. Only servers apply it,
+    /// because it takes the catalog.
+    pub site: Option<String>,
 }
 
 impl TokenRules {
@@ -32,9 +36,12 @@ impl TokenRules {
             all.templates.extend(templates.iter().flatten().cloned());
         };
         add(&token.service_identities, &token.node_identities, &token.templated_policies);
+        let mut sites = Vec::new();
         for role in roles {
             add(&role.service_identities, &role.node_identities, &role.templated_policies);
+            sites.extend(site::of_role(&role.name).map(str::to_ascii_lowercase));
         }
+        all.site = sites.into_iter().min();
         all
     }
 

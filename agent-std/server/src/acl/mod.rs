@@ -1,5 +1,6 @@
 //! ACLs as servers manage them: tokens in the store, logins, and rules in the old form.
 
+mod at_site;
 pub mod bind;
 pub mod jwt;
 pub mod legacy;

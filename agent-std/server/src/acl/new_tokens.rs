@@ -12,7 +12,7 @@ use std::{
 use agent_base::{BoxFuture, model::GoTime};
 use agent_rpc::{
     Caller, Pool, Reply, Rpc, RpcError,
-    acl::{NOT_FOUND, RuleAuthorizer, agent::LookUp, has_ended},
+    acl::{NOT_FOUND, agent::LookUp, has_ended},
     authorizer::Authorizer,
 };
 use agent_store::state::State;
@@ -75,7 +75,7 @@ impl Shared {
             let token =
                 look_up.token(secret, "secret").await.ok()?.filter(|token| !has_ended(token.expiration_time))?;
             let parts = look_up.parts(&token).await.ok()?;
-            let may = Arc::new(RuleAuthorizer::new(&parts, datacenter, acls.settings.default_policy));
+            let may = acls.judge(&parts);
             let (accessor, expires) = (token.accessor_id, token.expiration_time);
             Some(NewToken { accessor, may, expires, stamp, until: Instant::now() + TTL })
         };

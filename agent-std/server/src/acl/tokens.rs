@@ -28,6 +28,7 @@ use agent_store::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
+    at_site::AtSite,
     new_tokens::NewTokens,
     published_keys::{Fetch, PublishedKeys},
 };
@@ -167,8 +168,12 @@ impl ServerTokens {
         Ok(RuleAuthorizer::new(&parts, &self.datacenter, self.settings.default_policy))
     }
 
-    fn judge(&self, parts: &TokenRules) -> Arc<dyn Authorizer> {
-        Arc::new(RuleAuthorizer::new(parts, &self.datacenter, self.settings.default_policy))
+    pub(super) fn judge(&self, parts: &TokenRules) -> Arc<dyn Authorizer> {
+        let rules = RuleAuthorizer::new(parts, &self.datacenter, self.settings.default_policy);
+        match parts.site.clone() {
+            Some(site) => Arc::new(AtSite { site, rules, store: Arc::clone(&self.store) }),
+            None => Arc::new(rules),
+        }
     }
 
     /// Returns the policies and identities of a token and its roles, as far as they are valid in this datacenter.

@@ -48,9 +48,13 @@ pub(crate) async fn dispatch(shared: &Arc<Shared>, caller: Caller<'_>, method: &
     let scope: Scope = call.decode()?;
     // From the internet, a board must not be a way to use other tokens, or to guess them.
     require(!caller.is_public || scope.is_own(caller.secret, &shared.config.datacenter))?;
+    // A board with a site uses the catalog with its own token. Any other one, even the anonymous token, may see other sites.
+    let has_site = shared.config.tokens.authorizer(caller.secret)?.site().is_some();
+    require(!has_site || scope.has_no_other_token(caller.secret))?;
+    let token = if has_site { caller.secret } else { &scope.token }.to_owned();
     match Method::ALL.into_iter().find(|known| known.name() == method) {
         Some(Method::Register) => {
-            let request = RegisterRequest { from_board: true, ..call.decode()? };
+            let request = RegisterRequest { from_board: true, token, ..call.decode()? };
             caller.admit_registration(shared, &scope, &request)?;
             return super::dispatch(shared, method, Args::UnencodedArgs(&request)).await;
         }
@@ -59,14 +63,22 @@ pub(crate) async fn dispatch(shared: &Arc<Shared>, caller: Caller<'_>, method: &
             caller.admit_write(shared, &scope, "")?;
         }
         Some(Method::ExecuteRemote) => {
-            let request: QueryExecuteRemoteRequest = call.decode()?;
+            let mut request: QueryExecuteRemoteRequest = call.decode()?;
             if !(1..=MAX_INSTANCES.into()).contains(&request.limit) {
                 return Err(CallError::refused(format!("a board looks up 1 to {MAX_INSTANCES} instances")));
             }
+            request.options.token = token;
+            return super::dispatch(shared, method, Args::UnencodedArgs(&request)).await;
         }
         // The other one is `Board.Poll`.
         Some(Method::CoordinateUpdate) | None => caller.admit_write(shared, &scope, "")?,
-        Some(Method::NodeServiceList | Method::NodeServices | Method::NodeChecks | Method::ServiceNodes) => {}
+        Some(Method::NodeServiceList | Method::NodeServices | Method::NodeChecks) => {
+            let mut request: NodeRequest = call.decode()?;
+            request.options.token = token;
+            return super::dispatch(shared, method, Args::UnencodedArgs(&request)).await;
+        }
+        // Its fields were refused above.
+        Some(Method::ServiceNodes) => require(false)?,
         Some(Method::KeyValue | Method::Ping) => {}
     }
     super::dispatch(shared, method, call.args).await
@@ -97,7 +109,11 @@ impl Caller<'_> {
 impl Scope {
     /// Whether the call names no other token and no other datacenter than these.
     pub fn is_own(&self, secret: &str, datacenter: &str) -> bool {
-        self.is_in(datacenter) && (self.token.is_empty() || self.token.eq_ignore_ascii_case(secret))
+        self.is_in(datacenter) && self.has_no_other_token(secret)
+    }
+
+    fn has_no_other_token(&self, secret: &str) -> bool {
+        self.token.is_empty() || self.token.eq_ignore_ascii_case(secret)
     }
 
     fn is_in(&self, datacenter: &str) -> bool {

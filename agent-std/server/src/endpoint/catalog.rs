@@ -1,6 +1,10 @@
 //! The RPC methods of `Catalog`.
 
-use agent_base::metrics::by_service::{CATALOG, ServiceRead};
+use agent_base::{
+    log_seldom,
+    metrics::by_service::{CATALOG, ServiceRead},
+    site,
+};
 use agent_store::state::command;
 
 use super::{permissions::Change, *};
@@ -35,13 +39,27 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
 /// Stores a registration within the limits of [`board_writes`].
 async fn register_for_board(
     call: Call<'_>,
-    request: Cow<'_, RegisterRequest>,
+    mut request: Cow<'_, RegisterRequest>,
     may: &dyn Authorizer,
 ) -> Result<(), Unanswered> {
     board_writes::check_registration(&request)?;
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.
     call.shared.may_read(Freshness::Default).await?;
+    let claimed = site::of(request.node_meta.as_ref());
+    if let Some(required) = board_writes::site::required(&call.shared.config.store.state(), may)
+        && claimed != required
+    {
+        if required.is_empty() && !request.skip_node_update {
+            log_seldom!(
+                warn,
+                "a board names a site that its token is not bound to, so it has none. `lictor device provision \
+                 -keep-token -site=NAME` binds it: node={:.128}",
+                request.node.escape_debug().to_string()
+            );
+        }
+        board_writes::site::set(&mut request.to_mut().node_meta, required);
+    }
     let request = authorized(&call, request, may)?.into_owned();
     let state = call.shared.config.store.state();
     if let Err(refusal) = node_id::check(&state, &request.node, &request.id)
@@ -297,6 +315,7 @@ pub(crate) fn matching_instances<'a>(
         // Gateways need Envoy, so no ingress gateway serves this service.
         !args.ingress
             && has_meta(node.node.meta.as_ref(), args.node_meta_filters.as_ref())
+            && site::is_selected(node.node.meta.as_ref(), &args.site)
             && has_tags(service, args)
             && (args.service_address.is_empty() || args.service_address == service.address())
     };
@@ -311,6 +330,9 @@ pub(crate) fn matching_instances<'a>(
         return (index, instances);
     }
     let (index, instances) = state.instances(&args.service_name);
+    if !args.site.is_empty() {
+        return (index, state.instances_at(&args.service_name, &args.site).filter(wanted).collect());
+    }
     (index, instances.filter(wanted).collect())
 }
 

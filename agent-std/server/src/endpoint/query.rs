@@ -2,7 +2,7 @@
 //! microcontrollers look up services in this way (rpc.md §9). If a stored query finds nothing here, it can be sent on
 //! to other datacenters.
 
-use agent_base::{go_duration::parse_duration, log_seldom, text::uuid};
+use agent_base::{go_duration::parse_duration, log_seldom, long_work, text::uuid};
 use rand::seq::SliceRandom as _;
 
 use super::{catalog::matching_instances, query_template, *};
@@ -220,14 +220,27 @@ pub(super) async fn execute_remote(call: Call<'_>) -> CallResult {
     let local = || async move {
         call.shared.may_read(freshness).await?;
         let state = call.shared.config.store.state();
-        call.shared.config.store.give_way(&[service_topic(&args.query.service.service)]).await;
         let may = &*call.shared.authorizer(token_of(&args.query, &args.options))?;
+        if State::are_many(candidates(&state, &args.query.service.service, may.site())) {
+            long_work::begins().await;
+        }
         let context = ReadContext { state: &state, shared: call.shared, may };
         let near = QuerySource::default();
         let wish = Wish { connect: args.connect, limit: args.limit, brief: args.brief };
         Ok(Reply::new(found(&call, &context, &args.query, wish, &near, &args.options)))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
+}
+
+/// Returns the instances of a service that a token with this `site` may find. Those of other sites cost nothing.
+fn candidates<'a>(
+    state: &'a State,
+    service: &'a str,
+    site: Option<&'a str>,
+) -> impl Iterator<Item = (&'a NodeEntry, &'a ServiceRecord)> {
+    let all = site.is_none().then(|| state.instances(service).1);
+    let near = site.map(|site| state.instances_at(service, site).chain(state.instances_at(service, "")));
+    all.into_iter().flatten().chain(near.into_iter().flatten())
 }
 
 /// What a request adds to its query. [`QueryExecuteRequest`] explains the fields.
@@ -253,7 +266,7 @@ fn found(
         let request = ServiceRequest { service_name: service.service.clone(), connect: true, ..<_>::default() };
         matching_instances(context.state, &request).1
     });
-    let plain = mesh.is_none().then(|| context.state.instances(&service.service).1);
+    let plain = mesh.is_none().then(|| candidates(context.state, &service.service, context.may.site()));
     let instances = mesh.into_iter().flatten().chain(plain.into_iter().flatten());
     let conditions = Conditions::of(service);
     let mut instances: Vec<_> = instances

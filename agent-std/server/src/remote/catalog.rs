@@ -12,7 +12,7 @@ use agent_health::{
     registration::{self, UNREGISTERED},
     remote::Remote,
 };
-use agent_rpc::{RpcError, acl::NOT_FOUND};
+use agent_rpc::{RpcError, acl::NOT_FOUND, authorizer::Authorizer};
 use agent_store::state::{NodeEntry, State, command::Command};
 use tokio::task::JoinSet;
 
@@ -23,7 +23,7 @@ use super::{
     record,
 };
 use crate::{
-    board_writes::node_id,
+    board_writes::{node_id, site},
     channel::is_key,
     endpoint::permissions::{self, Change},
     leader::{LOG, serf_health},
@@ -95,7 +95,7 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     let Heartbeat { node, id, address, interval, .. } = heartbeat;
     heartbeat.validate().map_err(RpcError::Endpoint)?;
     let source: IpAddr = source.parse().map_err(|_| RpcError::endpoint("the heartbeat has an invalid Source"))?;
-    authorize(server, &state, token, node, id)?;
+    let may = authorize(server, &state, token, node, id)?;
     if let Err(why) = require_own_node(&state, node, id) {
         server.shared.with_deadlines(|all| all.note_duplicate(&fold(node), *interval));
         return Err(RpcError::endpoint(why));
@@ -115,7 +115,12 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
         server.shared.quotas.problem(node).or_else(|| registration::reported_problem(Some(&heartbeat.problem)))
     };
     let (status, output) = problem.as_deref().map_or((PASSING, ALIVE), |problem| (WARNING, problem));
-    let is_in_place = known.is_some_and(|it| it.node.address == *address && it.node.id.eq_ignore_ascii_case(id));
+    let required_site = site::required(&state, &*may);
+    let is_in_place = known.is_some_and(|it| {
+        it.node.address == *address
+            && it.node.id.eq_ignore_ascii_case(id)
+            && required_site.is_none_or(|site| it.site() == site)
+    });
     let may_write = |is_only_source| server.shared.with_deadlines(|all| all.may_write(&name, is_only_source));
     let live = known.and_then(live_record);
     match &live {
@@ -133,13 +138,17 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     }
     let remote = Remote { interval: *interval, version: heartbeat.version.clone(), source };
     let unregistered = || Some([(UNREGISTERED.to_owned(), "true".to_owned())].into());
+    let mut node_meta = known.map_or_else(unregistered, |it| it.node.meta.clone());
+    if let Some(required) = required_site {
+        site::set(&mut node_meta, required);
+    }
     let request = RegisterRequest {
         datacenter: server.datacenter().to_owned(),
         id: id.clone(),
         node: node.clone(),
         address: address.clone(),
         tagged_addresses: known.and_then(|it| it.node.tagged_addresses.clone()),
-        node_meta: known.map_or_else(unregistered, |it| it.node.meta.clone()),
+        node_meta,
         check: Some(remote.add_to(serf_health(node, status, output))),
         skip_node_update: is_in_place,
         ..RegisterRequest::default()
@@ -148,13 +157,20 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
     Ok((Receipt { sync, ..Receipt::default() }, Some(Command::Register(Box::new(request)))))
 }
 
-fn authorize(server: &Server, state: &State, token: &str, node: &str, id: &str) -> Result<(), RpcError> {
+/// Returns the rights of the token, if it may send heartbeats for this node.
+fn authorize(
+    server: &Server,
+    state: &State,
+    token: &str,
+    node: &str,
+    id: &str,
+) -> Result<Arc<dyn Authorizer>, RpcError> {
     if !is_key(state, token) {
         return Err(RpcError::endpoint(NOT_FOUND));
     }
     let may = server.shared.config.tokens.authorizer(token)?;
     let is_allowed = permissions::allows(&*may, state, node, Change::SetNode { id });
-    if is_allowed { Ok(()) } else { Err(RpcError::endpoint("Permission denied")) }
+    if is_allowed { Ok(may) } else { Err(RpcError::endpoint("Permission denied")) }
 }
 
 /// Whatever its token may write, a board only gets its own node, or the name or ID of a board that has failed.
