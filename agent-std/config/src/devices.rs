@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use agent_base::site;
+
 use super::{Broker, addresses_and_ports, definition::Service, lictor::Lictor, problems::ErrorList};
 
 /// Where a gateway receives the reports of devices.
@@ -31,6 +33,9 @@ pub(super) fn resolve(
     let Some(given) = &lictor.devices else { return Ok((None, None)) };
     if lictor.serf_only {
         return Err("lictor.devices needs servers with a catalog: leave lictor.serf_only at false".to_owned());
+    }
+    if !given.site.is_empty() {
+        found.keep(site::parse(&given.site).map_err(|why| format!("lictor.devices.site: {why}")));
     }
     let mut mqtt = None;
     if !given.mqtt.is_empty() {

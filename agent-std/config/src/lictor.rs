@@ -59,6 +59,8 @@ settings! {
         /// UDP port for device reports. 0 or -1 disables it.
         // A firewall can open it for them, while the port of gossip stays closed.
         port: i64 = 8304;
+        /// The [site](sites.md) of the broker's devices, and of sleeping devices that were added without one.
+        site: String;
     }
 }
 

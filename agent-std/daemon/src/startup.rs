@@ -245,11 +245,13 @@ impl Startup {
             None => return,
         };
         let members = gossip.members.clone();
+        let site = config.lictor.devices.as_ref().and_then(|devices| agent_base::site::parse(&devices.site).ok());
         let parts = agent_devices::Parts {
             node_name: config.node_name.clone(),
             datacenter: config.datacenter.clone(),
             address: config.advertise_addr,
             check_update_interval: config.check_update_interval,
+            site: site.unwrap_or_default(),
             rpc: local.rpc.clone(),
             tokens: local.own.clone(),
             stats,

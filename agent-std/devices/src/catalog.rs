@@ -10,6 +10,7 @@ use std::{
 
 use agent_base::{
     model::{self, DirEntry, HealthCheck, Map, Node, NodeService, TxnCheckOp, TxnKvOp, TxnNodeOp, TxnOp, TxnServiceOp},
+    site,
     text::is_unprintable,
 };
 use agent_embedded::sleeping::Status;
@@ -65,6 +66,8 @@ pub(crate) struct Entry {
     pub about: Option<Arc<About>>,
     /// See [`STALE`].
     pub stale: Arc<str>,
+    /// See [`site::META`].
+    pub site: Arc<str>,
     /// See [`WITHIN`]. [`NEVER`] if there is none.
     pub within: u32,
     /// Status of the check.
@@ -123,7 +126,13 @@ impl Change {
         let Change { name, entry, is_removal, record } = self;
         let mut meta = common.clone();
         let gateway = if common.get(DEVICE).is_some_and(|kind| kind == MQTT) { BROKER } else { GATEWAY };
-        let own = [(gateway, &entry.gateway), (START, &entry.start), (IDENTIFIER, &entry.id), (STALE, &entry.stale)];
+        let own = [
+            (gateway, &entry.gateway),
+            (START, &entry.start),
+            (IDENTIFIER, &entry.id),
+            (STALE, &entry.stale),
+            (site::META, &entry.site),
+        ];
         let about = entry.about.iter().flat_map(|about| about.pairs());
         let own =
             own.into_iter().map(|(key, value)| (key, &**value)).chain(about).filter(|(_, value)| !value.is_empty());
@@ -220,6 +229,8 @@ struct MetaRow<'a> {
     area: Cow<'a, str>,
     #[serde(borrow)]
     stale_topics: Cow<'a, str>,
+    #[serde(borrow)]
+    site: Cow<'a, str>,
 }
 
 /// Reply to `Health.ChecksInState`, as far as gateways need it.
@@ -274,6 +285,7 @@ pub(crate) fn entries(nodes: NodeRows<'_>, checks: CheckRows<'_>) -> BTreeMap<St
             id: share(&meta.identifier),
             about: (!about.is_empty()).then(|| Arc::new(about)),
             stale: share(&meta.stale_topics),
+            site: share(&meta.site),
             within: meta.within.parse().unwrap_or(NEVER),
             status: status_of(&status),
             output: output.into(),
@@ -321,9 +333,15 @@ mod tests {
                   "manufacturer": "Aqara", "model": "T1", "area": "Hall", "stale_topics": "a/status+b/status"}}
     ]}"#;
 
+    /// A node with a site. Never rewrite this text.
+    const AT_SITE: &str = r#"{"Nodes": [
+        {"Node": "door", "Address": "10.0.0.4", "ModifyIndex": 11,
+         "Meta": {"device": "udp", "gateway": "gw-a", "start": "56050098", "within": "300", "site": "acme"}}
+    ]}"#;
+
     #[test]
     fn nodes_of_all_releases_are_read_and_written_as_they_were() {
-        [NODES, DESCRIBED].into_iter().for_each(read_and_write);
+        [NODES, DESCRIBED, AT_SITE].into_iter().for_each(read_and_write);
     }
 
     fn read_and_write(nodes: &str) {

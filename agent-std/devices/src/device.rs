@@ -38,6 +38,8 @@ pub(crate) struct Own {
     pub address: IpAddr,
     /// A change of only the text is written after this time.
     pub update_interval: Duration,
+    /// The site of devices whose record has none.
+    pub site: Arc<str>,
 }
 
 /// A device. All times are measured from the gateway's start.
@@ -179,8 +181,15 @@ impl Device {
             (address, id, *within, *status) == (&said.address, &said.id, said.within, said.status)
                 && (about, stale) == (&said.about, &said.stale)
                 && (gateway, start) == (&own.name, &own.start)
+                && *node.site == *self.site(own)
         };
         self.is_unwritten || !self.node.as_ref().is_some_and(is_known)
+    }
+
+    /// The site that its node should have.
+    fn site<'a>(&'a self, own: &'a Own) -> &'a str {
+        let recorded = self.record.as_ref().map(|(_, record)| record.site.as_str());
+        recorded.filter(|site| !site.is_empty()).unwrap_or(&own.site)
     }
 
     /// Whether the promise of the last report has ended. It may begin anew, but the report gets no younger: since then, the
@@ -283,6 +292,7 @@ impl Device {
                 id: said.id.clone(),
                 about: said.about.clone(),
                 stale: said.stale.clone(),
+                site: self.site(own).into(),
                 within: said.within,
                 status: said.status,
                 output: said.text.clone(),

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use agent_base::model::ByteString;
+use agent_base::{model::ByteString, site};
 use agent_embedded::sleeping::{Key, MAX_NAME, MAX_TEXT};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -23,6 +23,9 @@ pub struct Record {
     /// What the gateway answers to each report, for the firmware.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub settings: String,
+    /// Its site. If this is empty, the gateway's setting counts. Gateways before 0.3 ignore it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
 /// Reply to `KVS.List`, as far as gateways need it. It borrows all texts, like [`NodeRows`](crate::catalog::NodeRows).
@@ -81,6 +84,9 @@ impl Record {
         if self.services.iter().any(|service| service.name.is_empty()) {
             return Err("a service needs a name".to_owned());
         }
+        if !self.site.is_empty() {
+            site::parse(&self.site).map_err(|why| why.to_string())?;
+        }
         if self.settings.len() > MAX_TEXT {
             return Err(format!("the settings have {} bytes: use at most {MAX_TEXT}", self.settings.len()));
         }
@@ -118,6 +124,13 @@ mod tests {
         assert_eq!(record.key, core::array::from_fn(|index| index as u8));
         assert_eq!(record.services[1], Service { name: "lamp".to_owned(), port: 0, tags: Vec::new() });
         assert_eq!(serde_json::to_string(&record).unwrap(), text);
+    }
+
+    #[test]
+    fn a_record_keeps_its_site() {
+        // Never rewrite this text.
+        let text = r#"{"key":"AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=","services":[],"site":"acme"}"#;
+        assert_eq!(serde_json::to_string(&Record::parse(text.as_bytes()).ok().unwrap()).unwrap(), text);
     }
 
     #[test]

@@ -59,6 +59,8 @@ pub struct Parts {
     pub address: IpAddr,
     /// A change of only the text is written after this time.
     pub check_update_interval: Duration,
+    /// The site of devices that have none of their own. It may be empty.
+    pub site: String,
     /// The way to the servers.
     pub rpc: Rpc,
     /// The agent's tokens.
@@ -127,8 +129,18 @@ pub(crate) enum Done {
 /// # Errors
 /// The system has no random numbers.
 pub async fn run(parts: Parts, socket: UdpSocket) -> io::Result<()> {
-    let Parts { node_name, datacenter, address, check_update_interval, rpc, tokens, stats, powerless, is_powerless } =
-        parts;
+    let Parts {
+        node_name,
+        datacenter,
+        address,
+        check_update_interval,
+        site,
+        rpc,
+        tokens,
+        stats,
+        powerless,
+        is_powerless,
+    } = parts;
     let mut number = [0; 8];
     getrandom::fill(&mut number).map_err(io::Error::other)?;
     let start = format!("{:08x}", u32::from_be_bytes([number[0], number[1], number[2], number[3]])).into();
@@ -139,6 +151,7 @@ pub async fn run(parts: Parts, socket: UdpSocket) -> io::Result<()> {
         start,
         address,
         update_interval: check_update_interval,
+        site: site.into(),
     };
     let gateway = Gateway::new(own, stats);
     let common = Map::from([(DEVICE.to_owned(), UDP.to_owned())]);

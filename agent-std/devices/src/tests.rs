@@ -40,6 +40,7 @@ impl Bench {
     fn new() -> Self {
         let stats = Arc::new(Stats::default());
         let own = Own {
+            site: "".into(),
             name: "gw".into(),
             reads_broker: false,
             number: NUMBER,
@@ -62,6 +63,7 @@ impl Bench {
             key: KEY,
             services: vec![Service { name: "thermo".to_owned(), port: 80, tags: vec!["indoor".to_owned()] }],
             settings: "led=off".to_owned(),
+            site: String::new(),
         };
         let value = serde_json::to_vec(&record).unwrap();
         let row = |(name, index): &(&str, u64)| RecordRow {
@@ -137,6 +139,7 @@ fn entry(gateway: &str, start: &str, index: u64) -> Entry {
     Entry {
         about: None,
         stale: "".into(),
+        site: "".into(),
         index,
         address: "192.168.7.31".into(),
         gateway: gateway.into(),

@@ -245,6 +245,17 @@ pub fn node_meta(matches: &ArgMatches) -> Result<Vec<(String, String)>, String> 
     values(matches, "node-meta").into_iter().map(pair).collect()
 }
 
+/// Returns the site that `-site` selects. Any name will do, because the metadata of a machine may have any.
+///
+/// # Errors
+/// It is empty, usually because a variable of a script is not set. That must not select all sites.
+pub fn site(matches: &ArgMatches) -> Result<Option<String>, String> {
+    match value(matches, "site").map(str::trim) {
+        Some("") => Err("-site is empty. Leave it out for all sites".to_owned()),
+        site => Ok(site.map(str::to_lowercase)),
+    }
+}
+
 /// Returns the value of a numeric flag. `goflags` has already converted it to a decimal number.
 pub fn number(matches: &ArgMatches, name: &str) -> Option<u64> {
     value(matches, name).and_then(|digits| digits.parse().ok())

@@ -200,6 +200,7 @@ impl<'a> Reader<'a> {
             start: "".into(),
             address: parts.address,
             update_interval: parts.check_update_interval,
+            site: parts.site.as_str().into(),
         };
         let gateway = Gateway::new(own, parts.stats.clone());
         Reader {

@@ -503,6 +503,7 @@ async fn without_the_broker_its_devices_are_critical_after_a_minute() {
     let settings = json!({"data_dir": "/tmp", "advertise_addr": "127.0.0.1"});
     let settings = Settings::resolve(Loaded::from_json(settings).unwrap(), false).unwrap();
     let parts = Parts {
+        site: String::new(),
         node_name: "gw".to_owned(),
         datacenter: "dc1".to_owned(),
         address: [127, 0, 0, 1].into(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use agent_base::model::ByteString;
+use agent_base::{model::ByteString, site};
 use agent_devices::{KEYS, Record, SERVICE, Service};
 use clap::ArgMatches;
 use serde_json::{Value, json};
@@ -37,6 +37,11 @@ pub(crate) const SPEC: Spec = Spec {
                     "Settings that gateways return in the response to each report, for the firmware to read. At most \
                      200 bytes."
                 }),
+                flags::text(
+                    "site",
+                    "name",
+                    "The site of the device. It keeps it until another one is given, or -site=\"\".",
+                ),
                 flags::switch("new-key", "Replace the key of a device that was added before."),
                 flags::text("out", "file", {
                     "Write the 32 bytes of the key here, instead of printing them. Only the owner may read the file."
@@ -54,7 +59,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut new_key = [0; 32];
     getrandom::fill(&mut new_key).map_err(|error| format!("Error generating a key: {error}"))?;
     let settings = flags::value(matches, "settings").unwrap_or_default().to_owned();
-    let mut record = Record { key: new_key, services, settings };
+    let site = match flags::value(matches, "site") {
+        Some("") => Some(String::new()),
+        _ => flags::site(matches)?,
+    };
+    let mut record = Record { key: new_key, services, settings, site: String::new() };
     record.check().map_err(|why| format!("Error in the options: {why}"))?;
     let (replaces_key, client) = (flags::is_on(matches, "new-key"), Client::connect(context, matches)?);
     let mut is_new = true;
@@ -64,6 +73,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
         is_new = known.record.is_none();
         record.key = known.record.as_ref().filter(|_| !replaces_key).map_or(new_key, |(_, before)| before.key);
+        let former_site = known.record.as_ref().map(|(_, before)| before.site.clone());
+        record.site = site.clone().or(former_site).unwrap_or_default();
         operations(&name, &mut record, &known)
     })?;
     let gateways = client.get::<Vec<Value>>(&format!("/v1/catalog/service/{SERVICE}"), &[]);
@@ -106,6 +117,15 @@ fn operations(name: &str, record: &mut Record, known: &Known) -> Result<Value, S
     let key = format!("{KEYS}{name}");
     let mut all = vec![json!({"KV": {"Verb": "cas", "Key": key, "Value": ByteString(json), "Index": index}})];
     let Some(node) = &known.node else { return Ok(all.into()) };
+    // A device that is silent would never get there otherwise.
+    if let Some(node) = node.node.as_ref().filter(|node| site::of(node.meta.as_ref()) != record.site)
+        && !record.site.is_empty()
+    {
+        let mut meta = node.meta.clone().unwrap_or_default();
+        meta.insert(site::META.to_owned(), record.site.clone());
+        let moved = json!({"Node": name, "Address": node.address, "Meta": meta, "ModifyIndex": node.modify_index});
+        all.push(json!({"Node": {"Verb": "cas", "Node": moved}}));
+    }
     all.extend(record.services.iter().map(|Service { name: service, port, tags }| {
         let weights = json!({"Passing": 1, "Warning": 1});
         let service = json!({"ID": service, "Service": service, "Port": port, "Tags": tags, "Weights": weights});
@@ -131,7 +151,7 @@ mod tests {
     #[test]
     fn services_change_with_the_record() {
         let service = |name: &str, port| Service { name: name.to_owned(), port, tags: Vec::new() };
-        let record = |services| Record { key: [7; 32], services, settings: String::new() };
+        let record = |services| Record { key: [7; 32], services, settings: String::new(), site: String::new() };
         let mut lamp = service("lamp", 1);
         lamp.tags.push("indoor".to_owned());
         let before = record(vec![lamp, service("thermo", 80)]);

@@ -225,6 +225,7 @@ fn announced(now: Duration) -> Announced {
 
 fn gateway(place: &str) -> Gateway {
     let own = Own {
+        site: "".into(),
         name: place.into(),
         reads_broker: true,
         number: [0; 8],

@@ -53,6 +53,7 @@ pub struct Station {
 impl Station {
     pub fn new(number: usize, place: &str, now: Duration, state: State) -> Self {
         let own = Own {
+            site: "".into(),
             name: place.into(),
             reads_broker: true,
             number: [0; 8],

@@ -281,6 +281,7 @@ impl World {
     fn start(&mut self, number: usize) {
         let random = self.random.next_u64().to_be_bytes();
         let own = Own {
+            site: "".into(),
             name: format!("gateway-{number}").into(),
             reads_broker: false,
             number: random,

@@ -36,7 +36,8 @@ impl World {
         let mut key: Key = [number as u8; 32];
         key[31] = (number >> 8) as u8;
         let name: &'static str = format!("device-{number}").leak();
-        self.catalog.add(name, Record { key, services: Vec::new(), settings: "led=off".to_owned() });
+        self.catalog
+            .add(name, Record { key, services: Vec::new(), settings: "led=off".to_owned(), site: String::new() });
         self.sleepers.push(Sleeper {
             device: Device { name, key: Box::leak(Box::new(key)) },
             is_old: (number / PROMISES.len()).is_multiple_of(2),
