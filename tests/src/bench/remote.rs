@@ -12,6 +12,7 @@ use std::{
 };
 
 use agent_core::rand::Rng;
+use agent_embedded::provision::Settings;
 use serde_json::{Value, json};
 
 use super::proc::Usage;
@@ -33,6 +34,10 @@ const SYNC_SECS: usize = 1800;
 const PATIENCE: Duration = Duration::from_secs(400);
 /// Number of threads that create tokens.
 const PROVISIONERS: usize = 16;
+/// Number of boards at each site.
+const SITE_SIZE: usize = 20;
+/// Number of calls from which the median time of a `find()` is taken.
+const FINDS: usize = 2000;
 
 /// What the boards share with the measurement.
 #[derive(Default)]
@@ -98,6 +103,8 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
     wait::check(fleet.failures.load(Relaxed) == failures, || "idle boards have lost their connections".to_owned())?;
     let [all, connected] = before.map(|before| (memory - before) / boards as f64 / 1e3);
 
+    let [at_site, of_own_site, without_site] = find_times(cluster, boards)?.map(|time| time.as_secs_f64() * 1e3);
+
     // A check that has been critical in between has another index.
     let mut indexes = passing(cluster)?;
     let mut critical = |cluster: &SecureCluster| -> Result<usize> {
@@ -117,18 +124,52 @@ fn measure(cluster: &mut SecureCluster, fleet: &Fleet, boards: usize, span: Dura
 
     let (heartbeat, sync) = (fleet.heartbeat_bytes.load(Relaxed), fleet.sync_bytes.load(Relaxed));
     let [usual, low] = INTERVALS.map(|secs| (86_400 / secs * heartbeat + 86_400 / SYNC_SECS * sync) as f64 / 1e6);
+    let sites = boards.div_ceil(SITE_SIZE);
     println!(
-        "| {boards} remote boards on three servers | measured |\n\
+        "| {boards} remote boards at {sites} sites, on three servers | measured |\n\
          | --- | --- |\n\
          | boards wrongly critical when the leader is killed; when all servers restart | {after_kill}; {after_restart} |\n\
          | Raft writes while idle, in {span:?}; those for the servers' own coordinates | {writes}; {coordinates} |\n\
          | servers' CPU time, together | {cpu:.1} % of a core |\n\
          | servers' memory per board, together; without its stored policy and token | {all:.1} KB; {connected:.1} KB |\n\
+         | `find()` of a service that all boards have; that only its own site has; by a board without a site | \
+         {at_site:.2} ms; {of_own_site:.2} ms; {without_site:.2} ms |\n\
          | a board's IP traffic per day; with `low_bandwidth` | {usual:.2} MB; {low:.2} MB |\n\n\
          Memory is private memory, without the kernel's sockets. Traffic is computed from {heartbeat} bytes per heartbeat and \
          {sync} per sync: the measured records, each with 40 bytes of headers and an acknowledgement of 40.\n"
     );
     Ok(())
+}
+
+/// Returns the median times of a `find()`: at the first site for a service of all boards, there for one that only this site has,
+/// and without a site for a service of all boards.
+fn find_times(cluster: &SecureCluster, boards: usize) -> Result<[Duration; 3]> {
+    for number in 0..SITE_SIZE.min(boards) {
+        let instance =
+            json!({"Node": format!("board-{number}"), "SkipNodeUpdate": true, "Service": {"Service": "local"}});
+        cluster.request("PUT", "/v1/catalog/register", &instance.to_string())?;
+    }
+    let median = |name: &str, flags: &[&str], service: &str| -> Result<Duration> {
+        let token = Settings::decode(&cluster.provision(name, flags)?)?.token.to_owned();
+        // The board port allows only 20 calls per second.
+        let mut channel = Channel::open((cluster.network.address(1), cluster.network.ports.server).into(), &token)?;
+        let args = json!({"Token": token, "AllowStale": true, "Limit": 3, "Query": {"Service": {"Service": service}}});
+        let mut times = Vec::new();
+        for _ in 0..FINDS {
+            let began = Instant::now();
+            channel.call("PreparedQuery.ExecuteRemote", &args)??;
+            times.push(began.elapsed());
+        }
+        let has_instance = channel.last_reply.windows("board-".len()).any(|part| part == b"board-");
+        wait::check(has_instance, || format!("{name} has not found {service}"))?;
+        times.sort();
+        Ok(times[FINDS / 2])
+    };
+    Ok([
+        median("first-finder", &["-site=site-0"], "thermo")?,
+        median("second-finder", &["-site=site-0"], "local")?,
+        median("third-finder", &[], "thermo")?,
+    ])
 }
 
 /// Returns the seconds of CPU time and the bytes of private memory of all servers.
@@ -168,12 +209,17 @@ fn provision(cluster: &SecureCluster, boards: usize) -> Result<Vec<(usize, Strin
     cluster.provision("first", &[])?;
     let rules = cluster.run(&["device", "policy", "-updates=pico-w", "NAME"])?;
     let rules = rules.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
-    let create = |number| -> Result<_> {
+    let role = |site: usize| json!({ "Name": format!("lictor-site-site-{site}") });
+    for site in 0..boards.div_ceil(SITE_SIZE) {
+        cluster.request("PUT", "/v1/acl/role", &role(site).to_string())?;
+    }
+    let create = |number: usize| -> Result<_> {
         let name = format!("board-{number}");
         let (policy, about) = (format!("lictor-board-{name}"), format!("board {name}"));
         let body = json!({"Name": policy, "Description": about, "Rules": rules.replace("NAME", &name)});
         let id = cluster.request("PUT", "/v1/acl/policy", &body.to_string())?["ID"].take();
-        let body = json!({"Description": about, "Policies": [{"ID": id}], "Roles": [{"Name": "lictor-board"}]});
+        let roles = json!([{"Name": "lictor-board"}, role(number / SITE_SIZE)]);
+        let body = json!({"Description": about, "Policies": [{"ID": id}], "Roles": roles});
         Ok((number, text(&cluster.request("PUT", "/v1/acl/token", &body.to_string())?, "SecretID").to_owned()))
     };
     thread::scope(|scope| {
