@@ -54,6 +54,12 @@ impl Feature {
     pub const FINDINGS: Self = Feature::since("findings", V0_2).marked(Marker::Findings);
     /// A server reads `findings` and `observed` in a request for a list.
     pub const FINDINGS_REQUESTS: Self = Feature::since("requests for findings", V0_2);
+    /// Lists have timelines and the availability, and a server reads `site` and `days` in a request for one.
+    pub const TIMELINES: Self = Feature::since("timelines and sites in lists", V0_3);
+    /// A server reads the filter of a request for the history.
+    pub const HISTORY_FILTERS: Self = Feature::since("filters for the history", V0_3);
+    /// The rule `on_call` of policies. An older server ignores it.
+    pub const ON_CALL: Self = Feature::since("the rule on_call", V0_3);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

@@ -40,6 +40,8 @@ pub enum Resource<'a> {
     Agent(&'a str),
     /// An archive of the whole state. To save one is a read, and to restore one is a write.
     Snapshot,
+    /// Silences, and the requests that restart or identify a board. Without a rule for it, that for the operator counts.
+    OnCall,
     /// Everything, including secrets.
     Everything,
 }

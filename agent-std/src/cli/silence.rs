@@ -26,7 +26,8 @@ pub(super) const SPEC: Spec = Spec {
     usage: "[options] [NODE]",
     about: "Stops the alerts of a node, a service or one problem until a time. It also works for boards and devices, and \
             while they are down. DNS does not change. `{cmd} status` lists the silence, and `status -check` ignores \
-            what it covers. A problem that outlasts it causes an alert. It needs operator:write, and the permission to read what it names.\n\n\
+            what it covers. A problem that outlasts it causes an alert. It needs on_call:write or operator:write, and \
+            the permission to read what it names.\n\n\
             $ {cmd} silence oven -until=\"monday 8:00\" -reason=\"waits for a fuse\"\n\
             $ {cmd} silence oven -problem=temperature -until=2h -reason=baking\n\
             $ {cmd} silence -service=web -until=18:00 -reason=migration\n\

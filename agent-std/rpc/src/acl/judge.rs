@@ -37,6 +37,7 @@ pub struct RuleAuthorizer {
     mesh: Option<PolicyVerdict>,
     peering: Option<PolicyVerdict>,
     snapshot: Option<PolicyVerdict>,
+    on_call: Option<PolicyVerdict>,
     may_all: bool,
     /// The same token once the default policy is `deny`, if it has the [`TRANSITION_POLICY`].
     after_transition: Option<Box<RuleAuthorizer>>,
@@ -101,6 +102,7 @@ impl RuleAuthorizer {
             (single(|rules| rules.acl), single(|rules| rules.keyring), single(|rules| rules.operator));
         let (mesh, peering, snapshot) =
             (single(|rules| rules.mesh), single(|rules| rules.peering), single(|rules| rules.snapshot));
+        let on_call = single(|rules| rules.on_call);
         let mut judge = RuleAuthorizer {
             default,
             policies,
@@ -112,6 +114,7 @@ impl RuleAuthorizer {
             mesh,
             peering,
             snapshot,
+            on_call,
             may_all: false,
             after_transition,
         };
@@ -200,7 +203,10 @@ impl RuleAuthorizer {
             Resource::Keyring => self.single("keyring", self.keyring, needed),
             Resource::Mesh if self.mesh.is_some() => self.single("mesh", self.mesh, needed),
             Resource::Peering if self.peering.is_some() => self.single("peering", self.peering, needed),
-            Resource::Operator | Resource::Mesh | Resource::Peering => self.single("operator", self.operator, needed),
+            Resource::OnCall if self.on_call.is_some() => self.single("on_call", self.on_call, needed),
+            Resource::Operator | Resource::Mesh | Resource::Peering | Resource::OnCall => {
+                self.single("operator", self.operator, needed)
+            }
             Resource::Snapshot if access == Access::Read && self.snapshot.is_some() => {
                 self.single("snapshot", self.snapshot, needed)
             }

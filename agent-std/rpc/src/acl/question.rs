@@ -41,6 +41,7 @@ impl<'a> Question<'a> {
             "keyring" => Question::Touch(how, Resource::Keyring),
             "mesh" => Question::Touch(how, Resource::Mesh),
             "node" => Question::Touch(how, Resource::Node(segment)),
+            "on_call" => Question::Touch(how, Resource::OnCall),
             "operator" => Question::Touch(how, Resource::Operator),
             "peering" => Question::Touch(how, Resource::Peering),
             "query" => Question::Touch(how, Resource::Query(segment)),
@@ -79,6 +80,7 @@ impl<'a> Question<'a> {
             Resource::Mesh => ("mesh", ""),
             Resource::Peering => ("peering", ""),
             Resource::Snapshot => ("snapshot", ""),
+            Resource::OnCall => ("on_call", ""),
             Resource::Everything => ("acl", ""),
         };
         [kind, word(access), name]

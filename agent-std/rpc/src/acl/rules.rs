@@ -83,6 +83,8 @@ pub struct Rules {
     pub peering: Option<Verdict>,
     /// `snapshot`, which only Lictor has. It can only be `read`.
     pub snapshot: Option<Verdict>,
+    /// `on_call`, which only Lictor has. It can only be `write`.
+    pub on_call: Option<Verdict>,
     /// `agent`, `agent_prefix`
     pub agent: Rule,
     /// `event`, `event_prefix`
@@ -215,6 +217,14 @@ impl Rules {
                 "snapshot" if !is_old && !is_stored => {
                     let text = "Invalid snapshot policy: write snapshot = \"read\". A restore needs acl = \"write\"";
                     return Err(RulesError(text.to_owned()));
+                }
+                "on_call" if !is_old && value.as_str().and_then(Verdict::parse) == Some(Verdict::Write) => {
+                    &mut rules.on_call
+                }
+                "on_call" if !is_old && !is_stored => {
+                    return Err(RulesError(
+                        "Invalid on_call policy: write on_call = \"write\", or leave it out".to_owned(),
+                    ));
                 }
                 _ => {
                     rules.add(&word, value, reading)?;

@@ -133,6 +133,20 @@ fn rules_mean_what_they_mean_to_consul() {
 }
 
 #[test]
+fn the_rule_on_call_is_a_part_of_the_rule_operator() {
+    let questions = ["on_call write", "operator read", "mesh read"];
+    let answers = |policy, default| questions.map(|question| ask(&judge(&[policy], default), question));
+    assert_eq!(answers(r#"on_call = "write""#, Deny), [true, false, false]);
+    assert_eq!(answers("on_call = \"write\"\noperator = \"deny\"", Allow), [true, false, false]);
+    assert_eq!(answers(r#"operator = "write""#, Deny), [true, true, true]);
+    assert_eq!(answers(r#"operator = "read""#, Allow), [false, true, true]);
+    for text in [r#"on_call = "read""#, r#"on_call = "deny""#, r#"on_call "x" { policy = "write" }"#] {
+        assert!(Rules::parse(text, 0).is_err(), "{text}");
+        assert_eq!(Rules::parse_stored(text, 0), Ok(Rules::default()));
+    }
+}
+
+#[test]
 fn the_rule_snapshot_only_allows_to_save() {
     let questions = ["snapshot read", "snapshot write", "acl read", "operator read", "key read x"];
     let answers = |policy, default| questions.map(|question| ask(&judge(&[policy], default), question));

@@ -29,7 +29,11 @@ struct PollReply {
 pub(super) async fn request(call: Call<'_>) -> CallResult {
     let args: &BoardRequest = &call.decode()?;
     let local = || async move {
-        call.require(&args.token, if args.action == LOGS { Access::Read } else { Access::Write }, Resource::Operator)?;
+        match args.action {
+            // A log may contain secrets.
+            LOGS => call.require(&args.token, Access::Read, Resource::Operator)?,
+            _ => call.require(&args.token, Access::Write, Resource::OnCall)?,
+        }
         if ![RESTART, IDENTIFY, LOGS].contains(&args.action) {
             return Err(CallError::refused("the leader does not know this action: upgrade it").into());
         }
@@ -46,7 +50,7 @@ pub(super) async fn request(call: Call<'_>) -> CallResult {
 /// The leader's call to the other servers, one of which has the connection of a remote board.
 pub(super) async fn wake(call: Call<'_>) -> CallResult {
     let args: BoardRequest = call.decode()?;
-    call.shared.resolve(&args.token).await?.require(Access::Read, Resource::Operator)?;
+    call.shared.resolve(&args.token).await?.require(Access::Read, Resource::OnCall)?;
     call.shared.board_requests.wake(&args.node);
     Ok(Reply::new(Empty {}))
 }

@@ -23,7 +23,7 @@ pub(super) async fn list(call: Call<'_>) -> CallResult {
 pub(super) async fn change(call: Call<'_>) -> CallResult {
     let args: &SilenceRequest = &call.decode()?;
     let local = || async move {
-        call.require(&args.token, Access::Write, Resource::Operator)?;
+        call.require(&args.token, Access::Write, Resource::OnCall)?;
         call.shared.may_read(Freshness::Default).await?;
         let silence = match checked(&call, args, &*call.shared.authorizer(&args.token)?) {
             Ok(silence) => Some(silence),

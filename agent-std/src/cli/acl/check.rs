@@ -15,8 +15,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Checks a token's permission, and shows the rule that decides",
     usage: "[options] RESOURCE ACCESS [NAME]",
     about: "Checks whether a token has a permission: your own token (-token), or another one (-id). RESOURCE is acl, \
-            agent, event, intention, key, keyring, node, operator, query, service, session or snapshot; ACCESS is \
-            read or write, for keys also list and write-prefix. The exit code is 2 if the permission is denied.\n\n\
+            agent, event, intention, key, keyring, node, on_call, operator, query, service, session or snapshot; \
+            ACCESS is read or write, for keys also list and write-prefix. The exit code is 2 if the permission is denied.\n\n\
             $ {cmd} acl check -id 4be56c77 key write app/config",
     kind: CommandKind::Leaf {
         flags: |command| {

@@ -9,6 +9,7 @@ pub(super) mod bootstrap;
 pub(super) mod check;
 pub(super) mod enable;
 pub(super) mod login;
+pub(super) mod on_call;
 pub(super) mod policy;
 pub(super) mod role;
 pub(super) mod template;

@@ -30,7 +30,7 @@ pub(crate) const RESTART: Spec = Spec {
     usage: "[options] NAME",
     about: "Restarts a board, and waits until it has registered its new start. The restart is planned, so it counts \
             neither as a crash nor as a problem. If the board does not answer within 20 seconds, the request is \
-            dropped, and is never carried out later. The token needs operator:write, and node:read for the board.\n\n\
+            dropped, and is never carried out later. The token needs on_call:write or operator:write, and node:read for the board.\n\n\
             $ {cmd} device restart oven",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -50,7 +50,7 @@ pub(crate) const IDENTIFY: Spec = Spec {
     synopsis: "Blinks the LED of a board",
     usage: "[options] NAME",
     about: "Makes the LED of a board flash three times a second, so that you can find it. A later request replaces an \
-            earlier one. The token needs operator:write.\n\n\
+            earlier one. The token needs on_call:write or operator:write.\n\n\
             $ {cmd} device identify -duration=5m oven",
     kind: CommandKind::Leaf {
         flags: |command| {

@@ -7,7 +7,7 @@ use agent_base::{
 };
 use agent_core::wire::rpc::control::{IDENTIFY, LOGS, RESTART};
 
-use super::{Api, ApiRequest, HttpError, Reply, Result, named};
+use super::{Api, ApiRequest, HttpError, Reply, Result, named, rights::name_on_call};
 
 /// How long a board blinks if the request does not say, in seconds.
 const IDENTIFY_SECS: u32 = 30;
@@ -37,7 +37,10 @@ async fn request(api: &Api, ask: &ApiRequest, action: u8, argument: u32) -> Resu
     let node = named(ask, "Missing node name")?.to_owned();
     api.require_feature(ask, Feature::BOARD_REQUESTS).await?;
     let request = BoardRequest { datacenter: api.datacenter(ask), node, action, argument, token: ask.token.clone() };
-    let reply: BoardReply = api.rpc.call("Board.Request", &request).await?;
+    let reply: BoardReply = match api.rpc.call("Board.Request", &request).await {
+        Err(error) if action != LOGS => return Err(name_on_call(api, ask, error.into()).await),
+        reply => reply?,
+    };
     let Some((failure, text)) = reply.failure else { return Ok(Reply::json(&reply)) };
     // Not 404, which is what an agent without these routes answers.
     let status = match failure {

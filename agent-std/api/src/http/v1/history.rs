@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{
     Api, ApiRequest, HttpError, Reply, Result,
     internal::{number, read_always},
+    rights::name_on_call,
 };
 use crate::http::{
     body,
@@ -74,7 +75,10 @@ pub(super) async fn silences(api: &Api, ask: &ApiRequest) -> Result {
         body::decode(&ask.body, &known, true)?
     };
     let request = SilenceRequest { datacenter, silence, ends, token: ask.token.clone() };
-    let why: String = api.rpc.call("Operator.Silence", &request).await.map_err(|error| unsupported(error.into()))?;
+    let why: String = match api.rpc.call("Operator.Silence", &request).await {
+        Ok(why) => why,
+        Err(error) => return Err(name_on_call(api, ask, unsupported(error.into())).await),
+    };
     if why.is_empty() { Ok(Reply::json(&true)) } else { Err(HttpError::bad(format!("Bad request: {why}"))) }
 }
 

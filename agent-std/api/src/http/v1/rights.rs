@@ -1,10 +1,10 @@
 //! The rights that requests need if ACLs are on.
 
-use agent_base::model::DeregisterRequest;
+use agent_base::{error_kind::ErrorKind, feature::Feature, model::DeregisterRequest};
 use agent_rpc::authorizer::Authorizer;
 use hyper::Method;
 
-use super::{Access, ApiRequest, Endpoint, HttpError, Resource};
+use super::{Access, Api, ApiRequest, Endpoint, HttpError, Resource};
 
 /// Returns the right that an endpoint about the whole agent needs. The other endpoints check the rights for the objects
 /// that they use.
@@ -55,7 +55,8 @@ pub(in crate::http) fn needed<'a>(
     Some(match endpoint {
         Endpoint::Kv if ask.params.has("recurse") || ask.params.has("keys") => (access, Resource::KeyPrefix(&ask.rest)),
         Endpoint::Kv => (access, Resource::Key(&ask.rest)),
-        Endpoint::BoardIdentify | Endpoint::BoardLogs | Endpoint::BoardRestart => (access, Resource::Operator),
+        Endpoint::BoardIdentify | Endpoint::BoardRestart => (access, Resource::OnCall),
+        Endpoint::BoardLogs => (access, Resource::Operator),
         Endpoint::Keyring => (access, Resource::Keyring),
         Endpoint::AutopilotConfiguration | Endpoint::AutopilotHealth | Endpoint::RaftConfiguration => {
             (access, Resource::Operator)
@@ -63,7 +64,7 @@ pub(in crate::http) fn needed<'a>(
         Endpoint::RaftPeer | Endpoint::RaftTransferLeader | Endpoint::ConnectConfiguration => {
             (Access::Write, Resource::Operator)
         }
-        Endpoint::Silences if access == Access::Write => (access, Resource::Operator),
+        Endpoint::Silences if access == Access::Write => (access, Resource::OnCall),
         Endpoint::AgentConnectLeaf => (Access::Write, Resource::Service(&ask.rest)),
         Endpoint::SessionCreate => (Access::Write, Resource::Session(node)),
         Endpoint::EventFire => (Access::Write, Resource::Event(&ask.rest)),
@@ -117,6 +118,7 @@ pub(in crate::http) fn spelled(access: Access, resource: Resource<'_>) -> String
         Resource::Agent(name) => ("agent", name),
         Resource::Keyring => ("keyring", ""),
         Resource::Operator => ("operator", ""),
+        Resource::OnCall => return "on_call:write or operator:write".to_owned(),
         Resource::Mesh => ("mesh", ""),
         Resource::Peering => ("peering", ""),
         Resource::Snapshot if access == Access::Read => return "acl:write or snapshot:read".to_owned(),
@@ -128,6 +130,18 @@ pub(in crate::http) fn spelled(access: Access, resource: Resource<'_>) -> String
     }
     let access = if access == Access::Read { "read" } else { "write" };
     if name.is_empty() { format!("{kind}:{access}") } else { format!("{kind}:{access} on {name}") }
+}
+
+/// Adds the missing right to the servers' refusal of a request that needs [`Resource::OnCall`]. Other errors stay as they are.
+pub(super) async fn name_on_call(api: &Api, ask: &ApiRequest, error: HttpError) -> HttpError {
+    if error.kind != ErrorKind::Denied {
+        return error;
+    }
+    let right = match api.require_feature(ask, Feature::ON_CALL).await {
+        Ok(()) => spelled(Access::Write, Resource::OnCall),
+        Err(_) => format!("operator:write, or on_call:write once all servers run Lictor {}", Feature::ON_CALL.since),
+    };
+    HttpError { text: format!("Permission denied: Missing {right}"), ..error }
 }
 
 /// Returns an error if the token may not change a service, or a check of the node. The text is Consul's.

@@ -1,0 +1,83 @@
+//! `acl on-call`: creates a token for whoever is on call.
+
+use agent_base::{feature::Feature, text::one_line};
+use clap::ArgMatches;
+use serde_json::{Value, json};
+
+use super::show::text;
+use crate::cli::{
+    CommandKind, Spec,
+    client::ClientError,
+    context::{Context, Outcome, single},
+    device::{admin::Admin, control::common_flags},
+    flags,
+};
+
+pub(crate) const SPEC: Spec = Spec {
+    path: "acl on-call",
+    synopsis: "Creates a token for whoever is on call",
+    usage: "[options] NAME",
+    about: "Creates a token for the person NAME. It reads nodes, services, their health and their history, silences \
+            alerts, and identifies and restarts boards. It can do nothing else. Each call creates another token, with \
+            the policy lictor-on-call. The command needs acl:write.\n\n\
+            $ {cmd} acl on-call alice",
+    kind: CommandKind::Leaf { flags: |command| common_flags(command).arg(flags::format()), run },
+    ours: true,
+};
+
+const POLICY: &str = "lictor-on-call";
+/// The denials also hold while `acl.default_policy` is `allow`. That of `operator` includes the mesh.
+const RULES: &str = r#"node_prefix "" { policy = "read" }
+service_prefix "" { policy = "read", intentions = "deny" }
+on_call = "write"
+
+acl = "deny"
+keyring = "deny"
+operator = "deny"
+agent_prefix "" { policy = "deny" }
+event_prefix "" { policy = "deny" }
+key_prefix "" { policy = "deny" }
+query_prefix "" { policy = "deny" }
+session_prefix "" { policy = "deny" }
+"#;
+
+fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
+    let name = single(&flags::values(matches, "args"), "Missing NAME argument: say whose token it is")?;
+    let wants_json = flags::wants_json(matches)?;
+    if name.trim().is_empty() {
+        return Err("NAME is empty: say whose token it is".into());
+    }
+    let admin = Admin::of_flags(context, matches)?;
+    for server in admin.members()?.iter().filter(|member| member.is_server() && !member.has_left()) {
+        Feature::ON_CALL.require(&server.name, server.peer()).map_err(|why| format!("No token was created: {why}"))?;
+    }
+    let policy = policy(&admin).map_err(|error| format!("Error creating the policy {POLICY}: {error}"))?;
+    if text(&policy, "Rules") != RULES {
+        context.complain(&format!("Warning: somebody has changed the policy {POLICY}, and the token gets those rules"));
+    }
+    let token = json!({ "Description": format!("on call: {name}"), "Policies": [{ "ID": policy["ID"] }] });
+    let token = admin.put("/v1/acl/token", &token).map_err(|error| format!("Error creating the token: {error}"))?;
+    if wants_json {
+        return flags::print_json(context, &token);
+    }
+    context.say(&format!(
+        "{} logs in to the web UI with this secret:\n\n    {}\n\nTo revoke it:\n\n    {} acl token delete -id={}",
+        one_line(&name),
+        text(&token, "SecretID"),
+        context.product.command(),
+        text(&token, "AccessorID"),
+    ));
+    Ok(())
+}
+
+/// Returns the policy, and creates it if it is missing.
+fn policy(admin: &Admin) -> Result<Value, ClientError> {
+    let all: Vec<Value> = admin.list("/v1/acl/policies", &[])?;
+    match all.iter().find(|policy| text(policy, "Name") == POLICY) {
+        Some(known) => admin.get(&format!("/v1/acl/policy/{}", text(known, "ID"))),
+        None => {
+            let description = "Reads health and history, silences alerts, identifies and restarts boards";
+            admin.put("/v1/acl/policy", &json!({ "Name": POLICY, "Description": description, "Rules": RULES }))
+        }
+    }
+}
