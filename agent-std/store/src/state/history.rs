@@ -7,6 +7,7 @@
 mod format_1;
 mod limits;
 mod record;
+mod spans;
 #[cfg(test)]
 mod tests;
 mod timeline;

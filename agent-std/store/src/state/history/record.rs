@@ -8,7 +8,7 @@ use std::{
 use agent_base::model::{Availability, ByteString, Effect, EntryType, HistoryEntry};
 use serde::{Deserialize, Serialize};
 
-use super::{DAY, Timeline};
+use super::{DAY, Timeline, spans::Spans};
 
 /// The memory of an empty record in the table, of a board's marks without their texts, and of a [`Day`], in bytes.
 const RECORD_BYTES: usize = 312;
@@ -67,6 +67,9 @@ pub struct Record {
     /// The latest one.
     #[serde(skip)]
     last_end: u64,
+    /// The effects of `ended`. [`Record::size`] leaves them out, because older servers must drop the same entries.
+    #[serde(skip)]
+    spans: Spans,
     /// From this time on, the availability follows from the entries. Before, it follows from `days`.
     exact_since: u64,
     days: Vec<Day>,
@@ -118,7 +121,7 @@ impl Record {
     /// How the last `days` before `now` were spent. Nothing is known after `recorded`.
     pub fn availability(&self, days: u64, now: u64, recorded: u64, timeline: &Timeline) -> Availability {
         let start = timeline.shown_before(now, days * DAY);
-        let [mut up, mut down, mut planned] = self.measure(start.max(self.exact_since)..recorded, timeline.gaps());
+        let [mut up, mut down, mut planned] = self.spent(start..recorded, timeline);
         // Nobody knows how the sums of a day that begins earlier are divided, so that day is unknown.
         for day in self.days.iter().filter(|day| (start..now).contains(&day.start)) {
             up += u64::from(day.up);
@@ -126,6 +129,11 @@ impl Record {
             planned += u64::from(day.planned);
         }
         Availability { days, up, down, planned, unknown: (days * DAY).saturating_sub(up + down + planned) }
+    }
+
+    /// Returns the milliseconds of a stored time in which its entries show that it was up, down and in maintenance.
+    pub fn spent(&self, time: Range<u64>, timeline: &Timeline) -> [u64; 3] {
+        self.measure(time.start.max(self.exact_since)..time.end, timeline.gaps())
     }
 
     /// Approximately the memory that it takes, in bytes. It is the same on all processors.
@@ -138,6 +146,8 @@ impl Record {
     /// Restores what is not stored.
     pub(super) fn loaded(&mut self) {
         self.last_end = decode(&self.ended.0).map(|(entry, _)| entry.end).max().unwrap_or(0);
+        self.spans = Spans::default();
+        self.spans.add(decode(&self.ended.0).map(|(entry, _)| (entry.start..entry.end, entry.effect)));
     }
 
     /// The times at which something was recorded in it.
@@ -148,8 +158,7 @@ impl Record {
 
     /// Replaces all its times.
     pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
-        let ended = std::mem::take(&mut self.ended);
-        self.last_end = 0;
+        let ended = self.take_ended();
         self.append(decode(&ended.0).map(|(entry, _)| {
             let start = moved(entry.start);
             HistoryEntry { start, end: moved(entry.end).max(start), ..entry }
@@ -168,12 +177,22 @@ impl Record {
     }
 
     pub(super) fn append<'a>(&mut self, entries: impl IntoIterator<Item = HistoryEntry<&'a str>>) {
+        let mut times = Vec::new();
         for entry in entries {
+            times.push((entry.start..entry.end, entry.effect));
             self.first_end = if self.ended.0.is_empty() { entry.end } else { self.first_end.min(entry.end) };
             self.last_end = self.last_end.max(entry.end);
             self.ended.0.extend(postcard::to_stdvec(&entry).unwrap_or_default());
         }
         self.ended.0.shrink_to_fit();
+        self.spans.add(times);
+    }
+
+    /// Removes the entries that have ended.
+    fn take_ended(&mut self) -> ByteString {
+        self.last_end = 0;
+        self.spans = Spans::default();
+        std::mem::take(&mut self.ended)
     }
 
     /// Whether [`Record::trim`] would drop something.
@@ -211,8 +230,7 @@ impl Record {
         self.days.retain(|day| day.start >= kept.start);
         self.days.shrink_to_fit();
         self.exact_since = exact_since;
-        self.ended = ByteString::default();
-        self.last_end = 0;
+        self.take_ended();
         self.append(entries.iter().zip(is_kept).filter(|(_, is_kept)| *is_kept).map(|((entry, _), _)| *entry));
     }
 
@@ -236,23 +254,16 @@ impl Record {
 
     /// Returns the milliseconds of `time` in which it was up, down and in maintenance.
     fn measure(&self, time: Range<u64>, gaps: &[Range<u64>]) -> [u64; 3] {
-        // A gap outranks all effects.
-        const GAP: usize = Effect::Planned as usize + 1;
-        let own = self.entries().map(|it| (it.start..if it.end == 0 { u64::MAX } else { it.end }, it.effect as usize));
-        let spans = own.chain(gaps.iter().map(|gap| (gap.clone(), GAP))).chain([(time.clone(), Effect::Up as usize)]);
-        let mut edges = Vec::new();
-        for (span, rank) in spans {
-            let (start, end) = (span.start.max(time.start), span.end.min(time.end));
-            if start < end {
-                edges.extend([(start, rank, 1), (end, rank, -1)]);
+        let mut sums = [0; 4];
+        let mut end = time.end;
+        // From the start of an entry that goes on, the effect is at least its own.
+        for least in [Effect::Planned, Effect::Down, Effect::Unknown, Effect::Up] {
+            let first = self.open.iter().filter(|entry| entry.effect == least).map(|entry| entry.start).min();
+            let start = if least == Effect::Up { time.start } else { first.unwrap_or(end).max(time.start) };
+            for (sum, more) in sums.iter_mut().zip(self.spans.measure(start..end, least, gaps)) {
+                *sum += more;
             }
-        }
-        edges.sort_unstable();
-        let (mut active, mut sums, mut last) = ([0; GAP + 1], [0; GAP + 1], time.start);
-        for (at, rank, step) in edges {
-            sums[active.iter().rposition(|count| *count > 0).unwrap_or(GAP)] += at - last;
-            active[rank] += step;
-            last = at;
+            end = end.min(start);
         }
         [Effect::Up, Effect::Down, Effect::Planned].map(|effect| sums[effect as usize])
     }
