@@ -7,7 +7,7 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{ListingRequest, SERF_HEALTH, Silence, is_maintenance, is_zero},
+    model::{Availability, ListingRequest, SERF_HEALTH, Silence, is_maintenance, is_zero},
     name_case::fold,
 };
 use agent_embedded::{
@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::{
     Awaited, Counts, Finding, Health, Node, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
+    places,
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
     remote::Remote,
@@ -38,6 +39,9 @@ const TAGS: usize = 10;
 const DATED: usize = 10;
 /// Maximum length of the reason in a row, in bytes.
 const REASON: usize = 200;
+
+/// Maximum number of sites that a page names.
+const SITES: usize = 1000;
 
 /// Boards are counted by the values of these fields, so that the web UI can offer them as filters.
 const GROUPS: [Field; 3] = [Field::Board, Field::Firmware, Field::Reset];
@@ -60,6 +64,8 @@ enum Order {
     Size,
     /// The weakest Wi-Fi signal comes first.
     Signal,
+    /// The lowest availability comes first, and an unknown one last in both directions.
+    Availability,
     /// What is called like the first word of the search comes first.
     Fit,
 }
@@ -80,7 +86,11 @@ impl ListingKind {
 /// The parsed parameters of a request for a list.
 pub struct ListingQuery<'a> {
     pub kind: ListingKind,
+    /// The number of days that the rows' [`Past`] covers. With 0, they have none.
+    pub days: u64,
     search: Search,
+    /// If this is empty, rows of any site are shown.
+    site: &'a str,
     /// If this is empty, rows of any status are shown.
     statuses: Vec<Severity>,
     order: Order,
@@ -101,8 +111,13 @@ impl<'a> ListingQuery<'a> {
             "" | "Status" => Order::Status,
             "Size" => Order::Size,
             "Signal" => Order::Signal,
-            _ => return Err("Invalid sort: only Name, Status, Size and Signal are known".to_owned()),
+            "Availability" if asked.days > 0 => Order::Availability,
+            "Availability" => return Err("Invalid sort: Availability needs the parameter days".to_owned()),
+            _ => return Err("Invalid sort: only Name, Status, Size, Signal and Availability are known".to_owned()),
         };
+        if asked.days > 0 && !Availability::DAYS.contains(&asked.days) {
+            return Err("Invalid days: only 1, 7 and 30 are known".to_owned());
+        }
         let named = |name: &str| Severity::ALL.into_iter().find(|status| status.as_str() == name);
         let statuses: Option<_> = asked.status.split(',').filter(|name| !name.is_empty()).map(named).collect();
         let statuses = statuses.ok_or("Invalid status: only passing, warning, critical and maintenance are known")?;
@@ -110,7 +125,9 @@ impl<'a> ListingQuery<'a> {
         Ok(ListingQuery {
             kind: ListingKind::parse(&asked.list)
                 .ok_or("Invalid list: only nodes, services, boards and devices are known")?,
+            days: asked.days,
             search: Search::parse(&asked.search)?,
+            site: &asked.site,
             statuses,
             order,
             descending: direction == "desc",
@@ -119,6 +136,20 @@ impl<'a> ListingQuery<'a> {
             leader: &asked.leader,
         })
     }
+
+    /// Whether only a server with a history can sort this list.
+    pub fn is_by_availability(&self) -> bool {
+        self.order == Order::Availability
+    }
+}
+
+/// What the history says about the rows of a list, for the days of its [`ListingQuery`]. Both are `None` for a name without a
+/// history.
+pub trait Past {
+    /// Sorting calls this for all rows.
+    fn availability(&self, name: &str) -> Option<Availability>;
+    /// One letter for each slice of the time. It is only called for the rows of the page.
+    fn timeline(&self, name: &str) -> Option<String>;
 }
 
 /// A node, or all instances of a service.
@@ -203,6 +234,12 @@ impl<'a> Item<'a> {
         let all =
             all.flat_map(move |(node, checks)| checks.iter().filter(move |check| node.status_of(**check) >= least));
         all.copied().filter(|check| !self.failed || check.id() == SERF_HEALTH)
+    }
+
+    /// The site of the node, or that of each instance. It is empty for a node without one.
+    fn sites(&self) -> impl Iterator<Item = &'a str> {
+        let hosts = self.instances.iter().filter(|_| self.node.is_none()).map(|(node, _)| *node);
+        self.node.into_iter().chain(hosts).map(|node| places::site(node.meta))
     }
 
     /// All metadata of the node.
@@ -374,6 +411,14 @@ struct Row<'a> {
     /// The output of the worst check of a board or device that is not passing.
     #[serde(skip_serializing_if = "str::is_empty")]
     reason: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    site: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    room: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    availability: Option<Availability>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeline: Option<String>,
     #[serde(flatten)]
     more: More<'a>,
     #[serde(skip)]
@@ -434,6 +479,12 @@ pub struct Page<'a> {
     counts: Counts,
     /// Whether the servers keep a history, so that rows can have dates.
     history: bool,
+    /// The number of days that the rows' timelines cover, if they have any.
+    #[serde(skip_serializing_if = "is_zero")]
+    days: u64,
+    /// The sites of all rows, without search and filter.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sites: Vec<&'a str>,
     /// Whether ACLs have hidden nodes or services.
     #[serde(skip_serializing_if = "is_zero")]
     hidden: bool,
@@ -455,10 +506,18 @@ pub struct Page<'a> {
 impl<'a> Page<'a> {
     /// Creates the page without dates. [`Page::date`] adds them.
     pub fn new(health: &'a Health<'a>, wish: &ListingQuery<'_>) -> Self {
+        Page::with_past(health, wish, None)
+    }
+
+    /// The same, with the availability and the timeline of each row.
+    pub fn with_past(health: &'a Health<'a>, wish: &ListingQuery<'_>, past: Option<&dyn Past>) -> Self {
         let kind = wish.kind;
         let mut items = health.items(kind);
         let total = items.len();
         let rollouts = if kind == ListingKind::Boards { rollouts(&items) } else { Vec::new() };
+        let mut sites = BTreeSet::new();
+        sites.extend(items.iter().flat_map(Item::sites).filter(|site| !site.is_empty()));
+        items.retain(|item| wish.site.is_empty() || item.sites().any(|site| site == wish.site));
         items.retain(|item| wish.search.matches(item));
         let counts = count(&items);
         let mut kinds = Kinds::count(&items);
@@ -484,6 +543,10 @@ impl<'a> Page<'a> {
                     reported(item.node.map_or("", |node| report(node))).filter(|(name, _)| *name == "rssi").last();
                 rssi.filter(|_| !item.failed).and_then(|(_, dbm)| dbm.parse().ok()).unwrap_or(i32::MAX)
             }),
+            Order::Availability => items.sort_by_cached_key(|item| {
+                let share = past.and_then(|past| past.availability(item.name)?.share());
+                (share.is_some() == wish.descending, share)
+            }),
             Order::Size => items.sort_by_key(|item| item.instances.len()),
         }
         if wish.descending {
@@ -491,7 +554,7 @@ impl<'a> Page<'a> {
         }
         let matched = items.len();
         let rows = items.into_iter().skip(wish.offset).take(wish.limit).inspect(|item| kinds.name(item));
-        let rows: Vec<_> = rows.map(|item| item.into_row(kind, wish.leader)).collect();
+        let rows: Vec<_> = rows.map(|item| item.into_row(kind, wish.leader, past)).collect();
         let names: HashSet<_> = rows.iter().map(|row| fold(row.name)).collect();
         let is_shown =
             |it: &&Silence| names.contains(&*fold(if kind == ListingKind::Services { &it.service } else { &it.node }));
@@ -501,6 +564,8 @@ impl<'a> Page<'a> {
             matched,
             counts,
             history: false,
+            days: past.map_or(0, |_| wish.days),
+            sites: sites.into_iter().take(SITES).collect(),
             hidden: health.is_partial,
             groups,
             kinds,
@@ -530,7 +595,7 @@ impl<'a> Page<'a> {
 }
 
 impl<'a> Item<'a> {
-    fn into_row(self, kind: ListingKind, leader: &str) -> Row<'a> {
+    fn into_row(self, kind: ListingKind, leader: &str, past: Option<&dyn Past>) -> Row<'a> {
         let status = self.status();
         let causes = |check: &CheckView<'_>| status != Severity::Maintenance || is_maintenance(check.id());
         let worst: Vec<_> = self.checks(status).filter(causes).take(DATED).collect();
@@ -593,8 +658,71 @@ impl<'a> Item<'a> {
             problem: self.registration_problem().unwrap_or_default(),
             findings: self.findings.iter().map(|finding| finding.text.as_str()).collect(),
             reason: &reason[..reason.floor_char_boundary(REASON)],
+            site: places::site(self.node.and_then(|node| node.meta)),
+            room: places::room(self.node.and_then(|node| node.meta)),
+            availability: past.and_then(|past| past.availability(self.name)),
+            timeline: past.and_then(|past| past.timeline(self.name)),
             more,
             worst,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::model::{NodeInfo, NodeService};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A name's length is its time down. `new` has no history.
+    struct ByLength;
+
+    impl Past for ByLength {
+        fn availability(&self, name: &str) -> Option<Availability> {
+            (name != "new").then_some(Availability { up: 100, down: name.len() as u64, ..Availability::default() })
+        }
+
+        fn timeline(&self, name: &str) -> Option<String> {
+            Some(name.to_uppercase())
+        }
+    }
+
+    fn page(request: &ListingRequest) -> Value {
+        let nodes = [("a", "north", "web"), ("bbb", "north-2", "db"), ("cc", "", "web"), ("new", "north", "dns")];
+        let nodes = nodes.map(|(name, site, service)| NodeInfo {
+            node: name.into(),
+            meta: Some([("site".to_owned(), site.to_owned()), ("Room".to_owned(), "hall".to_owned())].into()),
+            services: Some(vec![NodeService { id: service.into(), service: service.into(), ..<_>::default() }]),
+            ..NodeInfo::default()
+        });
+        let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
+        let health = Health::new(&views, Vec::new(), false);
+        serde_json::to_value(Page::with_past(&health, &ListingQuery::new(request).unwrap(), Some(&ByLength))).unwrap()
+    }
+
+    fn names(request: &ListingRequest) -> Value {
+        page(request)["Rows"].as_array().unwrap().iter().map(|row| row["Name"].clone()).collect()
+    }
+
+    #[test]
+    fn an_unknown_availability_comes_last() {
+        let sorted = |sort: &str| ListingRequest { sort: sort.into(), days: 7, ..<_>::default() };
+        assert_eq!(names(&sorted("Availability")), json!(["bbb", "cc", "a", "new"]));
+        assert_eq!(names(&sorted("Availability:desc")), json!(["a", "cc", "bbb", "new"]));
+        assert_eq!(page(&sorted("Availability"))["Rows"][0]["Timeline"], "BBB");
+        for days in [0, 2] {
+            assert!(ListingQuery::new(&ListingRequest { days, ..sorted("Availability") }).is_err(), "{days}");
+        }
+    }
+
+    #[test]
+    fn a_site_selects_its_nodes_and_their_services() {
+        let north = |list: &str| ListingRequest { list: list.into(), site: "north".into(), ..<_>::default() };
+        assert_eq!(names(&north("nodes")), json!(["a", "new"]));
+        assert_eq!(names(&north("services")), json!(["dns", "web"]));
+        let page = page(&north("nodes"));
+        assert_eq!(page["Sites"], json!(["north", "north-2"]));
+        assert_eq!([&page["Rows"][0]["Site"], &page["Rows"][0]["Room"]], ["north", "hall"]);
     }
 }

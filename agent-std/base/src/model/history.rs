@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QueryOptions, catalog::replies, common::QueryMeta};
+use super::{QueryOptions, catalog::replies, common::QueryMeta, is_zero};
 use crate::severity::Severity;
 
 /// What a history entry is about. The positions of the variants are stored, so new ones go at the end.
@@ -103,6 +103,33 @@ pub struct Availability {
     pub unknown: u64,
 }
 
+impl Availability {
+    /// The numbers of days for which it is known.
+    pub const DAYS: [u64; 3] = [1, 7, 30];
+
+    /// The share of the known time, without maintenance, in which it was up, in billionths. `None` if there is no such time.
+    pub fn share(&self) -> Option<u64> {
+        self.up.saturating_mul(1_000_000_000).checked_div(self.up + self.down)
+    }
+}
+
+/// Selects entries of the history. Empty fields select all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HistoryFilter {
+    /// Only the entries of nodes whose metadata `site` has this value now, and the times without data.
+    pub site: String,
+    /// Words that must all occur, as in lists.
+    pub search: String,
+    /// Only entries of this type, and the times without data.
+    #[serde(rename = "Type")]
+    pub what: Option<EntryType>,
+    /// Only entries that have not ended before this time, in Unix milliseconds.
+    pub from: u64,
+    /// Only entries that have begun before this time, in Unix milliseconds.
+    pub until: u64,
+}
+
 /// `Internal.History`. With both names, the node is tried first. Without any, it is about the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -114,6 +141,9 @@ pub struct HistoryRequest {
     pub within: u64,
     /// Maximum number of entries. 0 means the server's own limit.
     pub limit: u64,
+    /// Servers without [`Feature::HISTORY_FILTERS`](crate::feature::Feature::HISTORY_FILTERS) ignore it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub filter: HistoryFilter,
     /// Options of the read.
     #[serde(flatten)]
     pub options: QueryOptions,
@@ -127,6 +157,9 @@ pub struct History {
     pub node: String,
     /// The service that it is about, if any.
     pub service: String,
+    /// The site that the request has selected, if any. An older agent ignores that parameter, and leaves this empty.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub site: String,
     /// The server's time, in Unix milliseconds.
     pub now: u64,
     /// Entries before this time may be missing, because recording began then, or because of a limit.
@@ -137,6 +170,9 @@ pub struct History {
     pub hidden: bool,
     /// For 1, 7 and 30 days. The cluster has none.
     pub availability: Vec<Availability>,
+    /// For each period of `availability`, one letter for each of its equal slices, the oldest first.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub timelines: Vec<String>,
     /// The latest start comes first.
     pub entries: Vec<HistoryEntry>,
 }
@@ -186,9 +222,20 @@ pub struct SilenceRequest {
     pub token: String,
 }
 
+/// The reply of `Internal.History`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HistoryReply {
+    /// `None` if the name is unknown, or if the token may not read it.
+    pub history: Option<History>,
+    /// The server's version of Lictor. Servers before 0.3 send none.
+    pub version: String,
+    /// Index and freshness.
+    #[serde(flatten)]
+    pub meta: QueryMeta,
+}
+
 replies! {
-    /// `Internal.History`. It has none if the name is unknown, or if the token may not read it.
-    HistoryReply { history: Option<History> }
     /// `Internal.Silences`
     SilencesReply { silences: Option<Vec<Silence>> }
 }

@@ -19,7 +19,13 @@ pub struct ListingRequest {
     /// Only rows with one of these statuses, separated by commas. Empty means all.
     #[serde(skip_serializing_if = "is_zero")]
     pub status: String,
-    /// `Name`, `Status` or `Size`. A suffix `:desc` reverses the order. Empty means by status, or, with a search, first
+    /// Only the nodes whose metadata `site` has this value, or the services that have an instance on one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub site: String,
+    /// The number of days that the availability and the timeline of each row cover: 1, 7 or 30. With 0, rows have neither.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub days: u64,
+    /// `Name`, `Status`, `Size`, `Signal` or `Availability`. A suffix `:desc` reverses the order. Empty means by status, or, with a search, first
     /// what is called like its first word.
     #[serde(skip_serializing_if = "is_zero")]
     pub sort: String,

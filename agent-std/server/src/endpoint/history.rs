@@ -2,20 +2,42 @@
 
 use std::{cmp::Reverse, collections::HashSet};
 
-use agent_base::time::unix_millis;
-use agent_health::{Day, ProblemKind};
+use agent_base::{product::VERSION, time::unix_millis};
+use agent_health::{Day, Field, ProblemKind, Search, Searched, places};
 use agent_store::state::history::{DAY, MAX_AGE, Record, Scope};
 
-use super::*;
+use super::{timelines::Period, *};
 
 /// Maximum number of entries in one answer.
 const MOST: usize = 5000;
 /// If no leader is known to have recorded for longer than this, in milliseconds, the present is unknown.
 const LONGEST_PAUSE: u64 = 15_000;
 /// A shorter gap, in milliseconds, is not drawn in the chart. An election would make a quarter of an hour unknown.
-const CHARTED_GAP: u64 = 60_000;
-/// The numbers of days for which the availability is returned.
-const DAYS: [u64; 3] = [1, 7, 30];
+pub(super) const CHARTED_GAP: u64 = 60_000;
+
+/// The end of the history, in stored times.
+#[derive(Clone, Copy)]
+pub(crate) struct Present {
+    pub now: u64,
+    /// It is set if nobody records now.
+    pub gap_since: Option<u64>,
+}
+
+impl Present {
+    pub(super) fn of(context: &ReadContext<'_>) -> Self {
+        let view = context.shared.view();
+        let now = context.state.history().now(unix_millis());
+        let recorded = context.shared.recorded_until(context.state);
+        let has_leader = view.is_leader || view.leader.is_some();
+        let is_recording = has_leader && now.saturating_sub(recorded) <= LONGEST_PAUSE;
+        Present { now, gap_since: (!is_recording).then_some(recorded) }
+    }
+
+    /// Nothing is known after this time.
+    pub fn recorded(self) -> u64 {
+        self.gap_since.map_or(self.now, |since| since.min(self.now))
+    }
+}
 
 pub(super) async fn read(call: Call<'_>) -> CallResult {
     // Reading the history of all nodes is as much work as reading all checks.
@@ -24,13 +46,10 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
         false => vec![topic(Topic::History)],
     };
     call.read(interests, |context, args| {
-        let view = context.shared.view();
-        let now = context.state.history().now(unix_millis());
-        let recorded = context.shared.recorded_until(context.state);
-        let has_leader = view.is_leader || view.leader.is_some();
-        let is_recording = has_leader && now.saturating_sub(recorded) <= LONGEST_PAUSE;
-        let history = select(context.state, context.may, args, now, (!is_recording).then_some(recorded));
-        Ok((context.state.history().index(), HistoryReply { history, ..<_>::default() }))
+        Search::parse(&args.filter.search).map_err(CallError::refused)?;
+        let Present { now, gap_since } = Present::of(context);
+        let history = select(context.state, context.may, args, now, gap_since);
+        Ok((context.state.history().index(), HistoryReply { history, version: VERSION.to_owned(), ..<_>::default() }))
     })
     .await
 }
@@ -82,11 +101,12 @@ pub(crate) fn select(
     let lost = table.lost_services().take_while(|_| scope == Scope::Cluster);
     let records = [cluster].into_iter().chain((scope != Scope::Cluster).then_some(subject)).chain(nodes).chain(lost);
 
+    let selection = Selection::new(state, &args.filter);
     let most = usize::try_from(args.limit).ok().filter(|limit| *limit > 0).map_or(MOST, |limit| limit.min(MOST));
     let mut history = History { complete_since: timeline.shown_before(now, MAX_AGE), ..History::default() };
-    let mut found = Vec::from_iter(gap_since.map(|start| table.open_gap(start)));
+    let mut found = Vec::from_iter(gap_since.map(|start| table.open_gap(start)).filter(|gap| selection.has(gap)));
     let mut oldest = 0;
-    for record in records {
+    for record in records.filter(|record| selection.has_site_of(record, scope)) {
         let (is_shown, node) = (is_readable(&record), if record.scope == Scope::Node { &*record.name } else { "" });
         // A node that was added later makes no history incomplete, but one that has lost entries does.
         if std::ptr::eq(record, subject) || record.complete_since > record.since && scope == Scope::Cluster {
@@ -96,10 +116,12 @@ pub(crate) fn select(
             if !is_wanted(record, &entry) {
                 continue;
             }
-            if is_shown && (entry.service.is_empty() || may.reads(Resource::Service(entry.service))) {
-                found.push(HistoryEntry { node, ..entry });
-            } else {
+            let entry = HistoryEntry { node, ..entry };
+            // The filter comes second, or a search would show what hidden entries contain.
+            if !is_shown || !(entry.service.is_empty() || may.reads(Resource::Service(entry.service))) {
                 history.hidden = true;
+            } else if selection.has(&entry) && (record.scope != Scope::Cluster || selection.has_of_cluster(&entry)) {
+                found.push(entry);
             }
         }
         if found.len() > 2 * most {
@@ -113,6 +135,7 @@ pub(crate) fn select(
         HistoryEntry { start: timeline.shown(entry.start), end, ..entry }.owned()
     };
     history.entries = found.into_iter().map(shown).collect();
+    history.site.clone_from(&args.filter.site);
     history.now = timeline.shown(now);
     history.complete_since = timeline.shown(history.complete_since);
     match scope {
@@ -120,9 +143,68 @@ pub(crate) fn select(
         Scope::Node => history.node = name.to_owned(),
         Scope::Service => history.service = name.to_owned(),
     }
-    let recorded = gap_since.map_or(now, |since| since.min(now));
-    history.availability = DAYS.map(|days| subject.availability(days, now, recorded, timeline)).into();
+    for days in Availability::DAYS {
+        let period = Period::new(state, may, Present { now, gap_since }, scope, days);
+        history.availability.push(period.availability_of(subject));
+        history.timelines.push(period.timeline_of(subject));
+    }
     Some(history)
+}
+
+/// Applies the filter of a request.
+struct Selection<'a> {
+    state: &'a State,
+    filter: &'a HistoryFilter,
+    search: Search,
+}
+
+impl<'a> Selection<'a> {
+    fn new(state: &'a State, filter: &'a HistoryFilter) -> Self {
+        Selection { state, filter, search: Search::parse(&filter.search).unwrap_or_default() }
+    }
+
+    /// Whether the site admits a record, in the history of something with the scope `subject`.
+    fn has_site_of(&self, record: &Record, subject: Scope) -> bool {
+        let node = match record.scope {
+            _ if self.filter.site.is_empty() => return true,
+            Scope::Node => &record.name,
+            Scope::Service if subject == Scope::Cluster => record.lost_instance().map_or("", |lost| &lost.node),
+            Scope::Service | Scope::Cluster => return true,
+        };
+        self.state.node(node).is_some_and(|entry| places::site(entry.node.meta.as_ref()) == self.filter.site)
+    }
+
+    /// A problem of the cluster belongs to no site, but a time without data concerns all.
+    fn has_of_cluster(&self, entry: &HistoryEntry<&str>) -> bool {
+        self.filter.site.is_empty() || entry.what == EntryType::Unknown
+    }
+
+    /// A time without data may have had what the request looks for, so only the range leaves it out.
+    fn has(&self, entry: &HistoryEntry<&str>) -> bool {
+        let HistoryFilter { what, from, until, .. } = *self.filter;
+        let timeline = self.state.history().timeline();
+        let is_too_early = from > 0 && entry.end > 0 && timeline.shown(entry.end) < from;
+        let is_too_late = until > 0 && timeline.shown(entry.start) >= until;
+        let fits = || what.is_none_or(|what| what == entry.what) && self.search.matches(&Words(entry));
+        !is_too_early && !is_too_late && (entry.what == EntryType::Unknown || fits())
+    }
+}
+
+/// The texts of an entry.
+struct Words<'a>(&'a HistoryEntry<&'a str>);
+
+impl Searched for Words<'_> {
+    fn any(&self, field: &Field, test: &mut dyn FnMut(&str) -> bool) -> bool {
+        let HistoryEntry { kind, status, name, node, service, cause, .. } = *self.0;
+        match field {
+            Field::Any => [node, service, name, cause].into_iter().any(test),
+            Field::Node => test(node),
+            Field::Service => test(service),
+            Field::Status => test(status.as_str()),
+            Field::Kind => test(kind),
+            Field::Tag | Field::Board | Field::Firmware | Field::Reset | Field::Meta(_) => false,
+        }
+    }
 }
 
 /// Returns since when a node has a problem of this kind, in Unix milliseconds. The cluster has an empty name.

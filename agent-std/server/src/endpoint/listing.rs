@@ -6,11 +6,11 @@ use agent_base::{
     time::unix_millis,
 };
 use agent_health::{
-    CHANGES, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, ProblemKind, Since,
+    CHANGES, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, Past, ProblemKind, Since,
     metrics,
 };
 
-use super::{transitions::newest, *};
+use super::{history::Present, timelines::Period, transitions::newest, *};
 
 pub(super) async fn page(call: Call<'_>) -> CallResult {
     let interests =
@@ -48,7 +48,8 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         } else {
             let wish = ListingQuery::new(args).map_err(CallError::refused)?;
             let health = health(findings);
-            let mut page = Page::new(&health, &wish);
+            let period = Period::of_list(context.state, context.may, Present::of(context), &wish);
+            let mut page = Page::with_past(&health, &wish, period.as_ref().map(|period| period as &dyn Past));
             page.date(since);
             serde_json::to_string(&page)
         };

@@ -29,6 +29,7 @@ mod session;
 mod silences;
 mod sort_by_distance;
 mod status;
+pub(crate) mod timelines;
 mod transitions;
 mod txn;
 mod unsupported;

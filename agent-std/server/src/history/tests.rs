@@ -137,6 +137,63 @@ fn problems_have_the_times_of_their_transitions_and_a_failed_node_covers_its_che
 }
 
 #[test]
+fn a_timeline_has_the_worst_of_each_half_hour() {
+    const NOON: u64 = 1_000_000;
+    const SLICE: u64 = 1800;
+    let mut site = Site::default();
+    site.check(NOON + 900, "pi", "serfHealth", "passing", "").check(NOON + 900, "pi", "http", "passing", "");
+    site.pass(NOON + 900);
+    for (slice, check) in [(2, "serfHealth"), (4, "http")] {
+        let start = NOON + slice * SLICE + 100;
+        site.check(start, "pi", check, "critical", "x").check(start + 1, "pi", check, "passing", "").pass(start + 2);
+    }
+    site.pass(NOON + 6 * SLICE);
+    let day = |name| site.read(name, &AllowAll).unwrap().timelines.remove(0);
+    assert_eq!(day("pi"), format!("{}uuduwu", "?".repeat(42)));
+    assert_eq!(day("web"), format!("{}uududu", "?".repeat(42)));
+
+    // Nobody has recorded for the last ten minutes.
+    let request = HistoryRequest { node: "pi".into(), ..<_>::default() };
+    let now = site.second * 1000;
+    let read = crate::endpoint::history::select(&site.store.state(), &AllowAll, &request, now, Some(now - 600_000));
+    assert!(read.unwrap().timelines[0].ends_with("uuduw?"));
+}
+
+#[test]
+fn a_filter_selects_by_site_words_type_and_time() {
+    use agent_base::model::{EntryType, HistoryFilter};
+
+    let mut site = Site::default();
+    for (node, place) in [("a", "north"), ("b", "north-2")] {
+        site.register(
+            100,
+            json!({"Node": node, "NodeMeta": {"site": place}, "Check": {"CheckID": "fan", "Status": "passing"}}),
+        );
+    }
+    site.pass(100);
+    for (second, node, place, status) in
+        [(110, "a", "north", "critical"), (120, "a", "north", "passing"), (130, "b", "north-2", "warning")]
+    {
+        let check = json!({"CheckID": "fan", "Name": "Fan", "Status": status, "Output": format!("rpm={second}")});
+        site.register(second, json!({"Node": node, "NodeMeta": {"site": place}, "Check": check})).pass(second);
+    }
+    for (filter, nodes) in [
+        (HistoryFilter::default(), "ba"),
+        (HistoryFilter { site: "north".into(), ..<_>::default() }, "a"),
+        (HistoryFilter { site: "south".into(), ..<_>::default() }, ""),
+        (HistoryFilter { search: "FAN rpm=130".into(), ..<_>::default() }, "b"),
+        (HistoryFilter { search: "status:critical".into(), ..<_>::default() }, "a"),
+        (HistoryFilter { what: Some(EntryType::Restart), ..<_>::default() }, ""),
+        (HistoryFilter { from: 125_000, ..<_>::default() }, "b"),
+        (HistoryFilter { from: 115_000, until: 125_000, ..<_>::default() }, "a"),
+    ] {
+        let request = HistoryRequest { filter, ..<_>::default() };
+        let found = crate::endpoint::history::select(&site.store.state(), &AllowAll, &request, 140_000, None).unwrap();
+        assert_eq!(found.entries.iter().map(|entry| &*entry.node).collect::<String>(), nodes, "{request:?}");
+    }
+}
+
+#[test]
 fn a_check_that_waits_for_its_first_result_is_no_problem_unless_that_takes_long() {
     let mut site = Site::default();
     site.check(100, "pi", "quick", "critical", "").check(100, "pi", "never", "critical", "").pass(100);

@@ -2,8 +2,14 @@
 
 use agent_base::{
     error_kind::ErrorKind,
-    model::{DcRequest, HistoryReply, HistoryRequest, QueryMeta, Silence, SilenceRequest, SilencesReply},
+    feature::Feature,
+    model::{
+        DcRequest, EntryType, HistoryFilter, HistoryReply, HistoryRequest, QueryMeta, Silence, SilenceRequest,
+        SilencesReply,
+    },
+    peer::Peer,
 };
+use agent_health::Search;
 use serde_json::json;
 
 use super::{
@@ -46,16 +52,53 @@ pub(super) async fn history(api: &Api, ask: &ApiRequest) -> Result {
         service_name: format!("{name}{service}"),
         within,
         limit: number(ask, "limit", 0)?,
+        filter: filter(ask)?,
         ..HistoryRequest::default()
     };
     let read = read_always(api, ask, "Internal.History", |options| HistoryRequest { options, ..request.clone() });
-    let HistoryReply { history, meta } = read.await.map_err(unsupported)?;
+    let HistoryReply { history, version, meta } = read.await.map_err(unsupported)?;
+    if request.filter != HistoryFilter::default()
+        && !Peer::from_reply(&version, false).supports(Feature::HISTORY_FILTERS)
+    {
+        let since = Feature::HISTORY_FILTERS.since;
+        let text = format!("The parameters site, q, type, from and until need Lictor {since} or later on the servers");
+        return Err(HttpError::new(501, text));
+    }
     let why = match format!("{name}{node}{service}") {
         _ if history.is_some() => return Ok(shown(ask, &history, &meta)),
         name if name.is_empty() => "No leader has recorded a history yet".to_owned(),
         name => format!("There is no history of {name:?}, or this token may not read it"),
     };
     Ok(Reply { meta: Some(meta), ..Reply::text(404, why) })
+}
+
+fn filter(ask: &ApiRequest) -> std::result::Result<HistoryFilter, HttpError> {
+    let what = match ask.params.first("type") {
+        "" => None,
+        "problem" => Some(EntryType::Problem),
+        "restart" => Some(EntryType::Restart),
+        "update" => Some(EntryType::Update),
+        "replaced" => Some(EntryType::Replaced),
+        "removed" => Some(EntryType::Removed),
+        "unknown" => Some(EntryType::Unknown),
+        _ => {
+            return Err(HttpError::bad(
+                "Invalid type: only problem, restart, update, replaced, removed and unknown are known",
+            ));
+        }
+    };
+    let filter = HistoryFilter {
+        site: ask.params.first("site").to_owned(),
+        search: ask.params.first("q").to_owned(),
+        what,
+        from: number(ask, "from", 0)?,
+        until: number(ask, "until", 0)?,
+    };
+    Search::parse(&filter.search).map_err(HttpError::bad)?;
+    if filter.until > 0 && filter.until <= filter.from {
+        return Err(HttpError::bad("Invalid until: it must be after from"));
+    }
+    Ok(filter)
 }
 
 pub(super) async fn silences(api: &Api, ask: &ApiRequest) -> Result {

@@ -190,17 +190,27 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
         list: ask.rest.clone(),
         search: given("q"),
         status: given("status"),
+        site: given("site"),
+        days: number(ask, "days", 0)?,
         sort: given("sort"),
         offset: number(ask, "offset", 0)?,
         limit: number(ask, "limit", ROWS)?.max(1),
         ..ListingRequest::default()
     };
-    ListingQuery::new(&request).map_err(HttpError::bad)?;
+    let is_by_availability = ListingQuery::new(&request).map_err(HttpError::bad)?.is_by_availability();
+    if is_by_availability {
+        api.require_feature(ask, Feature::TIMELINES).await?;
+    }
     if kind == ListingKind::Nodes {
         request.leader = leader(api, ask).await;
     }
     if let Some(reply) = made(api, ask, &request).await? {
         return Ok(finished(ask, reply.page, reply.meta));
+    }
+    if is_by_availability {
+        return Err(HttpError::bad(
+            "Invalid sort: Availability needs Lictor's servers, and excludes filter and node-meta",
+        ));
     }
     let all = node_list_cache::nodes(api, ask).await?;
     let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
@@ -268,9 +278,12 @@ async fn made(
     if ask.params.has("filter") || ask.params.has("node-meta") {
         return Ok(None);
     }
-    // The page of a server without this feature would hide problems.
-    let needed =
-        if request.findings || !request.observed.is_empty() { Feature::FINDINGS_REQUESTS } else { Feature::FINDINGS };
+    // The page of a server without this feature would hide problems, or have the rows of all sites.
+    let needed = match () {
+        () if !request.site.is_empty() => Feature::TIMELINES,
+        () if request.findings || !request.observed.is_empty() => Feature::FINDINGS_REQUESTS,
+        () => Feature::FINDINGS,
+    };
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
         reply => reply.map(|reply: ListingReply| {
