@@ -12,7 +12,7 @@ const MOST_GROUPS: usize = 100;
 const NAMED: usize = 1000;
 /// Up to this number, nodes are only grouped by places.
 const FEW: usize = 24;
-/// Metadata keys that say where a node is, in any letter case. The first one that most nodes have is used.
+/// Metadata keys that say where a node is, in any letter case. The first one that is usual is used.
 const PLACES: [&str; 8] = ["rack", "zone", "availability_zone", "az", "room", "site", "location", "region"];
 /// Groups nodes by the beginning of their names: up to the first digit.
 const BY_NAME: &str = "name";
@@ -46,8 +46,8 @@ impl<'a> Map<'a> {
     /// kind if there are boards or devices. `nodes` are sorted by name.
     pub fn new(nodes: &[Item<'a>], by: &str) -> Self {
         let keys = keys(nodes);
-        let place =
-            || PLACES.into_iter().find_map(|place| keys.iter().copied().find(|key| key.eq_ignore_ascii_case(place)));
+        let spelled = |place: &'static str| keys.iter().copied().filter(move |key| key.eq_ignore_ascii_case(place));
+        let place = || PLACES.into_iter().flat_map(spelled).find(|key| is_usual(nodes, key));
         let kind = || nodes.iter().filter_map(NodeKind::of_item).any(NodeKind::is_embedded).then_some(BY_KIND);
         let by = match by {
             BY_NAME => None,
@@ -96,7 +96,17 @@ fn beginning(name: &str) -> &str {
         .trim_end_matches(['-', '_', '.'])
 }
 
-/// Returns the metadata keys that at least half of the nodes have, with a reasonable number of values.
+/// Whether at least half of all nodes have this metadata key, or half of the boards and devices.
+fn is_usual(nodes: &[Item<'_>], key: &str) -> bool {
+    let half_have_it = |some: Vec<&Item<'_>>| {
+        let count = some.iter().filter(|node| node.meta(key).is_some()).count();
+        count > 0 && 2 * count >= some.len()
+    };
+    let is_embedded = |node: &&Item<'_>| NodeKind::of_item(node).is_some_and(NodeKind::is_embedded);
+    half_have_it(nodes.iter().collect()) || half_have_it(nodes.iter().filter(is_embedded).collect())
+}
+
+/// Returns the metadata keys with a reasonable number of values that name a place, or that at least half of the nodes have.
 fn keys<'a>(nodes: &[Item<'a>]) -> Vec<&'a str> {
     let mut values: BTreeMap<&str, (usize, BTreeSet<&str>)> = BTreeMap::new();
     for (key, value) in nodes.iter().flat_map(Item::all_meta) {
@@ -106,12 +116,13 @@ fn keys<'a>(nodes: &[Item<'a>]) -> Vec<&'a str> {
             values.insert(value);
         }
     }
-    let divides = |(count, values): &(usize, BTreeSet<&str>)| {
-        2 * count >= nodes.len() && (2..=MOST_GROUPS).contains(&values.len()) && values.len() < *count
+    let divides = |key: &str, (count, values): &(usize, BTreeSet<&str>)| {
+        let is_place = PLACES.iter().any(|place| place.eq_ignore_ascii_case(key));
+        (is_place || 2 * count >= nodes.len()) && (2..=MOST_GROUPS).contains(&values.len()) && values.len() < *count
     };
     values
         .into_iter()
-        .filter(|(key, values)| *key != BY_NAME && !key.starts_with("lictor-") && divides(values))
+        .filter(|(key, values)| *key != BY_NAME && !key.starts_with("lictor-") && divides(key, values))
         .map(|(key, _)| key)
         .collect()
 }
@@ -167,6 +178,18 @@ mod tests {
         let nodes = [("a", "attic"), ("b", "attic"), ("c", "hall")];
         let nodes = nodes.map(|(name, room)| node(name.into(), &[("Room", room)], "passing"));
         assert_eq!(map(&nodes, "")["By"], "Room");
+    }
+
+    #[test]
+    fn the_rooms_of_boards_count_among_many_machines() {
+        let of_kind = |key: &str| {
+            let rooms = [("a", "attic"), ("b", "attic"), ("c", "hall")];
+            let placed = rooms.map(|(name, room)| node(name.into(), &[("room", room), (key, "x")], "passing"));
+            Vec::from_iter(placed.into_iter().chain((0..9).map(|number| node(format!("n{number}"), &[], "passing"))))
+        };
+        assert_eq!(map(&of_kind("board"), "")["By"], "room");
+        assert_eq!(map(&of_kind("os"), "")["By"], "name");
+        assert_eq!(map(&of_kind("os"), "room")["By"], "room");
     }
 
     #[test]
