@@ -11,6 +11,7 @@
 //! requests all nodes and creates the list itself.
 
 mod awaited;
+pub mod board_acls;
 mod counts;
 mod day;
 mod delivery;
@@ -31,6 +32,7 @@ mod problems;
 mod progress;
 pub mod registration;
 pub mod remote;
+pub mod removal;
 pub mod restarts;
 mod rows;
 mod search;

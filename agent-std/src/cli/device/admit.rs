@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     admin::{Admin, text},
-    board_acls::{self, BoardAcls, has_role, links, token_path},
+    board_acls::{self, has_role, links, token_path},
 };
 use crate::cli::{
     CommandKind, Spec,
@@ -43,7 +43,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(Failure::Usage("Missing ACCESSOR_ID argument".to_owned()));
     }
     let admin = Admin::of_flags(context, matches)?;
-    let acls = BoardAcls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+    let acls = board_acls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
     let found =
         (1..).zip(&args).map(|(number, id)| find(&acls.tokens, id).map_err(|why| format!("Argument {number} {why}")));
     let accessors = found.collect::<Result<Vec<_>, _>>()?;

@@ -18,7 +18,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::{
     admin::{self, Admin},
-    board_acls::{BoardAcls, token_path},
+    board_acls::{self, token_path},
     cluster_settings,
     files::Files,
     fleet, key, nodes,
@@ -216,7 +216,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 fn current_token(admin: &Admin, board: &str) -> Option<String> {
-    let token = admin.get(&token_path(BoardAcls::read(admin).ok()?.tokens_of(board).first()?)).ok()?;
+    let token = admin.get(&token_path(board_acls::read(admin).ok()?.tokens_of(board).first()?)).ok()?;
     Some(admin::text(&token, "SecretID").to_owned())
 }
 

@@ -111,7 +111,7 @@ impl Enrolment {
             adapt(board, &folder).map_err(|why| board.error(&why))?;
         }
         let acls =
-            BoardAcls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+            board_acls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
         let nodes = Nodes::read(&admin)?;
         let servers = folder.servers(&nodes.members)?;
         // A table has no column for this, so all boards agree.
@@ -292,7 +292,7 @@ impl Enrolment {
             );
         }
         let previous = previous.as_deref().and_then(|image| Settings::decode(image).ok());
-        let tokens = self.acls.read_tokens(&self.admin, &name)?;
+        let tokens = board_acls::read_tokens(&self.acls, &self.admin, &name)?;
         let mut plan = self.choose_token(&name, &tokens, previous.as_ref(), existing)?;
         let own_image = previous.filter(|previous| previous.node_name.eq_ignore_ascii_case(&name));
         plan.site = self.choose_site(context, board, &plan, &tokens, own_image.as_ref())?;

@@ -7,8 +7,11 @@ use agent_base::{
 };
 use agent_devices::KEYS;
 use agent_embedded::report::BOARD;
-use agent_health::{Awaited, NodeKind, registration::UNREGISTERED, remote::id_key};
-use bytes::Bytes;
+use agent_health::{
+    Awaited, NodeKind,
+    registration::UNREGISTERED,
+    removal::{Found, Step},
+};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -99,7 +102,7 @@ impl Nodes {
             "Check": awaited.check(),
         });
         admin.put("/v1/catalog/register", &node)?;
-        forget_id(admin, name)?;
+        take(admin, &Step::forget_id(name))?;
         self.member(name).map_or(Ok(()), |member| prune(admin, member))
     }
 
@@ -121,23 +124,22 @@ impl Nodes {
         servers.all(|server| server.peer().supports(Feature::HISTORY))
     }
 
-    /// Removes a node from the member list and from the catalog. A member that was just switched off still counts as
-    /// alive, so those are removed too. If one does run, it returns to both.
+    /// Removes a node from the member list and from the catalog.
     ///
     /// # Errors
     /// A request has failed. The node may be gone from the member list.
     pub fn remove(&self, admin: &Admin, name: &str) -> Result<(), String> {
-        let failed = |error: ClientError| format!("Error removing the node {name}: {error}");
-        if let Some(member) = self.member(name) {
-            prune(admin, member).map_err(failed)?;
+        carry_out(admin, &self.found(name).node_steps())
+    }
+
+    /// Returns what has this name.
+    pub fn found<'a>(&'a self, name: &'a str) -> Found<'a> {
+        Found {
+            name,
+            node: self.node(name).map(|node| text(node, "Node")),
+            member: self.member(name).map(|member| member.name.as_str()),
+            is_alive: self.is_alive(name),
         }
-        // A board may have registered its node since the catalog was read.
-        let known = self.node(name).map(|node| text(node, "Node"));
-        match admin.put("/v1/catalog/deregister", &json!({ "Node": known.unwrap_or(name) })) {
-            Err(ClientError::Status { status: 403, .. }) if known.is_none() => {}
-            removed => drop(removed.map_err(failed)?),
-        }
-        forget_id(admin, name).map_err(failed)
     }
 
     fn member(&self, name: &str) -> Option<&Member> {
@@ -172,12 +174,19 @@ fn kind_of(client: &Client, found: NodeServices) -> Result<NodeKind, ClientError
     Ok(NodeKind::of(&(&node).into()))
 }
 
-/// Deletes the key with the node ID of a board that has left, so that the next one may have another.
-fn forget_id(admin: &Admin, name: &str) -> Result<(), ClientError> {
-    match admin.delete(&format!("/v1/kv/{}", escape_path(&id_key(name)))) {
-        // The key only exists after a leave, and only counts while the node is missing.
-        Ok(()) | Err(ClientError::Status { status: 403, .. }) => Ok(()),
-        Err(error) => Err(error),
+/// Takes steps of a removal.
+///
+/// # Errors
+/// One has failed. The text says which.
+pub fn carry_out<'a>(admin: &Admin, steps: impl IntoIterator<Item = &'a Step>) -> Result<(), String> {
+    steps.into_iter().try_for_each(|step| take(admin, step).map_err(|error| format!("Error {}: {error}", step.doing)))
+}
+
+fn take(admin: &Admin, step: &Step) -> Result<(), ClientError> {
+    let method = if step.method == "DELETE" { Method::DELETE } else { Method::PUT };
+    match admin.send(method, &step.path, step.query, step.body.clone().into()) {
+        Err(ClientError::Status { status: 403, .. }) if step.may_be_denied => Ok(()),
+        answer => answer.map(drop),
     }
 }
 
@@ -186,8 +195,7 @@ fn forget_id(admin: &Admin, name: &str) -> Result<(), ClientError> {
 /// # Errors
 /// The request has failed.
 pub fn prune(admin: &Admin, member: &Member) -> Result<(), ClientError> {
-    let path = format!("/v1/agent/force-leave/{}", escape_path(&member.name));
-    admin.send(Method::PUT, &path, &[("prune", "1")], Bytes::new()).map(drop)
+    take(admin, &Step::prune(&member.name))
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use agent_base::text::one_line;
 use agent_devices::{BROKER, KEYS, is_name};
-use agent_health::NodeKind;
+use agent_health::{NodeKind, removal::Removal};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
     admin::Admin,
-    board_acls::{self, BoardAcls, policy_path, token_path},
-    nodes::Nodes,
+    board_acls,
+    nodes::{Nodes, carry_out},
     setup, sleeping,
 };
 use crate::cli::{
@@ -67,7 +67,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             ));
         }
         // Servers of 0.2 let a board give its node the metadata of a device. That must not save its token.
-        if !BoardAcls::read(&admin).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
+        if !board_acls::read(&admin).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
             return Ok(());
         }
     }
@@ -88,7 +88,6 @@ fn cluster_with_files(context: &Context<'_>, matches: &ArgMatches) -> Option<Pat
     flags::cluster(context, matches).ok()?.or_else(|| Some(Server::in_use(context, matches).ok()??.home.cluster()))
 }
 
-/// Deletes the tokens first and the policy last, so that a repeated command finds what is left.
 fn remove_board(
     context: &mut Context<'_>,
     admin: &Admin,
@@ -99,7 +98,7 @@ fn remove_board(
     let registered = nodes.registered_kind(admin, name)?;
     let is_board = nodes.kind(name, registered) == Some(NodeKind::Board);
     let missing = || format!("There is no device {name}");
-    let acls = match BoardAcls::read(admin) {
+    let acls = match board_acls::read(admin) {
         Ok(acls) => Some(acls),
         Err(ClientError::Status { status: 401, .. }) => None,
         Err(ClientError::Status { status: 403, .. }) if !is_board => {
@@ -107,39 +106,28 @@ fn remove_board(
         }
         Err(error) => return Err(board_acls::unreadable(&error, context.product.command()).into()),
     };
-    let policy = acls.as_ref().and_then(|acls| acls.policy(name));
-    let tokens = acls.as_ref().map_or(Vec::new(), |acls| acls.tokens_of(name));
-    if !is_board && policy.is_none() && tokens.is_empty() {
-        return Err(missing().into());
-    }
+    let Removal { tokens, node, policy, outcome } =
+        Removal::new(nodes.found(name), is_board, registered, acls.as_ref()).ok_or_else(missing)?;
     let is_emulated = cluster.map_or(Ok(false), |cluster| setup::switch_off(cluster, name))?;
-    for accessor in &tokens {
-        admin.delete(&token_path(accessor)).map_err(|error| format!("Error deleting the token of {name}: {error}"))?;
-    }
-    // The name of a board that never joined may belong to a machine by now. Gossip tags do not prove that.
-    let has_node = !registered.is_some_and(NodeKind::is_machine);
-    if has_node {
-        nodes.remove(admin, name)?;
-    }
+    carry_out(admin, tokens.iter().chain(&node))?;
     cluster.map_or(Ok(()), |cluster| setup::forget(cluster, name))?;
-    if let Some(id) = policy {
-        admin.delete(&policy_path(id)).map_err(|error| format!("Error deleting the policy of {name}: {error}"))?;
-    }
-    context.say(&format!("Removed board: {name}{}", if tokens.is_empty() { "" } else { ", and deleted its token" }));
-    if acls.is_some() && policy.is_none() && tokens.is_empty() {
+    carry_out(admin, &policy)?;
+    context
+        .say(&format!("Removed board: {name}{}", if outcome.token_deleted { ", and deleted its token" } else { "" }));
+    if outcome.token_not_found {
         context.complain(&format!(
             "Warning: no token of {name} was found. If it has one that `device provision -cluster` did not create, delete \
              that yourself"
         ));
     }
-    if !has_node {
+    if outcome.node_stays {
         context.complain(&format!(
             "Warning: the node {name} stays, because the agent of a machine has registered it. If no machine has this \
              name, remove the node with `{} force-leave -prune {name}` or /v1/catalog/deregister",
             context.product.command()
         ));
     }
-    if has_node && !is_emulated && nodes.is_alive(name) {
+    if outcome.still_alive && !is_emulated {
         context.complain(&format!(
             "Warning: {name} is still a live member, because it has the gossip key, and its node returns while it runs. \
              Switch it off, or block it in the network, and repeat this command until it no longer warns. If the board \

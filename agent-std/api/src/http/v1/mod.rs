@@ -3,6 +3,7 @@
 mod acl;
 mod agent;
 mod board;
+mod board_removal;
 mod catalog;
 mod checks;
 mod config;
@@ -107,6 +108,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentToken => Box::pin(agent::token(api, ask)),
         Endpoint::BoardIdentify => Box::pin(board::identify(api, ask)),
         Endpoint::BoardLogs => Box::pin(board::logs(api, ask)),
+        Endpoint::BoardRemove => Box::pin(board_removal::remove(api, ask)),
         Endpoint::BoardRestart => Box::pin(board::restart(api, ask)),
         Endpoint::CatalogConnect => Box::pin(catalog::service(api, ask, true)),
         Endpoint::CatalogDatacenters => Box::pin(catalog::datacenters(api, ask)),

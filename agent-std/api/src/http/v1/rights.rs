@@ -85,6 +85,7 @@ pub(in crate::http) fn is_privileged(endpoint: Endpoint, method: &Method) -> boo
         | Endpoint::AgentReload
         | Endpoint::AgentToken
         | Endpoint::BoardIdentify
+        | Endpoint::BoardRemove
         | Endpoint::BoardRestart
         | Endpoint::Keyring
         | Endpoint::RaftPeer

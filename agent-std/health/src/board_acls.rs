@@ -1,0 +1,113 @@
+//! The ACL objects of boards: one policy for each board, its token, and the role that makes a token a key of the channel.
+//!
+//! A token of a board has its policy, the role and its description. It is still found if one of the three was lost.
+
+use agent_core::wire::channel::ROLE;
+use serde_json::Value;
+
+/// The policies and tokens of a cluster, without their rules and secrets.
+pub struct BoardAcls {
+    policies: Vec<Value>,
+    /// All tokens, also those that belong to no board.
+    pub tokens: Vec<Value>,
+}
+
+impl BoardAcls {
+    /// Takes the answers of `/v1/acl/policies` and `/v1/acl/tokens`.
+    pub fn new(policies: Vec<Value>, tokens: Vec<Value>) -> Self {
+        BoardAcls { policies, tokens }
+    }
+
+    /// Returns the ID of a board's policy.
+    pub fn policy(&self, board: &str) -> Option<&str> {
+        let name = policy_name(board);
+        self.policies.iter().find(|policy| text(policy, "Name") == name).map(|policy| text(policy, "ID"))
+    }
+
+    /// Returns the accessor IDs of a board's tokens, the newest first.
+    pub fn tokens_of(&self, board: &str) -> Vec<String> {
+        let (policy, description) = (self.policy(board), description(board));
+        let is_own = |token: &&Value| {
+            let has_policy = links(token, "Policies").any(|link| link["ID"].as_str() == policy);
+            let is_described = text(token, "Description").eq_ignore_ascii_case(&description);
+            let has_no_other = links(token, "Policies").next().is_none();
+            has_policy && has_role(token) || is_described && (has_policy || has_no_other)
+        };
+        let mut own: Vec<&Value> = self.tokens.iter().filter(is_own).collect();
+        own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
+        own.into_iter().map(|token| text(token, "AccessorID").to_owned()).collect()
+    }
+}
+
+/// Returns the name of a board's policy. Node names ignore case, and may contain bytes that policy names may not.
+pub fn policy_name(board: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b'-' | b'0'..=b'9' | b'a'..=b'z' => char::from(byte).to_string(),
+        _ => format!("_{byte:02x}"),
+    };
+    format!("{ROLE}-{}", board.to_ascii_lowercase().bytes().map(escape).collect::<String>())
+}
+
+/// Returns the description of a board's policy and token.
+pub fn description(board: &str) -> String {
+    format!("board {board}")
+}
+
+/// Whether a token is a key of the channel.
+pub fn has_role(token: &Value) -> bool {
+    links(token, "Roles").any(|link| link["Name"] == ROLE)
+}
+
+/// Returns the links of a token to its `Policies` or `Roles`.
+pub fn links<'a>(token: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
+    token[field].as_array().into_iter().flatten()
+}
+
+/// Returns the path of the token with this accessor ID.
+pub fn token_path(accessor: &str) -> String {
+    format!("/v1/acl/token/{accessor}")
+}
+
+/// Returns the path of the policy with this ID.
+pub fn policy_path(id: &str) -> String {
+    format!("/v1/acl/policy/{id}")
+}
+
+fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn policy_names_differ_if_node_names_do() {
+        assert_eq!([policy_name("Oven-1"), policy_name("oven-1")], ["lictor-board-oven-1"; 2]);
+        assert_eq!([policy_name("a.b"), policy_name("a_b")], ["lictor-board-a_2eb", "lictor-board-a_5fb"]);
+    }
+
+    #[test]
+    fn a_token_of_a_board_has_its_policy_and_the_role() {
+        let token = |id: &str, index: u64, policy: &str, role: &str| json!({ "AccessorID": id, "CreateIndex": index, "Policies": [{ "ID": policy }], "Roles": [{ "Name": role }] });
+        let acls = BoardAcls {
+            policies: vec![json!({ "ID": "p", "Name": "lictor-board-oven" })],
+            tokens: vec![
+                token("old", 1, "p", ROLE),
+                token("new", 2, "p", ROLE),
+                token("operator", 3, "p", "other"),
+                token("neighbour", 4, "q", ROLE),
+            ],
+        };
+        assert_eq!(acls.tokens_of("Oven"), ["new", "old"]);
+        assert!(acls.tokens_of("hall").is_empty());
+        // Somebody has deleted the role, the policy, or both. The last token was made by hand, with a policy of its own.
+        let described =
+            |id: &str, policies: Value| json!({ "AccessorID": id, "Description": "board oven", "Policies": policies });
+        let tokens = [("a", json!([{ "ID": "p" }])), ("b", Value::Null), ("c", json!([{ "ID": "q" }]))];
+        let acls = BoardAcls { tokens: tokens.map(|(id, policies)| described(id, policies)).into(), ..acls };
+        assert_eq!(acls.tokens_of("oven"), ["a", "b"]);
+    }
+}
