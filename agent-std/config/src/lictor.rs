@@ -44,6 +44,9 @@ settings! {
         serf_only: bool;
         /// Hides the web UI's editing controls. This does not protect the API.
         ui_read_only: bool => reload;
+        /// The address at which you [open the web UI on a phone](on-call.md), such as `https://lictor.example`. Alerts link to
+        /// it, and all HTTP requests from other machines then need a token.
+        ui_url: String => reload;
     }
 }
 

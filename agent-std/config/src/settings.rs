@@ -226,6 +226,10 @@ impl Settings {
         }
         found.verdict()?;
         let notify = notify::resolve(&keys.lictor, server, &mut warnings)?;
+        if !keys.lictor.ui_url.is_empty() && !acl.enabled {
+            warnings
+                .push("lictor.ui_url is set without ACLs, so whoever reaches that address has full access".to_owned());
+        }
         for check in services.iter_mut().flat_map(|service| &mut service.checks).chain(&mut checks) {
             // A check without a limit of its own has the default here.
             let own = if check.output_max_size == OUTPUT_MAX_SIZE { max_size } else { check.output_max_size };

@@ -104,11 +104,13 @@ pub struct Ui {
     pub path: String,
     /// Whether a flag or file enables the web UI, and not only `-dev`.
     pub is_set: bool,
+    /// `lictor.ui_url`: where people open it from other machines.
+    pub url: Option<crate::UiUrl>,
 }
 
 impl Default for Ui {
     fn default() -> Self {
-        Ui { enabled: false, folder: None, path: "/ui/".to_owned(), is_set: false }
+        Ui { enabled: false, folder: None, path: "/ui/".to_owned(), is_set: false, url: None }
     }
 }
 
@@ -183,10 +185,11 @@ fn ui(keys: &Keys, dev: bool, warnings: &mut Vec<String>) -> Result<Ui, String> 
     if version.is_some_and(|digits| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())) {
         return Err(format!("ui-content-path cannot have 'v[0-9]'. received: {path}"));
     }
-    Ok(Ui {
-        enabled: is_on || folder.is_some(),
-        is_set: wanted == Some(true) || folder.is_some(),
-        folder,
-        path: if path == "//" { "/".to_owned() } else { path },
-    })
+    let path = if path == "//" { "/".to_owned() } else { path };
+    let given = &keys.lictor.ui_url;
+    let url = (!given.is_empty()).then(|| crate::UiUrl::parse(given, &path)).transpose()?;
+    if url.as_ref().is_some_and(|url| url.start.starts_with("http://")) {
+        warnings.push("lictor.ui_url begins with http://, so browsers send their tokens unencrypted".to_owned());
+    }
+    Ok(Ui { url, enabled: is_on || folder.is_some(), is_set: wanted == Some(true) || folder.is_some(), folder, path })
 }

@@ -26,19 +26,31 @@ impl Options {
         if from.is_none() || !is_private(&settings) {
             return None;
         }
-        let given = match parts.uri.authority() {
-            Some(authority) => authority.as_str(),
-            // Browsers always send this header, but other programs may leave it out.
-            None => parts.headers.get(header::HOST)?.to_str().unwrap_or_default(),
-        };
-        let name = given.parse::<Authority>().map(|authority| authority.host().to_owned()).unwrap_or_default();
-        (!is_own(&name, &settings)).then(|| {
+        let given = authority_of(parts)?;
+        (!is_own(&host_of(parts)?, &settings)).then(|| {
             format!(
                 "This agent does not know the name {given:?}, which may be that of another site. If it is yours, add it to the \
                  setting lictor {{ http_hosts = [\"NAME\"] }}, or use localhost or an address"
             )
         })
     }
+}
+
+/// Returns the host of a request, in lower case and without a final dot. It is empty if it is invalid.
+pub(super) fn host_of(parts: &Parts) -> Option<String> {
+    Some(authority_of(parts)?.parse::<Authority>().map(|authority| plain(authority.host())).unwrap_or_default())
+}
+
+/// Browsers always send the header `Host`, but other programs may leave it out.
+fn authority_of(parts: &Parts) -> Option<&str> {
+    match parts.uri.authority() {
+        Some(authority) => Some(authority.as_str()),
+        None => Some(parts.headers.get(header::HOST)?.to_str().unwrap_or_default()),
+    }
+}
+
+fn plain(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// Whether the body is declared as JSON. Browsers only send this for another website after the agent has permitted it.
@@ -60,8 +72,6 @@ fn is_private(settings: &Settings) -> bool {
 
 /// Whether this name cannot belong to another website.
 fn is_own(name: &str, settings: &Settings) -> bool {
-    let plain = |name: &str| name.trim_end_matches('.').to_ascii_lowercase();
-    let name = plain(name);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_below = |domain: &str| {
         let domain = plain(domain);
@@ -71,5 +81,6 @@ fn is_own(name: &str, settings: &Settings) -> bool {
         || name == "localhost"
         || name == plain(&settings.node_name)
         || [&settings.domain, &settings.alt_domain].into_iter().any(|domain| is_below(domain))
+        || settings.web.ui.url.as_ref().is_some_and(|url| url.host == name)
         || settings.lictor.http_hosts.iter().any(|known| plain(known) == name)
 }

@@ -34,6 +34,7 @@ mod server;
 mod ui;
 mod unsupported_params;
 mod v1;
+mod visitors;
 mod would_refuse;
 
 #[cfg(test)]

@@ -259,14 +259,19 @@ async fn receive(
         let text = "Bad request: Invalid header: \"X-Consul-Partition\" - Partitions are a Consul Enterprise feature";
         return answered(Reply::text(400, text));
     }
+    let asks_about = endpoint == Endpoint::AclCheck;
+    // For this endpoint, the parameter `token` selects the token that the request asks about.
+    let token = token(if asks_about { "" } else { params.first("token") }, &parts.headers);
+    if options.is_visitor(&parts, peer)
+        && let Some(why) = options.refuses_visitor(&token).await
+    {
+        return refuse(&why);
+    }
     let body = body_limits::read(endpoint, &parts.headers, body, settings, &options).await;
     let body = match body {
         Ok(body) => body,
         Err(error) => return Received::Answered(finish(settings, error.into(), style)),
     };
-    let asks_about = endpoint == Endpoint::AclCheck;
-    // For this endpoint, the parameter `token` selects the token that the request asks about.
-    let token = token(if asks_about { "" } else { params.first("token") }, &parts.headers);
     let subject = asks_about.then(|| parts.headers.get(SUBJECT)?.to_str().ok()).flatten();
     let subject = subject.unwrap_or_default().to_owned();
     let cache_control = parts.headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
