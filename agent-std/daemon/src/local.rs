@@ -67,6 +67,9 @@ pub const RESTART_FOR: &str = "restart_needed_for";
 /// Adds the sections of `info` that come from other parts of the process.
 pub type MoreStats = Arc<dyn Fn(&mut BTreeMap<String, BTreeMap<String, String>>) + Send + Sync>;
 
+/// Returns what a server with these settings knows about alerts.
+pub type ReadAlerts = Box<dyn Fn(&Settings) -> agent_api::http::local::Alerts + Send + Sync>;
+
 /// This agent.
 pub struct Local {
     pub(super) handle: Handle<AgentKind>,
@@ -80,6 +83,8 @@ pub struct Local {
     /// The settings of the last reload, or those of the start if there was none.
     current: watch::Sender<Arc<Settings>>,
     more: MoreStats,
+    /// `None` on a client.
+    pub(super) alerts: Option<ReadAlerts>,
     wan: Option<Wan>,
     /// The agent's own tokens.
     pub(super) own: Arc<OwnTokens>,
@@ -172,6 +177,7 @@ impl Local {
             dns,
             current,
             more,
+            alerts: None,
             wan,
             own,
             security,
@@ -584,6 +590,11 @@ impl LocalAgent for Local {
             let node = &self.config.node_name;
             Err(LocalError::Failed(format!("{node} is a client, and only servers send alerts: run this on a server")))
         })
+    }
+
+    fn alerts(&self) -> Option<agent_api::http::local::Alerts> {
+        let settings = self.current.borrow().clone();
+        self.alerts.as_ref().map(|read| read(&settings))
     }
 
     fn tokens(&self) -> Option<&OwnTokens> {

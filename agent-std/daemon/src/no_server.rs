@@ -44,6 +44,10 @@ impl Running {
         match *self {}
     }
 
+    pub fn alerts(&self, _: &Settings) -> agent_api::http::local::Alerts {
+        match *self {}
+    }
+
     pub async fn send_alerts(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>) {
         match *self {}
     }

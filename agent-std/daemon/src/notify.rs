@@ -19,9 +19,11 @@ mod cluster;
 mod deliver;
 mod format;
 mod heartbeat;
+mod links;
 mod outbox;
 mod record;
 mod sender;
+mod shown;
 #[cfg(test)]
 mod simulation;
 mod symptoms;
@@ -46,7 +48,6 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::deliver::test;
 use self::{
     alert::{Alert, Now},
     cluster::{ClusterAlerts, is_confirmed},
@@ -55,6 +56,7 @@ use self::{
     record::Record,
     sender::Failure,
 };
+pub(crate) use self::{deliver::test, shown::alerts};
 use crate::{
     announcer::Announcer,
     driver::{AgentKind, Handle},
@@ -138,13 +140,13 @@ impl<'a> Notifier<'a> {
     async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>, is_failing: watch::Sender<bool>) {
         let announcer = Announcer::new(&self.parts.handle);
         loop {
-            let notify = settings.borrow_and_update().notify.clone();
-            let receiver = notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));
+            let current = settings.borrow_and_update().clone();
+            let receiver = current.notify.as_ref().and_then(|notify| Some((notify, notify.receiver.as_ref()?)));
             let delivery = match receiver {
                 Some((notify, receiver)) => {
                     self.follow_cluster(notify, receiver).await;
                     self.follow_leader(notify.after).await;
-                    self.send_next(notify, receiver).await;
+                    self.send_next(Style::new(notify.format, &current), receiver).await;
                     let cause = self.outboxes().find_map(|outbox| outbox.sender.failing());
                     Some(cause.map_or(Delivery::Works, Delivery::Failing))
                 }
@@ -238,11 +240,10 @@ impl<'a> Notifier<'a> {
     }
 
     /// Begins the next delivery, unless one is under way.
-    async fn send_next(&mut self, notify: &Notify, receiver: &Receiver) {
+    async fn send_next(&mut self, style: Style, receiver: &Receiver) {
         if !self.sending.is_empty() {
             return;
         }
-        let style = Style { format: notify.format, datacenter: self.parts.config.datacenter.clone() };
         let server = self.parts.server.clone();
         let now = self.now();
         let is_undecided = self.unsent_outage().is_some_and(|since| unrecorded_time(&server, since).is_none());

@@ -339,6 +339,11 @@ impl Running {
         self.token.send_replace(token);
     }
 
+    /// Returns what the web UI shows of alerts.
+    pub fn alerts(&self, settings: &Settings) -> agent_api::http::local::Alerts {
+        notify::alerts(settings, &self.server.store().state())
+    }
+
     /// Sends alerts whenever `settings` ask for them. It never ends by itself.
     pub async fn send_alerts(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>) {
         notify::run(self.alerts.clone(), settings).await;

@@ -198,7 +198,10 @@ impl Startup {
         let Startup { config, security, .. } = self;
         let stats = more_stats(config, calls.running.clone(), gossip.servers.clone(), self.devices.clone());
         let (lan, wan) = (gossip.lan.clone(), gossip.wan.clone());
-        let local = Local::new(lan, wan, scripts, calls.rpc.clone(), config.clone(), read, stats);
+        let mut local = Local::new(lan, wan, scripts, calls.rpc.clone(), config.clone(), read, stats);
+        if let Some(running) = calls.running.clone() {
+            local.alerts = Some(Box::new(move |settings| running.alerts(settings)));
+        }
         let local = Arc::new(local.secured(security.clone()).with_members(gossip.members.clone()));
         local.keep_output(config).await.map_err(|error| StartError::Setting(error.to_string()))?;
         if calls.running.is_none() {

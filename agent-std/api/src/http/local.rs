@@ -123,6 +123,41 @@ pub struct Answers {
     pub responses: BTreeMap<String, ByteString>,
 }
 
+/// What a server knows about alerts. It has no secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Alerts {
+    /// Where this server sends alerts, such as `ntfy.sh`.
+    pub receiver: Option<String>,
+    /// The format of its messages, as the setting spells it.
+    pub format: &'static str,
+    /// How long a problem must last, in milliseconds.
+    pub after_millis: u64,
+    /// Where it sends heartbeats.
+    pub heartbeat: Option<String>,
+    /// The alerts of the cluster that have begun and not ended. `None` if their record cannot be read.
+    pub open: Option<Vec<OpenAlert>>,
+}
+
+/// An alert that has begun and not ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OpenAlert {
+    /// Its node. It is empty for a problem of the cluster.
+    pub node: String,
+    /// Its service, if it has one.
+    pub service: String,
+    /// The name of its check, or a title.
+    pub name: String,
+    /// Critical or warning.
+    pub status: agent_health::Severity,
+    /// When its problem began, in Unix milliseconds.
+    pub since: u64,
+    /// Whether a silence covers it.
+    pub silenced: bool,
+    /// Whether the receiver has not confirmed it yet.
+    pub undelivered: bool,
+}
+
 /// Why a command was refused. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LocalError {
@@ -201,6 +236,10 @@ pub trait LocalAgent: Send + Sync + 'static {
     /// what has not.
     fn test_alerts(&self) -> BoxFuture<'_, Result<Vec<String>, LocalError>> {
         Box::pin(std::future::ready(Err(LocalError::Failed("this agent sends no alerts".to_owned()))))
+    }
+    /// Returns where alerts go, and the open ones. `None` on a client.
+    fn alerts(&self) -> Option<Alerts> {
+        None
     }
     /// Returns the agent's own tokens. `None` if it cannot have any.
     fn tokens(&self) -> Option<&OwnTokens> {

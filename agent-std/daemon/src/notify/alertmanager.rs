@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{
     alert::{Alert, Message, Topic},
     backlog::REPEAT_ENDS,
-    format::{REMOVED, Style, severity, subject, time},
+    format::{REMOVED, Style, severity, subject, time, with_link},
 };
 
 /// Alertmanager ends an alert by itself at this time after it was last sent, in milliseconds. Its default of five minutes
@@ -68,7 +68,9 @@ pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
         let annotations = json!({"summary": one_line(&(subject(alert) + &place)), "description": one_line(output)});
         // It refuses an alert that ends before it starts.
         let start = clocks.convert(alert.since).min(end);
-        json!({"labels": labels, "annotations": annotations, "startsAt": time(start), "endsAt": time(end)})
+        let fields =
+            json!({"labels": labels, "annotations": annotations, "startsAt": time(start), "endsAt": time(end)});
+        with_link(fields, "generatorURL", style.link_to(std::slice::from_ref(alert)))
     };
     let mut all = Vec::new();
     for alert in &message.alerts {

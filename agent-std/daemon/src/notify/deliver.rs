@@ -223,7 +223,7 @@ pub(crate) async fn test(settings: &Settings, security: &Security) -> Result<Vec
         let since = unix_millis();
         let alert = Alert { node: node.clone(), name, output, since, changed: since, ..Alert::default() };
         let message = Message::new(Topic::Test, vec![alert], 0);
-        let style = Style { format: notify.format, datacenter: settings.datacenter.clone() };
+        let style = Style::new(notify.format, settings);
         results.push(match send(receiver, &style, &message, security).await {
             Ok(_) => Ok(format!("{node} has delivered a test message, with the ID {}", message.id())),
             Err(failure) => Err(format!("{node} cannot deliver a message: {}", failure.text)),

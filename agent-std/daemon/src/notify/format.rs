@@ -10,12 +10,13 @@ use agent_base::{
     text::one_line,
     time::span,
 };
-use agent_config::AlertFormat;
+use agent_config::{AlertFormat, Settings};
 use serde_json::{Value, json};
 
 use super::{
     alert::{Alert, MAX_OUTPUT, Message, Topic, cut},
     alertmanager::{self, Clocks},
+    links::MAX_LINK,
 };
 
 /// Maximum length of the lines about alerts in bytes. With the other lines, a text stays below Discord's 2,000 characters.
@@ -34,16 +35,28 @@ pub(super) const REMOVED: &str = "it was still failing when it left the catalog"
 pub(super) struct Style {
     pub format: AlertFormat,
     pub datacenter: String,
+    /// The start page of the web UI, if `lictor.ui_url` is set. It ends with a slash.
+    pub ui: Option<String>,
 }
 
 /// A message in one format.
 pub(super) struct Body {
     pub text: String,
-    /// The headers of HTTP. None of them has a user's text.
+    /// The headers of HTTP. None of them has a user's text, except for a percent-encoded name in a link.
     pub headers: Vec<(&'static str, String)>,
 }
 
 impl Style {
+    pub fn new(format: AlertFormat, settings: &Settings) -> Self {
+        let ui = settings.web.ui.url.as_ref().map(|url| url.start.clone());
+        Style { format, datacenter: settings.datacenter.clone(), ui }
+    }
+
+    /// Maximum length of the lines about alerts, in bytes.
+    fn room(&self) -> usize {
+        if self.ui.is_some() { MAX_TEXT - MAX_LINK } else { MAX_TEXT }
+    }
+
     /// Whether messages have only the text, and no entry for each alert.
     pub fn is_text(&self) -> bool {
         matches!(self.format, AlertFormat::Text | AlertFormat::Slack)
@@ -51,7 +64,7 @@ impl Style {
 
     /// Whether the message has at most `limit` bytes, and names all its causes.
     pub fn fits(&self, message: &Message, limit: usize) -> bool {
-        (!self.is_text() || length(&lines(message, 0)) <= MAX_TEXT) && self.size(message) <= limit
+        (!self.is_text() || length(&lines(message, 0, self.room())) <= self.room()) && self.size(message) <= limit
     }
 
     /// Returns the size of its body in bytes.
@@ -61,15 +74,20 @@ impl Style {
 
     pub fn body(&self, message: &Message, clocks: Clocks) -> Body {
         let (id, title) = (message.id(), self.title(message));
-        let signed = || format!("{}\n{}, ID {id}", self.text(message), time(message.time));
+        let link = self.link(message);
+        let link_line = link.as_ref().map(|link| format!("{link}\n")).unwrap_or_default();
+        let signed = || format!("{}\n{link_line}{}, ID {id}", self.text(message), time(message.time));
         let mut headers = vec![("Content-Type", "application/json".to_owned())];
         let text = match self.format {
-            AlertFormat::Json => json!({
-                "id": id, "status": message.topic.status(), "time": time(message.time), "datacenter": self.datacenter,
-                "title": title, "text": self.text(message), "dropped": message.dropped,
-                "reset": message.topic == Topic::Reset, "alerts": message.alerts.iter().map(as_json).collect::<Value>(),
-            })
-            .to_string(),
+            AlertFormat::Json => {
+                let linked = |alert| with_link(as_json(alert), "url", self.link_to(std::slice::from_ref(alert)));
+                let fields = json!({
+                    "id": id, "status": message.topic.status(), "time": time(message.time), "datacenter": self.datacenter,
+                    "title": title, "text": self.text(message), "dropped": message.dropped,
+                    "reset": message.topic == Topic::Reset, "alerts": message.alerts.iter().map(linked).collect::<Value>(),
+                });
+                with_link(fields, "url", link).to_string()
+            }
             AlertFormat::Text => {
                 let is_critical = message.alerts.iter().any(|alert| alert.is_critical);
                 let (priority, tag) = match message.topic {
@@ -84,6 +102,7 @@ impl Style {
                     ("Tags", tag),
                 ];
                 headers = own.map(|(name, value)| (name, value.to_owned())).into();
+                headers.extend(link.map(|link| ("Click", link)));
                 signed()
             }
             AlertFormat::Slack => {
@@ -119,15 +138,15 @@ impl Style {
     pub fn text(&self, message: &Message) -> String {
         let mut shown = Vec::new();
         for limit in OUTPUTS {
-            shown = lines(message, limit);
-            if length(&shown) <= MAX_TEXT {
+            shown = lines(message, limit, self.room());
+            if length(&shown) <= self.room() {
                 break;
             }
         }
         let (all, mut total) = (shown.len(), 0);
         shown.retain(|line| {
             total += line.len() + 1;
-            total <= MAX_TEXT
+            total <= self.room()
         });
         if shown.len() < all {
             shown.push(format!("and {} more causes: see `lictor status`", all - shown.len()));
@@ -152,12 +171,20 @@ impl Style {
     }
 }
 
+/// Adds a link to a JSON object, if there is one.
+pub(super) fn with_link(mut object: Value, field: &str, link: Option<String>) -> Value {
+    if let Some(link) = link {
+        object[field] = link.into();
+    }
+    object
+}
+
 fn length(lines: &[String]) -> usize {
     lines.iter().map(|line| line.len() + 1).sum()
 }
 
-/// Returns a line for each cause, the most severe first. Outputs are cut to `limit` bytes.
-fn lines(message: &Message, limit: usize) -> Vec<String> {
+/// Returns a line for each cause, the most severe first. Outputs are cut to `limit` bytes, and lines to fit into `room`.
+fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
     let mut causes: BTreeMap<_, (Vec<&str>, Vec<u64>)> = BTreeMap::new();
     for alert in &message.alerts {
         let (word, output) = match (message.topic, alert.is_critical) {
@@ -188,7 +215,7 @@ fn lines(message: &Message, limit: usize) -> Vec<String> {
         };
         let (note, colon) = (if is_flapping { " (flapping)" } else { "" }, if output.is_empty() { "" } else { ": " });
         let mut line = one_line(&format!("{word} {subject}{place}{after}{note}{colon}{output}"));
-        line.truncate(line.floor_char_boundary(MAX_TEXT - 1));
+        line.truncate(line.floor_char_boundary(room - 1));
         line
     });
     lines.collect()
@@ -225,7 +252,7 @@ mod tests {
     const HOSTILE: &str = "<!channel> & \"x\"\r\nTitle: y\u{1b}[2J";
 
     fn style(format: AlertFormat) -> Style {
-        Style { format, datacenter: "dc1".into() }
+        Style { format, datacenter: "dc1".into(), ui: None }
     }
 
     fn body(format: AlertFormat, topic: Topic, alerts: Vec<Alert>) -> Body {

@@ -70,7 +70,7 @@ struct World {
 impl World {
     fn new(format: AlertFormat, store: Store) -> Self {
         let (outbox, receiver) = (Outbox::new(store.record()), Receiver::new(format));
-        let (style, critical) = (Style { format, datacenter: "dc1".into() }, BTreeSet::new());
+        let (style, critical) = (Style { format, datacenter: "dc1".into(), ui: None }, BTreeSet::new());
         World { second: 0, store, is_observed: false, outbox, ahead: 0, style, receiver, sending: None, critical }
     }
 

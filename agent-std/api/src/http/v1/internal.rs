@@ -2,6 +2,7 @@
 //! `services` are those of Consul. The [lists](agent_health) are our own.
 
 mod agent_token;
+mod alerts;
 mod expected_servers;
 mod keys;
 mod mesh;
@@ -171,6 +172,7 @@ pub(super) async fn transitions(api: &Api, ask: &ApiRequest) -> Result {
 pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     match ask.rest.as_str() {
         "agent-token" => return Ok(agent_token::compare(api, ask)),
+        "alerts" => return alerts::page(api, ask).await,
         "expected-servers" => return expected_servers::list(api, ask).await,
         "findings" => return findings(api, ask).await,
         "keys" => return keys::keys(api, ask).await,

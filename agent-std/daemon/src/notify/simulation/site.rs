@@ -73,7 +73,7 @@ impl Site {
             after: Duration::from_secs(random.random_range(3..10)),
             random,
             time: 0,
-            style: Style { format: AlertFormat::Json, datacenter: "dc1".into() },
+            style: Style { format: AlertFormat::Json, datacenter: "dc1".into(), ui: None },
             network: Network::default(),
             processes: Default::default(),
             receiver: Receiver::new(AlertFormat::Json),
