@@ -13,6 +13,13 @@ pub struct NodeView<'a> {
     pub checks: Vec<CheckView<'a>>,
 }
 
+impl<'a> NodeView<'a> {
+    /// The node's site. It is empty if it has none.
+    pub fn site(&self) -> &'a str {
+        crate::site::of(self.meta)
+    }
+}
+
 /// A service on a node.
 pub type ServiceView<'a> = &'a dyn ListedService;
 /// A check of a node.

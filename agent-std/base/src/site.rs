@@ -10,6 +10,7 @@ use crate::{model::Map, name_case::same};
 pub const META: &str = "site";
 
 const ROLE_PREFIX: &str = "lictor-site-";
+const SELECTOR_PREFIX: &str = "site:";
 /// Maximum length of a DNS label, in bytes.
 const MAX_LEN: usize = 63;
 /// With one of these, `NAME.service.SITE.site.consul` would be a name of Consul in the datacenter `site`.
@@ -27,6 +28,18 @@ pub fn of(meta: Option<&Map<String>>) -> &str {
 /// Whether a node with this metadata is at the site `wanted`. An empty one selects all nodes.
 pub fn is_selected(meta: Option<&Map<String>>, wanted: &str) -> bool {
     wanted.is_empty() || same(of(meta), wanted)
+}
+
+/// Returns what stands for a whole site where a silence has a node, or an alert has a check. This is a stored format. Older
+/// servers read it as a name that nothing has, so they never silence more.
+pub fn selector(site: &str) -> String {
+    format!("{SELECTOR_PREFIX}{site}")
+}
+
+/// Reads a [`selector`].
+pub fn of_selector(text: &str) -> Option<&str> {
+    let (prefix, site) = text.split_at_checked(SELECTOR_PREFIX.len())?;
+    (prefix.eq_ignore_ascii_case(SELECTOR_PREFIX) && !site.is_empty()).then_some(site)
 }
 
 /// Returns the name of the role that binds a token to `site`.
@@ -86,6 +99,8 @@ mod tests {
     fn a_role_names_its_site() {
         // As version 0.3.0 stores it. Never change this text.
         assert_eq!(role_name("acme"), "lictor-site-acme");
+        assert_eq!(selector("acme"), "site:acme");
+        assert_eq!(of_selector("Site:acme"), Some("acme"));
         assert_eq!(of_role("lictor-site-acme"), Some("acme"));
         assert_eq!(of_role("Lictor-Site-Acme_2"), Some("Acme_2"));
         for other in ["lictor-board", "lictor-site-", "lictor-siteé", ""] {

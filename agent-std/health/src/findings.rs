@@ -108,7 +108,7 @@ impl Finding {
 pub struct Health<'a> {
     pub(crate) nodes: Vec<Node<'a>>,
     /// By node.
-    findings: BTreeMap<String, Vec<Finding>>,
+    pub(crate) findings: BTreeMap<String, Vec<Finding>>,
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
     pub(crate) is_partial: bool,
     /// The silences that have not ended.

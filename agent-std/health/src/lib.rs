@@ -26,7 +26,7 @@ mod map;
 pub mod metrics;
 mod node;
 mod overview;
-pub mod places;
+mod places;
 mod problem_kinds;
 mod problems;
 mod progress;
@@ -37,6 +37,7 @@ pub mod restarts;
 mod rows;
 mod search;
 pub mod silences;
+pub mod sites;
 mod symptoms;
 #[cfg(test)]
 mod tests;

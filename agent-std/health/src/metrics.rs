@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
+use agent_base::name_case::fold;
 use agent_embedded::report::{BOARD, CHECK, FIRMWARE};
 
 use crate::{
@@ -45,20 +46,21 @@ pub fn of_leader(health: &Health<'_>) -> String {
     let embedded: Vec<_> = embedded.collect();
     header(&mut page, "lictor_board_info", "gauge", "Always 1. Its labels describe a board or device.");
     for (item, kind) in &embedded {
-        let label =
-            |text: Option<&str>| text.map_or(String::new(), |it| escaped(&it[..it.floor_char_boundary(MAX_LABEL)]));
+        let label = |text: Option<&str>| text.map_or(String::new(), label_value);
+        let site = site_label(item.node.map_or("", |node| node.site()));
         let (node, kind) = (escaped(item.name), <&str>::from(*kind));
         let (model, firmware) = (label(item.meta(BOARD).or(item.meta("model"))), label(item.meta(FIRMWARE)));
         // Writing to a `String` cannot fail.
         let _ = writeln!(
             page,
-            r#"lictor_board_info{{node="{node}",kind="{kind}",model="{model}",firmware="{firmware}"}} 1"#
+            r#"lictor_board_info{{node="{node}",kind="{kind}",model="{model}",firmware="{firmware}"{site}}} 1"#
         );
     }
     for (name, kind, help, read) in READINGS {
         header(&mut page, name, kind, help);
         for (item, value) in embedded.iter().filter_map(|(item, _)| Some((item, read(item)?))) {
-            let _ = writeln!(page, r#"{name}{{node="{}"}} {value}"#, escaped(item.name));
+            let site = site_label(item.node.map_or("", |node| node.site()));
+            let _ = writeln!(page, r#"{name}{{node="{}"{site}}} {value}"#, escaped(item.name));
         }
     }
     page
@@ -67,6 +69,16 @@ pub fn of_leader(health: &Health<'_>) -> String {
 /// Escapes the value of a label, which is between quotes.
 pub fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+/// Escapes a value that a board may have chosen, and limits its length.
+fn label_value(text: &str) -> String {
+    escaped(&text[..text.floor_char_boundary(MAX_LABEL)])
+}
+
+/// Returns the label `site` with a comma in front, or nothing without a site.
+fn site_label(site: &str) -> String {
+    if site.is_empty() { String::new() } else { format!(r#",site="{}""#, label_value(&fold(site))) }
 }
 
 fn header(page: &mut String, name: &str, kind: &str, help: &str) {
@@ -81,20 +93,22 @@ fn complete(is_complete: bool) -> String {
 }
 
 fn problems(page: &mut String, health: &Health<'_>) {
-    let mut counts: BTreeMap<(ProblemKind, &str), usize> = BTreeMap::new();
+    let mut counts: BTreeMap<(ProblemKind, &str, String), usize> = BTreeMap::new();
     // Zero would be a guess while ACLs hide something. Only a leader reports, so it never counts a missing one.
     for kind in ProblemKind::all()
         .filter(|kind| !health.is_partial && !matches!(kind, ProblemKind::NoLeader | ProblemKind::Maintenance))
     {
-        counts.extend([Severity::Warning, Severity::Critical].map(|severity| ((kind, severity.as_str()), 0)));
+        counts.extend(
+            [Severity::Warning, Severity::Critical].map(|severity| ((kind, severity.as_str(), String::new()), 0)),
+        );
     }
     for symptom in health.symptoms() {
         let severity = if symptom.silenced_until > 0 { "silenced" } else { symptom.status.as_str() };
-        *counts.entry((symptom.kind, severity)).or_default() += 1;
+        *counts.entry((symptom.kind, severity, site_label(symptom.site))).or_default() += 1;
     }
     header(page, "lictor_problems", "gauge", "Problems now. Each node, and each failing check, counts by itself.");
-    for ((kind, severity), count) in counts {
-        let _ = writeln!(page, r#"lictor_problems{{kind="{}",severity="{severity}"}} {count}"#, kind.name());
+    for ((kind, severity, site), count) in counts {
+        let _ = writeln!(page, r#"lictor_problems{{kind="{}",severity="{severity}"{site}}} {count}"#, kind.name());
     }
 }
 
@@ -200,6 +214,18 @@ mod tests {
         let mut partial = series(&nodes, true);
         partial.retain(|line| !line.starts_with("board_"));
         assert_eq!(partial, ["health_complete 0", failed]);
+    }
+
+    #[test]
+    fn a_site_is_a_label() {
+        let meta = json!({"board": "pico-w", "site": "Acme"});
+        let expected = [
+            "health_complete 0",
+            r#"problems{kind="failed",severity="critical",site="acme"} 1"#,
+            r#"board_info{node="a",kind="board",model="pico-w",firmware="",site="acme"} 1"#,
+            r#"board_up{node="a",site="acme"} 0"#,
+        ];
+        assert_eq!(series(&[node("a", meta, &[], &[("serfHealth", "", "critical", "")])], true), expected);
     }
 
     #[test]

@@ -35,6 +35,9 @@ pub struct Overview<'a> {
     /// The version of Lictor that has created it. It is empty for 0.1.0.
     #[serde(default)]
     pub version: &'a str,
+    /// The site that it is about. It is empty for the whole datacenter, and if an older version has ignored the request for one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub site: String,
     /// Number of nodes by status.
     pub nodes: Counts,
     pub services: Counts,
@@ -89,6 +92,7 @@ impl<'a> Overview<'a> {
         mapped.iter().filter(|node| all.len() <= TILES || named.contains(node.name)).for_each(|node| kinds.name(node));
         Overview {
             version: VERSION,
+            site: asked.site.clone(),
             nodes: count(&all),
             services: count(&services),
             boards: count(&health.items(ListingKind::Boards)),

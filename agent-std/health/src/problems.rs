@@ -6,10 +6,10 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
 };
 
-use agent_base::{listed::CheckView, model::is_zero};
+use agent_base::{listed::CheckView, model::is_zero, name_case::fold};
 use serde::{Deserialize, Serialize};
 
-use super::{Health, Node, ProblemKind, Severity, Symptom, rows::Item, silences::Target};
+use super::{Health, Node, ProblemKind, Severity, Symptom, rows::Item, silences::Target, sites::OFFLINE};
 
 /// Maximum number of nodes, and of services, that a problem names.
 const NAMED: usize = 5;
@@ -28,6 +28,8 @@ struct Cause<'a> {
     node: &'a str,
     service: &'a str,
     name: &'a str,
+    /// The site that is offline.
+    site: &'a str,
 }
 
 impl<'a> Cause<'a> {
@@ -43,6 +45,28 @@ impl<'a> Cause<'a> {
             _ => Cause { service, name, ..cause },
         }
     }
+}
+
+/// Groups symptoms by their cause. The silent boards of an offline site have one cause.
+fn by_cause<'a>(health: &'a Health<'a>) -> BTreeMap<Cause<'a>, Vec<Symptom<'a>>> {
+    let symptoms = health.symptoms();
+    let is_failure = |symptom: &Symptom<'_>| symptom.kind == ProblemKind::Failed && !symptom.site.is_empty();
+    let silent = if symptoms.iter().any(is_failure) { health.boards_of_silent_sites() } else { HashSet::new() };
+    // By site and silence. Its first failed board says how a site is spelt.
+    let mut offline = HashMap::new();
+    let key = |symptom: &Symptom<'a>| (fold(symptom.site), symptom.silenced_until);
+    for failed in symptoms.iter().filter(|it| is_failure(it) && silent.contains(it.node)) {
+        let cause = Cause { node: "", output: OFFLINE, site: failed.site, ..Cause::of(failed) };
+        offline.entry(key(failed)).or_insert(cause);
+    }
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for symptom in symptoms {
+        let is_silent =
+            matches!(symptom.kind, ProblemKind::Failed | ProblemKind::Late) && silent.contains(symptom.node);
+        let of_site = is_silent.then(|| offline.get(&key(&symptom)).copied()).flatten();
+        groups.entry(of_site.unwrap_or_else(|| Cause::of(&symptom))).or_default().push(symptom);
+    }
+    groups
 }
 
 /// A service that a problem affects.
@@ -77,6 +101,12 @@ pub struct Problem<'a> {
     #[serde(borrow)]
     pub nodes: Vec<&'a str>,
     pub node_count: usize,
+    /// The site of its nodes, if they all have the same one.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub site: &'a str,
+    /// Whether it stands for a site that is offline.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub offline: bool,
     /// The silences that would cover exactly this problem. Empty if they are too many.
     #[serde(skip_deserializing)]
     targets: Vec<Target<'a>>,
@@ -102,10 +132,7 @@ pub struct Problem<'a> {
 /// A check of a node affects all services there. Listing them for every problem would cost the product of both numbers,
 /// so the problems are ranked first.
 pub fn problems<'a>(health: &'a Health<'a>, services: &[Item<'a>], most: usize) -> (Vec<Problem<'a>>, usize) {
-    let mut groups: BTreeMap<Cause<'a>, Vec<Symptom<'a>>> = BTreeMap::new();
-    for symptom in health.symptoms() {
-        groups.entry(Cause::of(&symptom)).or_default().push(symptom);
-    }
+    let groups = by_cause(health);
     let nodes = if groups.is_empty() { HashMap::new() } else { health.by_name() };
     let down = services.iter().filter(|service| service.is_down());
     let with_down: HashSet<&str> = down.flat_map(|service| &service.instances).map(|(node, _)| node.name).collect();
@@ -168,6 +195,7 @@ fn problem<'a>(
     };
     let has_name = !matches!(kind, ProblemKind::Failed | ProblemKind::Maintenance | ProblemKind::Registration);
     let silent = checks.first().filter(|_| kind == ProblemKind::Check && output.is_empty());
+    let offline = !cause.site.is_empty();
     Problem {
         kind,
         status,
@@ -177,7 +205,12 @@ fn problem<'a>(
         check_type: silent.map_or("", |check| check.kind()),
         service_name: common(|symptom| symptom.service),
         node_count: places.len(),
-        targets: Target::all(symptoms, nodes),
+        site: if offline { cause.site } else { common(|symptom| symptom.site) },
+        offline,
+        targets: match offline {
+            true => Vec::from_iter((silenced_until == 0).then(|| Target::of_offline_site(cause.site))),
+            false => Target::all(symptoms, nodes),
+        },
         nodes: places.into_iter().take(NAMED).collect(),
         checks: checks.len(),
         service_count: affected.len(),

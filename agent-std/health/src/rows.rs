@@ -8,7 +8,7 @@ use std::{
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
     model::{Availability, ListingRequest, SERF_HEALTH, Silence, is_maintenance, is_zero},
-    name_case::fold,
+    name_case::{fold, same},
 };
 use agent_embedded::{
     report::{BOARD, CHECK, FIRMWARE},
@@ -239,7 +239,7 @@ impl<'a> Item<'a> {
     /// The site of the node, or that of each instance. It is empty for a node without one.
     fn sites(&self) -> impl Iterator<Item = &'a str> {
         let hosts = self.instances.iter().filter(|_| self.node.is_none()).map(|(node, _)| *node);
-        self.node.into_iter().chain(hosts).map(|node| places::site(node.meta))
+        self.node.into_iter().chain(hosts).map(|node| node.site())
     }
 
     /// All metadata of the node.
@@ -517,7 +517,7 @@ impl<'a> Page<'a> {
         let rollouts = if kind == ListingKind::Boards { rollouts(&items) } else { Vec::new() };
         let mut sites = BTreeSet::new();
         sites.extend(items.iter().flat_map(Item::sites).filter(|site| !site.is_empty()));
-        items.retain(|item| wish.site.is_empty() || item.sites().any(|site| site == wish.site));
+        items.retain(|item| wish.site.is_empty() || item.sites().any(|site| same(site, wish.site)));
         items.retain(|item| wish.search.matches(item));
         let counts = count(&items);
         let mut kinds = Kinds::count(&items);
@@ -556,8 +556,12 @@ impl<'a> Page<'a> {
         let rows = items.into_iter().skip(wish.offset).take(wish.limit).inspect(|item| kinds.name(item));
         let rows: Vec<_> = rows.map(|item| item.into_row(kind, wish.leader, past)).collect();
         let names: HashSet<_> = rows.iter().map(|row| fold(row.name)).collect();
-        let is_shown =
-            |it: &&Silence| names.contains(&*fold(if kind == ListingKind::Services { &it.service } else { &it.node }));
+        let row_sites: HashSet<_> = rows.iter().map(|row| fold(row.site)).collect();
+        let is_shown = |it: &&Silence| match it.site() {
+            _ if kind == ListingKind::Services => names.contains(&*fold(&it.service)),
+            Some(site) => row_sites.contains(&*fold(site)),
+            None => names.contains(&*fold(&it.node)),
+        };
         let silences = health.silences.all().iter().filter(is_shown).collect();
         Page {
             total,
@@ -658,7 +662,7 @@ impl<'a> Item<'a> {
             problem: self.registration_problem().unwrap_or_default(),
             findings: self.findings.iter().map(|finding| finding.text.as_str()).collect(),
             reason: &reason[..reason.floor_char_boundary(REASON)],
-            site: places::site(self.node.and_then(|node| node.meta)),
+            site: self.node.map_or("", |node| node.site()),
             room: places::room(self.node.and_then(|node| node.meta)),
             availability: past.and_then(|past| past.availability(self.name)),
             timeline: past.and_then(|past| past.timeline(self.name)),

@@ -29,6 +29,8 @@ struct Index {
     all: Vec<Silence>,
     /// By node, and then by service.
     ends: ByName<ByName<Ends>>,
+    /// By site, and then by service.
+    of_sites: ByName<ByName<Ends>>,
 }
 
 /// One value for the silences that leave a name out, and one for each name.
@@ -47,14 +49,16 @@ struct Ends {
     by_kind: BTreeMap<ProblemKind, u64>,
 }
 
-/// The silences that apply to one service on one node: those with both names, with one, and with neither.
+/// The silences that apply to one service on one node: those for the node, for its site and for all, each with and without the
+/// service.
 #[derive(Clone, Copy)]
-struct OfService<'a>([Option<&'a Ends>; 4]);
+struct OfService<'a>([Option<&'a Ends>; 6]);
 
 /// What silences can name of a symptom. The default is any check.
 #[derive(Clone, Copy, Default)]
 struct Subject<'a> {
     node: &'a str,
+    site: &'a str,
     service: &'a str,
     kind: ProblemKind,
     name: &'a str,
@@ -65,10 +69,15 @@ impl Silences {
     /// Indexes `all`. The caller leaves out those that have ended.
     pub fn new(all: Vec<Silence>) -> Self {
         let mut ends = ByName::<ByName<Ends>>::default();
+        let mut of_sites = ByName::<ByName<Ends>>::default();
         for silence in &all {
-            ends.entry(&silence.node).entry(&silence.service).add(&silence.problem, silence.until);
+            let by_service = match silence.site() {
+                Some(site) => of_sites.entry(site),
+                None => ends.entry(&silence.node),
+            };
+            by_service.entry(&silence.service).add(&silence.problem, silence.until);
         }
-        Silences(Arc::new(Index { all, ends }))
+        Silences(Arc::new(Index { all, ends, of_sites }))
     }
 
     /// Returns them in the order in which they were given.
@@ -77,26 +86,30 @@ impl Silences {
     }
 
     /// Returns the end of the silence that would cover a failing check that is no longer in the catalog, in Unix
-    /// milliseconds, or 0. `service` is the name of its service, and may be empty.
-    pub fn until_of_removed(&self, node: &str, service: &str, check_id: &str, check_name: &str) -> u64 {
-        let own = self.until(Subject { node, service, kind: ProblemKind::Check, name: check_name, check_id });
-        let of_owner = service.strip_suffix(SIDECAR).map(|service| Subject { node, service, ..Subject::default() });
+    /// milliseconds, or 0. `site` is that of its node, and `service` the name of its service. Both may be empty.
+    pub fn until_of_removed(&self, node: &str, site: &str, service: &str, check_id: &str, check_name: &str) -> u64 {
+        let own = self.until(Subject { node, site, service, kind: ProblemKind::Check, name: check_name, check_id });
+        let owner = service.strip_suffix(SIDECAR);
+        let of_owner = owner.map(|service| Subject { node, site, service, ..Subject::default() });
         own.max(of_owner.map_or(0, |owner| self.until(owner)))
     }
 
     /// Returns the latest end of the silences that name `subject`, or 0.
     fn until(&self, subject: Subject<'_>) -> u64 {
-        self.of_service(subject.node, subject.service).until(subject)
+        self.of_service(subject.node, subject.site, subject.service).until(subject)
     }
 
-    fn of_service(&self, node: &str, service: &str) -> OfService<'_> {
+    fn of_service(&self, node: &str, site: &str, service: &str) -> OfService<'_> {
         let any_node = &self.0.ends.any;
         let this_node = self.0.ends.get(node);
+        let this_site = self.0.of_sites.get(site);
         OfService([
             Some(&any_node.any),
             any_node.get(service),
             this_node.map(|by_service| &by_service.any),
             this_node.and_then(|by_service| by_service.get(service)),
+            this_site.map(|by_service| &by_service.any),
+            this_site.and_then(|by_service| by_service.get(service)),
         ])
     }
 }
@@ -154,9 +167,14 @@ impl Ends {
 
 impl<'a> Subject<'a> {
     fn of(symptom: &Symptom<'a>) -> Self {
-        let Symptom { node, service, kind, name, check, .. } = *symptom;
-        Subject { node, service, kind, name, check_id: check.map_or("", |check| check.id()) }
+        let Symptom { node, site, service, kind, name, check, .. } = *symptom;
+        Subject { node, site, service, kind, name, check_id: check.map_or("", |check| check.id()) }
     }
+}
+
+/// Whether a silence is about this node, which is at `site`.
+pub fn is_about_node(silence: &Silence, node: &str, site: &str) -> bool {
+    silence.site().map_or_else(|| matches(&silence.node, node), |wanted| same(wanted, site))
 }
 
 /// Whether `name` fits a name of a silence, in which an empty one stands for all.

@@ -18,6 +18,8 @@ pub struct Symptom<'a> {
     pub status: Severity,
     /// Empty if it concerns the whole cluster.
     pub node: &'a str,
+    /// The site of that node. Empty if it has none.
+    pub site: &'a str,
     /// The name of the check's service. Empty if there is none.
     pub service: &'a str,
     /// The name of the check, or the title of another kind.
@@ -35,7 +37,18 @@ impl<'a> Symptom<'a> {
     /// Creates one that a check shows, or has shown.
     pub fn of(kind: ProblemKind, status: Severity, check: CheckView<'a>, name: &'a str, output: &'a str) -> Self {
         let (node, service) = (check.node(), check.service_name());
-        Symptom { kind, status, node, service, name, output, check: Some(check), silenced_until: 0, finding: None }
+        Symptom {
+            kind,
+            status,
+            node,
+            site: "",
+            service,
+            name,
+            output,
+            check: Some(check),
+            silenced_until: 0,
+            finding: None,
+        }
     }
 
     /// Whether a maintenance explains it.
@@ -84,6 +97,8 @@ impl Health<'_> {
             }
         }
         planned.sort_unstable();
+        let with_findings = self.nodes.iter().filter(|node| !node.site().is_empty() && !self.of(node.name).is_empty());
+        let sites: HashMap<&str, &str> = with_findings.map(|node| (node.name, node.site())).collect();
         found.extend(self.findings().map(|finding| Symptom {
             kind: finding.kind,
             status: if planned.binary_search(&finding.node.as_str()).is_ok() {
@@ -92,6 +107,7 @@ impl Health<'_> {
                 finding.status
             },
             node: &finding.node,
+            site: sites.get(finding.node.as_str()).copied().unwrap_or_default(),
             service: "",
             name: finding.kind.title(),
             output: &finding.text,
@@ -133,5 +149,5 @@ fn of_check<'a>(kind: ProblemKind, node: &NodeView<'a>, check: CheckView<'a>) ->
             (status, if check.name().is_empty() { check.id() } else { check.name() }, check.output())
         }
     };
-    Symptom { node: node.name, ..Symptom::of(kind, status, check, name, output) }
+    Symptom { node: node.name, site: node.site(), ..Symptom::of(kind, status, check, name, output) }
 }

@@ -245,6 +245,9 @@ pub fn node_meta(matches: &ArgMatches) -> Result<Vec<(String, String)>, String> 
     values(matches, "node-meta").into_iter().map(pair).collect()
 }
 
+/// What a command says if its answer does not confirm the site that it has asked for.
+pub const SITE_IS_IGNORED: &str = "-site needs Lictor 0.3 or later on this agent and on the servers";
+
 /// Returns the site that `-site` selects. Any name will do, because the metadata of a machine may have any.
 ///
 /// # Errors

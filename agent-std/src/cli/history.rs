@@ -40,6 +40,7 @@ pub(super) const SPEC: Spec = Spec {
                     "A duration such as 12h, or a day such as monday or 2027-01-04. Default: 7d.",
                 ),
                 flags::text("service", "name", "Show this service, even if a node has the same name."),
+                flags::text("site", "name", "Show only the nodes that are at this site now."),
                 flags::text("limit", "number", "Maximum number of entries, up to 5000. Default: 200."),
             ])
         },
@@ -60,6 +61,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         ([_], Some(_)) => return Err("Pass either NAME or -service".to_owned().into()),
         _ => return Err(too_many(1, names.len())),
     };
+    let site = flags::site(matches)?;
+    if site.is_some() && !subject.1.is_empty() {
+        return Err("Pass either -site, or a node or service".to_owned().into());
+    }
     let since = local_time::parse("since", flags::value(matches, "since").unwrap_or("7d"), Direction::Past)?;
     let within = unix_millis().checked_sub(since).ok_or_else(|| "-since is in the future".to_owned())?;
     let limit = flags::value(matches, "limit").unwrap_or("200");
@@ -67,8 +72,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(format!("-limit={limit:?} must be a number from 1 to {MAX_LIMIT}").into());
     }
     let client = connect(context, matches)?;
-    let history = client.get("/v1/health/history", &[subject, ("since", &format!("{within}ms")), ("limit", limit)]);
+    let within = format!("{within}ms");
+    let mut query = vec![subject, ("since", &within), ("limit", limit)];
+    query.extend(site.as_deref().map(|site| ("site", site)));
+    let history = client.get("/v1/health/history", &query);
     let history: History = history.map_err(|error| explain("Error reading the history", error))?;
+    if site.is_some() && history.site.is_empty() {
+        return Err(flags::SITE_IS_IGNORED.to_owned().into());
+    }
     if wants_json {
         flags::print_json(context, &history)?;
     } else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use agent_base::{
     model::Silence,
+    site,
     text::one_line,
     time::{precise_span, unix_millis},
 };
@@ -22,21 +23,23 @@ use super::{
 
 pub(super) const SPEC: Spec = Spec {
     path: "silence",
-    synopsis: "Silences the alerts of a node, a service or one problem",
+    synopsis: "Silences the alerts of a node, a site, a service or one problem",
     usage: "[options] [NODE]",
-    about: "Stops the alerts of a node, a service or one problem until a time. It also works for boards and devices, and \
+    about: "Stops the alerts of a node, a site, a service or one problem until a time. It also works for boards and devices, and \
             while they are down. DNS does not change. `{cmd} status` lists the silence, and `status -check` ignores \
             what it covers. A problem that outlasts it causes an alert. It needs on_call:write or operator:write, and \
             the permission to read what it names.\n\n\
             $ {cmd} silence oven -until=\"monday 8:00\" -reason=\"waits for a fuse\"\n\
             $ {cmd} silence oven -problem=temperature -until=2h -reason=baking\n\
             $ {cmd} silence -service=web -until=18:00 -reason=migration\n\
+            $ {cmd} silence -site=acme -until=3d -reason=move\n\
             $ {cmd} silence oven -end\n\n\
             `{cmd} silence` or `{cmd} silence list` lists the silences.",
     kind: CommandKind::Leaf {
         flags: |command| {
             common_flags(command).args([
                 flags::format(),
+                flags::text("site", "name", "Silence all nodes of this site instead of NODE, also those that join later."),
                 flags::text("service", "name", "Silence the checks of this service and of its sidecar: on NODE, or on all nodes."),
                 flags::text("problem", "name", {
                     "Silence only this problem: its name as `status` prints it, the ID of a check, or a kind such as failed."
@@ -62,7 +65,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     // With these flags, it is the name of a node.
     if names == ["list"]
-        && !["service", "problem", "until", "reason", "end"].iter().any(|it| flags::is_given(matches, it))
+        && !["site", "service", "problem", "until", "reason", "end"].iter().any(|it| flags::is_given(matches, it))
     {
         names.clear();
     }
@@ -76,12 +79,16 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if names.iter().any(|name| name.trim().is_empty()) {
         return Err("NODE is empty. Leave it out to silence all nodes".to_owned().into());
     }
-    let (node, service, problem) = (names.pop().unwrap_or_default(), given("service"), given("problem"));
+    let node = match (names.pop(), flags::site(matches)?) {
+        (Some(_), Some(_)) => return Err("Pass either NODE or -site".to_owned().into()),
+        (node, site) => node.or(site.as_deref().map(site::selector)).unwrap_or_default(),
+    };
+    let (service, problem) = (given("service"), given("problem"));
     let mut silence = Silence { node, service, problem, reason: given("reason"), ..Silence::default() };
     let target = one_line(&silence.target());
     let client = connect(context, matches)?;
     if target.is_empty() {
-        flags::refuse(matches, &["until", "reason", "end"], "needs a NODE, -service or -problem")?;
+        flags::refuse(matches, &["until", "reason", "end"], "needs a NODE, -site, -service or -problem")?;
         let all: Vec<Silence> = client.get(PATH, &[]).map_err(|error| explain("Error listing silences", error))?;
         match all.is_empty() {
             _ if wants_json => flags::print_json(context, &all)?,

@@ -36,7 +36,9 @@ pub(super) const SPEC: Spec = Spec {
             $ {cmd} status -check",
     kind: CommandKind::Leaf {
         flags: |command| {
-            flags::http_and_server(command).arg(flags::format()).arg(flags::switch("check", {
+            let site =
+                flags::text("site", "name", "Show only the nodes of this site, and the problems of the whole cluster.");
+            flags::http_and_server(command).arg(flags::format()).arg(site).arg(flags::switch("check", {
                 "Print a summary first, and exit like a Nagios plugin: 0 OK, 1 warning, 2 critical, 3 unknown. The result is \
                  unknown if the agent does not answer, or if ACLs hide something. Maintenance and silenced problems are OK."
             }))
@@ -95,8 +97,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     none(&flags::values(matches, "args"))?;
     let (wants_json, is_check) = (flags::wants_json(matches)?, flags::is_on(matches, "check"));
+    let site = flags::site(matches)?;
     let client = Client::connect(context, matches)?.with_timeout(TIMEOUT);
-    let Answers { leader: whole_leader, expected, catalog, leader_address } = ask(&client)?;
+    let Answers { leader: whole_leader, expected, catalog, leader_address } = ask(&client, site.as_deref())?;
     let leader: Leader = read(&whole_leader)?;
     let missing = expected.as_ref().and_then(|servers| missing_servers::describe(servers, Path::new(folder::DEFAULT)));
     let more = missing.as_ref().map(|text| format!("\n\n{text}")).unwrap_or_default();
@@ -110,6 +113,9 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some(Ok((servers, whole_overview))) => {
             (all["Servers"], all["Overview"]) = (servers.clone(), whole_overview.clone());
             let (mut servers, overview): (Servers, Overview<'_>) = (read(servers)?, read(whole_overview)?);
+            if site.is_some() && overview.site.is_empty() {
+                return Err(flags::SITE_IS_IGNORED.to_owned().into());
+            }
             // An agent of 0.1.0 does not say where each version runs.
             if servers.versions.nodes_by_version.is_empty() && !servers.rows.is_empty() {
                 match client.get::<Vec<_>>("/v1/agent/members", &[]) {
@@ -147,7 +153,7 @@ fn show(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
 }
 
-fn ask(client: &Client) -> Result<Answers, String> {
+fn ask(client: &Client, site: Option<&str>) -> Result<Answers, String> {
     let failed = |error: ClientError| match error {
         ClientError::Status { status: 404, .. } => {
             "This agent is not a Lictor agent, and has no status. Use the commands members and catalog".to_owned()
@@ -165,8 +171,10 @@ fn ask(client: &Client) -> Result<Answers, String> {
     let catalog = has_begun.then(|| {
         let servers = client.get("/v1/internal/ui/list/servers", &[]).map_err(failed)?;
         // Without a leader, any server says what it knows. With one, a server that is cut off must not answer.
-        let query = [("limit", MOST_PROBLEMS), ("stale", "")];
-        let overview = client.get("/v1/internal/ui/overview", &query[..if has_leader { 1 } else { 2 }]);
+        let mut query = vec![("limit", MOST_PROBLEMS)];
+        query.extend((!has_leader).then_some(("stale", "")));
+        query.extend(site.map(|site| ("site", site)));
+        let overview = client.get("/v1/internal/ui/overview", &query);
         Ok((servers, overview.map_err(failed)?))
     });
     let leader_address = has_leader.then(|| client.get("/v1/status/leader", &[]).ok()).flatten().unwrap_or_default();

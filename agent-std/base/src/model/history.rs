@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{QueryOptions, catalog::replies, common::QueryMeta, is_zero};
-use crate::severity::Severity;
+use crate::{severity::Severity, site};
 
 /// What a history entry is about. The positions of the variants are stored, so new ones go at the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -181,6 +181,7 @@ pub struct History {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Silence {
+    /// The name of a node, or a [`site::selector`] for all nodes of a site.
     pub node: String,
     pub service: String,
     /// A kind of problem or its title, or the ID or name of a check. `kind:` or `check:` before it excludes the other.
@@ -206,7 +207,16 @@ impl Silence {
             true => format!("{left}{right}"),
             false => format!("{left} {word} {right}"),
         };
-        join(&join(&self.problem, "of", &service), "on", &self.node)
+        let subject = join(&self.problem, "of", &service);
+        match self.site() {
+            Some(site) => join(&subject, "at", &format!("the site {site}")),
+            None => join(&subject, "on", &self.node),
+        }
+    }
+
+    /// The site whose nodes it is about, if any.
+    pub fn site(&self) -> Option<&str> {
+        site::of_selector(&self.node)
     }
 }
 

@@ -33,7 +33,7 @@ impl Health<'_> {
         let mut of_nodes = HashMap::new();
         // The checks of one service usually follow each other.
         let mut place = ("", "");
-        let mut of_service = silences.of_service("", "");
+        let mut of_service = silences.of_service("", "", "");
         for symptom in symptoms.iter_mut().filter(|it| !it.is_planned() && it.kind != ProblemKind::NoLeader) {
             let caused = if let Some(check) = symptom.check
                 && let Some(owner) = check.service_id().strip_suffix(SIDECAR)
@@ -49,7 +49,7 @@ impl Health<'_> {
             };
             if place != (symptom.node, symptom.service) {
                 place = (symptom.node, symptom.service);
-                of_service = silences.of_service(symptom.node, symptom.service);
+                of_service = silences.of_service(symptom.node, symptom.site, symptom.service);
             }
             symptom.silenced_until = of_service.until(Subject::of(symptom)).max(caused);
         }
@@ -61,7 +61,8 @@ impl Health<'_> {
 fn of_sidecar(silences: &Silences, node: &Node<'_>, check: CheckView<'_>, owner: &str, of_node: Repeated) -> u64 {
     let checks = node.checks_of_id(owner);
     let name = checks.first().map(|it| it.service_name()).or(check.service_name().strip_suffix(SIDECAR));
-    let whole = name.map_or(0, |service| silences.until(Subject { node: node.name, service, ..Subject::default() }));
+    let place = Subject { node: node.name, site: node.site(), ..Subject::default() };
+    let whole = name.map_or(0, |service| silences.until(Subject { service, ..place }));
     if check.kind() != ALIAS {
         return whole;
     }
@@ -84,6 +85,7 @@ impl Repeated {
         for check in checks.iter().filter(|check| check.id() != SERF_HEALTH) {
             let until = silences.until(Subject {
                 node: node.name,
+                site: node.site(),
                 service: check.service_name(),
                 kind: ProblemKind::Check,
                 name: check.name(),

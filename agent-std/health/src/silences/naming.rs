@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use agent_base::{listed::CheckView, model::Silence, name_case::same};
+use agent_base::{listed::CheckView, model::Silence, name_case::same, site};
 use serde::Serialize;
 
 use crate::{Node, ProblemKind, Silences, Symptom};
@@ -50,7 +50,7 @@ impl<'a> Named<'a> {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Target<'a> {
-    node: &'a str,
+    node: String,
     service: &'a str,
     problem: String,
 }
@@ -64,6 +64,11 @@ impl<'a> Target<'a> {
         let open = symptoms.iter().filter(|it| it.silenced_until == 0 && !it.is_planned());
         let targets: BTreeSet<_> = open.map(|it| Target::of(it, nodes.get(it.node).copied())).collect();
         Vec::from_iter(targets)
+    }
+
+    /// It also covers the boards that are only late so far.
+    pub(crate) fn of_offline_site(site: &str) -> Self {
+        Target { node: site::selector(site), service: "", problem: format!("{KIND}{}", ProblemKind::Failed.name()) }
     }
 
     /// `node` is the node of the symptom, if the catalog has it.
@@ -80,7 +85,7 @@ impl<'a> Target<'a> {
                 if node.is_some_and(is_unique) { name } else { own.id() }.to_owned()
             }
         };
-        Target { node: symptom.node, service, problem }
+        Target { node: symptom.node.to_owned(), service, problem }
     }
 }
 

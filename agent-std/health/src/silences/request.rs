@@ -10,7 +10,7 @@ use agent_base::{
 };
 
 use super::{
-    Subject, matches,
+    Subject, is_about_node, matches,
     naming::{CHECK, KIND, Named, is_called, names_this_check},
 };
 use crate::{Health, Node, ProblemKind, Silences};
@@ -100,6 +100,9 @@ impl<'a> Health<'a> {
         let hidden = if self.is_partial { " that this token may read" } else { "" };
         let has_service = |it: &Node<'_>, name: &str| it.services.iter().any(|it| same(it.name(), name));
         if !node.is_empty() && self.nodes_of(silence).next().is_none() {
+            if let Some(site) = silence.site() {
+                return Err(self.no_such_site(site));
+            }
             let is_service = self.nodes.iter().any(|it| has_service(it, node));
             let hint = if is_service { ", but a service with this name: see -service" } else { "" };
             return Err(format!("there is no node {node:?}{hidden}{hint}"));
@@ -116,7 +119,7 @@ impl<'a> Health<'a> {
         {
             return Ok(());
         }
-        let own = symptoms.iter().filter(|it| matches(node, it.node) && matches(service, it.service));
+        let own = symptoms.iter().filter(|it| is_about_node(silence, it.node, it.site) && matches(service, it.service));
         let mut names: BTreeSet<&str> = own.map(|it| it.name).collect();
         names.extend(self.checks_of(silence).map(|it| it.id()).filter(|id| *id != SERF_HEALTH).take(SUGGESTED));
         let names = Vec::from_iter(names.into_iter().take(SUGGESTED));
@@ -130,7 +133,7 @@ impl<'a> Health<'a> {
     }
 
     fn nodes_of(&self, silence: &Silence) -> impl Iterator<Item = &Node<'a>> {
-        self.nodes.iter().filter(|node| matches(&silence.node, node.name))
+        self.nodes.iter().filter(|node| is_about_node(silence, node.name, node.site()))
     }
 
     fn checks_of(&self, silence: &Silence) -> impl Iterator<Item = CheckView<'a>> {
@@ -143,7 +146,7 @@ fn check_limits(silence: &Silence, now: u64) -> Result<(), String> {
     let Silence { node, service, problem, until, reason, .. } = silence;
     let names = [node, service, problem];
     Err(match () {
-        () if names.iter().all(|name| name.is_empty()) => "name a node, a service or a problem".to_owned(),
+        () if names.iter().all(|name| name.is_empty()) => "name a node, a site, a service or a problem".to_owned(),
         () if names.iter().any(|name| name.len() > MAX_NAME) => format!("a name has more than {MAX_NAME} bytes"),
         () if reason.trim().is_empty() => "a silence needs a reason".to_owned(),
         () if reason.len() > MAX_REASON => format!("the reason has more than {MAX_REASON} bytes"),

@@ -66,10 +66,10 @@ fn a_stored_silence_covers_what_matches_all_its_names() {
 fn the_latest_end_counts_also_for_a_removed_check() {
     let until = |target, until| Silence { until, ..silence(target) };
     let all = Silences::new(vec![until(["", "job", ""], 5), until(["pi", "", "Done"], 7), until(["pi", "db", ""], 9)]);
-    assert_eq!(all.until_of_removed("PI", "job", "id", "done"), 7);
-    assert_eq!(all.until_of_removed("oven", "job", "id", "done"), 5);
-    assert_eq!(all.until_of_removed("oven", "job-sidecar-proxy", "id", "done"), 5);
-    assert_eq!(all.until_of_removed("oven", "db", "id", "done"), 0);
+    assert_eq!(all.until_of_removed("PI", "", "job", "id", "done"), 7);
+    assert_eq!(all.until_of_removed("oven", "", "job", "id", "done"), 5);
+    assert_eq!(all.until_of_removed("oven", "", "job-sidecar-proxy", "id", "done"), 5);
+    assert_eq!(all.until_of_removed("oven", "", "db", "id", "done"), 0);
 }
 
 #[test]

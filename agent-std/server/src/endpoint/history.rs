@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::HashSet};
 
 use agent_base::{product::VERSION, time::unix_millis};
-use agent_health::{Day, Field, ProblemKind, Search, Searched, places};
+use agent_health::{Day, Field, ProblemKind, Search, Searched};
 use agent_store::state::history::{DAY, MAX_AGE, Record, Scope};
 
 use super::{timelines::Period, *};
@@ -47,6 +47,13 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
     };
     call.read(interests, |context, args| {
         Search::parse(&args.filter.search).map_err(CallError::refused)?;
+        // An empty history for a mistyped site would look like good news.
+        let site = &args.filter.site;
+        let is_there =
+            |node: &NodeEntry| name_case::same(node.site(), site) && context.may.reads(Resource::Node(&node.node.node));
+        if !site.is_empty() && !context.state.nodes().any(is_there) {
+            return Err(CallError::refused(format!("this token sees no node at the site {site:?}")));
+        }
         let Present { now, gap_since } = Present::of(context);
         let history = select(context.state, context.may, args, now, gap_since);
         Ok((context.state.history().index(), HistoryReply { history, version: VERSION.to_owned(), ..<_>::default() }))
@@ -171,7 +178,7 @@ impl<'a> Selection<'a> {
             Scope::Service if subject == Scope::Cluster => record.lost_instance().map_or("", |lost| &lost.node),
             Scope::Service | Scope::Cluster => return true,
         };
-        self.state.node(node).is_some_and(|entry| places::site(entry.node.meta.as_ref()) == self.filter.site)
+        self.state.node(node).is_some_and(|entry| name_case::same(entry.site(), &self.filter.site))
     }
 
     /// A problem of the cluster belongs to no site, but a time without data concerns all.

@@ -37,7 +37,7 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         } else if args.list == metrics::LIST {
             Ok(metrics::of_leader(&health(findings)))
         } else if args.list == OVERVIEW {
-            let health = health(findings);
+            let health = health(findings).at_site(&args.site).map_err(CallError::refused)?;
             let mut overview = Overview::new(&health, args);
             overview.date(since, Some(newest(context, &TransitionsRequest { limit: CHANGES, ..<_>::default() })));
             overview.date_findings(|node, kind| super::history::open_since(context.state, node, kind));

@@ -3,7 +3,7 @@
 use agent_base::{name_case::same, time::unix_millis};
 use agent_health::{
     Health, Silences,
-    silences::{names_a_check, names_this_check},
+    silences::{is_about_node, names_a_check, names_this_check},
 };
 use agent_store::state::history::{HistoryChange, Scope};
 
@@ -46,6 +46,9 @@ fn checked(call: &Call<'_>, args: &SilenceRequest, may: &dyn Authorizer) -> Resu
     }
     // An older server would forget the silence, and send the alerts when it leads.
     crate::support::feature(&call.shared.config, Feature::HISTORY)?;
+    if args.silence.site().is_some() {
+        crate::support::feature(&call.shared.config, Feature::SITES)?;
+    }
     let mut is_partial = false;
     let nodes: Vec<_> = state.nodes().filter_map(|node| listing::seen(may, node, &mut is_partial)).collect();
     let mut findings = call.shared.findings(now);
@@ -67,7 +70,8 @@ fn is_of_removed_service(may: &dyn Authorizer, state: &State, silence: &Silence)
     if node.is_empty() && problem.is_empty() {
         return true;
     }
-    let nodes = history.records().filter(|it| it.scope == Scope::Node && (node.is_empty() || same(&it.name, node)));
+    let is_named = |name: &str| is_about_node(silence, name, state.node(name).map_or("", NodeEntry::site));
+    let nodes = history.records().filter(|it| it.scope == Scope::Node && is_named(&it.name));
     let mut entries = nodes.filter(|it| may.reads(Resource::Node(&it.name))).flat_map(|record| record.entries());
     entries.any(|it| same(it.service, service) && (problem.is_empty() || names_this_check(silence, it.check, it.name)))
 }
@@ -75,6 +79,12 @@ fn is_of_removed_service(may: &dyn Authorizer, state: &State, silence: &Silence)
 /// Whether a token may read the node, the service and the check that a silence names.
 pub(super) fn sees(may: &dyn Authorizer, state: &State, silence: &Silence) -> bool {
     let Silence { node, service, .. } = silence;
+    if let Some(site) = silence.site() {
+        // As below, its reason is for those who see everything that it covers.
+        let reads_site = may.reads_catalog() || may.reads(Resource::Operator);
+        let is_elsewhere = may.site().is_some_and(|own| !same(own, site));
+        return reads_site && !is_elsewhere && (service.is_empty() || may.reads(Resource::Service(service)));
+    }
     let reads_node = node.is_empty() || may.reads(Resource::Node(node));
     if !service.is_empty() {
         return reads_node && may.reads(Resource::Service(service));

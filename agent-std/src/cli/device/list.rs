@@ -6,7 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use agent_base::peer::Version;
+use agent_base::{name_case::same, peer::Version};
 use agent_devices as sleeping;
 use agent_health::{
     Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
@@ -52,6 +52,7 @@ pub(crate) const SPEC: Spec = Spec {
             flags::http_and_server(command).args([
                 flags::format(),
                 flags::text("sort", "order", "name (the default), or signal: the weakest Wi-Fi signal first."),
+                flags::text("site", "name", "List only the boards and devices of this site."),
                 flags::switch("unusable", "List only the announcements on MQTT brokers that cannot be used."),
             ])
         },
@@ -83,6 +84,8 @@ const JOINING: &str = "joining";
 struct Device {
     node: String,
     address: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    site: String,
     board: String,
     firmware: String,
     /// The version of Lictor in its firmware, if it reports one.
@@ -132,6 +135,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         Some("signal" | "rssi") => true,
         Some(other) => return Err(Failure::Usage(format!("Invalid -sort {other:?}: use name or signal."))),
     };
+    let site = flags::site(matches)?;
+    if site.is_some() && flags::is_on(matches, "unusable") {
+        return Err(Failure::Usage("-unusable has no -site.".into()));
+    }
     let client = Client::connect(context, matches)?;
     let snapshot = Snapshot::read(context, &client, flags::value(matches, "datacenter"));
     let mut snapshot = snapshot.map_err(|error| format!("Error listing devices: {error}"))?;
@@ -144,6 +151,12 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         snapshot = Snapshot::new(nodes, Findings { findings, hidden, complete: false });
     }
     let mut devices = snapshot.with(devices);
+    if let Some(site) = &site {
+        devices.retain(|device| same(&device.site, site));
+        if devices.is_empty() {
+            return Err(format!("This token sees no board and no device at the site {site:?}").into());
+        }
+    }
     if devices.iter().any(|device| device.gateway.is_none() && device.lictor_version.is_none()) {
         // Without an answer, the versions are shown as unknown.
         let mut members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_default();
@@ -168,7 +181,9 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     } else {
         context.say(&tables(&devices));
     }
-    unusable::append(context, &client, &snapshot, wants_json);
+    if site.is_none() {
+        unusable::append(context, &client, &snapshot, wants_json);
+    }
     Ok(())
 }
 
@@ -250,6 +265,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     Some(Device {
         node: node.name.to_owned(),
         address: node.address.to_owned(),
+        site: node.site().to_owned(),
         board: meta(BOARD).unwrap_or_default(),
         firmware: meta(FIRMWARE).unwrap_or_default(),
         lictor_version: remote.as_ref().and_then(|it| Version::parse(&it.version)).map(|it| it.to_string()),
@@ -277,16 +293,30 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
 fn tables(devices: &[Device]) -> String {
     let (asleep, boards): (Vec<&Device>, Vec<&Device>) = devices.iter().partition(|device| device.gateway.is_some());
     let mut parts = Vec::new();
-    for (devices, table) in [(boards, table as fn(&[&Device]) -> String), (asleep, table_of_sleeping)] {
+    for (devices, table) in [(boards, table as fn(&[&Device]) -> Rows), (asleep, table_of_sleeping)] {
         let causes = devices.iter().flat_map(|one| one.causes.iter().map(|cause| (one.node.as_str(), cause.as_str())));
         let causes = trouble_lines(causes);
-        parts.extend((!devices.is_empty()).then(|| table(&devices)));
+        parts.extend((!devices.is_empty()).then(|| columns(&with_sites(table(&devices), &devices))));
         parts.extend((!causes.is_empty()).then(|| causes.join("\n")));
     }
     parts.join("\n\n")
 }
 
-fn table_of_sleeping(devices: &[&Device]) -> String {
+/// The header of a table, and a row for each device.
+type Rows = Vec<Vec<String>>;
+
+/// Adds the column `Site`, if any device has one.
+fn with_sites(mut rows: Rows, devices: &[&Device]) -> Rows {
+    if devices.iter().any(|device| !device.site.is_empty()) {
+        let sites = devices.iter().map(|device| if device.site.is_empty() { "-" } else { &device.site });
+        for (cells, site) in rows.iter_mut().zip(["Site"].into_iter().chain(sites)) {
+            cells.extend(row([site]));
+        }
+    }
+    rows
+}
+
+fn table_of_sleeping(devices: &[&Device]) -> Rows {
     let mut rows = vec![row(["Node", "Address", "Gateway", "Status", "Within", "Battery"])];
     let has_signal = devices.iter().any(|device| device.report.contains_key("rssi"));
     rows[0].extend(has_signal.then(|| "RSSI".to_owned()));
@@ -298,10 +328,10 @@ fn table_of_sleeping(devices: &[&Device]) -> String {
         cells.extend(has_signal.then(|| told("rssi").to_owned()));
         rows.push(cells);
     }
-    columns(&rows)
+    rows
 }
 
-fn table(devices: &[&Device]) -> String {
+fn table(devices: &[&Device]) -> Rows {
     let mut rows = vec![row([
         "Node",
         "Address",
@@ -344,7 +374,7 @@ fn table(devices: &[&Device]) -> String {
         cells.extend(has_remote.then_some(connection));
         rows.push(cells);
     }
-    columns(&rows)
+    rows
 }
 
 fn status_in_words(status: &str) -> &str {

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::model::NodeInfo;
+use agent_base::{model::NodeInfo, site};
 use agent_embedded::{
     report::BOARD,
     update::{Manifest, Order},
@@ -56,6 +56,7 @@ pub(crate) const SPEC: Spec = Spec {
                     "Only update this board, even if its release has a higher number. May be given several times."
                 }),
                 flags::list("node-meta", "key=value", "Only update boards with this metadata. May be given several times."),
+                flags::text("site", "name", "Only update the boards of this site."),
                 flags::switch("follow", {
                     "Keep running, and update boards as they return, until a rollout stops. Without FILE, bring each kind of \
                      board its wanted release."
@@ -72,10 +73,12 @@ const MOST: u64 = 8 << 20;
 /// Time between two looks for boards that have returned.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The boards that `-node` and `-node-meta` select.
+/// The boards that `-node`, `-site` and `-node-meta` select.
 #[derive(Clone)]
 struct Selection {
     names: BTreeSet<String>,
+    /// Empty for all sites.
+    site: String,
     meta: Vec<(String, String)>,
     /// The boards that had this metadata once. The release may change it.
     matched: BTreeSet<String>,
@@ -83,12 +86,13 @@ struct Selection {
 
 impl Selection {
     fn is_all(&self) -> bool {
-        self.names.is_empty() && self.meta.is_empty()
+        self.names.is_empty() && self.site.is_empty() && self.meta.is_empty()
     }
 
     fn has(&mut self, node: &NodeInfo) -> bool {
         let is_named = self.names.is_empty() || self.names.iter().any(|name| name.eq_ignore_ascii_case(&node.node));
-        if is_named && self.meta.iter().all(|(key, value)| fleet::meta(node, key) == Some(value)) {
+        let is_there = site::is_selected(node.meta.as_ref(), &self.site);
+        if is_named && is_there && self.meta.iter().all(|(key, value)| fleet::meta(node, key) == Some(value)) {
             self.matched.insert(node.node.clone());
         }
         self.matched.contains(&node.node)
@@ -136,6 +140,9 @@ impl Update {
         }
         match (all.len(), selected.len()) {
             (0, _) => Err(format!("No board is a {kind}, which this release is for. `device list` shows all boards")),
+            (count, 0) if !self.selection.site.is_empty() => {
+                Err(format!("-site and the other flags select none of the {count} boards of the kind {kind}"))
+            }
             (count, 0) => Err(format!("-node-meta selects none of the {count} boards of the kind {kind}")),
             _ => Ok(selected),
         }
@@ -191,7 +198,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err(Failure::Usage("-dry-run needs a FILE, and no -follow.".to_owned()));
     }
     let (names, meta) = (flags::values(matches, "node").into_iter().collect(), flags::node_meta(matches)?);
-    let selection = Selection { names, meta, matched: BTreeSet::new() };
+    let site = flags::site(matches)?.unwrap_or_default();
+    let selection = Selection { names, site, meta, matched: BTreeSet::new() };
     let mut plan = stages::plan(matches, Goal::Release(0), "60s")?;
     plan.is_by_name = !selection.names.is_empty();
     plan.is_selection = !selection.is_all();

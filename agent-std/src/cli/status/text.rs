@@ -108,6 +108,7 @@ impl Shown<'_> {
             _ => found.to_string(),
         };
         let mut rows = vec![row(["Servers", &count, &servers.join(", ")])];
+        rows.extend((!overview.site.is_empty()).then(|| row(["Site", "", &overview.site])));
         let always = [("Nodes", &overview.nodes), ("Services", &overview.services)];
         let optional = [("Boards", &overview.boards), ("Devices", &overview.devices)];
         for (name, counts) in always.into_iter().chain(optional.into_iter().filter(|(_, counts)| total(counts) > 0)) {
@@ -168,7 +169,8 @@ pub(super) fn subject(problem: &Problem<'_>) -> String {
 }
 
 pub(super) fn places(problem: &Problem<'_>) -> String {
-    some_of(&problem.nodes, problem.node_count)
+    let nodes = some_of(&problem.nodes, problem.node_count);
+    if problem.site.is_empty() { nodes } else { format!("{nodes} (site {})", problem.site) }
 }
 
 fn some_of(names: &[impl Borrow<str>], count: usize) -> String {

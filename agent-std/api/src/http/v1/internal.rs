@@ -246,6 +246,7 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
         limit: number(ask, "limit", 0)?,
         by: ask.params.has("by").then(|| ask.params.first("by").to_owned()),
         observed: own_view::observed(api, ask).await,
+        site: ask.params.first("site").to_owned(),
         ..ListingRequest::default()
     };
     let (page, meta) = match made(api, ask, &request).await? {
@@ -255,6 +256,7 @@ pub(super) async fn overview(api: &Api, ask: &ApiRequest) -> Result {
             let nodes: Vec<_> = all.0.iter().map(Into::into).collect();
             let Findings { findings, hidden, .. } = own_view::findings(api, ask, &nodes).await;
             let health = Health::new(&nodes, findings, hidden);
+            let health = health.at_site(&request.site).map_err(HttpError::bad)?;
             let mut overview = Overview::new(&health, &request);
             let history = last_changes(api, ask, overview.watched()).await?;
             let newest = TransitionsRequest { limit: CHANGES, ..TransitionsRequest::default() };
