@@ -26,6 +26,7 @@ mod sender;
 mod shown;
 #[cfg(test)]
 mod simulation;
+mod sites;
 mod symptoms;
 mod tracker;
 

@@ -144,6 +144,8 @@ pub struct Alerts {
 pub struct OpenAlert {
     /// Its node. It is empty for a problem of the cluster.
     pub node: String,
+    /// The site of its node, or the site that is offline.
+    pub site: String,
     /// Its service, if it has one.
     pub service: String,
     /// The name of its check, or a title.

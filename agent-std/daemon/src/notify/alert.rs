@@ -3,6 +3,8 @@
 pub(super) use agent_base::clock::Now;
 use agent_base::{
     model::{HistoryEntry, is_zero},
+    name_case::fold,
+    site,
     text::hex,
 };
 use agent_health::{ProblemKind, Severity, Symptom};
@@ -21,7 +23,10 @@ const SHORT_NAME: usize = 40;
 pub(super) struct Alert {
     pub kind: ProblemKind,
     pub node: String,
-    /// The ID of its check. Empty for other kinds.
+    /// The site of its node, in lower case. Without a node, it is the site that is offline.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub site: String,
+    /// The ID of its check, or the [`site::selector`] of a site that is offline. Empty for other kinds.
     #[serde(skip_serializing_if = "is_zero")]
     pub check: String,
     #[serde(skip_serializing_if = "is_zero")]
@@ -63,6 +68,9 @@ pub(super) struct Alert {
     /// Its check only waits for its first result.
     #[serde(skip)]
     pub is_waiting: bool,
+    /// The alert of its site stands for it.
+    #[serde(skip)]
+    pub is_covered: bool,
 }
 
 /// What tells alerts apart: kind, node and check.
@@ -74,6 +82,7 @@ impl Alert {
         Alert {
             kind: symptom.kind,
             node: symptom.node.to_owned(),
+            site: site_name(symptom.site),
             check: check.map_or("", |check| check.id()).to_owned(),
             service: cut(symptom.service, MAX_NAME),
             name: cut(&without_secrets(symptom.name), MAX_NAME),
@@ -100,6 +109,11 @@ impl Alert {
         }
     }
 
+    /// Whether it says that a whole site is offline.
+    pub fn is_of_site(&self) -> bool {
+        self.node.is_empty() && site::of_selector(&self.check).is_some()
+    }
+
     /// Returns the form for a receiver that has refused the whole one.
     pub fn short(&self) -> Self {
         Alert { name: cut(&self.name, SHORT_NAME), output: String::new(), ..self.clone() }
@@ -108,6 +122,11 @@ impl Alert {
     pub fn key(&self) -> Key {
         (self.kind, self.node.clone(), self.check.clone())
     }
+}
+
+/// Returns a site as alerts name it.
+pub(super) fn site_name(site: &str) -> String {
+    cut(&fold(site), MAX_NAME)
 }
 
 /// Cuts `text` after `limit` bytes, and marks the cut.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{
     alert::{Alert, Message, Topic},
     backlog::REPEAT_ENDS,
-    format::{REMOVED, Style, severity, subject, time, with_link},
+    format::{REMOVED, Style, at_site, severity, subject, time, with_link},
 };
 
 /// Alertmanager ends an alert by itself at this time after it was last sent, in milliseconds. Its default of five minutes
@@ -54,7 +54,9 @@ pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
         let mut labels = json!({
             "alertname": name, "datacenter": style.datacenter, "kind": alert.kind, "severity": severity(is_critical),
         });
-        for (label, value) in [("node", &alert.node), ("service", &alert.service), ("check", &alert.check)] {
+        let names =
+            [("node", &alert.node), ("site", &alert.site), ("service", &alert.service), ("check", &alert.check)];
+        for (label, value) in names {
             if !value.is_empty() {
                 labels[label] = value.as_str().into();
             }
@@ -65,7 +67,8 @@ pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
             Topic::Firing if alert.is_silenced => "it is silenced in Lictor, and has not recovered",
             _ => &alert.output,
         };
-        let annotations = json!({"summary": one_line(&(subject(alert) + &place)), "description": one_line(output)});
+        let annotations =
+            json!({"summary": one_line(&(subject(alert) + &place + &at_site(alert))), "description": one_line(output)});
         // It refuses an alert that ends before it starts.
         let start = clocks.convert(alert.since).min(end);
         let fields =
@@ -119,6 +122,7 @@ pub(super) fn listed(response: &[u8], datacenter: &str) -> Result<Vec<Alert>, se
         (label("alertname") == PROBLEM && label("datacenter") == datacenter).then(|| Alert {
             kind,
             node: label("node"),
+            site: label("site"),
             check: label("check"),
             service: label("service"),
             name: kind.title().to_owned(),

@@ -1,6 +1,6 @@
 //! The outbox of the cluster. It belongs to the leader, and Raft stores it.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use agent_base::{
     clock::{Clock, Now},
@@ -8,6 +8,7 @@ use agent_base::{
     model::{ByteString, DirEntry, KvsRequest},
 };
 use agent_config::AlertFormat;
+use agent_health::ProblemKind;
 use agent_rpc::authorizer::ALERTS_KEY;
 use agent_server::server::Server;
 use agent_store::state::{Interest, State, Topic, command::Command};
@@ -104,7 +105,12 @@ impl Leading {
         let mut symptoms = Symptoms::default();
         symptoms.update(&state, server.findings(now.unix_millis), now);
         outbox.observe(|tracker| symptoms.pass_to(tracker, &state, now));
-        outbox.tracker.take_over(symptoms.earlier(&state, server.recorded_until(&state), stored_at, now), after);
+        let mut earlier = symptoms.earlier(&state, server.recorded_until(&state), stored_at, now);
+        // The alert of their site has stood for the boards that have just returned.
+        let offline: HashSet<&str> = outbox.tracker.open().filter(|it| it.is_of_site()).map(|it| &*it.site).collect();
+        earlier
+            .retain(|it| !it.has_ended || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site));
+        outbox.tracker.take_over(earlier, after);
         symptoms.repeat();
         Leading { outbox, symptoms, term, index: index(&state), may_send: false }
     }

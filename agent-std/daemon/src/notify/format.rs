@@ -198,11 +198,12 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
             (_, false) => ("WARNING", alert.output.as_str()),
         };
         let output = if limit == 0 { String::new() } else { cut(output, limit) };
-        let (nodes, lasted) = causes.entry((word, alert.kind, subject(alert), output, alert.is_flapping)).or_default();
+        let cause = (word, alert.kind, subject(alert), output, alert.is_flapping, at_site(alert));
+        let (nodes, lasted) = causes.entry(cause).or_default();
         lasted.extend((alert.lasted > 0).then_some(alert.lasted));
         nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
     }
-    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping), (nodes, lasted))| {
+    let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping, site), (nodes, lasted))| {
         let place = match nodes.len() {
             0 => String::new(),
             1..=NAMED => format!(" on {}", nodes.join(", ")),
@@ -214,7 +215,7 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
             _ => String::new(),
         };
         let (note, colon) = (if is_flapping { " (flapping)" } else { "" }, if output.is_empty() { "" } else { ": " });
-        let mut line = one_line(&format!("{word} {subject}{place}{after}{note}{colon}{output}"));
+        let mut line = one_line(&format!("{word} {subject}{place}{site}{after}{note}{colon}{output}"));
         line.truncate(line.floor_char_boundary(room - 1));
         line
     });
@@ -225,6 +226,11 @@ pub(super) fn subject(alert: &Alert) -> String {
     if alert.service.is_empty() { alert.name.clone() } else { format!("{}: {}", alert.service, alert.name) }
 }
 
+/// Returns the words that name the site of an alert, with a space in front, or nothing without a site.
+pub(super) fn at_site(alert: &Alert) -> String {
+    if alert.site.is_empty() { String::new() } else { format!(" at the site {}", alert.site) }
+}
+
 pub(super) fn severity(is_critical: bool) -> &'static str {
     if is_critical { CRITICAL } else { WARNING }
 }
@@ -232,7 +238,7 @@ pub(super) fn severity(is_critical: bool) -> &'static str {
 fn as_json(alert: &Alert) -> Value {
     let Alert { kind, node, check, service, name, output, is_flapping, is_removed, is_missed, .. } = alert;
     json!({
-        "kind": kind, "severity": severity(alert.is_critical), "node": node, "service": service, "check": check,
+        "kind": kind, "severity": severity(alert.is_critical), "node": node, "site": alert.site, "service": service, "check": check,
         "name": name, "output": output, "since": time(alert.since), "flapping": is_flapping, "removed": is_removed,
         "missed": is_missed, "duration": (alert.lasted > 0).then_some(alert.lasted),
     })

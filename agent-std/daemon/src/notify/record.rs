@@ -118,10 +118,12 @@ pub(super) mod tests {
     const THIRD: &str = r#"{"format":1,"open":[{"kind":"restarts","node":"oven","name":"keeps restarting","is_critical":false,"since":5,"is_silenced":true}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"failed","node":"n","name":"no answer","is_critical":true,"since":7,"lasted":750,"changed":9}]}]}"#;
     /// Format 1 with the history's time. Never rewrite this text.
     const FOURTH: &str = r#"{"format":1,"open":[{"kind":"clock","node":"s1","name":"clock","is_critical":false,"since":5}],"queue":[],"restored":0,"history_time":8}"#;
+    /// Format 1 with sites. Never rewrite this text.
+    const FIFTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"","site":"acme","check":"site:acme","name":"no answer","is_critical":true,"since":5},{"kind":"failed","node":"oven","site":"rival","name":"no answer","is_critical":true,"since":5}],"queue":[]}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND, THIRD, FOURTH] {
+        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);

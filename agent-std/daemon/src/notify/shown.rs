@@ -40,6 +40,7 @@ fn open(record: Record) -> Vec<OpenAlert> {
         silenced: alert.is_silenced,
         since: alert.since,
         node: alert.node,
+        site: alert.site,
         service: alert.service,
         name: alert.name,
     };

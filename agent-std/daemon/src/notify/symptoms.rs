@@ -9,8 +9,9 @@ use std::{
 use agent_base::{
     clock::Now,
     model::{EntryType, PASSING, Silence},
+    site,
 };
-use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom};
+use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom, sites::Presence};
 use agent_server::{
     history::{LOST_FOR, stored_id},
     observer::{Moment, NodeKey, Observer, key_of},
@@ -21,7 +22,8 @@ use agent_store::state::{
 };
 
 use super::{
-    alert::{Alert, Key},
+    alert::{Alert, Key, site_name},
+    sites::Sites,
     tracker::{Earlier, Tracker},
 };
 
@@ -39,6 +41,7 @@ pub(super) struct Symptoms {
     has_begun: bool,
     /// Only nodes with symptoms.
     by_node: BTreeMap<NodeKey, Vec<Alert>>,
+    sites: Sites,
     /// The services that have lost their last instance, and the index of the history that they are from.
     lost: Vec<Alert>,
     history_index: u64,
@@ -68,7 +71,8 @@ impl Symptoms {
             changed.extend(self.by_node.keys().cloned());
         }
         for key in changed {
-            let alerts = self.alerts_of(&key, state, now);
+            let (alerts, board) = self.alerts_of(&key, state, now);
+            self.is_changed |= self.sites.set(&key, board);
             self.is_changed |=
                 self.absent.contains(&key) || self.by_node.get(&key).map_or(&[][..], Vec::as_slice) != alerts;
             match alerts.is_empty() {
@@ -82,7 +86,7 @@ impl Symptoms {
             self.is_changed |= lost != self.lost;
             self.lost = lost;
         }
-        self.is_changed |= is_first;
+        self.is_changed |= is_first || self.sites.has_overdue_return(now.elapsed);
         has_other_silences
     }
 
@@ -105,6 +109,7 @@ impl Symptoms {
         // A new instance that fails on the same node continues the alert.
         let is_replaced = |lost: &Alert| self.of_node(&lost.node).iter().any(|alert| alert.service == lost.service);
         present.extend(self.lost.iter().filter(|lost| !is_replaced(lost)).cloned());
+        self.sites.cover(&mut present, tracker, now.elapsed);
         let keys: BTreeSet<Key> = present.iter().map(Alert::key).collect();
         let mut missing: BTreeMap<NodeKey, Vec<&Alert>> = BTreeMap::new();
         for (alert, was_present) in tracker.followed().filter(|(alert, _)| !keys.contains(&alert.key())) {
@@ -124,6 +129,9 @@ impl Symptoms {
                     let is_back = alert.is_removed && state.instances(&alert.service).1.next().is_some();
                     let absence = match absence(&alert.node, &alert.check) {
                         _ if is_back => Absence::Recovered,
+                        _ if alert.is_of_site() => {
+                            self.sites.absence(site::of_selector(&alert.check).unwrap_or_default())
+                        }
                         Absence::Removed if newest.get(&*alert.service).is_some_and(|time| *time >= alert.since) => {
                             Absence::Recovered
                         }
@@ -155,7 +163,9 @@ impl Symptoms {
         };
         for entry in table.lost_services().filter_map(|record| record.lost_instance()) {
             let alert = Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), timeline.shown(entry.start));
-            let silence = all_silences.until_of_removed(&entry.node, &entry.service, &entry.check, &entry.name);
+            let alert = at_its_site(alert, state);
+            let silence =
+                all_silences.until_of_removed(&entry.node, &alert.site, &entry.service, &entry.check, &entry.name);
             found.push(Earlier { alert, lasted: lasted(entry.start, present, silence), has_ended: false });
         }
         for record in table.records().filter(|record| record.scope != Scope::Service) {
@@ -164,9 +174,9 @@ impl Symptoms {
                 let Some(kind) = ProblemKind::parse(entry.kind).filter(|kind| !QUIET.contains(kind)) else { continue };
                 let node = state.node(&record.name).map_or(record.name.as_str(), |node| &node.node.node);
                 let since = timeline.shown(entry.start);
-                let alert = Alert::recorded(kind, node, entry, since);
+                let alert = at_its_site(Alert::recorded(kind, node, entry, since), state);
                 let id = if kind == ProblemKind::Check { entry.check } else { entry.kind };
-                let silence = all_silences.until_of_removed(node, entry.service, id, entry.name);
+                let silence = all_silences.until_of_removed(node, &alert.site, entry.service, id, entry.name);
                 let end = if entry.end == 0 { present } else { entry.end };
                 let lasted = lasted(entry.start, end, silence);
                 let is_it = |it: &&Alert| {
@@ -199,7 +209,8 @@ impl Symptoms {
         true
     }
 
-    fn alerts_of(&self, key: &NodeKey, state: &State, now: Now) -> Vec<Alert> {
+    /// Returns the alerts of a node. For a board at a site, it also returns that site and the board's presence.
+    fn alerts_of(&self, key: &NodeKey, state: &State, now: Now) -> (Vec<Alert>, Option<(String, Presence)>) {
         let alert = |symptom: &Symptom<'_>| {
             let since = symptom.check.map(|check| agent_server::check_since(state, check).unix_millis);
             let since = since.filter(|since| *since > 0).unwrap_or(now.unix_millis);
@@ -209,11 +220,9 @@ impl Symptoms {
         self.observer.with_health(key, |health| {
             let health = health.with_silences(self.silences.clone());
             let symptoms = health.symptoms();
-            symptoms
-                .iter()
-                .filter(|symptom| !symptom.is_planned() && !QUIET.contains(&symptom.kind))
-                .map(alert)
-                .collect()
+            let reported = symptoms.iter().filter(|symptom| !symptom.is_planned() && !QUIET.contains(&symptom.kind));
+            let board = health.boards_at_sites().next().map(|(_, site, presence)| (site_name(site), presence));
+            (reported.map(alert).collect(), board)
         })
     }
 
@@ -222,16 +231,21 @@ impl Symptoms {
         let alerts = table.lost_services().filter_map(|record| record.lost_instance()).map(|entry| {
             let alert =
                 Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), table.timeline().shown(entry.start));
-            self.with_silence(Alert { is_removed: true, ..alert })
+            self.with_silence(Alert { is_removed: true, ..at_its_site(alert, state) })
         });
         alerts.collect()
     }
 
     /// Marks the alert of a removed check if a silence covers it.
     fn with_silence(&self, alert: Alert) -> Alert {
-        let until = self.silences.until_of_removed(&alert.node, &alert.service, &alert.check, &alert.name);
+        let until = self.silences.until_of_removed(&alert.node, &alert.site, &alert.service, &alert.check, &alert.name);
         Alert { is_silenced: until > 0, ..alert }
     }
+}
+
+/// Adds the site that the node of an alert from the history has now.
+fn at_its_site(alert: Alert, state: &State) -> Alert {
+    Alert { site: site_name(state.node(&alert.node).map_or("", NodeEntry::site)), ..alert }
 }
 
 /// Returns when the newest passing check of each service on a node was registered, in Unix milliseconds. Such a check has

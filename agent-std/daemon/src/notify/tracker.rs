@@ -116,7 +116,7 @@ impl Entry {
                 self.absent_for = Duration::ZERO;
                 self.waited = if self.alert.is_waiting { self.waited + time } else { Duration::ZERO };
                 self.is_due |= match &self.reported {
-                    _ if !self.wait_left().is_zero() => false,
+                    _ if !self.wait_left().is_zero() || self.alert.is_covered => false,
                     None => self.lasted >= after,
                     Some(reported) if reported.is_silenced => true,
                     Some(reported) if self.alert.is_removed && !reported.is_removed => true,
@@ -147,7 +147,7 @@ impl Entry {
     fn due_in(&self, status: Status, after: Duration) -> Option<Duration> {
         match (status, self.absence, &self.reported) {
             (Status::Firing, ..) if self.is_held => Some(Duration::ZERO),
-            (Status::Firing, None, None) => {
+            (Status::Firing, None, None) if !self.alert.is_covered => {
                 Some(after.saturating_sub(self.lasted).max(self.wait_left()).max(Duration::from_millis(1)))
             }
             (Status::Resolved, Some(Absence::Recovered | Absence::Removed), Some(_))
@@ -168,6 +168,7 @@ impl Entry {
             alert.is_critical |= reported.is_critical || !reported.is_silenced;
             alert.was_warning = alert.is_critical && (reported.was_warning || !reported.is_critical);
             (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
+            alert.site = reported.site;
         }
         self.is_due = false;
         self.is_held = true;
@@ -287,6 +288,9 @@ impl Tracker {
                 continue;
             }
             entry.lasted = entry.lasted.max(lasted.min(after));
+            if entry.alert.is_covered {
+                continue;
+            }
             if is_long && entry.reported.as_ref().is_none_or(|reported| alert.is_critical && !reported.is_critical) {
                 entry.was_critical |= alert.is_critical;
                 entry.is_due = true;
@@ -358,7 +362,7 @@ impl Tracker {
         let (mut count, all) = (self.open().count() - usize::from(is_open(&rest.key())), present.len());
         for (is_critical, limit) in [(true, 2 * MAX_WARNINGS), (false, MAX_WARNINGS)] {
             present.retain(|key, alert| {
-                let is_new = alert.is_critical == is_critical && !is_open(key);
+                let is_new = alert.is_critical == is_critical && !is_open(key) && !alert.is_covered;
                 let is_hidden = is_new && count >= limit;
                 count += usize::from(is_new && !is_hidden);
                 rest.hidden += usize::from(is_hidden && is_critical);
