@@ -75,6 +75,21 @@ impl Namespace {
         self.inside(|| Ok(fs::write(format!("/proc/sys/net/{parameter}"), value.to_string())?))
     }
 
+    /// Makes it forward from `lan` to `wan`, with NAT.
+    fn be_router(&self) -> Result<()> {
+        self.shell(
+            "nft 'table ip router {
+                counter connections {}
+                chain firewall { type filter hook forward priority 0; ct state invalid drop; iifname wan ct state new drop; }
+                chain own { type filter hook input priority 0; policy drop; }
+                chain source { type nat hook postrouting priority 100; oifname wan counter name connections masquerade; }
+            }'",
+        )?;
+        self.set("ipv4/ip_forward", 1)?;
+        // Otherwise, a board's next segment would restore a forgotten mapping.
+        self.set("netfilter/nf_conntrack_tcp_loose", 0)
+    }
+
     /// Connects a new interface to `switch`.
     fn plug(&self, name: &'static str, address: Ipv4Addr, switch: &Switch) -> Result<Port> {
         let mac = mac(address);
@@ -112,6 +127,24 @@ pub struct Nat {
     uplink_ports: [Port; 2],
 }
 
+/// One more LAN with the same private addresses, behind a router of its own.
+pub struct Branch {
+    /// The boards' network. It has no DHCP.
+    pub lan: Switch,
+    router: Namespace,
+}
+
+impl Branch {
+    /// Drops all that passes its router, or no longer.
+    ///
+    /// # Errors
+    /// A command fails.
+    pub fn set_cut(&self, is_cut: bool) -> Result<()> {
+        let cut = "nft 'table ip cut { chain all { type filter hook forward priority 0; policy drop; }; }'";
+        self.router.shell(if is_cut { cut } else { "nft delete table ip cut" }).map(drop)
+    }
+}
+
 impl Nat {
     /// Sets the networks up. `seed` decides which frames a bad uplink loses.
     ///
@@ -129,17 +162,7 @@ impl Nat {
             mac(SOURCE)
         ))?;
         datacenter.set("ipv4/conf/wan/route_localnet", 1)?;
-        router.shell(
-            "nft 'table ip router {
-                counter connections {}
-                chain firewall { type filter hook forward priority 0; ct state invalid drop; iifname wan ct state new drop; }
-                chain own { type filter hook input priority 0; policy drop; }
-                chain source { type nat hook postrouting priority 100; oifname wan counter name connections masquerade; }
-            }'",
-        )?;
-        router.set("ipv4/ip_forward", 1)?;
-        // Otherwise, a board's next segment would restore a forgotten mapping.
-        router.set("netfilter/nf_conntrack_tcp_loose", 0)?;
+        router.be_router()?;
         Ok(Nat { datacenter, lan, router, uplink, uplink_ports })
     }
 
@@ -152,6 +175,21 @@ impl Nat {
         self.datacenter
             .shell(&format!("nft add rule edge ports ip daddr {from} ip protocol tcp dnat to {to}"))
             .map(drop)
+    }
+
+    /// Adds a router with the public address `source`. It reaches `server`, which must be [forwarded](Nat::forward).
+    ///
+    /// # Errors
+    /// As [`Nat::new`].
+    pub fn branch(&self, source: Ipv4Addr, server: Ipv4Addr) -> Result<Branch> {
+        let router = Namespace::new()?;
+        let lan = Switch::new(0);
+        router.plug("lan", GATEWAY, &lan)?;
+        router.plug("wan", source, &self.uplink)?;
+        router.shell(&format!("ip neighbour add {server} lladdr {} dev wan", mac(public(254))))?;
+        self.datacenter.shell(&format!("ip neighbour add {source} lladdr {} dev wan", mac(source)))?;
+        router.be_router()?;
+        Ok(Branch { lan, router })
     }
 
     /// Adds a Linux machine to the LAN.

@@ -59,6 +59,8 @@ mod tutorial;
 #[cfg(feature = "long")]
 mod tutorial_package;
 #[cfg(feature = "long")]
+mod two_sites;
+#[cfg(feature = "long")]
 mod ui_boards;
 #[cfg(feature = "long")]
 mod windows;

@@ -164,6 +164,8 @@ pub const MODULES: &[Module] = &[
     module("tutorial", Boards, 110),
     // It builds the program for a release.
     Module { name: "tutorial_package", area: Boards, seconds: 1200, alone: false, long: true },
+    // It waits for a heartbeat deadline.
+    Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
     module("ui_access", Cli, 30),
     module("ui_acls", Cli, 30),
     Module { name: "ui_boards", area: Boards, seconds: 150, alone: false, long: true },

@@ -1,0 +1,123 @@
+//! Two customers whose boards have the same private addresses, each behind a NAT router.
+
+use std::{collections::BTreeSet, fs, time::Duration};
+
+use agent_tests::{
+    Result,
+    cluster::SETTLE_TIMEOUT,
+    dns::{self, RecordType},
+    ether::Switch,
+    http::{list, text},
+    nat::{GATEWAY, Nat, private, public},
+    qemu::{Board, Network, WITH_DOOR},
+    receiver::Receiver,
+    secure_cluster::SecureCluster,
+    subject::Program,
+    wait,
+};
+use serde_json::{Value, json};
+
+/// For a heartbeat deadline, and for emulators on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// The datacenter is a namespace of its own, so the port is free.
+const BOARD_PORT: u16 = 8304;
+/// The boards of each site, with their host numbers. The first one is its MQTT broker.
+const BOARDS: [(&str, u8); 3] = [("hub", 10), ("oven", 11), ("pump", 12)];
+
+/// Starts the boards of a site, whose broker has this port.
+fn start(cluster: &SecureCluster, lan: &Switch, site: &str, port: u16, first_number: u8) -> Result<Vec<Board>> {
+    let mut boards = Vec::new();
+    for ((name, host), number) in BOARDS.into_iter().zip(first_number..) {
+        let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
+        let services = if boards.is_empty() { json!([{"name": "mqtt", "port": port}]) } else { json!([]) };
+        let file = format!("{site}-{name}.json");
+        let settings = json!({"name": format!("{site}-{name}"), "network": network, "services": services});
+        fs::write(cluster.path(&file), settings.to_string())?;
+        let image = cluster.provision(&file, &["-remote", "-heartbeat=10s", &format!("-site={site}")])?;
+        boards.push(Board::start_with_page(&WITH_DOOR, number, Network::Cable(lan.plug()?.1), &image));
+    }
+    Ok(boards)
+}
+
+/// Returns what a board finds in ten tries. Its servers choose an instance at random.
+fn found_by(board: &Board) -> BTreeSet<String> {
+    let find = |_| {
+        let lines = board.lines();
+        board.say("find");
+        let line = board.wait_for_new(lines, "mqtt is ", SETTLE_TIMEOUT);
+        line.split_once("mqtt is ").map_or(line.clone(), |(_, rest)| rest.trim().to_owned())
+    };
+    (0..10).map(find).collect()
+}
+
+/// Returns each beginning and end that the receiver has got.
+fn alerts(receiver: &Receiver) -> Vec<(String, Value)> {
+    let of_message = |message: &Value| -> Vec<_> {
+        list(&message["alerts"]).iter().map(|alert| (text(message, "status").to_owned(), alert.clone())).collect()
+    };
+    receiver.messages().iter().flat_map(of_message).collect()
+}
+
+fn run(nat: &Nat) -> Result<()> {
+    let receiver = Receiver::start()?;
+    let settings = json!({"lictor": {
+        "board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))],
+        "notify": {"url": receiver.url("/"), "after": "2s"},
+    }});
+    let mut cluster = SecureCluster::create(1, &[], &settings)?;
+    cluster.enable_acls()?;
+    nat.forward(public(1), cluster.network.address(1))?;
+    let branch = nat.branch(public(201), public(1))?;
+    let acme = start(&cluster, &nat.lan, "acme", 1883, 10)?;
+    let rival = start(&cluster, &branch.lan, "rival", 8883, 20)?;
+    let instances = |name: &str| Ok(dns::ask(cluster.servers[0].dns, name, RecordType::Srv)?.records.len());
+    let has_instances = |name: &str, expected: usize| {
+        let found: Result<usize> = instances(name);
+        found.and_then(|found| wait::check(found == expected, || format!("{name} has {found} instances")))
+    };
+    wait::until("all boards", TIMEOUT, || {
+        has_instances("thermo.service.consul", 6)?;
+        has_instances("mqtt.service.consul", 2)?;
+        cluster.manage(&["status", "-check"])
+    })?;
+    has_instances("mqtt.service.acme.site.consul", 1)?;
+    has_instances("thermo.service.rival.site.consul", 3)?;
+    for (board, port) in [(&acme[1], 1883), (&rival[1], 8883)] {
+        assert_eq!(found_by(board), [format!("at 192.168.1.10:{port}, stale: false")].into());
+    }
+    let before = alerts(&receiver).len();
+
+    branch.set_cut(true)?;
+    wait::until("three failed boards", TIMEOUT, || has_instances("thermo.service.consul", 3))?;
+    let status: Value = serde_json::from_str(&cluster.manage(&["status", "-format=json"])?)?;
+    let [problem] = list(&status["Overview"]["Problems"]) else {
+        return Err(format!("not one problem: {status}").into());
+    };
+    assert_eq!(problem["Nodes"], json!(["rival-hub", "rival-oven", "rival-pump"]));
+    cluster.manage(&["status", "-check", "-site=acme"])?;
+    // Boards that have been cut off for long retry seldom, so they return one by one.
+    wait::holds("one alert", Duration::from_secs(30), || {
+        let all = alerts(&receiver);
+        wait::check(all.len() <= before + 1, || format!("{all:?}"))
+    })?;
+
+    branch.set_cut(false)?;
+    wait::until("their return", TIMEOUT, || {
+        cluster.manage(&["status", "-check"])?;
+        wait::check(alerts(&receiver).len() >= before + 2, String::new)
+    })?;
+    let all = alerts(&receiver).split_off(before);
+    let shown = |(status, alert): &(String, Value)| [status, text(alert, "site"), text(alert, "node")].join("/");
+    assert_eq!(all.iter().map(shown).collect::<Vec<_>>(), ["firing/rival/", "resolved/rival/"]);
+    assert!(text(&all[0].1, "output").ends_with("rival-hub, rival-oven, rival-pump"), "{all:?}");
+    Ok(())
+}
+
+#[test]
+fn each_finds_its_own_service_and_a_lost_uplink_is_one_alert() {
+    // Nothing can be downloaded in the datacenter.
+    Program::Lictor.program().unwrap();
+    WITH_DOOR.firmware();
+    let nat = Nat::new(1).unwrap();
+    nat.datacenter.inside(|| run(&nat)).unwrap();
+}
