@@ -9,6 +9,12 @@ pub const WEB: &str = r#"echo '{"service": {"name": "web", "port": 8080,
 /// Registers a node with a service and a failing check.
 pub const OVEN: &str = r#"curl --fail -X PUT 127.0.0.1:8500/v1/catalog/register -d '{"Node": "oven", "Address": "10.0.0.9",
     "Service": {"Service": "web"}, "Check": {"CheckID": "temperature", "Status": "critical", "Output": "too hot"}}'"#;
+/// Registers an MQTT broker at each of two sites.
+pub const BROKERS: &str = r#"for broker in acme:10 rival:20; do
+      curl --fail -X PUT -H "X-Consul-Token: $(cat cluster/management-token)" 127.0.0.1:8500/v1/catalog/register -d '{
+        "Node": "hub-'${broker%:*}'", "Address": "192.168.1.'${broker#*:}'", "NodeMeta": {"site": "'${broker%:*}'"},
+        "Service": {"Service": "mqtt"}}' || exit
+    done"#;
 /// Creates a token for the service `web`, and writes its secret into the service's file.
 pub const INSERT_WEB_TOKEN: &str = r#"secret=$(lictor acl token create -service-identity=web | sed -n 's/^SecretID: *//p')
     sed -i "s/SECRET/$secret/" /etc/lictor/web.hcl"#;

@@ -6,8 +6,8 @@ use agent_tests::pages::{
 };
 
 use super::commands::{
-    CONSULS_SETTINGS, COPY, DNSMASQ, FOUND, GONE, INSERT_WEB_TOKEN, INSTALL, LAMP, LOOKS, OPEN, OTHER_ADDRESS, OVEN,
-    OWN_DATA, ROUTER, SHOP, UNIT, WEB,
+    BROKERS, CONSULS_SETTINGS, COPY, DNSMASQ, FOUND, GONE, INSERT_WEB_TOKEN, INSTALL, LAMP, LOOKS, OPEN, OTHER_ADDRESS,
+    OVEN, OWN_DATA, ROUTER, SHOP, UNIT, WEB,
 };
 
 const SYSTEMD: &str = "it needs systemd as the first process; the test starts the same program itself";
@@ -291,6 +291,29 @@ pub const PARTS: &[Part] = &[
             ("lictor silence -service", Shows("server-1", "Silenced the service web")),
             ("lictor silence oven -end", Runs(ONE)),
             ("", ShowsInstead("server-1", "lictor status -check", "LICTOR OK - 1 silenced")),
+        ],
+    },
+    Part {
+        page: "docs/sites.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("lictor device provision", Runs(ONE)),
+            ("", Instead(ONE, BROKERS)),
+            ("dig", Shows("server-1", "192.168.1.10")),
+            ("", Instead(ONE, "! dig +short @127.0.0.1 -p 8600 mqtt.service.acme.site.consul | grep 192.168.1.20")),
+            ("", Instead(ONE, "export CONSUL_HTTP_TOKEN_FILE=cluster/management-token")),
+            ("lictor status", Shows("server-1", "pump (site acme)")),
+            ("lictor device list", Shows("server-1", "acme")),
+            ("lictor history", Shows("server-1", "pump")),
+            ("lictor silence", Shows("server-1", "Silenced the site acme until")),
+            ("", ShowsInstead("server-1", "lictor status -check -site=acme", "LICTOR OK - 1 silenced")),
+            ("", ShowsInstead("server-1", "lictor status -check -site=rival", "LICTOR OK - no problem")),
+            ("", Instead(ONE, "lictor status -check -site=acne | grep 'UNKNOWN.*no node at the site'")),
+            ("", Instead(ONE, "lictor history -site=acne 2>&1 | grep 'sees no node at the site'")),
         ],
     },
     Part {
