@@ -8,8 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::{Item, remote::Remote};
 
 /// The features that can only be used if all servers have them.
-const NEED_ALL_SERVERS: [Feature; 5] =
-    [Feature::REMOTE_BOARDS, Feature::HISTORY, Feature::BOARD_REQUESTS, Feature::NEWER_CONSUL, Feature::MESH];
+const NEED_ALL_SERVERS: [Feature; 6] = [
+    Feature::REMOTE_BOARDS,
+    Feature::HISTORY,
+    Feature::BOARD_REQUESTS,
+    Feature::NEWER_CONSUL,
+    Feature::MESH,
+    Feature::SITES,
+];
 /// Maximum number of names for one version.
 const NAMES: usize = 5;
 
@@ -148,6 +154,7 @@ mod tests {
                 {"Feature": "device restart, identify and logs", "Needs": "Lictor 0.2.0", "Servers": ["s2", "s3"]},
                 {"Feature": "the features of Consul after 1.8.7", "Needs": "Lictor 0.2.0", "Servers": ["s3"]},
                 {"Feature": "the service mesh", "Needs": "Lictor 0.2.0 with connect.enabled", "Servers": ["s3"]},
+                {"Feature": "sites", "Needs": "Lictor 0.3.0", "Servers": ["s1", "s2", "s3"]},
             ],
         });
         assert_eq!(json!(Versions::new(members)), expected);
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn consul_and_unused_settings_hold_nothing_back() {
-        for build in ["1.8.7:", "1.8.7:lictor-0.2.0+later"] {
+        for build in ["1.8.7:", "1.8.7:lictor-0.3.0+later"] {
             assert!(Versions::new(vec![server("s1", build, "")]).held_back.is_empty(), "{build}");
         }
     }
