@@ -12,7 +12,7 @@ use agent_base::{
     },
     url,
 };
-use agent_health::{Awaited, NodeKind};
+use agent_health::{Awaited, NodeKind, remote::Remote};
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 
@@ -22,6 +22,14 @@ use crate::http::local::LocalError;
 /// Timeout of the search in the catalog. It is short, because operators also force members to leave without servers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What the catalog has under a name.
+#[derive(PartialEq, Eq)]
+enum Found {
+    DeadBoard,
+    LiveRemoteBoard,
+    Other,
+}
+
 pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
     // Clients may have encoded the name twice. A name never contains a percent sign, so it can be decoded again.
     let node = url::unescape(&ask.rest, false).unwrap_or_else(|_| ask.rest.clone());
@@ -30,9 +38,15 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
         return Ok(Reply::empty());
     }
     let left = api.local.force_leave(node.clone(), ask.params.has("prune")).await;
-    if matches!(left, Ok(()) | Err(LocalError::Unknown(_)))
-        && timeout(LOOKUP_TIMEOUT, is_dead_board(api, ask, &node)).await == Ok(Ok(true))
-    {
+    let found = match left {
+        Ok(()) | Err(LocalError::Unknown(_)) => timeout(LOOKUP_TIMEOUT, look_up(api, ask, &node)).await,
+        Err(error) => return Err(error.into()),
+    };
+    if left.is_err() && found == Ok(Ok(Found::LiveRemoteBoard)) {
+        let text = format!("{node:?} is a remote board that still sends heartbeats: `lictor device remove` removes it");
+        return Err(LocalError::Failed(text).into());
+    }
+    if found == Ok(Ok(Found::DeadBoard)) {
         let (datacenter, token) = (api.settings.datacenter.clone(), ask.token.clone());
         let request = DeregisterRequest { datacenter, node, token, ..DeregisterRequest::default() };
         match api.rpc.call::<_, Empty>("Catalog.Deregister", &request).await {
@@ -47,17 +61,20 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
     Ok(Reply::empty())
 }
 
-async fn is_dead_board(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result<bool, RpcError> {
+async fn look_up(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result<Found, RpcError> {
     let options = QueryOptions { token: ask.token.clone(), ..QueryOptions::default() };
     let request = NodeRequest { datacenter: api.settings.datacenter.clone(), node: node.to_owned(), options };
     let found: NodeServicesReply = api.rpc.call("Catalog.NodeServices", &request).await?;
-    let Some(node) = found.node_services.map(NodeInfo::from) else { return Ok(false) };
+    let Some(node) = found.node_services.map(NodeInfo::from) else { return Ok(Found::Other) };
     let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
     let node = NodeInfo { checks: found.health_checks, ..node };
     if NodeKind::of(&(&node).into()) != NodeKind::Board {
-        return Ok(false);
+        return Ok(Found::Other);
     }
-    let mut checks = node.checks.iter().flatten();
-    // `device provision -replace` makes the former board leave, and its node must stay.
-    Ok(checks.any(|it| it.check_id == SERF_HEALTH && it.status == CRITICAL && Awaited::of(it) != Some(Awaited::Spare)))
+    Ok(match node.checks.iter().flatten().find(|check| check.check_id == SERF_HEALTH) {
+        // `device provision -replace` makes the former board leave, and its node must stay.
+        Some(check) if check.status == CRITICAL && Awaited::of(check) != Some(Awaited::Spare) => Found::DeadBoard,
+        Some(check) if Remote::of(check).is_some() => Found::LiveRemoteBoard,
+        _ => Found::Other,
+    })
 }
