@@ -7,6 +7,8 @@ use super::ByteString;
 
 /// The longest time for which a board blinks, in seconds.
 pub const MAX_IDENTIFY_SECS: u32 = 3600;
+/// The longest time for which a request waits for the next connection of a remote board, in seconds.
+pub const MAX_REQUEST_WAIT_SECS: u64 = 300;
 
 /// `Board.Request` and `Board.Wake`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

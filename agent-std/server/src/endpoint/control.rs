@@ -8,7 +8,11 @@ use agent_health::NodeKind;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::{board_requests::Poll, remote::is_remote, server::Unanswered};
+use crate::{
+    board_requests::Poll,
+    remote::{deadlines::OVERDUE, is_remote, record},
+    server::Unanswered,
+};
 
 /// How long a request waits for its board. A slow board needs several seconds for the handshake of a new connection.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -91,22 +95,30 @@ fn obstacle(state: &State, name: &str) -> Option<Failure> {
     }
 }
 
+/// Returns how long a request waits. If a NAT has forgotten a remote board's connection, the board only notices that when the
+/// reply to its heartbeat is overdue.
+fn time_limit(state: &State, name: &str) -> Duration {
+    let Some((_, remote)) = state.node(name).and_then(record) else { return TIMEOUT };
+    (Duration::from_secs(remote.interval.into()) + OVERDUE + TIMEOUT).min(Duration::from_secs(MAX_REQUEST_WAIT_SECS))
+}
+
 /// Wakes the board until it has answered.
 async fn ask(shared: &Shared, args: &BoardRequest) -> Result<Result<BoardReply, Failure>, Unanswered> {
     let (name, view) = (&args.node, shared.view());
     let Some((waiting, answer)) = shared.board_requests.add(name, args.action, args.argument) else {
         return Ok(Err((BoardFailure::Busy, format!("too many requests wait for {name:?}: try again later"))));
     };
+    let limit = time_limit(&shared.config.store.state(), name);
     let is_leader = tokio::select! {
         biased;
         Ok((status, reply)) = answer => return Ok(if status == DONE { Ok(reply) } else { Err(refusal(args, status)) }),
         () = shared.config.consensus.leadership_change(&view) => false,
-        _ = timeout(TIMEOUT, keep_waking(shared, args)) => true,
+        _ = timeout(limit, keep_waking(shared, args)) => true,
     };
     let text = if waiting.withdraw() && args.action == RESTART {
         format!("{name:?} has not confirmed the request, but may have restarted. The request is not repeated")
     } else if is_leader {
-        format!("{name:?} has not answered within {} s, so the request was dropped", TIMEOUT.as_secs())
+        format!("{name:?} has not answered within {} s, so the request was dropped", limit.as_secs())
     } else {
         return Err(Unanswered::Moved);
     };
@@ -133,6 +145,7 @@ async fn keep_waking(shared: &Shared, args: &BoardRequest) {
             (config.wake_board)(&name).await;
         }
         sleep(WAKE_INTERVAL).await;
+        while calls.try_join_next().is_some() {}
     }
 }
 

@@ -1,14 +1,15 @@
 //! `device restart` and `device identify`, and the request to a board that they share with `device logs`.
 
 use std::{
-    thread::sleep,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread::{self, sleep},
     time::{Duration, Instant},
 };
 
 use agent_base::{
     feature::Feature,
     go_duration::parse_duration,
-    model::{BoardReply, MAX_IDENTIFY_SECS},
+    model::{BoardReply, MAX_IDENTIFY_SECS, MAX_REQUEST_WAIT_SECS},
     text::one_line,
 };
 use agent_core::agent::START_KEY;
@@ -30,7 +31,8 @@ pub(crate) const RESTART: Spec = Spec {
     usage: "[options] NAME",
     about: "Restarts a board, and waits until it has registered its new start. The restart is planned, so it counts \
             neither as a crash nor as a problem. If the board does not answer within 20 seconds, the request is \
-            dropped, and is never carried out later. The token needs on_call:write or operator:write, and node:read for the board.\n\n\
+            dropped, and is never carried out later. For a remote board, it also waits for the next connection, up to 5 \
+            minutes in all. The token needs on_call:write or operator:write, and node:read for the board.\n\n\
             $ {cmd} device restart oven",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -65,14 +67,20 @@ pub(crate) const IDENTIFY: Spec = Spec {
     ours: true,
 };
 
-/// Timeout of a request. The leader waits 20 s for the board, and an election may come before that.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a request. An election may come before the leader's wait for the board.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(MAX_REQUEST_WAIT_SECS + 40);
+/// Time after which the user is told why a request takes so long. Only a remote board's waits longer.
+const NOTICE_AFTER: Duration = Duration::from_secs(22);
+/// Timeout of a read of the catalog.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two looks at the catalog for the new start.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A board, and the agent through which it is reached.
 pub(super) struct Target {
     pub client: Client,
+    /// The same with the timeout of a request to the board.
+    patient: Client,
     pub name: String,
 }
 
@@ -85,13 +93,31 @@ impl Target {
     pub fn of(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, Failure> {
         let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
         let admin = Admin::of_flags(context, matches)?;
-        Ok(Target { client: admin.client.with_timeout(REQUEST_TIMEOUT), name })
+        let patient = Admin::of_flags(context, matches)?.client.with_timeout(REQUEST_TIMEOUT);
+        Ok(Target { client: admin.client.with_timeout(READ_TIMEOUT), patient, name })
     }
 
     /// Sends a request, and returns the board's answer.
     pub fn ask(&self, method: Method, action: &str, query: &[(&str, &str)]) -> Result<BoardReply, ClientError> {
         let path = format!("/v1/operator/board/{action}/{}", self.name);
-        Ok(serde_json::from_slice(&self.client.ask(method, &path, query, "")?)?)
+        Ok(serde_json::from_slice(&self.patient.ask(method, &path, query, "")?)?)
+    }
+
+    /// Runs `requests`, and says what they wait for if that takes long.
+    pub fn patiently<T: Send>(&self, context: &mut Context<'_>, requests: impl FnOnce() -> T + Send) -> T {
+        let (is_running, ended) = mpsc::channel::<()>();
+        thread::scope(|scope| {
+            let running = scope.spawn(move || {
+                let _is_running = is_running;
+                requests()
+            });
+            if ended.recv_timeout(NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
+                let minutes = MAX_REQUEST_WAIT_SECS / 60;
+                context
+                    .complain(&format!("Waiting for the next connection of {}, at most {minutes} minutes", self.name));
+            }
+            running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
     }
 
     /// Returns the board's node in the catalog, or null.
@@ -122,7 +148,7 @@ fn restart(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if before.is_null() {
         return Err(format!("There is no node {name}, or the token lacks node:read for it").into());
     }
-    let reply = target.ask(Method::PUT, "restart", &[]).map_err(failed)?;
+    let reply = target.patiently(context, || target.ask(Method::PUT, "restart", &[])).map_err(failed)?;
     // The catalog may not have had the current start yet.
     let old = [split(&reply.start).0, start_of(&before).0];
     let (began, mut last_error) = (Instant::now(), String::new());
@@ -153,7 +179,7 @@ fn identify(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err("-duration must be at most 1h".into());
     }
     let target = Target::of(context, matches)?;
-    let asked = target.ask(Method::PUT, "identify", &[("duration", &format!("{secs}s"))]);
+    let asked = target.patiently(context, || target.ask(Method::PUT, "identify", &[("duration", &format!("{secs}s"))]));
     asked.map_err(|error| format!("Error identifying the board: {}", explain(&error)))?;
     context.say(&format!("The LED of {} flashes three times a second, for {secs} s", target.name));
     Ok(())

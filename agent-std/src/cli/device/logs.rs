@@ -73,7 +73,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let (mut reader, mut has_failed) = (Reader::default(), false);
     loop {
         let is_first = reader.ring.is_none();
-        match reader.read(fetch) {
+        match target.patiently(context, || reader.read(fetch)) {
             Ok((entries, code)) => {
                 let runs = runs(&entries, code);
                 if is_first && elves.is_empty() {

@@ -74,6 +74,6 @@ async fn a_request_that_cannot_work_names_the_cause_and_is_never_carried_out_lat
     tokio::time::pause();
     let (kind, text) = site.failure().await;
     tokio::time::resume();
-    assert!(kind == BoardFailure::NoAnswer && text.contains("the request was dropped"), "{text}");
+    assert!(kind == BoardFailure::NoAnswer && text.contains("within 65 s, so the request was dropped"), "{text}");
     assert_eq!(board.call(POLL, json!({"Node": "oven", "Token": "board"})).await, json!({}));
 }
