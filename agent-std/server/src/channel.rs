@@ -27,10 +27,14 @@ use crate::{listener::RemoteCaller, server::Server};
 const LOG: &str = "agent.server.rpc";
 /// How long a failed handshake still counts as a connection of its address. This limits the failures per second.
 const PENALTY: Duration = Duration::from_secs(1);
+/// The first bytes of both versions of HAProxy's PROXY protocol.
+const PROXY_HEADERS: [u8; 2] = *b"P\r";
 
 /// Why a handshake has not led to a channel.
 enum Failed {
     Refused(Refusal),
+    /// The peer has closed the connection without a byte, as the check of a load balancer does.
+    Probe,
     /// The peer has sent no valid first record in time: it may have replayed a board's hello.
     Unfinished(io::Error),
 }
@@ -116,7 +120,10 @@ async fn answer_hello<'s>(
 
 async fn read_hello(stream: &mut TcpStream) -> Result<[u8; HELLO], Failed> {
     let mut hello = [0; HELLO];
-    hello[0] = stream.read_u8().await?;
+    hello[0] = stream.read_u8().await.map_err(|_| Failed::Probe)?;
+    if PROXY_HEADERS.contains(&hello[0]) {
+        return Err(io::Error::other("the peer is not a board, or a load balancer sends the PROXY protocol").into());
+    }
     if hello[0] != FIRST_BYTE {
         return Err(io::Error::other("the peer is not a board").into());
     }
@@ -132,6 +139,7 @@ async fn read_hello(stream: &mut TcpStream) -> Result<[u8; HELLO], Failed> {
 async fn turn_away(mut stream: TcpStream, peer: SocketAddr, failed: Failed) {
     let refusal = match failed {
         Failed::Refused(refusal) => refusal,
+        Failed::Probe => return,
         Failed::Unfinished(error) => {
             return log_seldom!(warn, "board channel: handshake not finished: conn=from={peer} error=\"{error}\"");
         }

@@ -53,6 +53,25 @@ impl Board {
 }
 
 #[tokio::test]
+async fn the_board_port_is_closed_while_there_is_no_leader() {
+    let site = Site::public(1000).await;
+    let mut board = site.remote("board").await;
+    let leader = site.consensus.view.borrow().leader;
+    let lead = async |leader, seconds| {
+        site.consensus.view.send_modify(|view| view.leader = leader);
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+        TcpStream::connect(site.address).await.is_ok()
+    };
+    assert!(lead(None, 5).await, "an election closes nothing");
+    assert!(!lead(None, 7).await);
+    assert!(is_closed(&mut board.stream).await);
+    assert!(lead(leader, 2).await);
+    site.remote("board").await;
+}
+
+#[tokio::test]
 async fn a_heartbeat_is_held_until_there_is_news() {
     let site = Site::public(1000).await;
     let mut board = site.remote("board").await;
