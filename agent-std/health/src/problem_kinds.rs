@@ -48,6 +48,10 @@ pub enum ProblemKind {
     Unheard,
     /// The heartbeat of a remote board is overdue, but its deadline has not passed yet.
     Late,
+    /// A remote board loses its connection between heartbeats.
+    Nat,
+    /// The servers refuse boards whose tokens they do not know.
+    UnknownBoards,
     /// A board crashes again and again, or has rolled back because of that.
     CrashLoop,
     /// A board restarts again and again, for whatever reason.
@@ -111,6 +115,8 @@ impl ProblemKind {
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
             ProblemKind::Late => "late heartbeat",
+            ProblemKind::Nat => "NAT timeout",
+            ProblemKind::UnknownBoards => "refused boards",
             ProblemKind::CrashLoop => "crash loop",
             ProblemKind::Restarts => "keeps restarting",
             ProblemKind::NeverJoined => "never joined",

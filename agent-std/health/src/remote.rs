@@ -9,10 +9,11 @@ use agent_base::{
     listed::{CheckView, NodeView},
     model::{HealthCheck, SERF_HEALTH},
     name_case::fold,
+    text::hex,
 };
 use serde::Serialize;
 
-use crate::reported;
+use crate::{Finding, ProblemKind, reported};
 
 /// The heartbeat intervals that a board may have, in seconds.
 pub const INTERVALS: RangeInclusive<u32> = 10..=900;
@@ -22,6 +23,37 @@ const TYPE: &str = "remote";
 /// Returns the key whose value is the node ID of a remote board that has left. This is a stored format.
 pub fn id_key(node: &str) -> String {
     format!("lictor/board-ids/{}", fold(node))
+}
+
+/// The prefix of the keys of [`revoked_key`].
+pub const REVOKED_KEYS: &str = "lictor/revoked-boards/";
+
+/// Returns the key that exists if the token with this key ID was deleted on purpose. This is a stored format.
+pub fn revoked_key(key_id: &[u8]) -> String {
+    format!("{REVOKED_KEYS}{}", hex(key_id))
+}
+
+/// Returns the warning for a board whose heartbeat is overdue.
+pub fn late(node: &str) -> Finding {
+    Finding::new(
+        ProblemKind::Late,
+        node,
+        "the heartbeat of this remote board is overdue, so its state may be out of date",
+    )
+}
+
+/// Returns the warning for `count` boards with unknown tokens. `is_minimum`: there may be more.
+pub fn refused(count: usize, is_minimum: bool) -> Finding {
+    let boards = match count {
+        1 => "1 board is refused, because its token is unknown".to_owned(),
+        _ => format!("{count} boards are refused, because their tokens are unknown"),
+    };
+    let text = format!(
+        "{}{boards}. After a restore, `lictor device restore` brings boards back from their images. The servers' logs have \
+         the addresses, which may also be those of strangers",
+        if is_minimum { "at least " } else { "" }
+    );
+    Finding::new(ProblemKind::UnknownBoards, "", text)
 }
 
 /// The leader's record of a remote board.
@@ -53,6 +85,20 @@ impl Remote {
             version: field("version")?.to_owned(),
             source: field("source")?.parse().ok()?,
         })
+    }
+
+    /// Returns the warning for a board that loses one connection after the other.
+    pub fn forgotten(&self, node: &str) -> Finding {
+        let advice = match self.interval > *INTERVALS.start() {
+            true => "Provision it with a shorter -heartbeat, or raise that idle timeout",
+            false => "Raise that idle timeout",
+        };
+        let text = format!(
+            "it needs a new connection again and again, which costs traffic and delays requests. A NAT, firewall or load \
+             balancer probably forgets it sooner than its heartbeat of {} s. {advice}",
+            self.interval
+        );
+        Finding::new(ProblemKind::Nat, node, text)
     }
 
     /// Adds the record to a check `serfHealth`.

@@ -20,15 +20,22 @@ pub(crate) struct Lagging {
 }
 
 impl Server {
-    /// Returns all problems that no check shows, at the time `unix_millis`.
+    /// Returns the problems that no check shows, at the time `unix_millis`, for alerts and the history.
     pub fn findings(&self, unix_millis: u64) -> Vec<Finding> {
-        self.shared.findings(unix_millis)
+        self.shared.verified_findings(unix_millis)
     }
 }
 
 impl Shared {
-    /// See [`Server::findings`].
+    /// Like [`Server::findings`], for lists. It adds the refused boards, whose number anybody on the internet can raise. That
+    /// must cause neither an alert nor a write.
     pub(crate) fn findings(&self, unix_millis: u64) -> Vec<Finding> {
+        let mut found = self.verified_findings(unix_millis);
+        found.extend(self.refused_boards());
+        found
+    }
+
+    fn verified_findings(&self, unix_millis: u64) -> Vec<Finding> {
         let mut found = (self.config.findings)();
         let state = self.config.store.state();
         found.extend(crate::history::restarting(&state, unix_millis));

@@ -9,25 +9,34 @@ pub(crate) mod batch;
 pub(crate) mod catalog;
 pub(crate) mod deadlines;
 pub(crate) mod messages;
+mod refused;
 #[cfg(test)]
 mod simulation;
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use agent_base::{
-    model::{CRITICAL, Empty, SERF_HEALTH},
+    model::{CRITICAL, SERF_HEALTH},
     name_case::fold,
 };
-use agent_health::{Finding, ProblemKind, remote::Remote};
+use agent_core::wire::channel::KEY_ID;
+use agent_health::{
+    Finding,
+    remote::{self, Remote},
+};
 use agent_rpc::Rpc;
 use agent_store::state::{CheckRecord, NodeEntry, Nodes, State};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::{deadlines::Deadlines, messages::LateReply};
+use self::{
+    deadlines::Deadlines,
+    messages::{LateReply, LateRequest},
+    refused::{MAX_REFUSED, Refused},
+};
 use crate::{
     observer::NodeKey,
     server::{Server, Shared},
@@ -35,6 +44,8 @@ use crate::{
 
 /// Time between two questions to the leader about late boards, and the timeout of one.
 const LATE_INTERVAL: Duration = Duration::from_secs(3);
+/// A server that knows of no board only asks at every so many turns.
+const IDLE_TURNS: u64 = 5;
 /// Time between two searches of the catalog for records that no heartbeat has written.
 const ADOPT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -45,8 +56,19 @@ pub(crate) struct RemoteBoards {
     /// Used on the leader only.
     leadership: Mutex<Option<Leadership>>,
     waiting: batch::Waiting,
-    /// The boards in the leader's last [`LateReply`], with the indexes of their records.
-    late: Mutex<Vec<(NodeKey, u64)>>,
+    /// The key IDs that this server has refused since its last call to the leader.
+    unreported: Mutex<Refused>,
+    /// Those of all servers. Used on the leader only.
+    refused: Mutex<Refused>,
+    news: Mutex<News>,
+}
+
+/// The leader's last [`LateReply`]. Its boards have the indexes of their records.
+#[derive(Default)]
+struct News {
+    late: Vec<(NodeKey, u64)>,
+    forgotten: Vec<(NodeKey, u64)>,
+    refused: usize,
 }
 
 /// The deadlines of one term. A restore replaces them, too.
@@ -59,8 +81,14 @@ struct Leadership {
 
 impl Default for RemoteBoards {
     fn default() -> Self {
-        let (leadership, waiting, late) = Default::default();
-        RemoteBoards { began: Instant::now(), leadership, waiting, late }
+        RemoteBoards {
+            began: Instant::now(),
+            leadership: Mutex::default(),
+            waiting: Mutex::default(),
+            unreported: Mutex::default(),
+            refused: Mutex::default(),
+            news: Mutex::default(),
+        }
     }
 }
 
@@ -95,11 +123,11 @@ pub(crate) fn live_record(entry: &NodeEntry) -> Option<(&CheckRecord, Remote)> {
 
 /// Followers need the late boards too, because `status` and the web UI read from any server.
 async fn follow_late(server: &Server) {
-    let rpc = Rpc::new(server.clone());
+    let (rpc, remote) = (Rpc::new(server.clone()), &server.shared.remote);
     let mut nodes = Nodes::default();
     // The index of each live board's record, by which the leader names it.
     let mut boards: BTreeMap<NodeKey, u64> = BTreeMap::new();
-    loop {
+    for turn in 0_u64.. {
         sleep(LATE_INTERVAL).await;
         for (key, entry) in nodes.advance(&server.store().state()) {
             match entry.as_deref().and_then(live_record) {
@@ -107,15 +135,45 @@ async fn follow_late(server: &Server) {
                 None => boards.remove(&key),
             };
         }
-        // Without a leader, the last answer stays.
-        if !boards.is_empty()
-            && let Ok(Ok(LateReply { checks })) = timeout(LATE_INTERVAL, rpc.call("Board.Late", &Empty {})).await
-        {
-            let checks: HashSet<u64> = checks.into_iter().collect();
-            let late =
-                boards.iter().filter(|(_, index)| checks.contains(index)).map(|(key, index)| (key.clone(), *index));
-            *server.shared.remote.late.lock().unwrap_or_else(PoisonError::into_inner) = late.collect();
+        let request = LateRequest { refused: lock(&remote.unreported).take() };
+        let is_idle = boards.is_empty() && request.refused.is_empty() && lock(&remote.news).refused == 0;
+        // Another server may refuse boards while the catalog has none.
+        if is_idle && !(turn.is_multiple_of(IDLE_TURNS) && server.acls().is_some_and(|tokens| tokens.has_channel)) {
+            continue;
         }
+        // Without a leader, the last answer stays.
+        if let Ok(Ok(LateReply { checks, forgotten, refused })) =
+            timeout(LATE_INTERVAL, rpc.call("Board.Late", &request)).await
+        {
+            let named = |checks: Vec<u64>| {
+                let checks: HashSet<u64> = checks.into_iter().collect();
+                let named = boards.iter().filter(|(_, index)| checks.contains(index));
+                named.map(|(key, index)| (key.clone(), *index)).collect()
+            };
+            *lock(&remote.news) = News { late: named(checks), forgotten: named(forgotten), refused };
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl RemoteBoards {
+    /// Notes that this server has refused a key ID that no token has.
+    pub(crate) fn note_refused(&self, id: [u8; KEY_ID]) {
+        lock(&self.unreported).note(id, self.began.elapsed());
+    }
+}
+
+impl Server {
+    /// Adds the key IDs that a server has refused, and returns how many boards are refused now. Only the leader does this.
+    pub(crate) fn count_refused(&self, state: &State, ids: &[[u8; KEY_ID]]) -> usize {
+        let Some(tokens) = self.acls() else { return 0 };
+        let is_lost = |id| tokens.board_keys.is_lost(state, id);
+        let (mut refused, now) = (lock(&self.shared.remote.refused), self.shared.remote.began.elapsed());
+        ids.iter().take(MAX_REFUSED).filter(|id| is_lost(**id)).for_each(|id| refused.note(*id, now));
+        refused.count(now, is_lost)
     }
 }
 
@@ -123,7 +181,7 @@ impl Shared {
     /// Calls `work` with the leader's deadlines at the current time. The store must have all that earlier leaders have
     /// committed.
     pub(crate) fn with_deadlines<T>(&self, work: impl FnOnce(&mut Deadlines) -> T) -> T {
-        let mut leadership = self.remote.leadership.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leadership = lock(&self.remote.leadership);
         let (term, state, now) = (self.view().term, self.config.store.state(), self.remote.began.elapsed());
         let restored_index = state.restored_index();
         let former = leadership.take_if(|it| (it.term, it.restored_index) != (term, restored_index));
@@ -140,15 +198,25 @@ impl Shared {
         work(deadlines)
     }
 
-    /// Returns a warning for each board that is not critical yet, although its heartbeat is overdue.
+    /// Returns a warning for each board that is not critical yet, although its heartbeat is overdue, and for each that loses
+    /// its connections.
     pub(crate) fn late_boards(&self, state: &State) -> Vec<Finding> {
-        const TEXT: &str = "the heartbeat of this remote board is overdue, so its state may be out of date";
-        let late = self.remote.late.lock().unwrap_or_else(PoisonError::into_inner);
-        let finding = |(key, index): &(NodeKey, u64)| {
+        let news = lock(&self.remote.news);
+        let late = |(key, index): &(NodeKey, u64)| {
             let entry = state.node(key)?;
-            (live_record(entry)?.0.modify_index == *index)
-                .then(|| Finding::new(ProblemKind::Late, &entry.node.node, TEXT))
+            (live_record(entry)?.0.modify_index == *index).then(|| remote::late(&entry.node.node))
         };
-        late.iter().filter_map(finding).collect()
+        // Such a NAT may also change the board's source address, and with it the index.
+        let forgotten = |(key, _): &(NodeKey, u64)| {
+            let entry = state.node(key)?;
+            Some(live_record(entry)?.1.forgotten(&entry.node.node))
+        };
+        news.late.iter().filter_map(late).chain(news.forgotten.iter().filter_map(forgotten)).collect()
+    }
+
+    /// Returns a warning with the number of boards whose tokens are unknown.
+    pub(crate) fn refused_boards(&self) -> Option<Finding> {
+        let count = lock(&self.remote.news).refused;
+        (count > 0).then(|| remote::refused(count, count >= MAX_REFUSED))
     }
 }

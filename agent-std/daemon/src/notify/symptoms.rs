@@ -28,9 +28,10 @@ use super::{
 };
 
 /// Problems without alerts. A message about a receiver that is down would only arrive after the end of that problem, each server
-/// reports a lost leader itself, a board that has never joined may be in a drawer, and a late one fails soon or recovers.
-const QUIET: [ProblemKind; 4] =
-    [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined, ProblemKind::Late];
+/// reports a lost leader itself, a board that has never joined may be in a drawer, a late one fails soon or recovers, and one
+/// behind a NAT that forgets it still works.
+const QUIET: [ProblemKind; 5] =
+    [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined, ProblemKind::Late, ProblemKind::Nat];
 /// The previous leader may have missed what has ended in this much recorded time before the election, in milliseconds.
 const HANDOVER: u64 = 10_000;
 

@@ -43,7 +43,13 @@ pub(super) fn parse(
     if last.is_some_and(|last| last.heartbeat.node != heartbeat.node || last.heartbeat.id != heartbeat.id) {
         return Err(CallError::Fatal("the heartbeats of a connection must be for one node".into()));
     }
-    Ok(Arc::new(Forwarded { heartbeat, token: secret.to_owned(), source: source.to_canonical().to_string() }))
+    let connection = last.map_or_else(|| rand::random_range(1..=u32::MAX), |last| last.connection);
+    Ok(Arc::new(Forwarded {
+        heartbeat,
+        token: secret.to_owned(),
+        source: source.to_canonical().to_string(),
+        connection,
+    }))
 }
 
 fn invalid(error: impl std::fmt::Display) -> CallError {

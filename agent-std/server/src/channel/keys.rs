@@ -10,6 +10,7 @@ use std::{
 
 use agent_base::model::{AclToken, DcRequest, GoTime, TokenIndexReply};
 use agent_core::wire::channel::{KEY_ID, Keys, ROLE, Refusal};
+use agent_health::remote::revoked_key;
 use agent_rpc::{
     Rpc,
     acl::has_ended,
@@ -94,7 +95,19 @@ impl BoardKeys {
             return Ok(secret);
         }
         let is_current = timeout(CATCH_UP_TIMEOUT, self.catch_up(server)).await.unwrap_or(false);
-        look().ok_or(if is_current { Refusal::UnknownToken } else { Refusal::NotReady })
+        match look() {
+            Some(secret) => Ok(secret),
+            None if is_current => {
+                server.shared.remote.note_refused(id);
+                Err(Refusal::UnknownToken)
+            }
+            None => Err(Refusal::NotReady),
+        }
+    }
+
+    /// Whether no token has this key ID, although nobody has deleted it on purpose.
+    pub(crate) fn is_lost(&self, state: &State, id: KeyId) -> bool {
+        self.secret(state, id).is_none() && state.kv(&revoked_key(&id)).1.is_none()
     }
 
     /// Waits until this server has all tokens that the leader has now. Returns `false` if the leader does not say which.

@@ -17,7 +17,7 @@ use agent_store::state::{NodeEntry, State, command::Command};
 use tokio::task::JoinSet;
 
 use super::{
-    deadlines::{self, Sender},
+    deadlines::{self, Place, Sender},
     live_record,
     messages::{BATCH, Forwarded, Heartbeat, Receipt},
     record,
@@ -91,13 +91,14 @@ pub(super) async fn expire(server: &Server) {
 
 /// Renews a board's deadline, and returns the command that brings the catalog in step with its heartbeat.
 fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Command>), RpcError> {
-    let (Forwarded { heartbeat, token, source }, state) = (forwarded, server.store().state());
+    let (Forwarded { heartbeat, token, source, .. }, state) = (forwarded, server.store().state());
     let Heartbeat { node, id, address, interval, .. } = heartbeat;
     heartbeat.validate().map_err(RpcError::Endpoint)?;
     let source: IpAddr = source.parse().map_err(|_| RpcError::endpoint("the heartbeat has an invalid Source"))?;
+    let place = address.parse().ok().map(|address| Place { address, source });
     let may = authorize(server, &state, token, node, id)?;
     if let Err(why) = require_own_node(&state, node, id) {
-        server.shared.with_deadlines(|all| all.note_duplicate(&fold(node), *interval));
+        server.shared.with_deadlines(|all| all.note_duplicate(&fold(node), *interval, place));
         return Err(RpcError::endpoint(why));
     }
     node_id::check(&state, node, id)?;
@@ -107,10 +108,14 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
         return Ok((Receipt::default(), command));
     }
 
-    let (name, sender) = (fold(node), Sender { node_id: id.as_str().into(), token: token.as_str().into() });
+    let (name, sender) = (fold(node), Sender { node_id: id.as_str().into(), token: token.as_str().into(), place });
     let heard = server.shared.with_deadlines(|all| all.heard(&name, *interval, heartbeat.boot, sender));
     let problem = if heard.is_duplicate {
-        Some(DUPLICATE.to_owned())
+        Some(
+            heard
+                .twins
+                .map_or(DUPLICATE.to_owned(), |[one, other]| format!("{DUPLICATE}: one is {one}, another {other}")),
+        )
     } else {
         server.shared.quotas.problem(node).or_else(|| registration::reported_problem(Some(&heartbeat.problem)))
     };

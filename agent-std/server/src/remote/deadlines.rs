@@ -1,7 +1,7 @@
 //! When remote boards turn critical. Only the leader knows it, in memory. This has no clock or I/O, so it can be simulated.
 //! Names are in lower case, and intervals in seconds.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
 /// Time between two calls of [`Deadlines::advance`], at the most.
 pub const TICK: Duration = Duration::from_secs(1);
@@ -21,6 +21,12 @@ pub const WRITE_BURST: u32 = 10;
 const SOURCE_INTERVAL: Duration = Duration::from_secs(300);
 /// Number of a board's starts that are remembered, to find that several boards take turns.
 const BOOTS: usize = 4;
+/// A connection that has lasted this many intervals was not forgotten by a NAT.
+const LASTING_INTERVALS: u32 = 3;
+/// Number of shorter connections in a row that no restart of a server explains.
+const SHORT_CONNECTIONS: u8 = 3;
+/// A board that always needs a new connection gets this much longer before it is late. It begins within 5 s.
+const RECONNECT: Duration = Duration::from_secs(10);
 
 /// Returns how long after its last heartbeat a board turns critical.
 ///
@@ -50,10 +56,43 @@ struct Board {
     /// The latest first.
     boots: [Option<u32>; BOOTS],
     duplicate_until: Duration,
+    /// The first two boards that have used the name since then.
+    twins: Option<Box<[Place; 2]>>,
     /// When its writes so far would end, if they were evenly spaced.
     writes_until: Duration,
     source_until: Duration,
     sender: Option<Sender>,
+    connection: Connection,
+}
+
+/// The connection of a board's last heartbeat.
+#[derive(Default)]
+struct Connection {
+    number: u32,
+    boot: u32,
+    /// From this time on, it has lasted.
+    lasts_at: Duration,
+    /// How many in a row before it have not, without a restart of the board.
+    short_before: u8,
+}
+
+impl Board {
+    /// Notes that a board at `place` is not the last sender. The places stay, or each turn of the twins would cause a write.
+    fn note_twin(&mut self, place: Option<Place>, now: Duration, until: Duration) {
+        if self.duplicate_until <= now {
+            let last = self.sender.as_ref().and_then(|sender| sender.place);
+            self.twins = last.zip(place).map(|places| Box::new(places.into()));
+        }
+        self.duplicate_until = until;
+    }
+
+    fn is_forgotten(&self) -> bool {
+        self.connection.short_before >= SHORT_CONNECTIONS
+    }
+
+    fn late_at(&self) -> Duration {
+        self.due + OVERDUE + if self.is_forgotten() { RECONNECT } else { Duration::ZERO }
+    }
 }
 
 /// Who has sent a board's last heartbeat.
@@ -61,6 +100,22 @@ struct Board {
 pub struct Sender {
     pub node_id: Box<str>,
     pub token: Box<str>,
+    pub place: Option<Place>,
+}
+
+/// Where a board is.
+#[derive(Clone, Copy)]
+pub struct Place {
+    /// Its own address.
+    pub address: IpAddr,
+    /// The address that its connection comes from.
+    pub source: IpAddr,
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} (from {})", self.address, self.source)
+    }
 }
 
 /// What follows from a heartbeat.
@@ -69,6 +124,8 @@ pub struct Heard {
     pub needs_sync: bool,
     /// Several boards use this name.
     pub is_duplicate: bool,
+    /// Where two of them are, if that is known.
+    pub twins: Option<[Place; 2]>,
 }
 
 impl Deadlines {
@@ -100,21 +157,41 @@ impl Deadlines {
         let board = self.boards.entry(name.into()).or_default();
         board.due = self.clock + Duration::from_secs(interval.into());
         board.deadline = self.clock + timeout(interval);
-        board.sender = Some(sender);
         if board.boots[0] != Some(boot) {
             if board.boots.contains(&Some(boot)) {
-                board.duplicate_until = board.deadline;
+                board.note_twin(sender.place, self.clock, board.deadline);
             }
             board.boots.rotate_right(1);
             board.boots[0] = Some(boot);
         }
-        Heard { needs_sync: std::mem::take(&mut board.needs_sync), is_duplicate: self.clock < board.duplicate_until }
+        board.sender = Some(sender);
+        let is_duplicate = self.clock < board.duplicate_until;
+        let twins = board.twins.as_deref().copied().filter(|_| is_duplicate);
+        Heard { needs_sync: std::mem::take(&mut board.needs_sync), is_duplicate, twins }
+    }
+
+    /// Notes on which connection a heartbeat that was [heard](Deadlines::heard) has come. The `number` 0 is unknown.
+    pub fn note_connection(&mut self, name: &str, interval: u32, boot: u32, number: u32) {
+        let Some(Board { connection: last, .. }) = self.boards.get_mut(name) else { return };
+        let lasts_at = self.clock + LASTING_INTERVALS * Duration::from_secs(interval.into());
+        if number == 0 || last.number == 0 || last.boot != boot {
+            *last = Connection { number, boot, lasts_at, short_before: 0 };
+        } else if last.number != number {
+            *last = Connection { number, boot, lasts_at, short_before: last.short_before.saturating_add(1) };
+        } else if last.lasts_at <= self.clock {
+            last.short_before = 0;
+        }
+    }
+
+    /// Returns the boards that lose one connection after the other, as behind a NAT that forgets them between heartbeats.
+    pub fn forgotten(&self) -> impl Iterator<Item = &str> {
+        self.boards.iter().filter(|(_, board)| board.is_forgotten()).map(|(name, _)| &**name)
     }
 
     /// Notes that a board with another ID was refused this name. That renews no deadline.
-    pub fn note_duplicate(&mut self, name: &str, interval: u32) {
+    pub fn note_duplicate(&mut self, name: &str, interval: u32, place: Option<Place>) {
         if let Some(board) = self.boards.get_mut(name) {
-            board.duplicate_until = self.clock + timeout(interval);
+            board.note_twin(place, self.clock, self.clock + timeout(interval));
         }
     }
 
@@ -137,7 +214,7 @@ impl Deadlines {
 
     /// Returns the boards whose heartbeats are [`OVERDUE`].
     pub fn late(&self) -> impl Iterator<Item = &str> {
-        self.boards.iter().filter(|(_, board)| board.due + OVERDUE <= self.clock).map(|(name, _)| &**name)
+        self.boards.iter().filter(|(_, board)| board.late_at() <= self.clock).map(|(name, _)| &**name)
     }
 
     /// Returns the boards whose deadlines have passed, with the sender if this leader has heard one.

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use agent_base::{model::is_zero, text::is_uuid};
+use agent_core::wire::channel::KEY_ID;
 use agent_health::remote::INTERVALS;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +68,8 @@ pub struct Forwarded {
     pub token: String,
     /// The IP address that the connection comes from.
     pub source: String,
+    /// Random for each connection. Servers before 0.3 send none, which is 0.
+    pub connection: u32,
 }
 
 /// The arguments of `Board.Heartbeats`.
@@ -98,12 +101,24 @@ pub struct Receipt {
     pub check: u64,
 }
 
+/// The arguments of `Board.Late`. Servers before 0.3 neither send nor read any.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LateRequest {
+    /// The unknown key IDs that this server has refused since its last call.
+    pub refused: Vec<[u8; KEY_ID]>,
+}
+
 /// The reply of `Board.Late`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LateReply {
     /// The `ModifyIndex` of the check `serfHealth` of each late board. The call has no token, so it reveals no names.
     pub checks: Vec<u64>,
+    /// The same for the boards that lose one connection after the other.
+    pub forgotten: Vec<u64>,
+    /// The number of unknown key IDs that all servers have refused lately.
+    pub refused: usize,
 }
 
 impl Heartbeat {

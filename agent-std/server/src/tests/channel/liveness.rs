@@ -144,6 +144,44 @@ async fn heartbeats_cause_few_writes_whatever_they_say() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_board_that_loses_each_connection_is_named_and_not_late() {
+    let site = Site::leading().await;
+    let beat = async |boot: u32, connection: u32, then_seconds: u64| {
+        let heartbeat = heartbeat(json!({"Boot": boot}));
+        let one = json!({"Heartbeat": heartbeat, "Token": "board", "Source": "203.0.113.7", "Connection": connection});
+        ask(&site.rpc, "Board.Heartbeats", "", json!({"Heartbeats": [one]})).await;
+        pass(then_seconds).await;
+        let findings = site.findings().await;
+        Vec::from_iter(findings.as_array().unwrap().iter().map(|it| it["Kind"].as_str().unwrap().to_owned()))
+    };
+    for restart in 1..=5 {
+        assert_eq!(beat(restart, restart, 30).await, [""; 0]);
+    }
+    for connection in 6..=7 {
+        assert_eq!(beat(5, connection, 50).await, ["late"]);
+    }
+    for connection in 8..=10 {
+        assert_eq!(beat(5, connection, 50).await, ["nat"]);
+    }
+    assert_eq!(beat(5, 10, 60).await, ["late", "nat"]);
+    assert_eq!(beat(5, 10, 30).await, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_counts_each_unknown_key_of_all_servers_once_and_for_a_while() {
+    let site = Site::leading().await;
+    let known = wire::Keys::of("board").id();
+    ask(&site.rpc, "Board.Late", "", json!({"Refused": ([[1; 16], [2; 16], known])})).await;
+    site.server.shared.remote.note_refused([2; 16]);
+    site.server.shared.remote.note_refused([3; 16]);
+    pass(4).await;
+    assert!(site.findings().await[0]["Text"].as_str().unwrap().starts_with("3 boards are refused"));
+    assert_eq!(site.server.findings(0), [], "alerts and the history ignore strangers");
+    pass(160).await;
+    assert_eq!(site.findings().await, json!([]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn restarts_are_no_conflict_but_boards_that_take_turns_are() {
     let site = Site::leading().await;
     for boot in 1..=3 {
@@ -155,6 +193,7 @@ async fn restarts_are_no_conflict_but_boards_that_take_turns_are() {
         pass(15).await;
     }
     assert!(site.health().output.starts_with("several boards") && site.writes() == before + 1);
+    assert!(site.health().output.ends_with("10.0.0.1 (from 203.0.113.7), another 10.0.0.2 (from 203.0.113.7)"));
     for _ in 0..3 {
         pass(30).await;
         site.beat(json!({"Boot": 3})).await;
