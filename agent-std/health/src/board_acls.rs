@@ -2,40 +2,58 @@
 //!
 //! A token of a board has its policy, the role and its description. It is still found if one of the three was lost.
 
+use std::collections::{BTreeSet, HashMap};
+
 use agent_core::wire::channel::ROLE;
 use serde_json::Value;
 
+/// How the description of a new token ends until the board has confirmed it. This is a stored format.
+const UNCONFIRMED: &str = " (not confirmed yet)";
+
 /// The policies and tokens of a cluster, without their rules and secrets.
 pub struct BoardAcls {
-    policies: Vec<Value>,
+    /// The IDs of the policies by their names.
+    policies: HashMap<String, String>,
     /// All tokens, also those that belong to no board.
     pub tokens: Vec<Value>,
+    /// The positions of the tokens by the IDs of their policies, and by their descriptions in lower case.
+    positions: HashMap<String, Vec<usize>>,
 }
 
 impl BoardAcls {
     /// Takes the answers of `/v1/acl/policies` and `/v1/acl/tokens`.
     pub fn new(policies: Vec<Value>, tokens: Vec<Value>) -> Self {
-        BoardAcls { policies, tokens }
+        let policies =
+            policies.into_iter().map(|it| (text(&it, "Name").to_owned(), text(&it, "ID").to_owned())).collect();
+        let mut positions: HashMap<String, Vec<usize>> = HashMap::new();
+        for (at, token) in tokens.iter().enumerate() {
+            let policies = links(token, "Policies").map(|link| text(link, "ID").to_owned());
+            for key in policies.chain([described(token).to_ascii_lowercase()]) {
+                positions.entry(key).or_default().push(at);
+            }
+        }
+        BoardAcls { policies, tokens, positions }
     }
 
     /// Returns the ID of a board's policy.
     pub fn policy(&self, board: &str) -> Option<&str> {
-        let name = policy_name(board);
-        self.policies.iter().find(|policy| text(policy, "Name") == name).map(|policy| text(policy, "ID"))
+        self.policies.get(&policy_name(board)).map(String::as_str)
     }
 
-    /// Returns the accessor IDs of a board's tokens, the newest first.
-    pub fn tokens_of(&self, board: &str) -> Vec<String> {
-        let (policy, description) = (self.policy(board), description(board));
+    /// Returns a board's tokens without their secrets, the newest first.
+    pub fn tokens_of(&self, board: &str) -> Vec<&Value> {
+        let (policy, description) = (self.policy(board), description(board).to_ascii_lowercase());
         let is_own = |token: &&Value| {
             let has_policy = links(token, "Policies").any(|link| link["ID"].as_str() == policy);
-            let is_described = text(token, "Description").eq_ignore_ascii_case(&description);
+            let is_described = described(token).eq_ignore_ascii_case(&description);
             let has_no_other = links(token, "Policies").next().is_none();
             has_policy && has_role(token) || is_described && (has_policy || has_no_other)
         };
-        let mut own: Vec<&Value> = self.tokens.iter().filter(is_own).collect();
+        let keys = policy.into_iter().chain([description.as_str()]);
+        let positions: BTreeSet<&usize> = keys.filter_map(|key| self.positions.get(key)).flatten().collect();
+        let mut own: Vec<&Value> = positions.into_iter().map(|at| &self.tokens[*at]).filter(is_own).collect();
         own.sort_by_key(|token| std::cmp::Reverse(token["CreateIndex"].as_u64()));
-        own.into_iter().map(|token| text(token, "AccessorID").to_owned()).collect()
+        own
     }
 }
 
@@ -51,6 +69,26 @@ pub fn policy_name(board: &str) -> String {
 /// Returns the description of a board's policy and token.
 pub fn description(board: &str) -> String {
     format!("board {board}")
+}
+
+/// Returns the description of a token that its board has not confirmed yet.
+pub fn unconfirmed_description(board: &str) -> String {
+    description(board) + UNCONFIRMED
+}
+
+/// Whether a token has that description.
+pub fn is_unconfirmed(token: &Value) -> bool {
+    text(token, "Description").ends_with(UNCONFIRMED)
+}
+
+/// Whether a board with these tokens, the newest first, has not confirmed its new one yet.
+pub fn is_rotating(tokens: &[Value]) -> bool {
+    matches!(tokens, [newest, _, ..] if is_unconfirmed(newest))
+}
+
+/// Returns the description that a token has once it is confirmed.
+fn described(token: &Value) -> &str {
+    text(token, "Description").trim_end_matches(UNCONFIRMED)
 }
 
 /// Whether a token is a key of the channel.
@@ -73,7 +111,7 @@ pub fn policy_path(id: &str) -> String {
     format!("/v1/acl/policy/{id}")
 }
 
-fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+pub(crate) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 
@@ -92,22 +130,27 @@ mod tests {
     #[test]
     fn a_token_of_a_board_has_its_policy_and_the_role() {
         let token = |id: &str, index: u64, policy: &str, role: &str| json!({ "AccessorID": id, "CreateIndex": index, "Policies": [{ "ID": policy }], "Roles": [{ "Name": role }] });
-        let acls = BoardAcls {
-            policies: vec![json!({ "ID": "p", "Name": "lictor-board-oven" })],
-            tokens: vec![
-                token("old", 1, "p", ROLE),
-                token("new", 2, "p", ROLE),
-                token("operator", 3, "p", "other"),
-                token("neighbour", 4, "q", ROLE),
-            ],
+        let policies = [json!({ "ID": "p", "Name": "lictor-board-oven" })];
+        let tokens = vec![
+            token("old", 1, "p", ROLE),
+            token("new", 2, "p", ROLE),
+            token("operator", 3, "p", "other"),
+            token("neighbour", 4, "q", ROLE),
+        ];
+        let acls = BoardAcls::new(policies.to_vec(), tokens);
+        let ids = |acls: &BoardAcls, board| -> Vec<String> {
+            acls.tokens_of(board).iter().map(|token| text(token, "AccessorID").to_owned()).collect()
         };
-        assert_eq!(acls.tokens_of("Oven"), ["new", "old"]);
+        assert_eq!(ids(&acls, "Oven"), ["new", "old"]);
         assert!(acls.tokens_of("hall").is_empty());
         // Somebody has deleted the role, the policy, or both. The last token was made by hand, with a policy of its own.
         let described =
             |id: &str, policies: Value| json!({ "AccessorID": id, "Description": "board oven", "Policies": policies });
         let tokens = [("a", json!([{ "ID": "p" }])), ("b", Value::Null), ("c", json!([{ "ID": "q" }]))];
-        let acls = BoardAcls { tokens: tokens.map(|(id, policies)| described(id, policies)).into(), ..acls };
-        assert_eq!(acls.tokens_of("oven"), ["a", "b"]);
+        let mut tokens = Vec::from(tokens.map(|(id, policies)| described(id, policies)));
+        // As version 0.3.0 stores it. Never change this text.
+        tokens.push(json!({ "AccessorID": "d", "Description": "board oven (not confirmed yet)" }));
+        assert!(is_unconfirmed(&tokens[3]));
+        assert_eq!(ids(&BoardAcls::new(policies.to_vec(), tokens), "oven"), ["a", "b", "d"]);
     }
 }

@@ -2,13 +2,14 @@
 //! sends them to itself.
 
 use agent_base::url::escape_path;
+use agent_core::wire::channel::Keys;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
     NodeKind,
-    board_acls::{BoardAcls, policy_path, token_path},
-    remote::id_key,
+    board_acls::{BoardAcls, policy_path, text, token_path},
+    remote::{id_key, revoked_key},
 };
 
 /// What a datacenter has under a name.
@@ -34,7 +35,7 @@ pub struct Step {
     pub path: String,
     /// Names and values that need no encoding.
     pub query: &'static [(&'static str, &'static str)],
-    /// JSON, or an empty text.
+    /// JSON, the value of a key, or an empty text.
     pub body: String,
     /// Whether the status 403 is no failure, because there is most likely nothing to remove.
     pub may_be_denied: bool,
@@ -83,7 +84,7 @@ impl Removal {
         let node_stays = registered.is_some_and(NodeKind::is_machine);
         let delete = |what: &str, path| Step::new(format!("deleting the {what} of {name}"), "DELETE", path);
         Some(Removal {
-            tokens: tokens.iter().map(|accessor| delete("token", token_path(accessor))).collect(),
+            tokens: tokens.iter().map(|token| delete("token", token_path(text(token, "AccessorID")))).collect(),
             node: if node_stays { Vec::new() } else { found.node_steps() },
             policy: policy.map(|id| delete("policy", policy_path(id))),
             outcome: Outcome {
@@ -127,6 +128,13 @@ impl Step {
     /// a leave, and only counts while the node is missing.
     pub fn forget_id(name: &str) -> Self {
         Step { may_be_denied: true, ..Step::of_node(name, "DELETE", format!("/v1/kv/{}", escape_path(&id_key(name)))) }
+    }
+
+    /// Records that the token with this secret is deleted on purpose, so that `device restore` does not bring it back.
+    pub fn record_revoked(name: &str, secret: &str) -> Self {
+        let path = format!("/v1/kv/{}", revoked_key(&Keys::of(secret).id()));
+        let step = Step::new(format!("recording the revoked token of {name}"), "PUT", path);
+        Step { body: name.to_owned(), may_be_denied: true, ..step }
     }
 
     fn of_node(name: &str, method: &'static str, path: String) -> Self {

@@ -21,6 +21,8 @@ pub struct Board {
     pub metadata: Option<Metadata>,
     /// Whether the other members reach it. If not, the rest is its last known state.
     pub is_member: bool,
+    /// Whether it cannot decrypt its order, and the command has another token to try.
+    pub has_other_token: bool,
     pub health: Health,
     /// Why it cannot register all that it has. Its checks may be out of date then.
     pub problem: Option<String>,

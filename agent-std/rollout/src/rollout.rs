@@ -130,6 +130,11 @@ impl Rollout {
         self.failures() > self.plan.limits.tolerate
     }
 
+    /// Whether a board has confirmed what it got, so that no rollback or power cut takes that away.
+    pub fn has_kept(&self, name: &str) -> bool {
+        matches!(self.states.get(name), Some(State::Watched(_) | State::Done | State::FailedLater(_)))
+    }
+
     /// Whether the round has ended.
     pub fn is_over(&self) -> bool {
         self.is_over

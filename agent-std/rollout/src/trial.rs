@@ -127,6 +127,9 @@ impl Trial {
                 "it reports: damaged. It could not read a chunk from the store, or its flash is worn out".to_owned(),
             ),
             Progress::Refused(Refusal::NotSigned) if metadata.everyday_key.is_some() => Verdict::OtherKeys,
+            Progress::Refused(Refusal::OtherGossipKey) if board.has_other_token => {
+                Verdict::Again("it cannot decrypt its order: trying its other token")
+            }
             Progress::Refused(why) => Verdict::Failed(format!("it reports: refused: {}{}", why.as_str(), advice(why))),
         }
     }
@@ -274,7 +277,8 @@ fn advice(why: Refusal) -> &'static str {
         Refusal::EmergencyKey => ". Give its emergency key as the second -update-key, or sign with that key",
         Refusal::LacksGossipKey => ". Make the settings with all keys of `keyring -list`, the primary one first",
         Refusal::OtherGossipKey => {
-            ". -encrypt-file must have a gossip key that the cluster has now. A remote board must keep its token"
+            ". -encrypt-file must have a gossip key that the cluster has now. A remote board must keep its token, \
+             or get one from `device provision -rotate`, which needs -cluster here"
         }
         _ => "",
     }

@@ -59,7 +59,8 @@ fn all_firmware_registers_without_gossip_and_outlives_a_restart_of_the_server() 
     assert!(!switch.has_carried(b"ServiceMethod"));
     boards.iter().chain([&small]).try_for_each(Board::note_stack)?;
 
-    let said = cluster.run(&["device", "provision", "-cluster=cluster", "-replace", "-out=door-1.img", "door-1"])?;
+    let said =
+        cluster.run(&["device", "provision", "-cluster=cluster", "-replace", "-force", "-out=door-1.img", "door-1"])?;
     for warning in ["Without -remote, it gets the gossip key", "door-1 may still run"] {
         assert!(said.contains(warning), "{said}");
     }

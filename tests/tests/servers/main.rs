@@ -7,6 +7,7 @@
 mod acls;
 mod alerts;
 mod answers;
+mod board_restore;
 mod current_client;
 mod current_consul;
 mod expensive_reads;

@@ -66,6 +66,7 @@ pub const MODULES: &[Module] = &[
     module("acls", Servers, 20),
     module("alerts", Servers, 40),
     module("answers", Servers, 20),
+    module("board_restore", Servers, 15),
     // Its emulator needs minutes of processor time.
     Module { name: "boot_loader", area: Boards, seconds: 200, alone: false, long: true },
     // Building its firmware takes minutes, and so do its updates.

@@ -1,12 +1,28 @@
-//! Reads the ACL objects of boards, and creates their role.
+//! Reads the ACL objects of boards, and writes their policies and roles.
+
+use std::collections::BTreeSet;
 
 use agent_base::{site, text::is_uuid};
 use agent_core::wire::channel::ROLE;
-pub use agent_health::board_acls::{BoardAcls, description, has_role, links, policy_name, policy_path, token_path};
+pub use agent_health::board_acls::{
+    BoardAcls, description, has_role, is_rotating, is_unconfirmed, links, policy_name, policy_path, token_path,
+    unconfirmed_description,
+};
 use serde_json::{Value, json};
 
-use super::admin::{Admin, text};
+use super::{
+    admin::{Admin, text},
+    policy::{self, Rule},
+};
 use crate::cli::client::ClientError;
+
+/// A step that reverts a change.
+pub enum Undo {
+    /// Delete the object at this path.
+    Delete(String),
+    /// Write this policy or token back to its path.
+    Restore(String, Value),
+}
 
 /// Reads the lists of policies and tokens.
 ///
@@ -21,12 +37,43 @@ pub fn read(admin: &Admin) -> Result<BoardAcls, ClientError> {
 /// # Errors
 /// One cannot be read.
 pub fn read_tokens(acls: &BoardAcls, admin: &Admin, board: &str) -> Result<Vec<Value>, String> {
-    let read = |accessor: &String| match admin.get(&token_path(accessor)) {
+    let read = |listed: &Value| match admin.get(&token_path(text(listed, "AccessorID"))) {
         Ok(token) if is_uuid(text(&token, "SecretID")) => Ok(token),
         Ok(_) => Err(format!("the token of {board} cannot be read: that needs acl = \"write\"")),
         Err(error) => Err(format!("the token of {board} cannot be read: {error}")),
     };
-    acls.tokens_of(board).iter().map(read).collect()
+    acls.tokens_of(board).into_iter().map(read).collect()
+}
+
+/// Writes the policy of a board, and returns its ID. Unless the board `is_new`, it loses no rule: it still runs with its
+/// old settings, and may roll back to them.
+///
+/// # Errors
+/// A request has failed. `undo` reverts what may have been written.
+pub(super) fn write_policy(
+    acls: &BoardAcls,
+    admin: &Admin,
+    board: &str,
+    rules: &[Rule],
+    is_new: bool,
+    undo: &mut Vec<Undo>,
+) -> Result<String, ClientError> {
+    let Some(id) = acls.policy(board) else {
+        let policy = json!({
+            "Name": policy_name(board), "Description": description(board), "Rules": policy::extend("", rules),
+        });
+        let id = text(&admin.put("/v1/acl/policy", &policy)?, "ID").to_owned();
+        undo.push(Undo::Delete(policy_path(&id)));
+        return Ok(id);
+    };
+    let before = admin.get(&policy_path(id))?;
+    let mut after = before.clone();
+    after["Rules"] = policy::extend(if is_new { "" } else { text(&before, "Rules") }, rules).into();
+    if after != before {
+        undo.push(Undo::Restore(policy_path(id), before));
+        admin.put(&policy_path(id), &after)?;
+    }
+    Ok(id.to_owned())
 }
 
 /// Explains an error of [`read`]. `command` is the name of this program.
@@ -49,6 +96,20 @@ pub fn unreadable(error: &ClientError, command: &str) -> String {
 /// Returns the sites to which a token is bound. Only a token that was changed by hand has several.
 pub fn sites(token: &Value) -> impl Iterator<Item = String> {
     links(token, "Roles").filter_map(|link| site::of_role(text(link, "Name"))).map(str::to_ascii_lowercase)
+}
+
+/// Returns the site to which the tokens of a board are bound.
+///
+/// # Errors
+/// There are several.
+pub fn site_of(board: &str, tokens: &[Value]) -> Result<Option<String>, String> {
+    let mut bound: BTreeSet<String> = tokens.iter().flat_map(sites).collect();
+    match (bound.pop_first(), bound.first()) {
+        (Some(site), Some(other)) => Err(format!(
+            "{board} is bound to the sites {site} and {other}: choose one with -site of `device provision`"
+        )),
+        (site, _) => Ok(site),
+    }
 }
 
 /// Returns the ID of the role for boards, and creates it if it is missing. The role grants no rights.

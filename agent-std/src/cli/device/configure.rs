@@ -1,6 +1,6 @@
 //! `device configure`: sends new settings to boards over the network. A board keeps them only if it is healthy with them.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{cell::Cell, collections::BTreeMap, path::Path};
 
 use agent_base::model::NodeInfo;
 use agent_core::wire::{
@@ -9,7 +9,7 @@ use agent_core::wire::{
 };
 use agent_embedded::{
     provision::{MoreSettings, Settings, format_of},
-    update::{BASE_FORMAT, KeyId, MAX_ORDER, Metadata, Parcel, Protection, SettingsOrder, Status},
+    update::{BASE_FORMAT, KeyId, MAX_ORDER, Metadata, Parcel, Protection, Refusal, SettingsOrder, Status},
 };
 use agent_rollout::{Board, Boards, Goal, Rollout};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -18,15 +18,18 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::{
     admin::{self, Admin},
-    board_acls::{self, token_path},
+    board_acls::{self, BoardAcls, is_unconfirmed},
     cluster_settings,
     files::Files,
     fleet, key, nodes,
     orders::{self, Job},
-    remote, stages, table,
+    remote,
+    rotation::Rotation,
+    stages, table,
 };
 use crate::cli::{
     CommandKind, Spec,
+    client::ClientError,
     context::{Context, Failure, Outcome, single},
     flags,
     health::Snapshot,
@@ -43,7 +46,8 @@ pub(crate) const SPEC: Spec = Spec {
             The settings are signed with the private key for updates, and encrypted with the gossip key that the \
             cluster has now, or for a remote board with its token. All settings are replaced, so IMAGE must also have those that stay, such as the keys for \
             updates. For a board of `{cmd} device provision -cluster`, repeat that command with -keep-token, and pass \
-            -cluster here too.\n\n\
+            -cluster here too. After `{cmd} device provision -rotate`, it deletes the old token once the board has kept \
+            the new one.\n\n\
             An image made with -remote converts a gossiping board into a remote one. An image without it converts the \
             board back, and gives it the gossip key.\n\n\
             With -each, all boards of a table get the images that `{cmd} device provision -each` has written into \
@@ -83,10 +87,51 @@ struct Image {
     bytes: Vec<u8>,
     /// The board's name with them, if that is another one.
     next_name: Option<String>,
-    /// The token that the board has now.
-    token: String,
+    /// The tokens that the board may have now, the most likely one first. There is at least one.
+    tokens: Vec<String>,
+    rotation: Option<Rotation>,
+    /// The attempt of the last order.
+    sent: Cell<Option<u32>>,
+    /// The last attempt that was encrypted with a wrong token, while another one was left.
+    misdirected: Option<u32>,
     /// Whether the board is remote now, so that its token encrypts the image.
     is_remote: bool,
+}
+
+impl Image {
+    /// Goes on to the next token if the board cannot decrypt the last order. Returns whether it needs a new one for that.
+    fn try_other_token(&mut self, board: &Board) -> bool {
+        let refusal = board.metadata.filter(|it| it.status == Status::SettingsRefused(Refusal::OtherGossipKey));
+        let Some(attempt) = refusal.and_then(|it| it.attempt).filter(|it| Some(*it) == self.sent.get()) else {
+            return false;
+        };
+        if self.is_remote && self.misdirected != Some(attempt) && self.tokens.len() > 1 {
+            self.tokens.remove(0);
+            self.misdirected = Some(attempt);
+        }
+        self.misdirected == Some(attempt)
+    }
+
+    /// Finds out which tokens the board `name` may have. A new name comes with a new token, and so does a rotation.
+    fn read_tokens(&mut self, admin: &Admin, acls: &BoardAcls, name: &str) -> Result<(), String> {
+        let listed = acls.tokens_of(name);
+        let is_rotating = listed.iter().any(|token| is_unconfirmed(token));
+        if self.next_name.is_none() && listed.len() < 2 && !is_rotating {
+            return Ok(());
+        }
+        let tokens = match board_acls::read_tokens(acls, admin, name) {
+            Err(why) if is_rotating => return Err(format!("Error in {}: {why}", self.path)),
+            // If the right one is missing, a remote board refuses the order, and says so.
+            tokens => tokens.unwrap_or_default(),
+        };
+        let own = self.tokens.remove(0);
+        self.rotation = Rotation::of(&tokens, &own);
+        let secrets = tokens.iter().map(|token| admin::text(token, "SecretID"));
+        self.tokens = secrets.filter(|secret| *secret != own).map(str::to_owned).collect();
+        let is_new = self.next_name.is_some() || self.rotation.is_some();
+        self.tokens.insert(if is_new { self.tokens.len() } else { 0 }, own);
+        Ok(())
+    }
 }
 
 /// Settings on their way to boards.
@@ -109,8 +154,9 @@ impl Job for Configure {
         let find =
             |name: &str| nodes.get(name).map(|node| fleet::board(node, snapshot.findings_of(name))).unwrap_or_default();
         let board = |(name, image): (&String, &mut Image)| {
-            let old = find(name);
+            let mut old = find(name);
             image.is_remote = old.metadata.map_or(image.is_remote, |it| it.protection == Some(Protection::Remote));
+            old.has_other_token = image.try_other_token(&old);
             // Both names are members for a moment after each restart.
             let is_back = old.is_member && old.metadata.is_some_and(|it| it.status == Status::SettingsRolledBack);
             let is_there = |next: &Board| next.is_member && next.metadata.is_some();
@@ -131,8 +177,9 @@ impl Job for Configure {
         let sign = |signed: &[u8]| self.key.sign(signed).as_ref().try_into().expect("such a signature has 64 bytes");
         let mut order = [0; MAX_ORDER];
         let image = &self.images[board];
+        image.sent.set(Some(attempt));
         let key = match image.is_remote {
-            true => Key::new(&Keys::of(&image.token).settings_key()).expect("it has 32 bytes"),
+            true => Key::new(&Keys::of(&image.tokens[0]).settings_key()).expect("it has 32 bytes"),
             false => self.gossip,
         };
         let len = Parcel::encode(attempt, board, &image.bytes, (&key, nonce), sign, &mut order);
@@ -183,25 +230,46 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if images.values().any(|image| is_remote(&image.bytes)) {
         remote::check_servers(&admin.members()?)?;
     }
-    for (name, image) in images.iter_mut().filter(|(_, image)| image.next_name.is_some()) {
-        // A new name comes with a new token. If the old one cannot be read, a remote board refuses the order, and says so.
-        if let Some(token) = current_token(&admin, name) {
-            image.token = token;
+    // Other clusters have no ACLs, or the token may only send settings.
+    match board_acls::read(&admin) {
+        Ok(acls) => images.iter_mut().try_for_each(|(name, image)| image.read_tokens(&admin, &acls, name))?,
+        Err(ClientError::Status { status: 401 | 403, .. }) => {}
+        Err(error) => {
+            context.complain(&format!("Warning: no rotation of a token can end, because ACLs cannot be read: {error}"))
         }
     }
     let mut job = Configure { images, key, gossip, nonces: ring::rand::SystemRandom::new() };
-    orders::with_cluster(&admin.client, Err("Interrupted before any order was given".into()), async |cluster| {
-        let snapshot = cluster.whole_snapshot().await?;
-        job.check(context, matches, &snapshot, cluster.has_acls().await)?;
-        stages::overruled(matches, &plan.limits, job.images.len()).iter().for_each(|line| context.complain(line));
-        let mut rollout = Rollout::new(plan);
-        if flags::is_on(matches, "dry-run") {
-            return cluster.preview(context, &mut job, &mut rollout).await;
+    let mut rollout = Rollout::new(plan.clone());
+    let outcome =
+        orders::with_cluster(&admin.client, Err("Interrupted before any order was given".into()), async |cluster| {
+            let snapshot = cluster.whole_snapshot().await?;
+            job.check(context, matches, &snapshot, cluster.has_acls().await)?;
+            stages::overruled(matches, &plan.limits, job.images.len()).iter().for_each(|line| context.complain(line));
+            if flags::is_on(matches, "dry-run") {
+                return cluster.preview(context, &mut job, &mut rollout).await;
+            }
+            cluster.lock_or_fail(context, &job).await?;
+            let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
+            orders::report(context, &summary)
+        });
+    // This also follows a failure or an interruption, for the boards that are done.
+    let mut errors = Vec::new();
+    for (name, Image { path, rotation, .. }) in job.images.iter().filter(|_| !flags::is_on(matches, "dry-run")) {
+        match rotation {
+            Some(rotation) if rollout.has_kept(name) => {
+                errors.extend(rotation.finish(context, &admin, cluster.as_deref(), name, path).err());
+            }
+            Some(_) => context.complain(&format!("Warning: both tokens of {name} hold until this command succeeds")),
+            None => {}
         }
-        cluster.lock_or_fail(context, &job).await?;
-        let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
-        orders::report(context, &summary)
-    })?;
+    }
+    if outcome.is_err() {
+        errors.iter().for_each(|error| context.complain(error));
+    }
+    outcome?;
+    if !errors.is_empty() {
+        return Err(errors.join("\n").into());
+    }
     // Gossip would list converted boards as failed for days.
     let is_converted = |name: &str| job.images.get(name).is_some_and(|image| image.is_remote);
     if !flags::is_on(matches, "dry-run") && job.images.values().any(|image| image.is_remote) {
@@ -213,11 +281,6 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     }
     Ok(())
-}
-
-fn current_token(admin: &Admin, board: &str) -> Option<String> {
-    let token = admin.get(&token_path(board_acls::read(admin).ok()?.tokens_of(board).first()?)).ok()?;
-    Some(admin::text(&token, "SecretID").to_owned())
 }
 
 /// Reads an image. Returns it with the name that its board has now, which is `node` if that is given.
@@ -239,7 +302,19 @@ fn read(files: &mut Files<'_>, path: &str, node: Option<&str>) -> Result<(String
         return Err(format!("Error in {path}: it is too long, or the name of its board is"));
     }
     let next_name = Some(named).filter(|named| !named.is_empty() && *named != node);
-    Ok((node, Image { path: path.to_owned(), bytes, next_name, token, is_remote: false }))
+    Ok((
+        node,
+        Image {
+            path: path.to_owned(),
+            bytes,
+            next_name,
+            tokens: vec![token],
+            rotation: None,
+            sent: Cell::default(),
+            misdirected: None,
+            is_remote: false,
+        },
+    ))
 }
 
 /// Reads the image of each board of a table.

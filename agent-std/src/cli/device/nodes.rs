@@ -71,6 +71,17 @@ impl Nodes {
         }
     }
 
+    /// Like [`Nodes::kind`]. A stolen board that `has_token` must not prevent its replacement by the tags of a machine.
+    ///
+    /// # Errors
+    /// The node cannot be read.
+    pub fn owner(&self, admin: &Admin, name: &str, has_token: bool) -> Result<Option<NodeKind>, String> {
+        Ok(match self.registered_kind(admin, name)? {
+            Some(NodeKind::Member) if has_token => Some(NodeKind::Board),
+            registered => self.kind(name, registered),
+        })
+    }
+
     /// Returns a value of the node metadata in the catalog.
     pub fn meta(&self, name: &str, key: &str) -> Option<&str> {
         self.node(name)?["Meta"][key].as_str()

@@ -4,7 +4,11 @@ use std::collections::HashSet;
 
 use agent_base::name_case::fold;
 use agent_devices::{KEYS, LOCKS, SERVICE};
-use agent_embedded::update::StoreKey;
+use agent_embedded::{
+    provision::{MoreSettings, Settings},
+    registration::Registration,
+    update::StoreKey,
+};
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -56,6 +60,7 @@ pub(super) const STOCK_SERVICE: &str = "thermo";
 pub(super) const STOCK_KEY: &str = "thermo/message";
 
 /// What a board does besides registering its node and answering DNS queries.
+#[derive(Clone)]
 pub(super) struct Needs {
     /// The services that it registers.
     pub services: Vec<String>,
@@ -63,6 +68,17 @@ pub(super) struct Needs {
     pub keys: Vec<String>,
     /// The prefix of the keys with its releases. `None`: it takes no updates.
     pub firmware: Option<String>,
+}
+
+impl Needs {
+    /// Reads `-service` and `-watch-key`.
+    ///
+    /// # Errors
+    /// A value is invalid.
+    pub fn of_flags(matches: &ArgMatches) -> Result<Self, String> {
+        let keys = key_names(&flags::values(matches, "watch-key"))?;
+        Ok(Needs { services: service_names(matches)?, keys, firmware: None })
+    }
 }
 
 /// A rule of a policy.
@@ -135,6 +151,32 @@ pub(super) fn board_rules(node: &str, needs: Needs) -> [(&'static str, Vec<Rule>
     ]
 }
 
+/// Returns the rules for what the `firmware` does by itself, and for everything in the settings.
+///
+/// # Errors
+/// The image is damaged.
+pub(super) fn rules_of_image(name: &str, image: &[u8], firmware: &Needs) -> Result<Vec<Rule>, String> {
+    let settings = Settings::decode(image).map_err(|error| error.to_string())?;
+    let more = MoreSettings::decode(image).map_err(|error| error.to_string())?;
+    let mut needs = firmware.clone();
+    if needs.services.is_empty() {
+        needs.services.push(STOCK_SERVICE.to_owned());
+    }
+    if needs.services.iter().any(|service| service == STOCK_SERVICE) {
+        needs.keys.push(STOCK_KEY.to_owned());
+    }
+    let mut rest = settings.registrations;
+    while let Some((registration, behind)) = Registration::decode(rest) {
+        if let Registration::Service(service) = registration {
+            needs.services.push(service.name.to_owned());
+        }
+        rest = behind;
+    }
+    // Settings do not say which kind of board they are for.
+    needs.firmware = (!more.update_keys.is_empty()).then(|| StoreKey::Firmware.to_string());
+    Ok(board_rules(name, needs).into_iter().flat_map(|(_, rules)| rules).collect())
+}
+
 /// Returns the names of services, each once. One with capital letters needs the right in lower case, too.
 fn with_lower_case(services: &[String]) -> Vec<String> {
     let mut seen = HashSet::new();
@@ -157,7 +199,7 @@ pub(super) fn extend(policy: &str, rules: &[Rule]) -> String {
 ///
 /// # Errors
 /// One cannot be the name of a service.
-pub(super) fn service_names(matches: &ArgMatches) -> Result<Vec<String>, String> {
+fn service_names(matches: &ArgMatches) -> Result<Vec<String>, String> {
     let name = |given: &String| match given.trim() {
         name if name.is_empty() || name.contains([':', ',']) => Err(format!(
             "-service={given}: give the name of one service that the firmware registers. A service with a port of your \
@@ -172,7 +214,7 @@ pub(super) fn service_names(matches: &ArgMatches) -> Result<Vec<String>, String>
 ///
 /// # Errors
 /// One is empty.
-pub(super) fn key_names(given: &[String]) -> Result<Vec<String>, String> {
+fn key_names(given: &[String]) -> Result<Vec<String>, String> {
     let name = |key: &String| match key.strip_prefix('/').unwrap_or(key) {
         "" => Err("-watch-key needs the name of a key".to_owned()),
         key => Ok(key.to_owned()),

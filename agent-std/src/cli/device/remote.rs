@@ -1,10 +1,16 @@
 //! The settings of remote boards: their heartbeat interval, and the servers that they call.
 
-use agent_base::{feature::Feature, go_duration::parse_duration, model::HealthCheck, url::escape_path};
+use agent_base::{
+    feature::Feature,
+    go_duration::parse_duration,
+    model::{CRITICAL, HealthCheck},
+    url::escape_path,
+};
 use agent_embedded::provision::{Ports, Settings};
 use agent_health::remote::Remote;
 
 use super::admin::{Admin, Member};
+use crate::cli::client::ClientError;
 
 /// Bytes of the longest host name that firmware looks up.
 const MAX_HOST: usize = 64;
@@ -74,8 +80,19 @@ pub fn seeds(admin: &Admin, servers: &[&Member]) -> Result<Vec<String>, String> 
     Ok(servers.iter().map(|server| format!("{}:{}", server.addr, server.tag("port"))).collect())
 }
 
-/// Returns the status of the node `name`, if it is a remote board. This is only for warnings, so errors count as `None`.
-pub fn status(admin: &Admin, name: &str) -> Option<String> {
-    let checks: Vec<HealthCheck> = admin.list(&format!("/v1/health/node/{}", escape_path(name)), &[]).ok()?;
-    checks.into_iter().find(|check| Remote::of(check).is_some()).map(|check| check.status)
+/// Whether the node `name` is a remote board that still sends heartbeats.
+///
+/// # Errors
+/// See [`status`].
+pub fn is_live(admin: &Admin, name: &str) -> Result<bool, ClientError> {
+    Ok(status(admin, name)?.is_some_and(|status| status != CRITICAL))
+}
+
+/// Returns the status of the node `name`, if it is a remote board.
+///
+/// # Errors
+/// Its checks cannot be read.
+pub fn status(admin: &Admin, name: &str) -> Result<Option<String>, ClientError> {
+    let checks: Vec<HealthCheck> = admin.list(&format!("/v1/health/node/{}", escape_path(name)), &[])?;
+    Ok(checks.into_iter().find(|check| Remote::of(check).is_some()).map(|check| check.status))
 }

@@ -9,10 +9,10 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
-    admin::Admin,
+    admin::{Admin, text},
     board_acls,
     nodes::{Nodes, carry_out},
-    setup, sleeping,
+    revoked, setup, sleeping,
 };
 use crate::cli::{
     CommandKind, Spec,
@@ -109,6 +109,11 @@ fn remove_board(
     let Removal { tokens, node, policy, outcome } =
         Removal::new(nodes.found(name), is_board, registered, acls.as_ref()).ok_or_else(missing)?;
     let is_emulated = cluster.map_or(Ok(false), |cluster| setup::switch_off(cluster, name))?;
+    if let Some(acls) = &acls {
+        for token in board_acls::read_tokens(acls, admin, name).map_err(|why| format!("Error: {why}"))? {
+            revoked::record(context, admin, cluster, name, text(&token, "SecretID"));
+        }
+    }
     carry_out(admin, tokens.iter().chain(&node))?;
     cluster.map_or(Ok(()), |cluster| setup::forget(cluster, name))?;
     carry_out(admin, &policy)?;

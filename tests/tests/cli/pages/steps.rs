@@ -145,6 +145,8 @@ const BACKUPS: Part = Part {
         ("", ShowsInstead("client-1", "lictor kv get -token-file=token/management-token app/port", "81")),
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
+        ("", Instead(ONE, "mkdir -p boards cluster/boards.d")),
+        ("lictor device restore", Shows("server-1", "Boards restored: 0")),
         ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),
         ("lictor snapshot inspect", Runs(ONE)),
         ("lictor snapshot restore", Runs(ONE)),

@@ -55,7 +55,15 @@ pub(super) async fn remove(api: &Api, ask: &ApiRequest) -> Result {
         false => None,
     };
     let removal = Removal::new(found, is_board, registered, acls.as_ref());
-    let removal = removal.ok_or_else(|| HttpError::bad(format!("There is no board {name}")))?;
+    let mut removal = removal.ok_or_else(|| HttpError::bad(format!("There is no board {name}")))?;
+    let mut records = Vec::new();
+    // Lists have no secrets. A token that cannot be read is still deleted.
+    for Step { path, .. } in &removal.tokens {
+        let answer = api.ask_own(Method::GET, path, &ask.token, <_>::default()).await;
+        let token: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        records.extend(token["SecretID"].as_str().map(|secret| Step::record_revoked(name, secret)));
+    }
+    removal.tokens.splice(..0, records);
     if let Some(step) = removal.steps().find(|step| api.options.blocks(&step.path) && !step.may_be_denied) {
         return Err(HttpError::new(403, format!("http_config.block_endpoints forbids {}", step.doing)));
     }
