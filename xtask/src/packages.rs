@@ -66,6 +66,8 @@ pub const APPRISE: [Package; 3] = [
 pub const IP: Package = Package { name: "iproute2", provides: "ip" };
 /// The NAT router in front of remote boards.
 pub const NFT: Package = Package { name: "nftables", provides: "nft" };
+/// The load balancer in front of their servers.
+pub const HAPROXY: Package = Package { name: "haproxy", provides: "/usr/sbin/haproxy" };
 
 /// PostgreSQL with Patroni, which keeps its cluster in Consul.
 pub const PATRONI: [Package; 3] = [

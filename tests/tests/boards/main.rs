@@ -20,6 +20,8 @@ mod fleet;
 #[cfg(feature = "long")]
 mod hardware;
 #[cfg(feature = "long")]
+mod load_balancer;
+#[cfg(feature = "long")]
 mod nucleo;
 #[cfg(feature = "long")]
 mod pico;
@@ -55,6 +57,8 @@ mod setup;
 mod site;
 #[cfg(feature = "long")]
 mod templates;
+#[cfg(feature = "long")]
+mod token_rotation;
 mod tutorial;
 #[cfg(feature = "long")]
 mod tutorial_package;

@@ -185,6 +185,11 @@ fn boards_stay_healthy_if_the_nat_forgets_its_mappings_between_heartbeats() {
         // Each board needs a new connection within each deadline, and at most one for each heartbeat.
         let made = site.nat.mappings()? - before;
         wait::check((4..=28).contains(&made), || format!("{made} new mappings"))?;
+        let status = site.cluster.manage(&["status"])?;
+        wait::check(status.contains("sooner than its heartbeat of 10 s"), || status.clone())?;
+        for _ in 0..3 {
+            site.cluster.manage(&["device", "identify", QEMU.0])?;
+        }
         site.follows_checks(boards)
     });
 }

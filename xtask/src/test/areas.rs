@@ -129,6 +129,10 @@ pub const MODULES: &[Module] = &[
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "templates", area: Boards, seconds: 2400, alone: false, long: true },
+    // It waits for a heartbeat deadline.
+    Module { name: "load_balancer", area: Boards, seconds: 240, alone: false, long: true },
+    // It sends settings to an emulated Pico three times.
+    Module { name: "token_rotation", area: Boards, seconds: 400, alone: false, long: true },
     module("flash_tools", Boards, 5),
     module("readme", Boards, 50),
     module("remote_networks", Boards, 30),

@@ -107,6 +107,7 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
     if long && runs(Area::Boards) {
         packages::ensure(&packages::WINE)?;
         packages::ensure(&packages::C_FIRMWARE)?;
+        packages::ensure(&[packages::HAPROXY])?;
     }
     if runs(Area::Boards) {
         packages::ensure(&packages::C_TESTS)?;

@@ -465,6 +465,9 @@ pub const PARTS: &[Part] = &[
             ("lictor {", Writes(ONE, "/etc/lictor/remote.hcl")),
             ("", Stops("lictor agent")),
             ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("listen boards", Skips("the test `load_balancer` runs HAProxy with it")),
+            ("lictor device provision", Skips("the test `token_rotation` runs it with an emulated board")),
+            ("lictor device configure", Skips(UPDATES)),
             ("lictor device provision", Skips(UPDATES)),
             ("lictor device configure", Skips(UPDATES)),
             (

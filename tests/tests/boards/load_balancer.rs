@@ -1,0 +1,121 @@
+//! Remote boards behind NAT reach three servers through HAProxy, with the settings of the manual.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{IpAddr, Ipv4Addr, TcpStream},
+    process::Command,
+    time::Duration,
+};
+
+use agent_tests::{
+    Result,
+    c_device::run,
+    dns::{self, Record, RecordType},
+    nat::{GATEWAY, Nat, private, public},
+    pages::blocks,
+    peers::root,
+    process::Process,
+    qemu::{Board, LM3S6965EVB, Network},
+    secure_cluster::{SecureCluster, Server},
+    subject::Program,
+    wait,
+};
+use serde_json::json;
+
+/// For an emulator on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// A silent board is critical 70 s after its last heartbeat, or after an election.
+const PAST_DEADLINE: Duration = Duration::from_secs(100);
+/// That of the manual. The datacenter is a namespace of its own, so it is free.
+const BOARD_PORT: u16 = 8304;
+const BALANCER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 99);
+const HOSTS: [u8; 2] = [10, 11];
+
+#[test]
+fn boards_leave_a_server_without_a_leader_with_roundrobin() {
+    in_datacenter("roundrobin");
+}
+
+#[test]
+fn boards_leave_a_server_without_a_leader_with_leastconn() {
+    in_datacenter("leastconn");
+}
+
+#[test]
+fn boards_leave_a_server_without_a_leader_with_source() {
+    in_datacenter("source");
+}
+
+/// Nothing can be downloaded there, so all programs are built before.
+fn in_datacenter(method: &str) {
+    Program::Lictor.program().unwrap();
+    LM3S6965EVB.firmware();
+    let nat = Nat::new(1).unwrap();
+    nat.datacenter.inside(|| cut_off_a_server(&nat, method)).unwrap();
+}
+
+fn cut_off_a_server(nat: &Nat, method: &str) -> Result<()> {
+    let lictor = json!({"board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))]});
+    let mut cluster = SecureCluster::create(3, &[], &json!({"lictor": lictor, "performance": {"raft_multiplier": 3}}))?;
+    cluster.enable_acls()?;
+    let addresses = [1, 2, 3].map(|host| cluster.network.address(host));
+    let _balancer = start_balancer(&cluster, method, addresses)?;
+    nat.forward(public(1), BALANCER.into())?;
+    let _boards = HOSTS.into_iter().map(|host| start_board(nat, &cluster, host)).collect::<Result<Vec<_>>>()?;
+    wait::until("all boards in DNS", TIMEOUT, || cluster.servers.iter().try_for_each(resolves))?;
+
+    let connections =
+        run(Command::new("ss").args(["-Htn", "state", "established", &format!("sport = :{BOARD_PORT}")]))?;
+    let has_board = |address: &IpAddr| connections.contains(&format!("{address}:{BOARD_PORT}"));
+    let lost = addresses.iter().position(has_board).ok_or("no server has a board")?;
+    let (address, other, third) = (addresses[lost], (lost + 1) % 3, (lost + 2) % 3);
+    let peers = format!("{{ {}, {} }}", addresses[other], addresses[third]);
+    let rules = format!("ip saddr {address} ip daddr {peers} drop; ip saddr {peers} ip daddr {address} drop;");
+    run(Command::new("nft")
+        .arg(format!("table ip cut {{ chain all {{ type filter hook input priority 0; {rules} }}; }}")))?;
+    wait::until("an answer of the others", TIMEOUT, || resolves(&cluster.servers[other]))?;
+    wait::holds("all boards in DNS", PAST_DEADLINE, || resolves(&cluster.servers[other]))?;
+    wait::check(TcpStream::connect((address, BOARD_PORT)).is_err(), || "the port is open".into())?;
+
+    run(Command::new("nft").arg("delete table ip cut"))?;
+    wait::until("the port to open again", TIMEOUT, || Ok(TcpStream::connect((address, BOARD_PORT))?))?;
+    let log = cluster.servers[other].process.log();
+    wait::check(!log.contains("handshake not finished"), || format!("the balancer's checks are logged: {log}"))
+}
+
+fn start_balancer(cluster: &SecureCluster, method: &str, servers: [IpAddr; 3]) -> Result<Process> {
+    let page = fs::read_to_string(root().join("docs/remote-boards.md"))?;
+    let block = blocks(&page).into_iter().find(|block| block.language.as_deref() == Some("haproxy"));
+    let mut config = block.ok_or("the manual has no settings for HAProxy")?.text;
+    let own = (1..).zip(servers).map(|(number, address)| (format!("10.0.0.{number}:"), format!("{address}:")));
+    let changes = [("bind :", format!("bind {BALANCER}:")), ("balance leastconn", format!("balance {method}"))];
+    for (printed, used) in own.chain(changes.map(|(printed, used)| (printed.to_owned(), used))) {
+        wait::check(config.contains(&printed), || format!("the manual lacks {printed:?}"))?;
+        config = config.replace(&printed, &used);
+    }
+    fs::write(cluster.path("haproxy.cfg"), config)?;
+    let mut haproxy = Command::new("/usr/sbin/haproxy");
+    haproxy.args(["-db", "-n", "100", "-f"]).arg(cluster.path("haproxy.cfg"));
+    let mut process = Process::start("haproxy", haproxy, &cluster.path("haproxy.log"))?;
+    wait::until("HAProxy to listen", TIMEOUT, || {
+        process.check_running()?;
+        Ok(TcpStream::connect((BALANCER, BOARD_PORT))?)
+    })?;
+    Ok(process)
+}
+
+fn start_board(nat: &Nat, cluster: &SecureCluster, host: u8) -> Result<Board> {
+    let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
+    let file = format!("board-{host}.json");
+    fs::write(cluster.path(&file), json!({"name": format!("board-{host}"), "network": network}).to_string())?;
+    let image = cluster.provision(&file, &["-remote", "-heartbeat=10s"])?;
+    Ok(Board::start_with_page(&LM3S6965EVB, host, Network::Cable(nat.lan.plug()?.1), &image))
+}
+
+fn resolves(server: &Server) -> Result<()> {
+    let records = dns::ask(server.dns, "thermo.service.consul", RecordType::A)?.records;
+    let found: BTreeSet<Ipv4Addr> =
+        records.into_iter().filter_map(|record| if let Record::A(ip) = record { Some(ip) } else { None }).collect();
+    wait::check(found == HOSTS.map(private).into(), || format!("DNS has {found:?}"))
+}
