@@ -73,7 +73,7 @@ fn cut_off_a_server(nat: &Nat, method: &str) -> Result<()> {
     let peers = format!("{{ {}, {} }}", addresses[other], addresses[third]);
     let rules = format!("ip saddr {address} ip daddr {peers} drop; ip saddr {peers} ip daddr {address} drop;");
     run(Command::new("nft")
-        .arg(format!("table ip cut {{ chain all {{ type filter hook input priority 0; {rules} }}; }}")))?;
+        .arg(format!("table ip cut {{ chain cut {{ type filter hook input priority 0; {rules} }}; }}")))?;
     wait::until("an answer of the others", TIMEOUT, || resolves(&cluster.servers[other]))?;
     wait::holds("all boards in DNS", PAST_DEADLINE, || resolves(&cluster.servers[other]))?;
     wait::check(TcpStream::connect((address, BOARD_PORT)).is_err(), || "the port is open".into())?;
