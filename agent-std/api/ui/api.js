@@ -16,6 +16,8 @@ export const agent = {
   /** Whether write buttons are hidden: the settings say so, or the agent has refused a change from this address. */
   readOnly: 'readOnly' in about,
   hasAcls: 'acls' in about,
+  /** Why the token may not silence alerts. Empty if it may, or if that is not known. */
+  cannotSilence: '',
 };
 
 /** A response with an error status. The status is 0 if there was no response. */

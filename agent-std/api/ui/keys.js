@@ -6,7 +6,7 @@ import { dialog } from './parts.js';
 import { say } from './text.js';
 
 /** @type {Record<string, string>} */
-const PAGES = { o: 'overview', s: 'services', n: 'nodes', b: 'boards', d: 'devices', i: 'intentions', k: 'kv' };
+const PAGES = { o: 'overview', s: 'services', n: 'nodes', b: 'boards', d: 'devices', h: 'history', a: 'alerts', i: 'intentions', k: 'kv' };
 
 /** @param {{go: (page: string) => void}} actions */
 export function shortcuts({ go }) {

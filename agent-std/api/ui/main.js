@@ -4,7 +4,7 @@ import { Failure, agent, applyTheme, call, chosen, isAnonymous, onTokenChange, t
 import { h, render } from './dom.js';
 import { shortcuts } from './keys.js';
 import { follow, isCrowded } from './live.js';
-import { announce, attempt, logIn, manual, path } from './parts.js';
+import { announce, attempt, denials, logIn, manual, path } from './parts.js';
 import { moment, say, span, titles } from './text.js';
 import { failed, notice } from './states.js';
 import { find, load, names } from './routes.js';
@@ -168,7 +168,7 @@ function open(keep, written) {
   }
 }
 
-/** Finds out which of the rare pages have content, also after a login or a failed request. @param {any} [data] of the page */
+/** Finds out which of the rare pages have content, and whether the token may silence alerts, also after a login or a failed request. @param {any} [data] of the page */
 function updateMenu(data) {
   const note = (/** @type {string} */ name, /** @type {boolean} */ isFilled) => {
     filled[isFilled ? 'add' : 'delete'](name);
@@ -180,6 +180,11 @@ function updateMenu(data) {
   const key = `${view.dc} ${token.get()}`;
   if (probed.key === key && Date.now() - probed.at < MENU) return;
   const own = (probed = { key, at: Date.now() });
+  denials(view, [['on_call']]).then(([why]) => {
+    if (own !== probed || agent.cannotSilence === why) return;
+    agent.cannotSilence = why;
+    draw();
+  });
   for (const name of RARE) {
     read(`internal/ui/list/${name === 'intentions' ? 'mesh' : name}`, { limit: 1, stale: '1' }).then(({ Total: total, Enabled: enabled, Hidden: hidden }) => {
       // An answer that ACLs have filtered does not prove that there is nothing.
@@ -243,7 +248,18 @@ function identify(change) {
 /** Opens the page again without anything that was read before, because another token may not read it. */
 function forget() {
   undo = undefined;
+  agent.cannotSilence = '';
+  probed.at = 0;
   open(false, true);
+  readDatacenters();
+}
+
+/** From another machine, even this may need a token. */
+function readDatacenters() {
+  call('catalog/datacenters').then(({ value }) => {
+    datacenters = value;
+    draw();
+  }, () => {});
 }
 
 const mayLeave = () => !view.local.changed || confirm(say.unsaved);
@@ -274,7 +290,7 @@ function header() {
     all.length > 1
       ? h('select', { 'aria-label': 'Datacenter', onchange: choose }, all.map((name) => h('option', { key: name, value: name, selected: name === view.dc }, name)))
       : h('strong', { class: 'dc' }, view.dc),
-    h('nav', { 'aria-label': 'Pages' }, entry('overview'), entry('services'), entry('nodes'), RARE.map((name) => (filled.has(name) || page.menu === name) && entry(name)), entry('kv'), (token.get() || page.menu === 'acls') && entry('acls')),
+    h('nav', { 'aria-label': 'Pages' }, entry('overview'), entry('services'), entry('nodes'), RARE.map((name) => (filled.has(name) || page.menu === name) && entry(name)), entry('history'), entry('alerts'), entry('kv'), (token.get() || page.menu === 'acls') && entry('acls')),
     h('form', { role: 'search', onsubmit: findAll }, h('input', { type: 'search', name: 'text', maxlength: 256, onfocus: suggest, placeholder: titles.search, 'aria-label': titles.search, autocomplete: 'off', role: 'combobox', 'aria-expanded': `${Boolean(results)}`, 'aria-controls': 'results', 'aria-autocomplete': 'list' }), results),
     h('span', { class: 'connection' }, agent.readOnly && h('span', { class: 'dim' }, say.readOnly, ' '), connection()),
     h('a', { href: link(['settings']), 'aria-current': page.menu === 'settings' && 'page' }, titles.settings),
@@ -380,7 +396,7 @@ function draw() {
   const text = state.failure?.message ?? '';
   view.refused = state.failure?.status === 403;
   view.frozen = state.failure?.status !== 0 && !text.includes('No known Consul servers') && (Boolean(leaderless) || state.answer?.leader === false || text.includes('No cluster leader'));
-  render(root, header(), h('main', { id: 'main', tabindex: '-1', key: `${opened}` }, page.up && path(page.up), h('h1', null, page.title), undoNotice(), view.local.missing, problem(), content()), h('footer', null, `Lictor ${agent.version} on ${agent.node}`));
+  render(root, header(), h('main', { id: 'main', tabindex: '-1', key: `${opened}` }, page.up && path(page.up), h('h1', null, page.title), undoNotice(), view.local.missing, view.local.outcome, problem(), content()), h('footer', null, `Lictor ${agent.version} on ${agent.node}`));
   if (arrives) {
     arrives = false;
     // Move the focus to the new content, because browsers only do this for pages that they load themselves. The menu of
@@ -421,7 +437,4 @@ applyTheme();
 shortcuts({ go: (name) => go(link([view.dc, name])) });
 open();
 setTimeout(watchLeader, 1000);
-call('catalog/datacenters').then(({ value }) => {
-  datacenters = value;
-  draw();
-}, () => {});
+readDatacenters();

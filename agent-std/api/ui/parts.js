@@ -80,7 +80,7 @@ export function troubles(rows, view) {
   /** @type {Map<string, string[]>} */
   const all = new Map();
   for (const { Name: name, Findings: texts } of rows) for (const text of texts ?? []) all.set(text, [...(all.get(text) ?? []), name]);
-  return [...all].map(([text, names]) => h('p', { class: 'notice', key: `trouble ${text}` }, names.slice(0, NAMES).map((name, at) => [at > 0 && ', ', h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name))]), names.length > NAMES && say.others(names.length - NAMES), ': ', text));
+  return [...all].map(([text, names]) => h('p', { class: 'notice', key: `trouble ${text}` }, names.slice(0, NAMES).map((name, at) => [at > 0 && ', ', h('a', { key: name, href: view.link([view.dc, 'nodes', name]) }, short(name))]), names.length > NAMES && say.others(names.length - NAMES), ': ', prose(text)));
 }
 
 /** A name, cut off if it is very long. @param {string} text */
@@ -97,12 +97,18 @@ export function output(text) {
   return h('div', { class: 'output' }, part(text.slice(0, OUTPUT).trimEnd()), rest && h('details', null, h('summary', null, 'more'), part(rest)));
 }
 
+/** A text that the agent has written for terminals. Advice that a page replaces is changed, and other commands are set as code. @param {string} text */
+export const prose = (text) => say.advice.reduce((text, [command, words]) => text.replace(command, words), text).split('`').map((part, at) => (at % 2 ? h('code', null, part) : part));
+
 /** Number of lines, and of characters, of an output in a table. */
 const LINES = 2;
 const BRIEF = 240;
+/** Lictor's own texts are shorter than this, and are shown whole. */
+const OWN = 600;
 
-/** The beginning of an output, with a button that shows all of it. @param {import('./main.js').View} view @param {string} key @param {string} text */
-export function brief(view, key, text) {
+/** The beginning of an output, with a button that shows all of it. @param {import('./main.js').View} view @param {string} key @param {string} text @param {boolean} [isOwn] whether Lictor has written it, and no check */
+export function brief(view, key, text, isOwn) {
+  if (isOwn && text.length <= OWN) return h('span', { class: 'told' }, prose(text));
   const all = text.trim();
   const first = all.split('\n').slice(0, LINES).join('\n').slice(0, BRIEF);
   /** @type {Set<string>} */
@@ -288,7 +294,7 @@ export function changes(view, all, what, first) {
   /** @type {Set<string>} */
   const open = (view.local.open ??= new Set());
   const rows = joined(all).flatMap((some) => [some, ...(open.has(key(some)) ? some.map((one) => [one]) : [])]);
-  const button = (/** @type {Change[]} */ some) => {
+  const unfold = (/** @type {Change[]} */ some) => {
     const toggle = () => {
       if (!open.delete(key(some))) open.add(key(some));
       view.draw();
@@ -306,8 +312,8 @@ export function changes(view, all, what, first) {
       return [
         h('time', { datetime: new Date(one.UnixMillis).toISOString(), title: exact(one.UnixMillis) }, moment(one.UnixMillis, now)),
         what && what(one),
-        text ? [status('warning', text), ' ', button(some)] : h('span', { class: 'change' }, one.From ? [named(one, one.From), ' → '] : h('span', { class: 'dim' }, 'registered '), named(one, one.To)),
-        one.From ? brief(view, key(some), one.Output || '–') : '',
+        text ? [status('warning', text), ' ', unfold(some)] : h('span', { class: 'change' }, one.From ? [named(one, one.From), ' → '] : h('span', { class: 'dim' }, 'registered '), named(one, one.To)),
+        one.From ? brief(view, key(some), one.Output || '–', one.CheckID === ALIVE) : '',
       ].filter((cell) => cell !== undefined);
     },
     { class: what ? 'changes named' : 'changes' },
@@ -352,8 +358,8 @@ export function announce(text, rare) {
 export const historyNote = (kept) => h('p', { class: 'dim note' }, kept ? say.kept : say.noHistory);
 
 /** Buttons that take something away, and those that finish a form. They look different from all others. */
-const DANGER = /^(Delete|Deregister|End$|Force leave)/;
-const MAIN = /^(Create|Import$|Log in|Save$|Silence$)/;
+const DANGER = /^(Delete|Deregister|End$|Force leave|Remove)/;
+const MAIN = /^(Create|Import$|Log in|Save|Silence$)/;
 /** The class of a button with this label. @param {string} label */
 export const look = (label) => (DANGER.test(label) ? 'danger' : MAIN.test(label) ? 'main' : undefined);
 
@@ -397,11 +403,35 @@ export async function attempt(label, act, view) {
     // The agent answers this if `http_config.allow_write_http_from` does not include this computer.
     agent.readOnly ||= status === 403 && message === 'Access is restricted';
     const why = status ? [right ? say.lacks(right) : say.failed(status), ' ', h('code', null, message)] : status === 0 ? say.lostLong : message;
-    const asksToken = status === 403 && isAnonymous();
     view.draw();
-    if ((await dialog(label, h('p', null, why), asksToken ? ['Log in', 'Close'] : ['Close'])) === 'Log in') logIn(view);
+    await explain(label, why, view, status === 403);
   }
 }
+
+/** Says why something was not done. @param {string} label @param {any} why @param {import('./main.js').View} view @param {boolean} isDenied */
+async function explain(label, why, view, isDenied) {
+  if ((await dialog(label, h('p', null, why), isDenied && isAnonymous() ? ['Log in', 'Close'] : ['Close'])) === 'Log in') logIn(view);
+}
+
+/**
+ * Returns for each action why the token may not do it. The text is empty if it may, or if that is not known.
+ * @param {import('./main.js').View} view @param {string[][][]} actions each with the resources that it writes, and their names
+ */
+export async function denials(view, ...actions) {
+  const body = actions.flat().map(([Resource, Segment = '']) => ({ Resource, Segment, Access: 'write' }));
+  const answers = agent.hasAcls && !agent.readOnly ? await view.read('internal/acl/authorize', {}, { method: 'POST', body }).catch(() => []) : [];
+  return actions.map((rights) => {
+    const lacking = answers.splice(0, rights.length).filter((/** @type {any} */ one) => !one.Allow);
+    return lacking.length ? say.lacks(lacking.map((/** @type {any} */ one) => say.right(one.Resource, one.Segment)).join(' and ')) : '';
+  });
+}
+
+/**
+ * A button that changes something. There is none in read-only pages. One that cannot be used says why, also on a touch screen.
+ * @param {string} label @param {string} why it cannot be used, or an empty text @param {() => void} click @param {import('./main.js').View} view @param {Record<string, any>} [props]
+ */
+export const button = (label, why, click, view, props) =>
+  !agent.readOnly && h('button', { type: 'button', key: label, class: look(label), disabled: view.frozen || view.local.busy, 'aria-disabled': Boolean(why) && 'true', title: why || undefined, onclick: why ? () => explain(label, why, view, true) : click, ...props }, label);
 
 /** Asks for a token. @param {import('./main.js').View} view */
 export async function logIn(view) {
@@ -420,14 +450,14 @@ export async function logIn(view) {
  * @param {(typed: string) => Promise<any>} act
  * @param {import('./main.js').View} view
  * @param {string} [field] label of a text that the user may type
+ * @param {string} [why] it cannot be used
  */
-export function action(label, question, act, view, field) {
-  if (agent.readOnly) return null;
+export function action(label, question, act, view, field, why = '') {
   const click = async () => {
     let typed = '';
     const input = field && h('p', null, h('label', null, field, ' ', h('input', { class: 'wide', autocomplete: 'off', oninput: (/** @type {any} */ event) => (typed = event.target.value) })));
     if ((await dialog(label, [h('p', null, question), input], [label, 'Cancel'])) !== label) return;
     await attempt(label, () => act(typed), view);
   };
-  return h('button', { type: 'button', class: look(label), onclick: click, disabled: view.frozen, key: label }, label);
+  return button(label, why, click, view);
 }

@@ -13,10 +13,13 @@ import service from './page/service.js';
 /** Modules that are only loaded when a page needs them. @type {Record<string, () => Promise<any>>} */
 const LATER = {
   acls: () => import('./later/acls.js'),
+  alerts: () => import('./later/alerts.js'),
+  board: () => import('./later/board.js'),
   boards: () => import('./later/boards.js'),
   bulk: () => import('./later/bulk.js'),
   devices: () => import('./later/devices.js'),
   folder: () => import('./later/folder.js'),
+  history: () => import('./later/history.js'),
   intentions: () => import('./later/intentions.js'),
   key: () => import('./later/key.js'),
   queries: () => import('./later/queries.js'),
@@ -24,6 +27,7 @@ const LATER = {
   sessions: () => import('./later/sessions.js'),
   settings: () => import('./later/settings.js'),
   suggest: () => import('./later/suggest.js'),
+  watch: () => import('./later/watch.js'),
 };
 /** The loaded ones. @type {Record<string, any>} */
 const loaded = {};
@@ -67,9 +71,12 @@ export function find(view) {
     case 'acls':
       return later(view, 'acls', titles.acls, (make) => make(view, name, rest.join('/')));
     case 'intentions':
+    case 'watch':
       return later(view, kind, titles[kind], (make) => make(view, name));
+    case 'alerts':
     case 'boards':
     case 'devices':
+    case 'history':
     case 'queries':
     case 'search':
     case 'sessions':

@@ -1,5 +1,5 @@
 // All sentences and messages of the web UI, and the formats of its times and numbers. Short labels, such as “Delete…” or the
-// heads of a table, stay in the modules that show them.
+// heads of a table, stay in the modules that show them. `later/actions.js` has the texts of the actions that are loaded late.
 
 const number_ = new Intl.NumberFormat('en');
 const clock = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
@@ -56,6 +56,9 @@ export const titles = {
   nodes: 'Nodes',
   boards: 'Boards',
   devices: 'Devices',
+  history: 'History',
+  alerts: 'Alerts',
+  watch: 'Watch a URL or port',
   intentions: 'Intentions',
   intention: 'Intention',
   kv: 'Keys',
@@ -102,8 +105,9 @@ export const say = {
   noPath: (/** @type {string} */ dc) => `The datacenter ${dc} cannot be reached from here.`,
   forbidden: 'Permission denied: your token may not read this.',
   lacks: (/** @type {string} */ right) => `This needs a token with the permission ${right}.`,
+  right: (/** @type {string} */ resource, name = '') => (resource === 'on_call' ? 'on_call:write or operator:write' : `${resource}:write${name && ` on ${name}`}`),
   remoteFrom: (/** @type {string} */ source) => `remote from ${source}`,
-  remember: 'Remember on this computer',
+  remember: 'Remember on this device',
   notLoggedIn: 'You are not logged in, so you only see what the anonymous token may read.',
   unseen: 'Your token cannot read anything in this datacenter. Log in with another one.',
   logIn: 'ACLs are on: log in with the secret ID of a token.',
@@ -116,6 +120,8 @@ export const say = {
   // All pages.
   unsaved: 'Discard your unsaved changes?',
   done: (/** @type {string} */ action) => `${action}: done`,
+  /** The agent's advice for terminals, and what a page says instead. */
+  advice: [['`lictor history` lists all, and `', '`'], ['remove it with `lictor device remove`', 'remove it on its page'], ['`lictor notify test` on that server', 'A test message from the page Alerts of that server']],
   copied: 'Copied',
   selected: 'Selected: copy it with the keyboard',
   shortcuts: [
@@ -125,6 +131,8 @@ export const say = {
     ['g then n', 'nodes'],
     ['g then b', 'boards'],
     ['g then d', 'devices'],
+    ['g then h', 'history'],
+    ['g then a', 'alerts'],
     ['g then i', 'intentions'],
     ['g then k', 'keys'],
     ['↑ ↓', 'in a table: the row above or below'],
@@ -149,7 +157,7 @@ export const say = {
     [critical && `${counted(critical, 'node')} critical`, warning && `${counted(warning, 'node')} with warnings`, unknown && `${counted(unknown, 'node')} unknown`].filter(Boolean).join(', ') || 'no problems',
   worst: (/** @type {string} */ time, /** @type {string} */ what) => `Peak at ${time}: ${what}. Select a time for details.`,
   chooseTime: 'Time',
-  noChangesThen: 'No changes are stored for this time.',
+  wholeHistory: 'Open the history',
   allProblems: 'Show all',
 
   // Checks, services and nodes.
@@ -210,8 +218,12 @@ export const say = {
   historyFailed: 'The history cannot be read:',
   noEvents: 'No problem, restart or OTA update is recorded.',
   completeSince: (/** @type {string} */ time) => `This history is complete since ${time}.`,
-  moreHistory: (/** @type {number} */ count) => `These are the latest ${number(count)} entries. “lictor history” shows more.`,
-  period: (/** @type {number} */ days) => `Availability, ${days === 1 ? '24 hours' : `${days} days`}`,
+  moreHistory: (/** @type {number} */ count) => `These are the latest ${number(count)} entries. A shorter range shows earlier ones.`,
+  days: (/** @type {number} */ days) => (days === 1 ? '24 hours' : `${days} days`),
+  slices: /** @type {Record<string, string>} */ ({ d: 'down', w: 'with a problem', m: 'in maintenance', '?': 'unknown', u: 'up' }),
+  allSites: 'All sites',
+  noEntriesThen: 'Nothing is recorded that matches.',
+  badRange: 'The range must end after it begins.',
   ofKnown: 'of the known time',
   parts: /** @type {Record<string, string>} */ ({ Up: 'up', Down: 'down', Planned: 'in maintenance', Unknown: 'unknown' }),
   soFar: (/** @type {string} */ time) => `${time} so far`,
@@ -228,16 +240,14 @@ export const say = {
   // Boards and devices.
   neverJoined: 'never joined',
   keepsRestarting: 'keeps restarting',
-  restart: 'Restart it:',
-  identify: 'Blink its LED, to find it:',
-  logs: 'Print its latest log lines, also those before its last restart. This needs the ELF file of its firmware:',
+  logs: 'Only the ELF file of its firmware can decode a board’s log. This prints its latest lines, also those before its last restart:',
+  watched: (/** @type {string} */ node, /** @type {string} */ interval) => `The agent ${node} checks this every ${interval.replace(/\D/, ' $&')}:`,
   oldValues: 'The values below are the last known ones.',
   byCable: 'flashed by cable',
   missed: (/** @type {string} */ time) => `no report since ${time}`,
   updated: (/** @type {number} */ done, /** @type {number} */ all) => `${number(done)} of ${counted(all, 'board')} updated`,
   idle: ', none updating now',
   removeMqtt: 'Delete its discovery messages from the broker, and the gateway removes it. If no gateway is connected, also run:',
-  removeBoard: 'This command removes its node, and deletes its token and its policy. Run it on a server:',
   removeSleeping: 'This command removes its node and revokes its key:',
 
   // Settings.
@@ -245,7 +255,7 @@ export const say = {
   noToken: 'This page uses no token.',
   secret: 'Secret ID',
   aboutAcls: 'How to enable ACLs',
-  hasToken: (/** @type {boolean} */ remembered) => `This page uses a token${remembered ? ', which is remembered on this computer' : ' until this tab is closed'}.`,
+  hasToken: (/** @type {boolean} */ remembered) => `This page uses a token${remembered ? ', which is remembered on this device' : ' until this tab is closed'}.`,
   oneKey: 'Single-key shortcuts (press ? for a list)',
   dashboard: 'Dashboard URL for services. It may contain {{Service.Name}} and {{Datacenter}}',
 

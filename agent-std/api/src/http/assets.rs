@@ -29,10 +29,14 @@ const FILES: &[(&str, &[u8])] = files![
     "kinds.js",
     "later/acl.js",
     "later/acls.js",
+    "later/actions.js",
+    "later/alerts.js",
+    "later/board.js",
     "later/boards.js",
     "later/bulk.js",
     "later/devices.js",
     "later/folder.js",
+    "later/history.js",
     "later/intentions.js",
     "later/key.js",
     "later/queries.js",
@@ -41,6 +45,7 @@ const FILES: &[(&str, &[u8])] = files![
     "later/settings.js",
     "later/suggest.js",
     "later/values.js",
+    "later/watch.js",
     "live.js",
     "main.js",
     "page/day.js",
@@ -211,7 +216,8 @@ mod tests {
             FILES.iter().filter(|(name, _)| test(name)).map(|(_, file)| file.len()).sum::<usize>() + INDEX.len()
         };
         let (all, first) = (size(|_| true), size(is_first));
-        assert!(all <= 76 << 10 && first <= 60 << 10, "{all} bytes, {first} of them for the first page");
+        assert!(all <= 88 << 10, "{all} bytes");
+        assert!(first <= 60 << 10, "{first} bytes for the first page");
         // Add the page itself, and its requests to the API.
         let first = FILES.iter().filter(|(name, _)| is_first(name)).count();
         assert!(first + 5 <= 25, "{first} requests");

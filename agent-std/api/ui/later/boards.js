@@ -2,7 +2,7 @@
 
 import { h } from '../dom.js';
 import { kindOf, named, readings, release, restarts, update } from '../kinds.js';
-import { instability, labelled, nodeStatus, none, short, since } from '../parts.js';
+import { labelled, nodeStatus, none, short, since } from '../parts.js';
 import { empty } from '../states.js';
 import { number, say } from '../text.js';
 import { listing, searchChip } from '../page/lists.js';
@@ -21,20 +21,19 @@ export default function boards(view) {
         searchChip(view, search, /\s/.test(value) ? `${name}:"${value}"` : `${name}:${value}`, [short(value), h('span', { class: 'dim' }, ` (${number(count)})`)])));
     }));
   const heads = /** @type {[string, string?][]} */ ([['Board', 'Name'], ['Status', 'Status'], ['Since'], ['Firmware'], ['Uptime'], ['Last restart'], ['Signal', 'Signal'], ['Traffic per hour']]);
-  const page = listing(
+  return listing(
     view,
     'boards',
     heads,
     (row, data) => {
       const { uptime, reset, signal } = readings(row.Report);
       const { sent, received } = row.Report;
-      const changed = view.local.changes?.get(row.Name);
       // An update that is about the running release names it.
       const state = !row.Failed && row.Update;
       const ota = [!(state && state.startsWith(`${row.Release} `)) && release(row.Release), state && update(state)].filter(Boolean);
       return [
-        named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, row.Remote ? [row.Board && [short(row.Board), ', '], say.remoteFrom(row.Remote.Source)] : short(row.Board)),
-        [nodeStatus(row), changed && h('span', { class: 'help' }, instability(changed, view.now())), row.Reason && !row.Problem && !row.Failed && !row.NeverJoined && h('span', { class: 'help' }, row.Reason)],
+        named(view, kindOf(data, row.Name) ?? 'board', row.Name, null, [[row.Board && short(row.Board), row.Room, row.Site].filter(Boolean).map((part, at) => [at > 0 && ' · ', part]), row.Remote && [(row.Board || row.Room || row.Site) && ', ', say.remoteFrom(row.Remote.Source)]]),
+        [nodeStatus(row), row.Reason && !row.Problem && !row.Failed && !row.NeverJoined && h('span', { class: 'help' }, row.Reason)],
         since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
         labelled('firmware', (row.Firmware || ota.length) && [short(row.Firmware), ' ', h('span', { class: 'help' }, ota.map((part, at) => [at > 0 && ', ', part]))]),
         // A board that does not respond is not up, and has no signal.
@@ -47,12 +46,4 @@ export default function boards(view) {
     empty(view, say.noBoards, 'lictor device provision -help'),
     above,
   );
-  // The latest changes show which boards are unstable.
-  const more = async (/** @type {any} */ data) => {
-    const node = data.Rows.map((/** @type {any} */ row) => row.Name);
-    const all = data.History && node.length ? await view.read('health/transitions', { node, stale: '1' }) : [];
-    view.local.changes = new Map();
-    for (const one of all) view.local.changes.set(one.Node, [...(view.local.changes.get(one.Node) ?? []), one]);
-  };
-  return { ...page, more, early: true };
 }

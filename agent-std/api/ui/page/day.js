@@ -2,9 +2,11 @@
 
 import { h } from '../dom.js';
 import { hour, say } from '../text.js';
+import { entries } from './history.js';
 
-/** Number of changes that are shown of one time. */
-const CHANGES = 50;
+/** Number of entries that are read of one time, and that are shown at first. */
+const ENTRIES = 200;
+const FIRST = 10;
 
 /** Minimum number of slices in the chart. */
 const FEWEST = 4;
@@ -14,10 +16,11 @@ const margins = { critical: 0.05, warning: 0.2, unknown: 0 };
 
 /** @typedef {{End: number, Begin?: number, Slice: number, Critical: number[], Warning: number[], Unknown: number[]}} Day */
 
-/** @param {Day} day @param {boolean} isPartial whether it may lack problems @param {import('../main.js').View} view @param {(changes: any[]) => any} table */
-export function day(day, isPartial, view, table) {
+/** @param {Day} day @param {boolean} isPartial whether it may lack problems @param {import('../main.js').View} view */
+export function day(day, isPartial, view) {
   const { End: end, Slice: slice } = day;
   const { local } = view;
+  const more = (/** @type {Record<string, string>} */ query) => h('a', { href: view.link([view.dc, 'history'], query) }, say.wholeHistory);
   // On the first day, the chart only covers the time that is known.
   const count = Math.min(day.Critical.length, Math.max(FEWEST, Math.ceil((end - (day.Begin ?? 0)) / slice)));
   const [critical, warning, unknown] = [day.Critical, day.Warning, day.Unknown].map((numbers) => numbers.slice(-count));
@@ -25,7 +28,7 @@ export function day(day, isPartial, view, table) {
   const known = critical.map((number, at) => number + warning[at]);
   const worst = known.indexOf(Math.max(...known));
   const most = Math.max(...known.map((number, at) => number + unknown[at]));
-  if (!most) return h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), h('p', { class: 'dim' }, isPartial ? say.noneSeen : say.quietDay));
+  if (!most) return h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), h('p', { class: 'dim' }, isPartial ? say.noneSeen : say.quietDay), h('p', null, more({})));
   /** What was wrong at that time. @param {number} at */
   const text = (at) => say.nodesThen(critical[at], warning[at], unknown[at]);
   const time = (/** @type {number} */ at) => `${hour(begins(at))}–${at === count - 1 ? 'now' : hour(begins(at + 1))}`;
@@ -35,7 +38,7 @@ export function day(day, isPartial, view, table) {
     Object.assign(local, { from, then: undefined });
     view.draw();
     if (from === undefined) return;
-    const found = await view.read('health/transitions', { until: from + slice, limit: CHANGES, stale: '1' }).catch(() => []);
+    const found = await view.read('health/history', { from, until: from + slice, limit: ENTRIES, stale: '1' }).catch((error) => error);
     if (local.from !== from) return;
     local.then = found;
     view.draw();
@@ -55,6 +58,7 @@ export function day(day, isPartial, view, table) {
       h('input', { type: 'range', min: 0, max: count - 1, value: chosen < 0 ? worst : chosen, class: chosen < 0 ? 'unset' : undefined, 'aria-label': say.chooseTime, 'aria-valuetext': `${time(chosen < 0 ? worst : chosen)}: ${text(chosen < 0 ? worst : chosen)}`, oninput: (/** @type {any} */ event) => choose(Number(event.target.value)) }),
       h('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 0.25, 0.5, 0.75].map((part) => h('span', { key: `${part}` }, hour(begins(part * count)))), h('span', { key: 'now' }, 'now')),
     ),
-    chosen >= 0 && h('div', { key: 'then' }, h('p', null, h('strong', null, time(chosen)), ` ${text(chosen)} `, h('button', { type: 'button', class: 'quiet', onclick: () => choose(undefined) }, 'Close')), local.then && (local.then.length ? table(local.then) : h('p', { class: 'dim' }, say.noChangesThen))),
+    chosen >= 0 && h('div', { key: 'then' }, h('p', null, h('strong', null, time(chosen)), ` ${text(chosen)} `, h('button', { type: 'button', class: 'quiet', onclick: () => choose(undefined) }, 'Close')), local.then && (local.then instanceof Error ? h('p', { class: 'notice' }, say.historyFailed, ' ', local.then.message) : entries(local.then, view, say.noEntriesThen, FIRST))),
+    h('p', { key: 'more' }, more(chosen < 0 ? { since: '1d' } : { from: `${local.from}`, until: `${local.from + slice}` })),
   );
 }

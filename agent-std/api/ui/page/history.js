@@ -1,4 +1,4 @@
-// The history of a node or service: its availability, its problems, restarts and OTA updates.
+// Timelines, the availability, and the entries of the history: problems, restarts and OTA updates.
 
 import { Failure } from '../api.js';
 import { h } from '../dom.js';
@@ -13,6 +13,8 @@ const [SINCE, LIMIT] = ['30d', 200];
 const FIRST = 10;
 /** The parts of a period: the field of the response, and the class. */
 const PARTS = [['Up', 'done'], ['Down', 'broken'], ['Planned', 'planned'], ['Unknown', 'waits']];
+/** The letters of a timeline, each with its class and its height. The height is for users who do not see the colours. @type {[string, string, number][]} */
+const SLICES = [['d', 'broken', 16], ['w', 'troubled', 13], ['m', 'planned', 6], ['?', 'waits', 3], ['u', 'done', 10]];
 
 /** Reads a history. A failure is returned, because the rest of the page is useful without it. @param {View} view @param {{node: string} | {service: string}} of */
 export const readHistory = (view, of) =>
@@ -34,34 +36,49 @@ export const formerHistory = (found, view) => found && !(found instanceof Failur
 function content(found, view) {
   if (found instanceof Failure) return h('p', { class: 'notice' }, say.historyFailed, ' ', h('code', null, found.message));
   if (!found) return h('p', { class: 'dim' }, say.noHistoryYet);
-  const key = (/** @type {any} */ one) => [one.Start, one.Type, one.Kind, one.Node, one.Check, one.Status].join(' ');
   return [
-    h('ul', { class: 'availability', 'aria-label': 'Availability' }, found.Availability.map(availability)),
+    h('ul', { class: 'availability', 'aria-label': 'Availability' }, found.Availability.map((/** @type {any} */ period, /** @type {number} */ at) => availability(period, found.Timelines?.[at]))),
+    entries(found, view, say.noEvents, FIRST),
+    h('p', null, h('a', { href: view.link([view.dc, 'history'], { ...(found.Node ? { node: found.Node } : { service: found.Service }), since: SINCE }) }, say.wholeHistory)),
+  ];
+}
+
+/** The entries of a history, and what may be missing. @param {any} found @param {View} view @param {string} instead if it has none @param {number} [first] number of rows that are shown at first */
+export function entries(found, view, instead, first) {
+  const key = (/** @type {any} */ one) => [one.Start, one.Type, one.Kind, one.Node, one.Service, one.Check, one.Status].join(' ');
+  return [
     found.Hidden && h('p', { class: 'notice' }, say.partial),
     found.Entries.length
-      ? firstRows(found.Entries, 'entries', view, (rows) => table('History', ['Event', 'Start', 'Duration', 'Cause'], rows, key, (one) => entry(one, key(one), found, view), { class: 'rows history' }), FIRST)
-      : h('p', { class: 'dim' }, say.noEvents),
+      ? firstRows(found.Entries, 'entries', view, (rows) => table('History', ['Event', 'Start', 'Duration', 'Cause'], rows, key, (one) => entry(one, key(one), found, view), { class: 'rows history' }), first)
+      : h('p', { class: 'dim' }, instead),
     h('p', { class: 'dim note' }, found.More ? say.moreHistory(found.Entries.length) : say.completeSince(exact(found.CompleteSince))),
   ];
 }
 
-/** One period. Its figure only counts the time that is known. @param {any} period */
-function availability(period) {
-  const { Days: days, Up: up, Down: down, Planned: planned, Unknown: unknown } = period;
-  const all = up + down + planned + unknown;
-  // Rounding up could hide an outage.
-  const percent = up + down > 0 ? `${Math.floor((up * 10_000) / (up + down)) / 100} %` : 'unknown';
-  let end = 0;
+/** A timeline with one bar for each letter, the oldest first. @param {string} letters @param {number} days */
+function timeline(letters, days) {
+  const present = SLICES.filter(([letter]) => letters.includes(letter));
+  const label = `${say.days(days)} in ${letters.length} steps: ${present.map(([letter]) => `${letters.split(letter).length - 1} ${say.slices[letter]}`).join(', ')}`;
+  const bars = (/** @type {string} */ letter, /** @type {number} */ height) => [...letters].map((own, at) => (own === letter ? `M${at} 16h.72v-${height}h-.72z` : '')).join('');
+  return h('span', { class: 'timeline', role: 'img', title: label, 'aria-label': label }, h('svg', { viewBox: `0 0 ${letters.length} 16`, preserveAspectRatio: 'none' }, present.map(([letter, name, height]) => h('path', { key: name, class: name, d: bars(letter, height) }))));
+}
+
+/** The figure of a period. It only counts the time that is known, and rounding up could hide an outage. @param {any} period */
+const percent = ({ Up: up, Down: down }) => (up + down > 0 ? `${Math.floor((up * 10_000) / (up + down)) / 100} %` : 'unknown');
+
+/** The timeline and the availability in a row of a list. @param {any} row */
+export const trend = ({ Timeline: letters, Availability: period }) => (period ? h('span', { class: 'trend' }, timeline(letters, period.Days), h('span', { class: period.Down ? undefined : 'dim' }, percent(period))) : h('span', { class: 'dim' }, 'unknown'));
+
+/** One period. Servers before 0.3 send no timeline. @param {any} period @param {string | undefined} letters */
+function availability(period, letters) {
+  const { Days: days, Up: up, Down: down, Unknown: unknown } = period;
   return h(
     'li',
     { class: 'card', key: `${days}` },
-    h('span', { class: 'help' }, say.period(days)),
-    h('strong', { class: 'big' }, percent),
+    h('span', { class: 'help' }, `Availability, ${say.days(days)}`),
+    h('strong', { class: 'big' }, percent(period)),
     up + down > 0 && unknown > 0 && h('span', { class: 'dim' }, ' ', say.ofKnown),
-    h('svg', { class: 'progress', viewBox: '0 0 1000 1', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, PARTS.filter(([field]) => period[field]).map(([field, name]) => {
-      const width = (period[field] / all) * 1000;
-      return h('rect', { key: name, class: name, x: (end += width) - width, width, height: 1 });
-    })),
+    letters && [timeline(letters, days), h('div', { class: 'ends', 'aria-hidden': 'true' }, h('span', null, `${say.days(days)} ago`), h('span', null, 'now'))],
     h('ul', { class: 'legend' }, PARTS.filter(([field]) => period[field]).map(([field, name]) => h('li', { key: name, class: name }, `${say.parts[field]} ${lasting(period[field])}`))),
   );
 }
@@ -73,11 +90,11 @@ const lasting = (milliseconds) => (milliseconds < 1000 ? '< 1 s' : span(millisec
 function entry(one, key, found, view) {
   const now = view.now();
   const link = (/** @type {string} */ kind, /** @type {string} */ name) => h('a', { href: view.link([view.dc, kind, name]) }, short(name));
-  const place = found.Service ? one.Node && [' on ', link('nodes', one.Node)] : one.Service && [' of ', link('services', one.Service)];
+  const place = [!found.Service && one.Service && [' of ', link('services', one.Service)], !found.Node && one.Node && [' on ', link('nodes', one.Node)]];
   return [
-    [['unknown', 'removed'].includes(one.Type) ? h('span', { class: 'status dim' }, h('span', { 'aria-hidden': 'true' }, '○'), ' ', short(one.Name)) : [status(one.Status, short(one.Name)), h('span', { class: 'hidden' }, ` (${one.Status})`)], place && h('span', { class: 'dim' }, place)],
+    [['unknown', 'removed'].includes(one.Type) ? h('span', { class: 'status dim' }, h('span', { 'aria-hidden': 'true' }, '○'), ' ', short(one.Name)) : [status(one.Status, short(one.Name)), h('span', { class: 'hidden' }, ` (${one.Status})`)], h('span', { class: 'dim' }, place)],
     h('time', { datetime: new Date(one.Start).toISOString(), title: exact(one.Start) }, moment(one.Start, now)),
     one.End === one.Start ? none() : h('span', { class: 'fixed' }, one.End ? lasting(one.End - one.Start) : say.soFar(lasting(now - one.Start))),
-    one.Cause ? brief(view, key, one.Cause) : none(),
+    one.Cause ? brief(view, key, one.Cause, one.Type === 'problem' && !['check', 'maintenance'].includes(one.Kind)) : none(),
   ];
 }

@@ -1,17 +1,20 @@
 // The lists of services, nodes, boards and devices. The agent searches, sorts and paginates them.
 
-import { chosen as stored, isAnonymous } from '../api.js';
+import { agent, chosen as stored, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, census, icon, kindOf, named, rollouts } from '../kinds.js';
 import { ROWS, STATUSES, announce, health, historyNote, nodeStatus, none, short, since, status, table, tags, tally, troubles } from '../parts.js';
 import { empty, partial, unseen } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
+import { trend } from './history.js';
 import { silenceMark } from './silences.js';
 
 /** Milliseconds without typing after which a search starts. */
 const TYPING = 150;
 /** The column with the status, in all lists. */
 const STATUS = 1;
+/** The numbers of days that a timeline can cover. */
+export const DAYS = [1, 7, 30];
 
 /** Searches that the user has saved in this browser. @param {string} kind @returns {string[]} */
 export function searches(kind) {
@@ -35,6 +38,17 @@ export function searchField(view, search, label, props) {
   return h('input', { type: 'search', value: search, oninput: type, maxlength: 256, placeholder: label, 'aria-label': label, ...props });
 }
 let typing = 0;
+
+/** A menu whose value is part of the address. @param {import('../main.js').View} view @param {string} name of its parameter @param {string} label @param {string} value @param {string[][]} options values and texts @param {Record<string, string>} [reset] further parameters that a choice sets */
+export const menu = (view, name, label, value, options, reset) =>
+  h('select', { key: name, name, 'aria-label': label, onchange: (/** @type {any} */ event) => view.set({ page: '', ...reset, [name]: event.target.value }) }, options.map(([own, text]) => h('option', { key: own, value: own, selected: own === value }, text)));
+
+/** The menu of sites, if there are any. @param {import('../main.js').View} view @param {string[]} [known] */
+export function siteMenu(view, known = []) {
+  const site = view.query.get('site') ?? '';
+  const all = !site || known.includes(site) ? known : [site, ...known];
+  return all.length > 0 && menu(view, 'site', 'Site', site, [['', say.allSites], ...all.map((name) => [name, name])]);
+}
 
 /** A button that sets or clears a search. @param {import('../main.js').View} view @param {(text: string) => void} search @param {string} text @param {any} label */
 export function searchChip(view, search, text, label) {
@@ -65,10 +79,11 @@ export function pager(view, page, rows) {
  */
 export function listing(view, kind, heads, cells, instead, above) {
   const asked = view.query.get('sort') ?? '';
-  const [column, direction] = /^(Name|Status|Size|Signal)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
+  const [column, direction] = /^(Name|Status|Size|Signal|Availability)(:(asc|desc))?$/.test(asked) ? asked.split(':') : ['Status', 'asc'];
   const page = Math.max(1, Math.floor(Number(view.query.get('page'))) || 1);
   const chosen = (view.query.get('status') ?? '').split(',').filter((name) => STATUSES.includes(name));
   const search = view.query.get('filter') ?? '';
+  const days = kind === 'devices' ? 0 : DAYS.find((days) => `${days}` === view.query.get('days')) ?? 1;
 
   const searchFor = (/** @type {string} */ text, /** @type {Record<string, string>} */ more = {}) => {
     const field = /** @type {HTMLInputElement} */ (document.querySelector('main input[type=search]'));
@@ -76,7 +91,7 @@ export function listing(view, kind, heads, cells, instead, above) {
     field.focus();
     view.set({ filter: text, page: '', ...more });
   };
-  const clear = () => searchFor('', { status: '' });
+  const clear = () => searchFor('', { status: '', site: '' });
   const saved = searches(kind);
   const saveSearch = () => {
     keepSearches(kind, [...saved, search]);
@@ -106,10 +121,15 @@ export function listing(view, kind, heads, cells, instead, above) {
     title: titles[kind],
     menu: kind,
     path: `internal/ui/list/${kind}`,
-    query: { q: search, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
+    query: { q: search, site: view.query.get('site'), days: days || undefined, status: chosen.join(), sort: `${column}:${direction ?? 'asc'}`, offset: (page - 1) * ROWS, limit: ROWS },
     draw(data) {
       if (data.Total === 0) return data.Hidden && kind !== 'nodes' && !isAnonymous() ? partial() : instead;
       const { rows, moved } = orderRows(data, view);
+      /** @type {[string, string?][]} */
+      const columns = data.Days ? [...heads, ['Availability', 'Availability']] : heads;
+      // Narrow screens have no column heads.
+      const orders = columns.flatMap(([text, name]) => (name ? [[`${name}:asc`, `By ${name === 'Status' ? 'status' : name === 'Name' ? 'name' : text.toLowerCase()}`]] : []));
+      const menus = h('span', { class: 'menus', key: 'menus' }, siteMenu(view, data.Sites), menu(view, 'sort', 'Order', `${column}:asc`, orders), data.Days && menu(view, 'days', 'Time of the availability', `${days}`, DAYS.map((days) => [`${days}`, say.days(days)])));
       const release = () => {
         if (!view.local.moved) return;
         view.local.data = undefined;
@@ -119,14 +139,14 @@ export function listing(view, kind, heads, cells, instead, above) {
       announce(STATUSES.filter((name) => name in data.Counts).map((name) => `${data.Counts[name]} ${titles[name] ?? name}`).join(', '), true);
       return [
         rollouts(data.Rollouts, view),
-        h('div', { class: 'tools' }, searchField(view, search, `Search ${kind}`, { placeholder: say.example }), filter(data), search && !saved.includes(search) && h('button', { type: 'button', onclick: saveSearch, key: 'keep' }, 'Save search'), moved > 0 && h('button', { type: 'button', onclick: release, key: 'moved' }, say.changed(moved))),
+        h('div', { class: 'tools' }, searchField(view, search, `Search ${kind}`, { placeholder: say.example }), filter(data), search && !saved.includes(search) && h('button', { type: 'button', onclick: saveSearch, key: 'keep' }, 'Save search'), moved > 0 && h('button', { type: 'button', onclick: release, key: 'moved' }, say.changed(moved)), menus),
         saved.length > 0 && h('div', { class: 'chips', role: 'group', 'aria-label': 'Saved searches', key: 'saved' }, h('span', { class: 'dim' }, 'Saved:'), saved.map((text) => h('button', { type: 'button', key: text, 'aria-pressed': `${text === search}`, onclick: () => searchFor(text === search ? '' : text) }, short(text)))),
         data.Hidden && partial(),
         above?.(data, searchFor),
         troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
-          : table(titles[kind], heads.map(head), rows, (row) => row.Name, (row) => cells(row, data).map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row.Name, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
+          : table(titles[kind], columns.map(head), rows, (row) => row.Name, (row) => [...cells(row, data), ...(data.Days ? [trend(row)] : [])].map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row.Name, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
         h('p', { class: 'dim count', key: 'count' }, data.Matched === data.Total ? counted(data.Total, kind.slice(0, -1)) : `${number(data.Matched)} of ${counted(data.Total, kind.slice(0, -1))}`),
         pager(view, page, data.Matched),
         !data.History && historyNote(false),
@@ -170,7 +190,7 @@ export function services(view) {
       tags(row.Tags, row.TagCount),
     ],
     empty(view, say.noServices, 'lictor services register -name=web -port=80'),
-    () => h('p', { key: 'more' }, h('a', { href: view.link([view.dc, 'queries']) }, titles.queries)),
+    () => h('p', { class: 'tools', key: 'more' }, !agent.readOnly && h('a', { class: 'button', href: view.link([view.dc, 'watch']) }, titles.watch), h('a', { href: view.link([view.dc, 'queries']) }, titles.queries)),
   );
 }
 
@@ -182,7 +202,7 @@ export function nodes(view) {
     'nodes',
     heads,
     (row, data) => [
-      named(view, kindOf(data, row.Name), row.Name, row.Leader && leader(), KINDS[kindOf(data, row.Name) ?? '']?.[0]),
+      named(view, kindOf(data, row.Name), row.Name, row.Leader && leader(), [KINDS[kindOf(data, row.Name) ?? '']?.[0], row.Room, row.Site].filter(Boolean).join(' · ')),
       nodeStatus(row),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       row.Services ? [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')] : none(),

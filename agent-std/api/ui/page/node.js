@@ -1,9 +1,9 @@
-// One node: its profile, its checks with their history, its services, and buttons to remove it or to start maintenance.
+// One node: its profile, its checks with their history, its services, and the buttons that act on it.
 
 import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, update } from '../kinds.js';
-import { MAINTENANCE, action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { MAINTENANCE, action, axis, beginning, brief, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, prose, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { failed } from '../states.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { formerHistory, historySection, isKept, readHistory } from './history.js';
@@ -91,9 +91,11 @@ export default function node(view, name, tab) {
         readHistory(view, { node: data.Node }),
         readSilences(view),
       ]);
-      return { history, leads, members, member, unapplied, row, device, past, quiet, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
+      const controls = kind === 'board' && (await (await view.load('board'))?.default(view, data.Node));
+      return { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { history, leads, members, member, unapplied, row, device, past, quiet, remote, away }) {
+    draw(data, { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, remote, away }) {
       if (!data) return [failed(new Failure(404, ''), '', view, this), formerHistory(past, view)];
       const isDead = hasFailed(data.Checks);
       const isNew = data.Checks.some(isExpected);
@@ -103,22 +105,24 @@ export default function node(view, name, tab) {
       const trouble = member?.Trouble || row?.Findings?.join('; ') || problem;
       const checks = [...data.Checks].sort((a, b) => severity(statusOf(b)) - severity(statusOf(a)) || a.Name.localeCompare(b.Name));
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
-      const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
       const isDevice = kind === 'mqtt' || kind === 'sleeping';
       const isMember = !remote && !isNew && data.Checks.some((/** @type {any} */ one) => one.CheckID === 'serfHealth');
       const begin = beginning(history ?? [], view.now());
       const dns = dnsName(view, 'node', data.Node);
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: data.Address && h('code', null, short(data.Address)) };
       const isOld = isDead || problem || device?.Last;
+      const own = controls && controls(data, view);
+      const room = Object.entries(data.Meta ?? {}).find(([key]) => key.toLowerCase() === 'room')?.[1];
+      const site = data.Meta?.site && h('a', { href: view.link([view.dc, kind === 'board' ? 'boards' : 'nodes'], { site: data.Meta.site }) }, short(data.Meta.site));
       return [
-        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), !isDevice && kind !== 'board' && buttons(data, members, view))),
-        trouble && h('p', { class: 'notice', key: 'trouble' }, trouble),
+        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? own?.buttons : !isDevice && buttons(data, members, view))),
+        own?.reasons,
+        trouble && h('p', { class: 'notice', key: 'trouble' }, prose(trouble)),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
-        profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
+        profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { Room: room, Site: site, ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         historySection(past, view),
-        kind === 'board' && !isNew && section('commands', 'Restart, identify, logs', [[say.restart, 'restart'], [say.identify, 'identify'], [say.logs, 'logs -elf=firmware.elf']].map(([text, command]) => [h('p', null, text), copied(`lictor device ${command} ${quoted(data.Node)}`)]), { open: true }),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
           status(level(worst(data.Checks.filter((/** @type {any} */ check) => [one.ID, ''].includes(check.ServiceID)), one.ID))),
@@ -132,8 +136,7 @@ export default function node(view, name, tab) {
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),
         // Its gateway would register a device again.
         isDevice && !agent.readOnly && section('remove', 'Remove this device', [h('p', null, kind === 'mqtt' ? say.removeMqtt : say.removeSleeping), dns && copied(`lictor device remove ${data.Node}`)]),
-        // Removing only its node would leave its token valid.
-        kind === 'board' && !agent.readOnly && section('remove', 'Remove this board', [h('p', null, say.removeBoard), copied(`lictor device remove ${agent.hasAcls ? '-cluster=cluster ' : ''}${quoted(data.Node)}`)], { open: isDead }),
+        kind === 'board' && !isNew && section('log', 'Log', [h('p', null, say.logs), copied(`lictor device logs -elf=firmware.elf ${quoted(data.Node)}`)]),
       ];
     },
   };
@@ -194,7 +197,7 @@ function check(one, history, begin, view, isOld) {
     since(own[0]?.UnixMillis ?? 0, view.now(), isBad && own[0]?.From === ''),
   ], () => [
     one.Notes && h('p', { class: 'dim' }, short(one.Notes)),
-    silent ? h('p', null, silent) : output(one.Output),
+    silent ? h('p', null, silent) : one.CheckID === 'serfHealth' ? h('p', null, brief(view, one.CheckID, one.Output, true)) : output(one.Output),
     own.length > 0 && changes(view, own),
     history && own.length === 0 && h('p', { class: 'dim' }, say.never),
   ]);

@@ -1,9 +1,9 @@
-// The overview: what is wrong and why, the servers, and the last changes.
+// The overview: what is wrong and why, all nodes, the last 24 hours, and the servers.
 
 import { Failure, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
 import { census, icon, kindOf, rollouts } from '../kinds.js';
-import { STATUSES, announce, brief, changes, checkName, historyNote, logIn, none, short, silence, since, status, table } from '../parts.js';
+import { STATUSES, announce, brief, historyNote, logIn, none, short, silence, since, status, table } from '../parts.js';
 import { partial, unseen } from '../states.js';
 import { counted, exact, number, say, span, titles } from '../text.js';
 import { day } from './day.js';
@@ -14,8 +14,6 @@ import { choicesOf, silenceButton, silences } from './silences.js';
 /** Matches a duration of a second or more in Go's format, but not `1.5ms`. */
 const LATE = /[1-9][\d.]*s/;
 
-/** Number of changes that are shown at first. */
-const FIRST = 10;
 /** Maximum number of problems on the page. */
 const MOST = 500;
 
@@ -55,8 +53,8 @@ export default function overview(view) {
       const { critical, warning } = data.Checks;
       announce(`${counted(critical, 'critical check')}, ${counted(warning, 'warning')}`, true);
       const past = data.Day
-        ? day(data.Day, data.Hidden || view.frozen, view, (all) => latest(all, view))
-        : data.Changes === null && h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), historyNote(false));
+        ? day(data.Day, data.Hidden || view.frozen, view)
+        : h('section', { 'aria-labelledby': 'day', key: 'day' }, h('h2', { id: 'day' }, say.lastDay), historyNote(false));
       return [
         data.Hidden && partial(),
         isAnonymous() && h('p', { class: 'dim', key: 'anonymous' }, say.notLoggedIn, ' ', h('button', { type: 'button', class: 'quiet', onclick: () => logIn(view) }, 'Log in')),
@@ -75,12 +73,6 @@ export default function overview(view) {
         data.Map && map(data, view),
         past,
         more && servers(more, data.RemoteBoardsByVersion, view),
-        data.Changes && h(
-          'section',
-          { 'aria-labelledby': 'changes', key: 'changes' },
-          h('h2', { id: 'changes' }, 'Recent changes'),
-          data.Changes.length === 0 ? h('p', { class: 'dim' }, say.noChanges) : latest(data.Changes, view),
-        ),
       ];
     },
   };
@@ -123,7 +115,7 @@ function problem(one, data, view) {
     [
       one.Silenced && !one.Name && say.kinds.has(one.Kind) && h('p', null, h('strong', null, say.kinds.get(one.Kind))),
       (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes], one.Kind === 'check' && one.ServiceName && own?.Healthy < own?.Instances && h('span', { class: 'dim' }, ' · ', say.healthy(own.Healthy, own.Instances))),
-      silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output)),
+      silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output, !['check', 'maintenance'].includes(one.Kind))),
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
       one.Silenced && h('p', { class: 'dim' }, say.silencedUntil(exact(one.Silenced))),
     ],
@@ -167,11 +159,3 @@ function versions(sources, view) {
     return [at > 0 && '; ', version, ' ', all.length > 1 ? ['on ', nodeLinks(names, view), count > names.length && say.others(count - names.length)] : say.onNodes(count)];
   }));
 }
-
-/** Changes of all checks. @param {import('../parts.js').Change[]} all @param {View} view */
-const latest = (all, view) =>
-  changes(view, all, (one) => [
-    one.ServiceName && [h('a', { href: view.link([view.dc, 'services', one.ServiceName]) }, short(one.ServiceName)), h('span', { class: 'dim' }, ' on ')],
-    h('a', { href: view.link([view.dc, 'nodes', one.Node]) }, short(one.Node)),
-    h('span', { class: 'dim' }, ' ', checkName(one)),
-  ], FIRST);

@@ -2,7 +2,7 @@
 
 import { Failure, agent, chosen, isAnonymous } from '../api.js';
 import { h } from '../dom.js';
-import { action, axis, beginning, historyBar, changes, checkName, copied, dnsName, facts, historyNote, instability, item, listed, output, profile, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
+import { action, axis, beginning, brief, historyBar, changes, checkName, copied, dnsName, facts, historyNote, instability, item, listed, output, profile, prose, registrationProblem, section, severity, short, silence, since, firstRows, hasFailed, health, status, statusOf, table, tags, worst } from '../parts.js';
 import { unseen } from '../states.js';
 import { say, titles } from '../text.js';
 import { formerHistory, historySection, isKept, readHistory } from './history.js';
@@ -18,6 +18,9 @@ const REFRESH = 15_000;
 const OPEN = 3;
 /** Number of changes that are shown at first. */
 const CHANGES = 5;
+/** The metadata of a service that the form of `later/watch.js` has registered: what is checked, and how often. */
+export const WATCH = 'lictor-watch';
+export const INTERVAL = 'lictor-watch-interval';
 
 /** Changes of checks. `null`: the servers store no history. @param {Promise<any>} read */
 export const historyOrNull = (read) =>
@@ -65,6 +68,7 @@ export default function service(view, name, only, opened) {
       const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
       if (!instances.length) return [isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls)), formerHistory(past, view)];
       const dns = dnsName(view, 'service', name);
+      const watch = instances.find((/** @type {any} */ one) => one.Service.Meta?.[WATCH]);
       const dig = dns && agent.dns && `dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`;
       const known = history?.filter((/** @type {any} */ one) => one.From && (!only || instances.some((/** @type {any} */ own) => own.Node.Node === one.Node && ['', own.Service.ID].includes(one.ServiceID))));
       const healthy = instances.filter((/** @type {any} */ one) => ['passing', 'warning'].includes(one.status)).length;
@@ -76,12 +80,14 @@ export default function service(view, name, only, opened) {
       const targets = [...new Set(['', ...checks.map((/** @type {any} */ check) => check.Name || check.CheckID)])].map((Problem) => ({ Node: only?.node, Service: name, Problem }));
       return [
         h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc), quiet && h('span', { class: 'actions' }, silenceButton(targets.map(choice), view))),
-        refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, refused[0], refused.length > 1 && say.others(refused.length - 1)),
+        refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, prose(refused[0]), refused.length > 1 && say.others(refused.length - 1)),
         silences(quiet?.filter((/** @type {any} */ one) => same(one.Service, name) && (!only || !one.Node || same(one.Node, only.node))), view),
+        watch && h('p', { key: 'watch' }, say.watched(watch.Node.Node, watch.Service.Meta[INTERVAL] ?? ''), ' ', h('code', null, watch.Service.Meta[WATCH]), ' ', !agent.readOnly && h('a', { class: 'button', href: view.link([view.dc, 'watch', name]) }, 'Change')),
         profile(null, { 'DNS name': dns ? copied(dns) : say.noDns, 'Look it up': dig && copied(dig) }),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
         !only && historySection(past, view),
-        section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, checkName(one)), ' on ', short(one.Node)], CHANGES) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: Boolean(only) || !isKept(past) }),
+        // The history of a service has the same, with the durations.
+        (only || !isKept(past)) && section('changes', 'Changes', known ? [known.length ? changes(view, known, (one) => [h('strong', null, checkName(one)), ' on ', short(one.Node)], CHANGES) : h('p', { class: 'dim' }, say.noChanges), historyNote(true)] : historyNote(false), { open: true }),
         rules && (rules.length > 0 || opened === 'intentions') && section('intentions', titles.intentions, rules.length ? intentionTable(view, rules) : h('p', { class: 'dim' }, say.noIntentionsHere), { open: true }),
       ];
     },
@@ -167,7 +173,7 @@ function checkRow(check, history, begin, isAlone, view, isOld) {
     { class: 'check', key: check.CheckID },
     h('div', { class: 'line' }, h('span', { class: 'grow' }, checkStatus(check, isOld), ' ', h('strong', null, checkName(check)), ' ', own.length > 0 && h('span', { class: 'dim' }, own[0].From && 'for ', since(own[0].UnixMillis, view.now(), !own[0].From && check.Status !== 'passing')), ' ', instability(own, view.now())), own.length > 0 && historyBar(own, begin, view.now(), isOld && check.CheckID !== 'serfHealth')),
     check.Notes && h('p', { class: 'dim' }, short(check.Notes)),
-    silent ? h('p', null, silent) : (isAlone || check.Status !== 'passing') && output(check.Output),
+    silent ? h('p', null, silent) : (isAlone || check.Status !== 'passing') && (check.CheckID === 'serfHealth' ? h('p', null, brief(view, `${check.Node} ${check.CheckID}`, check.Output, true)) : output(check.Output)),
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
-import { action, attempt, dialog, firstRows, short, status, table } from '../parts.js';
+import { action, attempt, button, dialog, firstRows, short, status, table } from '../parts.js';
 import { exact, say } from '../text.js';
 
 /**
@@ -54,21 +54,20 @@ export function choicesOf(row) {
 }
 
 /** A time as a field of the type `datetime-local` has it. @param {number} at Unix milliseconds */
-const local = (at) => new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+export const localTime = (at) => new Date(at - new Date(at).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
 
 /**
  * The button that silences alerts. There is none in read-only pages.
  * @param {Choice[]} choices among which the user chooses @param {View} view @param {string} [look] its class
  */
 export function silenceButton(choices, view, look) {
-  if (agent.readOnly) return null;
   const click = async () => {
-    const values = { target: '0', until: local(view.now() + SUGGESTED), reason: '' };
+    const values = { target: '0', until: localTime(view.now() + SUGGESTED), reason: '' };
     const field = (/** @type {keyof values} */ name) => ({ name, oninput: (/** @type {any} */ event) => (values[name] = event.target.value) });
     const content = [
       h('p', null, say.aboutSilence),
       h('p', null, h('label', null, 'Silence ', h('select', { ...field('target'), class: 'wide' }, choices.map(({ label }, at) => h('option', { value: at }, label))))),
-      h('p', null, h('label', null, 'Until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: local(view.now()) }))),
+      h('p', null, h('label', null, 'Until ', h('input', { ...field('until'), class: 'wide', type: 'datetime-local', required: true, value: values.until, min: localTime(view.now()) }))),
       h('p', null, h('label', null, 'Reason ', h('input', { ...field('reason'), class: 'wide', required: true, maxlength: REASON, autocomplete: 'off' }))),
     ];
     if ((await dialog('Silence alerts', content, ['Silence', 'Cancel'])) !== 'Silence') return;
@@ -78,7 +77,7 @@ export function silenceButton(choices, view, look) {
     };
     await attempt('Silence', create, view);
   };
-  return h('button', { type: 'button', key: 'silence', class: look, onclick: click, disabled: view.frozen, 'aria-label': `Silence ${choices[0].label}` }, 'Silence');
+  return button('Silence', agent.cannotSilence, click, view, { class: look, 'aria-label': `Silence ${choices[0].label}` });
 }
 
 /** The silences that have not ended, each with a button that ends it. @param {Silence[] | null | undefined} all @param {View} view */
@@ -92,7 +91,7 @@ export function silences(all, view) {
       short(covered(one)),
       [h('span', { class: 'unit' }, 'until '), h('time', { datetime: new Date(one.Until).toISOString() }, exact(one.Until))],
       short(one.Reason),
-      action('End silence', say.endSilence(covered(one)), () => view.read(PATH, { node: one.Node, service: one.Service, problem: one.Problem }, { method: 'DELETE' }), view),
+      action('End silence', say.endSilence(covered(one)), () => view.read(PATH, { node: one.Node, service: one.Service, problem: one.Problem }, { method: 'DELETE' }), view, undefined, agent.cannotSilence),
     ], { class: 'rows silences' }))),
   );
 }
