@@ -111,12 +111,12 @@ export default function node(view, name, tab) {
       const dns = dnsName(view, 'node', data.Node);
       const network = { 'DNS name': dns ? copied(dns) : say.noDns, Address: data.Address && h('code', null, short(data.Address)) };
       const isOld = isDead || problem || device?.Last;
-      const own = controls && controls(data, view);
+      const ofBoard = controls && controls(data, view);
       const room = Object.entries(data.Meta ?? {}).find(([key]) => key.toLowerCase() === 'room')?.[1];
       const site = data.Meta?.site && h('a', { href: view.link([view.dc, kind === 'board' ? 'boards' : 'nodes'], { site: data.Meta.site }) }, short(data.Meta.site));
       return [
-        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? own?.buttons : !isDevice && buttons(data, members, view))),
-        own?.reasons,
+        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? ofBoard?.buttons : !isDevice && buttons(data, members, view))),
+        ofBoard?.reasons,
         trouble && h('p', { class: 'notice', key: 'trouble' }, prose(trouble)),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
