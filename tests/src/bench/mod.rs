@@ -22,6 +22,7 @@ pub mod restore;
 pub mod services;
 pub mod start;
 pub mod table;
+pub mod timelines;
 pub mod watch;
 
 use std::{

@@ -6,14 +6,14 @@ use agent_tests::{
     Result,
     bench::{
         Plan, catalog, changes, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote,
-        restore, services, start, table::Table, watch,
+        restore, services, start, table::Table, timelines, watch,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 16] = [
+const PARTS: [Part; 17] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -24,6 +24,7 @@ const PARTS: [Part; 16] = [
     ("lists", |table, plan| lists::run(table, plan.nodes)),
     ("changes", |table, plan| changes::run(table, plan.nodes, plan.idle)),
     ("history", |table, plan| history::run(table, plan.nodes)),
+    ("timelines", |table, plan| timelines::run(table, plan.nodes)),
     ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
     ("proxy", |table, plan| proxy::run(table, plan.load)),
