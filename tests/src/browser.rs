@@ -321,6 +321,44 @@ impl Browser {
         self.click(label)
     }
 
+    /// Logs in with the button in the header, or out and in again if the page has a token.
+    ///
+    /// # Errors
+    ///
+    /// As [`Browser::click`].
+    pub fn log_in(&self, secret: &str) -> Result<()> {
+        self.run("sessionStorage.clear()")?;
+        self.tell("refresh", &json!({}))?;
+        self.wait(
+            "const button = document.querySelector('header button.main'); button?.click(); return Boolean(button)",
+        )?;
+        self.fill("dialog input[type=password]", secret)?;
+        self.click("Log in")?;
+        self.wait("return !document.querySelector('header button.main')").map(drop)
+    }
+
+    /// Checks that the page as it is now is accessible, and fits a phone. Keeps pictures of it in both themes and at two widths.
+    /// Afterwards, it has the size of a phone.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with it.
+    pub fn is_usable(&self, name: &str) -> Result<()> {
+        let problems = self.accessibility_problems()?;
+        wait::check(problems.is_empty(), || format!("{name}: {problems:?}"))?;
+        for (width, colours) in [(1280, "light"), (1280, "dark"), (390, "dark"), (390, "light")] {
+            self.resize(width, 1100)?;
+            let feature = json!({"features": [{"name": "prefers-color-scheme", "value": colours}]});
+            self.develop("Emulation.setEmulatedMedia", &feature)?;
+            let fits = self.run("return document.documentElement.scrollWidth <= innerWidth")?;
+            wait::check(fits == true, || format!("{name} is wider than {width} pixels"))?;
+            self.keep_picture(&format!("{name}-{width}-{colours}"))?;
+        }
+        let text = self.text()?;
+        let is_clean = ["`", "undefined", "[object"].iter().all(|slip| !text.contains(slip));
+        wait::check(is_clean, || format!("{name} has a text that is not for people: {text}"))
+    }
+
     /// Returns the accessibility problems that axe-core finds in the page as it is now, on small and large screens, and
     /// in light and dark colours. The page keeps the last size. Without npm, which downloads axe-core, nothing is
     /// checked.

@@ -30,6 +30,8 @@ pub const CHROMIUM: [Package; 3] = [
     Package { name: "chromium-headless-shell", provides: "chromium-headless-shell" },
     Package { name: "chromium-driver", provides: "chromedriver" },
 ];
+/// The reverse proxy of `docs/on-call.md`.
+pub const CADDY: Package = Package { name: "caddy", provides: "caddy" };
 /// Forwards names to the agent, as `docs/machine.md` shows.
 pub const DNSMASQ: Package = Package { name: "dnsmasq-base", provides: "dnsmasq" };
 /// Another resolver that does so.

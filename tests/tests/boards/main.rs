@@ -65,6 +65,8 @@ mod tutorial_package;
 #[cfg(feature = "long")]
 mod two_sites;
 #[cfg(feature = "long")]
+mod ui_actions;
+#[cfg(feature = "long")]
 mod ui_boards;
 #[cfg(feature = "long")]
 mod windows;

@@ -86,7 +86,7 @@ fn shows_boards() -> Result<()> {
     browser.sees(&["silenced", "new power supply ordered", "Problems 4"])?;
     browser.keep_picture("overview")?;
     browser.open(http, "/ui/dc1/nodes/pump")?;
-    browser.sees(&["▲ keeps restarting", "3 restarts", "Availability, 7 days", "lictor device restart pump"])?;
+    browser.sees(&["▲ keeps restarting", "3 restarts", "Availability, 7 days", "Identify", "cellar"])?;
     // Reading the page has opened all its details.
     browser.run("document.querySelectorAll('.item').forEach((item) => item.open = false)")?;
     browser.keep_picture("board")?;

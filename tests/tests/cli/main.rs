@@ -31,6 +31,10 @@ mod ui_large;
 mod ui_live;
 mod ui_overview;
 mod ui_pages;
+#[cfg(feature = "long")]
+mod ui_phone;
 mod ui_problems;
 mod ui_states;
+#[cfg(feature = "long")]
+mod ui_timelines;
 mod walkthrough;

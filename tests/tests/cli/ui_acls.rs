@@ -241,7 +241,7 @@ fn a_token_is_only_remembered_on_request() {
     browser.run("document.querySelector('main input[name=remember]').click()").unwrap();
     login(ROOT);
     kept(None, Some(ROOT));
-    browser.sees(&["remembered on this computer"]).unwrap();
+    browser.sees(&["remembered on this device"]).unwrap();
     browser.click("Log out").unwrap();
     kept(None, None);
     browser.sees(&["This page uses no token."]).unwrap();

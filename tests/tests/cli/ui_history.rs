@@ -55,12 +55,7 @@ fn morning_after() -> Result<()> {
 
     // The page follows what happens. Nothing is known about most of the last 30 days.
     open("nodes/oven")?;
-    browser.sees(&[
-        "Availability, 24 hours",
-        "Availability, 30 days",
-        "unknown 29 d 23 h",
-        "lictor device identify oven",
-    ])?;
+    browser.sees(&["Availability, 24 hours", "Availability, 30 days", "unknown 29 d 23 h", "Identify"])?;
     register(&cluster, "2 brown-out", "16", "critical")?;
     has_row(&browser, "history", &["restart", "brown-out"])?;
     has_row(&browser, "history", &["Heat", "of thermo", "so far", MARKUP])?;
@@ -69,9 +64,9 @@ fn morning_after() -> Result<()> {
     browser.wait("return !document.querySelector('.history').textContent.includes('so far')")?;
 
     // Anonymous users may read, but not silence.
+    browser.wait("return document.querySelector('.actions button').ariaDisabled === 'true'")?;
     browser.click("Silence")?;
-    submit("no right")?;
-    browser.sees(&["operator:write"])?;
+    browser.wait("return document.querySelector('dialog')?.innerText.includes('on_call:write or operator:write')")?;
     browser.click("Log in")?;
     browser.fill("dialog input[type=password]", &cluster.token)?;
     browser.click("Log in")?;
@@ -111,7 +106,7 @@ fn morning_after() -> Result<()> {
 
     // A node, which has never joined.
     open("nodes/spare")?;
-    browser.sees(&["▲ never joined", "Remove this board"])?;
+    browser.sees(&["▲ never joined", "remove it on its page"])?;
     assert!(!browser.text()?.contains("no answer"));
     browser.click("Silence")?;
     submit("in a drawer")?;

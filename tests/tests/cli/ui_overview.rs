@@ -42,7 +42,7 @@ fn three_hundred_nodes_are_seen_at_a_glance() {
             .unwrap();
         // Equal outputs are one problem, also if they are those of different services.
         browser.sees(&["9 nodes", "/ 91 % used", "no report yet", "since registration, 4 min"]).unwrap();
-        browser.sees(&["unstable: 16 changes in 5 min", "Peak at"]).unwrap();
+        browser.sees(&["Peak at"]).unwrap();
         assert_eq!(browser.run(IS_WIDE).unwrap(), json!(false), "{width}");
         assert_eq!(browser.run("return document.querySelectorAll('.squares').length").unwrap(), json!(3));
     }
@@ -210,15 +210,16 @@ fn a_site_shows_its_boards_and_devices() {
     assert_eq!(browser.run("return getSelection().toString()").unwrap(), json!("pump.node.consul"));
     is_accessible();
 
-    // A board is removed with its token, and its row says that it keeps changing.
-    assert_eq!(texts("#remove code"), json!(["lictor device remove -cluster=cluster pump"]));
+    // A board is removed with its token, and its timeline shows its outages.
+    assert_eq!(texts(".actions button"), json!(["Silence", "Identify", "Restart", "Remove"]));
     assert!(!browser.text().unwrap().contains("Deregister"));
     for status in ["critical", "passing", "critical", "passing"] {
         let meta = json!({"board": "pico-w", "release": "16", "lictor-start": "21 brown-out"});
         register(&cluster, "attic", &meta, "board", status, "uptime=0m rssi=-91");
     }
     open("boards?sort=Signal:asc");
-    browser.sees(&["unstable: 4 changes", "20 restarts"]).unwrap();
+    browser.sees(&["20 restarts"]).unwrap();
+    browser.wait("return Boolean(document.querySelector('.boards tbody tr:first-child .timeline .broken'))").unwrap();
     assert_eq!(texts(".boards .name a")[0], "attic");
 
     open("nodes/lamp");

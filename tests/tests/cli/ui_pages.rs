@@ -38,7 +38,7 @@ fn each_address_has_its_page() {
     browser.open(http, "/").unwrap();
     browser.sees(&["Overview", "2 nodes", "All checks pass.", "lictor-1"]).unwrap();
     register(http, "critical", MARKUP).unwrap();
-    browser.sees(&["HTTP check", "critical", MARKUP, "passing → "]).unwrap();
+    browser.sees(&["HTTP check", "critical", MARKUP, "Open the history"]).unwrap();
     let id = text(&http.get("/v1/agent/self").unwrap()["Config"], "NodeID").to_owned();
     for (path, texts) in [
         ("", &["Overview"][..]),
@@ -47,7 +47,7 @@ fn each_address_has_its_page() {
         ("dc1", &["Overview"]),
         ("#/dc1/nodes/n1", &["n1", "HTTP check"]),
         ("dc1/services", &["web", "1 critical", "0 of 1 healthy", MARKUP]),
-        ("dc1/services/web", &["web-1", "n1", "10.0.0.1:80", "web.service.consul", "passing → ", "Deregister"]),
+        ("dc1/services/web", &["web-1", "n1", "10.0.0.1:80", "web.service.consul", "so far", "Deregister"]),
         ("dc1/services/web/instances", &["0 of 1 healthy"]),
         ("dc1/services/web/topology", &["0 of 1 healthy"]),
         ("dc1/services/web/instances/n1/web-1", &["web-1", "an instance of web", MARKUP]),

@@ -13,6 +13,7 @@ mod current_consul;
 mod expensive_reads;
 mod history;
 mod mixed_pools;
+mod on_call;
 mod serve_stale;
 mod server_kill;
 mod server_linear;

@@ -173,6 +173,10 @@ pub const MODULES: &[Module] = &[
     Module { name: "two_sites", area: Boards, seconds: 200, alone: false, long: true },
     module("ui_access", Cli, 30),
     module("ui_acls", Cli, 30),
+    module("on_call", Servers, 10),
+    Module { name: "ui_actions", area: Boards, seconds: 240, alone: false, long: true },
+    Module { name: "ui_phone", area: Cli, seconds: 30, alone: false, long: true },
+    Module { name: "ui_timelines", area: Cli, seconds: 40, alone: false, long: true },
     Module { name: "ui_boards", area: Boards, seconds: 150, alone: false, long: true },
     // It measures times.
     Module { name: "ui_large", area: Cli, seconds: 120, alone: true, long: true },

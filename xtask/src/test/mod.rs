@@ -98,6 +98,7 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
         packages::ensure(&packages::APPRISE)?;
     }
     if long && runs(Area::Cli) {
+        packages::ensure(&[packages::CADDY])?;
         packages::ensure(&packages::PATRONI)?;
         packages::ensure(&packages::PACKAGES)?;
     }

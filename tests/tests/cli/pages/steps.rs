@@ -319,6 +319,28 @@ pub const PARTS: &[Part] = &[
         ],
     },
     Part {
+        page: "docs/on-call.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1/. /etc/lictor")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
+            ("", Instead(ONE, "export CONSUL_HTTP_TOKEN_FILE=cluster/management-token")),
+            ("lictor acl on-call", Shows("server-1", "alice logs in to the web UI with this secret")),
+            ("lictor {", Writes(ONE, "/etc/lictor/ui.hcl")),
+            ("lictor reload", Runs(ONE)),
+            // A proxy on this machine is not the only way in.
+            ("", Instead(ONE, "echo 'client_addr = \"0.0.0.0\"' > /etc/lictor/open.hcl")),
+            ("", Stops("lictor agent")),
+            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
+            ("", ShowsInstead("server-1", "curl -s 127.0.0.1:8500/v1/catalog/nodes", "server-1")),
+            ("", ShowsInstead("server-1", "curl -s 10.0.0.1:8500/v1/catalog/nodes", "need a token")),
+            ("lictor.example.com {", Skips("the test `ui_phone` runs Caddy with it")),
+            ("curl https://", Skips("the test `ui_phone` sends it")),
+        ],
+    },
+    Part {
         page: "docs/history.md",
         heading: "",
         machines: ONE,
