@@ -24,7 +24,7 @@ settings! {
         board_port: Option<NonZeroU32> => range(1, u16::MAX as i64, "Must be between 1 and 65535, or left out");
         /// Makes the agent a gateway for [sleeping devices](sleeping-devices.md), even if empty.
         devices: Option<Devices>;
-        /// Additional [host names for the web UI](reference/ui.md#who-may-do-what), such as a reverse proxy's.
+        /// Additional [host names for the web UI](reference/ui.md#who-may-do-what). A reverse proxy needs `ui_url` instead.
         http_hosts: Vec<String> => reload;
         /// Keeps [dead boards](reference/board-settings.md#dead-boards) in the catalog as critical until removed.
         /// Set it on all servers.
