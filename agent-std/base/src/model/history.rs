@@ -141,8 +141,8 @@ pub struct HistoryRequest {
     pub within: u64,
     /// Maximum number of entries. 0 means the server's own limit.
     pub limit: u64,
-    /// Servers without [`Feature::HISTORY_FILTERS`](crate::feature::Feature::HISTORY_FILTERS) ignore it.
-    #[serde(skip_serializing_if = "is_zero")]
+    /// Servers without [`Feature::HISTORY_FILTERS`](crate::feature::Feature::HISTORY_FILTERS) ignore it. `Filter` is a field of the options.
+    #[serde(rename = "Selection", skip_serializing_if = "is_zero")]
     pub filter: HistoryFilter,
     /// Options of the read.
     #[serde(flatten)]
@@ -248,4 +248,20 @@ pub struct HistoryReply {
 replies! {
     /// `Internal.Silences`
     SilencesReply { silences: Option<Vec<Silence>> }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::msgpack;
+
+    #[test]
+    fn the_filter_of_a_request_does_not_collide_with_that_of_its_options() {
+        let request = HistoryRequest {
+            filter: HistoryFilter { site: "north".into(), what: Some(EntryType::Restart), ..<_>::default() },
+            options: QueryOptions { filter: "Node == a".into(), ..<_>::default() },
+            ..HistoryRequest::default()
+        };
+        assert_eq!(msgpack::from_slice::<HistoryRequest>(&msgpack::to_vec(&request).unwrap()).unwrap(), request);
+    }
 }
