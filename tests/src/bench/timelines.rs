@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     Result,
-    http::{Client, list},
+    http::{Client, list, text},
     subject::Program,
     wait,
 };
@@ -23,8 +23,9 @@ const ROUNDS: usize = 15;
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The limit of a transaction.
 const OPERATIONS: usize = 64;
-/// Outages of each node at most. With 10,000 nodes, the history is full after about 100.
-const OUTAGES: usize = 130;
+/// Each node has at most one outage for this many nodes. The history of 10,000 is full after about 110 outages each. A quick run
+/// would need ten times as many, and stops early.
+const NODES_PER_OUTAGE: usize = 40;
 /// The name of each figure, and its request.
 const LISTS: [(&str, &str); 4] = [
     ("100 nodes without timelines", "nodes"),
@@ -48,31 +49,36 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let began = wait::until("the history", TIMEOUT, || client.get(&last))?["CompleteSince"].take();
     let changes = ["critical", "passing"].map(|status| transactions(nodes, status));
     let mut is_full = false;
-    for _ in 0..OUTAGES {
+    let mut latest = Value::Null;
+    for _ in 0..nodes / NODES_PER_OUTAGE {
         for bodies in &changes {
             load::each(bodies.len(), server.http.address(), |connection, at| {
                 connection.request("PUT", "/v1/txn", &bodies[at])
             })?;
         }
-        is_full = client.get(&last)?["CompleteSince"] != began;
+        // A leader that falls behind would leave a gap instead of outages.
+        let history = wait::until("the outage in the history", TIMEOUT, || {
+            let history = client.get(&last)?;
+            let newest = &history["Entries"][0];
+            wait::check(*newest != latest && newest["End"] != 0, || newest.to_string())?;
+            Ok(history)
+        })?;
+        latest = history["Entries"][0].clone();
+        is_full = history["CompleteSince"] != began;
         if is_full {
             break;
         }
     }
-    let entries = wait::until("the end of the last outage", TIMEOUT, || {
-        let entries = client.get(&last)?["Entries"].take();
-        wait::check(list(&entries).iter().all(|entry| entry["End"] != 0), || "one goes on".to_owned())?;
-        Ok(list(&entries).len())
-    })?;
-    table.put("timelines: outages of a node", "", side, entries as f64);
+    let outages = list(&client.get(&last)?["Entries"]).iter().filter(|entry| entry["Effect"] == "down").count();
+    table.put("timelines: outages of a node", "", side, outages as f64);
     table.put("timelines: the history is full (1) or not (0)", "", side, f64::from(u8::from(is_full)));
 
     let mut connection = Connection::open(server.http.address())?;
     for (name, query) in LISTS {
         let path = format!("/v1/internal/ui/list/{query}");
-        let first = client.get(&path)?["Rows"][0].take();
-        let has_outages = first["Timeline"].as_str().is_some_and(|timeline| timeline.contains('d'));
-        wait::check(has_outages == query.contains("days"), || format!("{path} begins with {first}"))?;
+        let rows = client.get(&path)?["Rows"].take();
+        let has_outages = list(&rows).iter().any(|row| text(row, "Timeline").contains('d'));
+        wait::check(has_outages == query.contains("days"), || format!("{path} ends with {:?}", list(&rows).last()))?;
         for _ in 0..ROUNDS {
             let asked = Instant::now();
             connection.request("GET", &path, "")?;
