@@ -49,15 +49,16 @@ fn three_hundred_nodes_are_seen_at_a_glance() {
     assert_eq!(browser.accessibility_problems().unwrap(), Vec::<String>::new());
     browser.resize(1280, 800).unwrap();
 
-    // The incident 13 hours ago.
+    // A time shows its entries of the history. The steps of this cluster's clock have made most others gaps.
     browser
         .run(
             "const time = document.querySelector('.day input');
-             time.value = 95 - Math.floor(780 / 15);
+             time.value = time.max;
              time.dispatchEvent(new Event('input', { bubbles: true }))",
         )
         .unwrap();
-    browser.sees(&["i/o timeout", "Close"]).unwrap();
+    browser.wait("return document.querySelector('.history')?.innerText.includes('so far')").unwrap();
+    browser.wait("return Boolean(document.querySelector('a[href*=\"history?from=\"]'))").unwrap();
     browser.click("Close").unwrap();
 
     // A square leads to its node, and the name of a rack to all of its nodes, the worst first.
