@@ -243,12 +243,16 @@ static struct {
     uintptr_t hash;
     int result;
     ip_addr_t ip;
+    u32_t ended;
 } look_up;
+/* A result that nobody has taken for so long is that of a look-up which the library has given up. */
+enum { RESULT_MS = 2000 };
 
 static void on_name(const char *name, const ip_addr_t *ip, void *hash) {
     (void)name;
     if ((uintptr_t)hash != look_up.hash) return;
     look_up.result = ip ? LICTOR_OK : LICTOR_UNKNOWN;
+    look_up.ended = sys_now();
     if (ip) look_up.ip = *ip;
 }
 
@@ -256,7 +260,8 @@ int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     uintptr_t hash = 5381;
     watch_neighbours();
     for (const char *letter = name; *letter; letter++) hash = hash * 33 + (uint8_t)*letter;
-    if (hash != look_up.hash) {
+    const int is_stale = look_up.result != LICTOR_AGAIN && sys_now() - look_up.ended > RESULT_MS;
+    if (hash != look_up.hash || is_stale) {
         const err_t error = dns_gethostbyname_addrtype(name, &look_up.ip, on_name, (void *)hash, LWIP_DNS_ADDRTYPE_IPV4);
         look_up.hash = hash;
         look_up.result = error == ERR_OK ? LICTOR_OK : error == ERR_INPROGRESS ? LICTOR_AGAIN : LICTOR_UNKNOWN;

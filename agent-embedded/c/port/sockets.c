@@ -187,11 +187,15 @@ static struct {
     char name[128]; /* the longest that the library has; empty after the result was taken */
     int result;
     ip_addr_t ip;
+    u32_t ended;
 } look_up;
+/* A result that nobody has taken for so long is that of a look-up which the library has given up. */
+enum { RESULT_MS = 2000 };
 
 static void on_name(const char *name, const ip_addr_t *ip, void *arg) {
     (void)name, (void)arg;
     if (ip) look_up.ip = *ip;
+    look_up.ended = sys_now();
     SYS_ARCH_SET(look_up.result, ip ? LICTOR_OK : LICTOR_UNKNOWN);
 }
 
@@ -206,7 +210,7 @@ int lictor_port_resolve(const char *name, uint8_t ip[4]) {
     SYS_ARCH_GET(look_up.result, found);
     if (found == LICTOR_AGAIN) return found;
     if (!*name || strlen(name) >= sizeof look_up.name) return LICTOR_UNKNOWN;
-    if (!strcmp(name, look_up.name)) {
+    if (!strcmp(name, look_up.name) && sys_now() - look_up.ended <= RESULT_MS) {
         look_up.name[0] = 0;
         if (found == LICTOR_OK) memcpy(ip, ip_2_ip4(&look_up.ip), 4);
         return found;

@@ -183,6 +183,23 @@ fn lwip_spends_little_on_dead_neighbours() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_ports_for_lwip_forget_the_result_of_a_look_up_that_was_given_up() -> Result<()> {
+    let archive = unpack()?;
+    for (port, has_no_system) in [("lwip_raw.c", 1), ("sockets.c", 0)] {
+        let mut cc = Command::new("cc");
+        cc.args(["-DLICTOR_LWIP", "-DLICTOR_PLAIN_ARP", "-ffunction-sections", "-fdata-sections", "-Wl,--gc-sections"]);
+        cc.args([format!("-D{LIBC_ERRNO}"), format!("-DNO_SYS={has_no_system}"), format!("port/{port}")]);
+        cc.args(["-std=c11", "-Iinclude", "-o", "program"]).arg(source("lookups.c"));
+        for folder in [FILES.1.join("lwip/src/include"), source("board")] {
+            cc.arg("-I").arg(folder);
+        }
+        run(cc.current_dir(archive.path()))?;
+        assert_eq!(run(&mut Command::new(archive.path().join("program")))?, "all right\n");
+    }
+    Ok(())
+}
+
 /// Starts the firmware `elf` on a new cable of `switch`.
 fn start(board: &Board, elf: &Path, switch: &Switch, input: &Path, log: &Path) -> Result<Process> {
     let (_, cable) = switch.plug()?;
