@@ -2,12 +2,19 @@
  * The firmware adds lictor_port_random, lictor_port_log and lictor_port_panic. */
 #include <string.h>
 
+#ifdef ESP_PLATFORM
+#include "freertos/FreeRTOS.h"
+#include "freertos/semphr.h"
+#include "freertos/task.h"
+#else
 #include "FreeRTOS.h"
+#include "semphr.h"
+#include "task.h"
+#endif
+
 #include "lictor_port.h"
 #include "lwip/netif.h"
 #include "lwip/sys.h"
-#include "semphr.h"
-#include "task.h"
 
 #if !configUSE_MUTEXES
 #error "Lictor needs configUSE_MUTEXES in FreeRTOSConfig.h"

@@ -21,7 +21,8 @@ void lictor_port_unlock(void) { pthread_mutex_unlock(&lock); }
 void lictor_port_panic(void) { abort(); }
 int lictor_port_random(uint8_t *bytes, size_t size) { return getentropy(bytes, size) ? LICTOR_SYSTEM : LICTOR_OK; }
 
-void lictor_port_log(int level, const char *line) {
+/* A program with its own logger defines this function too. */
+__attribute__((weak)) void lictor_port_log(int level, const char *line) {
     fprintf(stderr, "lictor: %s%s\n", level == 1 ? "error: " : level == 2 ? "warning: " : "", line);
 }
 
