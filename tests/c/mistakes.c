@@ -13,7 +13,7 @@ enum { GOOD, FAILS, REPEATS };
 
 static const char *own;
 static char last_line[256], saved[LICTOR_SAVED_SIZE];
-static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines, again_lines, missed_lines;
+static int passed, failed, is_locked, entropy = GOOD, saves, rude_lines, again_lines, missed_lines, lost_lines;
 static size_t saved_size;
 /* It wraps around during the test. */
 static uint32_t millis = 0u - 1500;
@@ -41,6 +41,7 @@ void lictor_port_log(int level, const char *line) {
     rude_lines += level == 1 && strstr(line, "rude: the result is not LICTOR_PASSING") == line;
     again_lines += level == 1 && strstr(line, "again: the result is not") == line;
     missed_lines += strstr(line, "worker") && strstr(line, "TTL");
+    lost_lines += level == 1 && strstr(line, "no connection to") == line;
     snprintf(last_line, sizeof last_line, "%s", line);
 }
 
@@ -363,6 +364,73 @@ static void names_outside_of_dns(char *memory, size_t size) {
     leave();
 }
 
+static void too_many_watches(char *memory, size_t size) {
+    EXPECT(LICTOR_STOPPED, "lictor_start", lictor_add_watch("a", changed, NULL));
+    WORKS(START(.name = "a"));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_add_watch(NULL, changed, NULL));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_add_watch("a", NULL, NULL));
+    EXPECT(LICTOR_INVALID, "128 bytes", lictor_add_watch(letters(129), changed, NULL));
+    EXPECT(LICTOR_UNKNOWN, "not watched", lictor_remove_watch("a"));
+    WORKS(lictor_watch("a", changed, NULL));
+    WORKS(lictor_add_watch(letters(128), changed, NULL));
+    WORKS(lictor_add_watch("c", changed, NULL));
+    WORKS(lictor_add_watch("c", changed, NULL));
+    EXPECT(LICTOR_FULL, "at most 3 keys", lictor_add_watch("d", changed, NULL));
+    WORKS(lictor_watch("d", changed, NULL));
+    EXPECT(LICTOR_UNKNOWN, "not watched", lictor_remove_watch("a"));
+    WORKS(lictor_watch(NULL, NULL, NULL));
+    WORKS(lictor_add_watch("e", changed, NULL));
+    EXPECT(LICTOR_FULL, "at most 3 keys", lictor_watch("f", changed, NULL));
+    WORKS(lictor_remove_watch(letters(128)));
+    WORKS(lictor_watch("f", changed, NULL));
+    leave();
+}
+
+static void wrong_metadata(char *memory, size_t size) {
+    EXPECT(LICTOR_STOPPED, "lictor_start", lictor_meta("room", "attic"));
+    WORKS(START(.name = letters(63), .token = letters(36), .board = letters(64), .firmware = letters(64)));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_meta(NULL, "attic"));
+    EXPECT(LICTOR_INVALID, "letters, digits", lictor_meta("my room", "attic"));
+    EXPECT(LICTOR_INVALID, "UTF-8", lictor_meta("room", "\xff"));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_meta("board", "x"));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_meta("within", "x"));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_meta("lictor-start", "x"));
+    EXPECT(LICTOR_INVALID, "reserved", lictor_meta("consul-version", "x"));
+    EXPECT(LICTOR_FULL, "no room", lictor_meta("room", letters(5000)));
+    /* 8 pairs with 239 bytes. */
+    WORKS(lictor_meta("a", letters(231)));
+    for (char key[] = "b"; key[0] <= 'h'; key[0]++) WORKS(lictor_meta(key, ""));
+    EXPECT(LICTOR_FULL, "no room", lictor_meta("b", "x"));
+    WORKS(lictor_meta("a", "short"));
+    EXPECT(LICTOR_FULL, "no room", lictor_meta("i", ""));
+    WORKS(lictor_meta("b", NULL));
+    WORKS(lictor_meta("i", ""));
+    leave();
+}
+
+static void no_network(void) {
+    char blank[1024];
+    lictor_network network = {.wifi = "left over"};
+    memset(blank, 0xff, sizeof blank);
+    EXPECT(LICTOR_INVALID, "NULL", lictor_settings_network(blank, sizeof blank, NULL));
+    EXPECT(LICTOR_INVALID, "NULL", lictor_settings_network(NULL, sizeof blank, &network));
+    EXPECT(LICTOR_INVALID, "blank", lictor_settings_network(blank, sizeof blank, &network));
+    CHECK(!network.wifi[0]);
+}
+
+/* Nothing listens on these ports of its own address. */
+static void a_lasting_error_is_logged_once_an_hour(char *memory, size_t size) {
+    char join[64];
+    snprintf(join, sizeof join, "%s:1,%s:2", own, own);
+    WORKS(START(.name = "a", .token = "secret", .heartbeat = 60, .join = join));
+    run_for(30 * 1000);
+    check(lost_lines == 2, "the errors of a lost link", lost_lines);
+    millis += 60 * 60 * 1000;
+    run_for(70 * 1000);
+    check(lost_lines == 4, "the errors after an hour", lost_lines);
+    leave();
+}
+
 int main(int count, char **arguments) {
     const size_t size = LICTOR_MEMORY(16);
     if (count != 2) return 2;
@@ -376,6 +444,10 @@ int main(int count, char **arguments) {
     saved_state(memory + 1, size);
     names_outside_of_dns(memory + 1, size);
     checks_that_register_themselves(memory + 1, size);
+    too_many_watches(memory + 1, size);
+    wrong_metadata(memory + 1, size);
+    no_network();
+    a_lasting_error_is_logged_once_an_hour(memory + 1, size);
     free(memory);
     without_an_agent();
     printf("%d calls were right, and %d wrong\n", passed, failed);

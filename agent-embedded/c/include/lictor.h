@@ -107,7 +107,7 @@ int lictor_report(const char *id, int health, const char *text);
 int lictor_remove_service(const char *name); /* with its checks */
 int lictor_remove_check(const char *id);
 
-/* One key at a time, with up to 512 bytes: its value now and after each change. key NULL ends the watch. */
+/* A key with up to 512 bytes: its value now and after each change. The next call ends this watch, also with key NULL. */
 int lictor_watch(const char *key, lictor_value_fn changed, void *arg);
 /* One healthy instance; instances take turns. After LICTOR_OK, found is called once, within 5 s. */
 int lictor_find(const char *service, lictor_found_fn found, void *arg);
@@ -130,6 +130,25 @@ int lictor_log_ring(void *memory, size_t size);
 /* Adds a line of the firmware to the ring, which has those of the library already. Levels: 1 error, 2 warning, 3 info. It
  * takes no lock, so a handler of crashes may call it too. */
 void lictor_log(int level, const char *line);
+
+/* The rest is since 0.3. */
+
+/* Like lictor_watch, but the other watches go on. Keys are read in turn: with several, a change takes up to 30 s. */
+#define LICTOR_WATCHES 3 /* the most keys, with that of lictor_watch */
+int lictor_add_watch(const char *key, lictor_value_fn changed, void *arg);
+int lictor_remove_watch(const char *key);
+
+/* Sets node metadata, also in place of that of the settings. value NULL takes back an earlier call. There is room for 8
+ * pairs with 239 bytes together. */
+int lictor_meta(const char *key, const char *value);
+
+typedef struct { /* What the settings do not have is empty, or zero. */
+    char wifi[33], password[65], country[3]; /* country: "DE" */
+    uint8_t is_static;                       /* 0: DHCP */
+    uint8_t address[4], netmask[4], gateway[4], dns[4];
+} lictor_network;
+/* Reads the network from a page of `lictor device provision`. It needs no agent, so call it before lictor_start. */
+int lictor_settings_network(const void *settings, size_t size, lictor_network *network);
 
 #ifdef __cplusplus
 }

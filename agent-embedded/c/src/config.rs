@@ -17,6 +17,7 @@ use crate::{
     error::{Error, Result},
     logging,
     names::HOST,
+    network,
     shared::Callback,
     store::SaveFn,
 };
@@ -67,8 +68,7 @@ pub struct Plan<'a> {
     pub services: usize,
     /// It counts the library's own check too.
     pub checks: usize,
-    /// The page has settings that the library cannot apply.
-    has_more: bool,
+    has_update_keys: bool,
 }
 
 impl Config {
@@ -128,9 +128,7 @@ impl Config {
             return Err(invalid("board, firmware and datacenter have at most 64 bytes each"));
         }
         Ok(Plan {
-            has_more: settings.network != Network::Dhcp
-                || !settings.wifi.name.is_empty()
-                || !more.update_keys.is_empty(),
+            has_update_keys: !more.update_keys.is_empty(),
             settings,
             require_channel,
             bind: address(text(self.address, "address")?)?,
@@ -150,8 +148,12 @@ impl Plan<'_> {
     /// Warns about what is valid, but probably not what the user wants.
     pub fn warn(&self) {
         arguments::warn_unless_dns_label(self.settings.node_name);
-        if self.has_more {
-            logging::warn(&["the static address, Wi-Fi network and update keys in the settings have no effect here"]);
+        let has_network = self.settings.network != Network::Dhcp || !self.settings.wifi.name.is_empty();
+        if has_network && !network::was_read() {
+            logging::warn(&["the static address and Wi-Fi network in the settings have no effect in this firmware"]);
+        }
+        if self.has_update_keys {
+            logging::warn(&["the update keys in the settings have no effect: the library has no OTA updates"]);
         }
         if self.settings.seeds.is_empty() {
             logging::warn(&["join is empty: the device waits until another member joins it"]);
@@ -170,7 +172,7 @@ fn or<T: Default + PartialEq>(given: T, default: T) -> T {
 
 /// # Safety
 /// `start` is NULL, or has `size` bytes that do not change during `'a`.
-unsafe fn region<'a>(start: *const u8, size: usize, what: &str) -> Result<&'a [u8]> {
+pub unsafe fn region<'a>(start: *const u8, size: usize, what: &str) -> Result<&'a [u8]> {
     match (start.is_null(), size) {
         (_, 0) => Ok(&[]),
         // SAFETY: the caller's promise.
@@ -180,7 +182,7 @@ unsafe fn region<'a>(start: *const u8, size: usize, what: &str) -> Result<&'a [u
 }
 
 #[inline(never)] // keeps this frame off the caller's stack
-fn decode(page: &[u8]) -> Result<(Settings<'_>, MoreSettings<'_>)> {
+pub fn decode(page: &[u8]) -> Result<(Settings<'_>, MoreSettings<'_>)> {
     if page.is_empty() {
         return Err(invalid("settings_size is 0"));
     }

@@ -18,9 +18,10 @@ use crate::{
     logging,
     names::{Names, Need},
     port::{self, Interest, READ, Socket},
-    shared::{Callback, CheckFn, Shared, ValueFn},
+    shared::{Callback, CheckFn, Shared},
     store::Store,
     stream::Stream,
+    watches::ValueFn,
 };
 
 /// Three connections of gossip, one for calls, one for the watch, and one for checks.
@@ -208,7 +209,7 @@ impl Poller {
                     // It is a probe in the page of settings.
                     _ => agent.handle_check(now, id, Health::Critical, "the firmware has no lictor_check with this ID"),
                 },
-                Output::Event(Event::Watched { key, value, octets }) => match (value, shared.watcher) {
+                Output::Event(Event::Watched { key, value, octets }) => match (value, shared.watches.on_value(key)) {
                     (Some(value), _) if value.len() < octets as usize => {
                         logging::error(&["the value of ", key, " has more than 512 bytes, and is ignored"]);
                     }

@@ -16,13 +16,16 @@ mod error;
 mod find;
 mod logging;
 mod memory;
+mod meta;
 mod names;
+mod network;
 mod poll;
 mod port;
 mod shared;
 mod start;
 mod store;
 mod stream;
+mod watches;
 
 use core::{
     ffi::{c_char, c_int, c_uint, c_void},
@@ -38,7 +41,7 @@ use agent_core::{
 use arguments::{NO_HEALTH, Output, check_id, interval, name, text};
 use error::{Error, Result, code};
 use find::FoundFn;
-use shared::{Callback, CheckFn, Shared, ValueFn, with};
+use shared::{Callback, CheckFn, Shared, with};
 
 /// Runs `work` with the running agent, and returns the result as C knows it.
 fn call(work: impl FnOnce(&mut Shared) -> Result<()>) -> c_int {
@@ -142,27 +145,6 @@ unsafe extern "C" fn lictor_remove_check(id: *const c_char) -> c_int {
         // SAFETY: the header's contract.
         let id = unsafe { check_id(id) }?;
         shared.command(id, Command::DeregisterCheck { id })
-    })
-}
-
-#[unsafe(no_mangle)]
-unsafe extern "C" fn lictor_watch(key: *const c_char, changed: Option<ValueFn>, arg: *mut c_void) -> c_int {
-    call(|shared| {
-        let (key, watcher) = if key.is_null() {
-            ("", None)
-        } else {
-            shared.refuse_if_leaving()?;
-            // SAFETY: the header's contract.
-            let key = unsafe { name(key, "the key to watch") }?;
-            let function = changed.ok_or_else(|| Error::Invalid.log(&[key, ": the function of the watch is NULL"]))?;
-            (key, Some(Callback { function, arg }))
-        };
-        // Firmware that repeats the call before each poll would otherwise never get a value.
-        if !shared.agent.awaits_first_value(key) {
-            shared.command(key, Command::Watch { key })?;
-        }
-        shared.watcher = watcher;
-        Ok(())
     })
 }
 

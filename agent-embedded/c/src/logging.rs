@@ -79,13 +79,50 @@ impl Line {
 /// Passes the lines of the core to the port.
 #[cfg(feature = "log")]
 pub mod facade {
-    use core::fmt::Write;
+    use core::{
+        fmt::Write,
+        sync::atomic::{AtomicU32, Ordering::Relaxed},
+    };
 
-    use super::{Line, Vec, c_int};
+    use agent_core::wire::crc;
+
+    use super::{Line, Vec, c_int, port};
+
+    /// Milliseconds after which an error that lasts is logged again.
+    const REMINDER: u32 = 60 * 60 * 1000;
+
+    /// The checksums of the latest errors, the newest first. A remote board has one for each of its four addresses.
+    static ERRORS: [AtomicU32; 4] = [const { AtomicU32::new(0) }; _];
+    /// When [`ERRORS`] was emptied, by the port's clock.
+    static EMPTIED_AT: AtomicU32 = AtomicU32::new(0);
+
+    /// Whether a line only repeats an error, as a board without a link does every few seconds. That would push all other lines
+    /// out of the ring. An info line, such as that of a new connection, means that the errors are over.
+    fn is_repeated(level: log::Level, line: &Line) -> bool {
+        let now = port::lictor_port_millis();
+        if level == log::Level::Info || now.wrapping_sub(EMPTIED_AT.load(Relaxed)) >= REMINDER {
+            ERRORS.iter().for_each(|known| known.store(0, Relaxed));
+            EMPTIED_AT.store(now, Relaxed);
+        }
+        if level != log::Level::Error {
+            return false;
+        }
+        let mut sum = crc::checksum(&line.0);
+        if ERRORS.iter().any(|known| known.load(Relaxed) == sum) {
+            return true;
+        }
+        for place in &ERRORS {
+            let older = place.load(Relaxed);
+            place.store(sum, Relaxed);
+            sum = older;
+        }
+        false
+    }
 
     /// # Safety
     /// No other task uses the facade at the same time. Processors without atomic instructions have no safe form.
     pub unsafe fn install() {
+        ERRORS.iter().for_each(|known| known.store(0, Relaxed));
         // SAFETY: the caller's promise.
         unsafe {
             if log::set_logger_racy(&Logger).is_ok() {
@@ -105,7 +142,9 @@ pub mod facade {
             let mut line = Line(Vec::new());
             // A line never refuses text.
             let _ = line.write_fmt(*record.args());
-            line.log(record.level() as c_int);
+            if !is_repeated(record.level(), &line) {
+                line.log(record.level() as c_int);
+            }
         }
 
         fn flush(&self) {}

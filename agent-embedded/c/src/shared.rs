@@ -15,6 +15,7 @@ use crate::{
     error::{Error, Result},
     find::Searches,
     port::{self, Clock},
+    watches::Watches,
 };
 
 /// Delays the first run of a check that another one registers, so that such checks cannot starve the network.
@@ -22,8 +23,6 @@ pub const CHAIN_DELAY: Duration = Duration::from_secs(1);
 
 /// `lictor_check_fn`.
 pub type CheckFn = unsafe extern "C" fn(*mut c_char, usize, *mut c_void) -> c_int;
-/// `lictor_value_fn`.
-pub type ValueFn = unsafe extern "C" fn(*const c_char, usize, *mut c_void);
 
 /// A function of the firmware with its argument. It is never called with the lock, so it may call the library.
 #[derive(Clone, Copy)]
@@ -40,7 +39,9 @@ pub struct Shared {
     pub checks: &'static mut [Option<Callback<CheckFn>>],
     /// The function of a check runs now.
     pub is_in_check: bool,
-    pub watcher: Option<Callback<ValueFn>>,
+    pub watches: Watches,
+    /// Bytes of the pairs of `lictor_meta`.
+    pub meta_len: u8,
     pub restart: Option<Callback<RestartFn>>,
     pub identify: Option<Callback<IdentifyFn>>,
     pub searches: Searches,

@@ -37,9 +37,14 @@ fn library() -> PathBuf {
 
 /// Compiles `sources` as C99 with these files of `port`, and returns a folder with the file `program`.
 pub(super) fn compile(sources: &[PathBuf], port: &[&str]) -> Result<TempDir> {
+    compile_with(&ARCHIVE.join("include"), sources, port)
+}
+
+/// The same with the headers in the folder `headers`.
+fn compile_with(headers: &Path, sources: &[PathBuf], port: &[&str]) -> Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let mut cc = Command::new("cc");
-    cc.args(["-std=c99", "-g", "-pthread"]).args(WARNINGS).arg("-I").arg(ARCHIVE.join("include"));
+    cc.args(["-std=c99", "-g", "-pthread"]).args(WARNINGS).arg("-I").arg(headers);
     cc.args(sources).args(port.iter().map(|file| ARCHIVE.join("port").join(file))).arg(library());
     run(cc.args(["-o", "program"]).current_dir(folder.path()))?;
     Ok(folder)
@@ -119,6 +124,66 @@ fn a_remote_device_uses_every_function_and_listens_on_no_port() -> Result<()> {
         let node = cluster.get(&format!("/v1/catalog/node/{NAME}"))?;
         wait::check(node.is_null(), || node.to_string())
     })
+}
+
+/// The trial only uses what that release has offered. The other tests compile it with today's headers.
+#[test]
+fn firmware_with_the_headers_of_0_2_0_runs_with_this_library() -> Result<()> {
+    let sources = [source("trial.c"), source("trial_posix.c")];
+    let program = compile_with(&source("released-0.2.0"), &sources, &["posix.c", "sockets.c"])?;
+    let cluster = SecureCluster::start(1)?;
+    let address = cluster.network.address(2);
+    let launch = |input: &Path, log: &Path| {
+        let mut trial = Command::new(program.path().join("program"));
+        trial.arg(input).arg(address.to_string());
+        Process::start("the trial", trial, log)
+    };
+    let mut trial = Trial::start(&cluster, &launch, address)?;
+    trial.uses_everything("linux")?;
+    trial.obeys_an_operator()?;
+    trial.leaves()
+}
+
+#[test]
+#[ignore = "it waits for each key's turn"]
+fn a_device_watches_three_keys_and_sets_its_metadata() -> Result<()> {
+    let program = compile(&[source("keys.c")], &["posix.c", "sockets.c"])?;
+    for mode in [&[][..], &["-remote", "-heartbeat=10s"]] {
+        let cluster = SecureCluster::start(1)?;
+        let put = |key: &str, value: &str| cluster.request("PUT", &format!("/v1/kv/{key}"), value);
+        let shows = |wanted: serde_json::Value| {
+            wait::until("the metadata", TIMEOUT, || {
+                let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
+                let shown = ["first", "second", "third", "fourth", "room"].map(|key| meta[key].clone());
+                wait::check(json!(shown) == wanted, || meta.to_string())
+            })
+        };
+        let keys = ["-watch-key=first", "-watch-key=second", "-watch-key=third", "-watch-key=fourth"];
+        cluster.provision(NAME, &[&keys[..], mode, &["-node-meta=room:attic", "-node-meta=third:own"]].concat())?;
+        put("first", "1")?;
+        put("fourth", "4")?;
+        let mut command = Command::new(program.path().join("program"));
+        command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
+        let device = Process::start("the device", command, &cluster.path("log"))?;
+        shows(json!(["1", null, "own", null, "attic"]))?;
+        assert!(device.log().contains("own logger 3: "), "{}", device.log());
+
+        for (key, value) in [("first", "Küche"), ("second", "2"), ("third", "3")] {
+            put(key, value)?;
+        }
+        shows(json!(["Küche", "2", "3", null, "attic"]))?;
+        put("first", "swap")?;
+        put("third", "end")?;
+        shows(json!(["swap", "2", "own", "4", "attic"]))?;
+        // The watches that have ended would have had their turn before the second change.
+        put("first", "late")?;
+        put("third", "late")?;
+        for value in ["5", "6"] {
+            put("second", value)?;
+            shows(json!(["swap", value, "own", "4", "attic"]))?;
+        }
+    }
+    Ok(())
 }
 
 #[test]
