@@ -7,6 +7,7 @@ use std::{
 
 use agent_base::text::hex;
 use agent_embedded::update::Product;
+use object::Object as _;
 use sha2::{Digest, Sha256};
 
 use crate::cli::input::bounded;
@@ -85,6 +86,11 @@ pub fn check_name(board: &str) -> Result<(), String> {
 /// Returns the name of a chip in small letters and without hyphens.
 pub fn plain_chip(name: &str) -> String {
     name.to_ascii_lowercase().replace(['-', '_'], "")
+}
+
+/// Whether `program` is an ELF file with this symbol.
+pub fn has_symbol(program: &[u8], name: &str) -> bool {
+    object::File::parse(program).is_ok_and(|elf| elf.symbol_by_name(name).is_some())
 }
 
 /// Checks that no source has changed between the builds of the `programs` for the two slots. `cargo run` only builds the first.

@@ -89,9 +89,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let next_key = flags::value(matches, "next-key").map(|text| key::public(text, &mut files)).transpose();
     let next_key = next_key.map_err(|why| format!("-next-key: {why}"))?.unwrap_or_default();
     let key = key::read(key, &mut files)?;
-    let images = images(Path::new(&folder), board, slots)?;
+    let explain = |why: String| firmware_in_c(Path::new(&folder), board).unwrap_or(why);
+    let images = images(Path::new(&folder), board, slots).map_err(explain)?;
     for image in &images {
-        check_product(image, board).map_err(|why| format!("Error in {folder}: {why}"))?;
+        check_product(image, board).map_err(|why| explain(format!("Error in {folder}: {why}")))?;
     }
     key::check_replaceable(out)?;
     let file = file(&key, board, release, &next_key, &images);
@@ -101,6 +102,33 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.say(&format!("Boards that keep it get the public key {}", STANDARD.encode(next_key)));
     }
     Ok(())
+}
+
+/// Returns why firmware cannot be signed if it is written in C. `given` is its file, or the folder that it was built into.
+fn firmware_in_c(given: &Path, board: &str) -> Option<String> {
+    /// A symbol that such firmware has, and what it shows.
+    const SIGNS: [(&str, &str); 2] =
+        [("lictor_poll", "uses the library for C"), ("app_main", "was built with ESP-IDF")];
+    const MOST_FILES: usize = 16;
+    let by_cargo = given.join(board);
+    let programs: Vec<PathBuf> = match std::fs::read_dir(given) {
+        _ if by_cargo.is_file() => vec![by_cargo],
+        Ok(files) => {
+            let paths = files.flatten().map(|file| file.path());
+            paths.filter(|path| path.is_file() && path.extension().is_some_and(|end| end == "elf")).collect()
+        }
+        // Its image has no symbols, but the ELF file is beside it.
+        Err(_) => [given.to_owned(), given.with_extension("elf")].into_iter().filter(|path| path.is_file()).collect(),
+    };
+    programs.iter().take(MOST_FILES).find_map(|path| {
+        let program = firmware::read(path).ok()?;
+        let (_, what) = SIGNS.iter().find(|(symbol, _)| firmware::has_symbol(&program, symbol))?;
+        Some(format!(
+            "Error in {}: this firmware {what}, and only firmware in Rust can install Lictor's OTA updates. Update it with \
+             the tools of its SDK",
+            path.display()
+        ))
+    })
 }
 
 /// Returns the slots of a kind of board.

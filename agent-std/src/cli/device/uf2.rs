@@ -10,7 +10,7 @@ use object::{
 };
 
 /// Addresses at which the processor sees the flash.
-const FLASH: std::ops::Range<usize> = 0x1000_0000..0x1100_0000;
+pub const FLASH: std::ops::Range<usize> = 0x1000_0000..0x1100_0000;
 /// Size of a flash sector in bytes. The boot loader erases whole sectors, and counts blocks to find where the next one
 /// begins. So the file must contain complete sectors.
 const SECTOR: usize = 4096;
@@ -33,6 +33,16 @@ pub fn file(firmware: &[u8], images: &[(u64, &[u8])]) -> Result<Vec<u8>, String>
     for (at, image) in images {
         place(&mut sectors, *at as usize, image)?;
     }
+    Ok(blocks(&sectors))
+}
+
+/// Returns a UF2 file that contains only an image, at `address`.
+///
+/// # Errors
+/// That is not in the flash.
+pub fn image(address: u32, image: &[u8]) -> Result<Vec<u8>, String> {
+    let mut sectors = BTreeMap::new();
+    place(&mut sectors, address as usize, image)?;
     Ok(blocks(&sectors))
 }
 

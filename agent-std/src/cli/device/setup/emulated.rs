@@ -73,7 +73,7 @@ impl Emulator {
 
     /// Whether it is this kind of board, with this firmware.
     pub fn is(&self, model: &Model) -> bool {
-        self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && own.firmware == model.firmware)
+        self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && Some(own.firmware) == model.firmware)
     }
 
     /// Keeps other commands from choosing a port, until the result is dropped. They only hold it for a few requests.
@@ -119,7 +119,8 @@ impl Emulator {
     /// The text names the file.
     pub fn create(&self, model: &Model, image: &Path) -> Result<(), String> {
         let mac = self.record().map_or_else(|_| random_mac(), |before| Ok(before.mac))?;
-        let record = Record { board: model.board.clone().unwrap_or_default(), firmware: model.firmware.clone(), mac };
+        let firmware = model.firmware.clone().ok_or("An emulated board needs firmware")?;
+        let record = Record { board: model.board.clone().unwrap_or_default(), firmware, mac };
         let (machine, places) = record.describe()?;
         let (firmware, flash) = (record.firmware.display().to_string(), self.folder.join(FLASH));
         Emulated { machine, firmware: &firmware, flash: &flash, places }.write(Some(&read(image)?), None)?;

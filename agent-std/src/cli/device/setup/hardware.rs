@@ -51,6 +51,8 @@ struct Wifi {
 pub(super) struct Hardware {
     link: Link,
     wifi: Option<Wifi>,
+    /// The board keeps the firmware that it has, of which we know nothing.
+    gets_only_settings: bool,
 }
 
 impl Hardware {
@@ -70,7 +72,7 @@ impl Hardware {
         let wants_wifi =
             model.needs_wifi() || ["wifi", "wifi-password-file"].iter().any(|it| flags::is_given(matches, it));
         let wifi = wants_wifi.then(|| wifi(context, matches)).transpose()?;
-        Ok(Hardware { link, wifi })
+        Ok(Hardware { link, wifi, gets_only_settings: model.firmware.is_none() })
     }
 
     /// The flags for `device provision`, which reads [`Hardware::wifi_password`] from its standard input.
@@ -83,7 +85,7 @@ impl Hardware {
         self.wifi.as_ref().map_or("", |wifi| &wifi.password)
     }
 
-    /// Writes the firmware and the settings in `image` to a real board, which then starts.
+    /// Writes the firmware, if there is one, and the settings in `image` to a real board, which then starts.
     ///
     /// # Errors
     /// The tool has failed, or the user has interrupted it.
@@ -95,7 +97,7 @@ impl Hardware {
         image: &Path,
         interrupt: &Interrupt,
     ) -> Result<(), String> {
-        let mut args = nested::pass_on(matches, &["chip"]);
+        let mut args = nested::pass_on(matches, &["chip", "partition", "address"]);
         args.extend(model.board.iter().map(|board| format!("-board={board}")));
         args.push(format!("-settings={}", image.display()));
         let file = image.with_extension("uf2");
@@ -105,14 +107,15 @@ impl Hardware {
             Link::Probe => {}
             Link::Drive(_) => args.push(format!("-uf2={}", file.display())),
         }
-        args.push(model.firmware.display().to_string());
+        args.extend(model.firmware.iter().map(|firmware| firmware.display().to_string()));
         let commands = flash::commands(context, &nested::matches(&flash::SPEC, &args)?);
         for command in commands.map_err(|failure| nested::text(&flash::SPEC, failure))? {
             interrupt.check()?;
             flash::run_tool(context, command)?;
         }
         let Link::Drive(drive) = &self.link else { return Ok(()) };
-        context.complain(&format!("Copying the firmware to {}", drive.display()));
+        let what = if model.firmware.is_some() { "firmware" } else { "settings" };
+        context.complain(&format!("Copying the {what} to {}", drive.display()));
         let copied = copy_to_drive(&file, drive);
         // It contains the board's secrets.
         let _ = fs::remove_file(&file);
@@ -129,8 +132,17 @@ impl Hardware {
                 "Check the password of the Wi-Fi network {:?}, that it has 2.4 GHz and WPA2, and that it is no guest network",
                 wifi.name
             ),
+            (_, None) if self.gets_only_settings => {
+                "The settings have no Wi-Fi network: unless the firmware has its own network, pass -wifi".to_owned()
+            }
             (_, None) => "Check the board's network cable, and that the network has a DHCP server".to_owned(),
         };
+        if self.gets_only_settings {
+            return format!(
+                "{network}. Check that the firmware reads its settings from this place, and that ports 8300 (TCP) and 8301 \
+                 (TCP and UDP) are open in the server's firewall. The board's serial port has its log."
+            );
+        }
         format!(
             "{network}. A slowly blinking LED means that it has no network. If it blinks fast, open ports 8300 (TCP) and \
              8301 (TCP and UDP) in the server's firewall. If it is dark, press RESET."

@@ -43,10 +43,12 @@ pub(crate) const SPEC: Spec = Spec {
             it asks for what is missing. If it fails, it leaves nothing behind, so you can repeat it.\n\n\
             The firmware comes from the package lictor-firmware. An ESP32 needs the program espflash, and an STM32 \
             probe-rs. A Pico needs neither: hold its button BOOTSEL while you plug it in.\n\n\
+            A board that has firmware in C gets only its settings, with -chip and -partition or -address.\n\n\
             -board=emulated starts a board for each NAME in QEMU, in the background. -stop cuts its power, the command \
             with only its NAME starts it again, and `{cmd} device remove` ends it.\n\n\
             $ {cmd} device setup\n\
             $ {cmd} device setup -board=esp32-c3 -node-meta=room:kitchen oven\n\
+            $ {cmd} device setup -chip=esp32c3 -partition=lictor -wifi=home oven\n\
             $ {cmd} device setup -board=emulated oven pump\n\
             $ {cmd} device setup -stop oven",
     kind: CommandKind::Leaf {
@@ -68,6 +70,16 @@ pub(crate) const SPEC: Spec = Spec {
                     "firmware",
                     "path",
                     "An ELF file, or a directory with firmware. The default is the package's.",
+                ),
+                flags::text(
+                    "partition",
+                    "name",
+                    "ESP32: keep the firmware, and write the settings into this partition.",
+                ),
+                flags::text(
+                    "address",
+                    "number",
+                    "Keep the firmware, and write the settings at this address in the flash.",
                 ),
                 flags::text(
                     "cluster",
@@ -124,7 +136,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     for name in &known {
         let why = format!("has no effect on {name}, which has its settings. Add -keep-token to change them");
         flags::refuse(matches, &SHARED, &why)?;
-        flags::refuse(matches, &["chip", "port", "wifi", "wifi-password-file"], &why)?;
+        flags::refuse(matches, &["chip", "partition", "address", "port", "wifi", "wifi-password-file"], &why)?;
         let emulator = Emulator::new(&job.cluster, name);
         if model.as_ref().map_or(flags::is_given(matches, "firmware"), |model| !emulator.is(model)) {
             return Err(format!(

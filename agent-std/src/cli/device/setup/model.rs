@@ -8,7 +8,7 @@ use crate::cli::{
     context::Context,
     device::{
         ask, firmware,
-        flash::{self, PICO_W, Tool},
+        flash::{self, PICO_W, Tool, only_settings::Place},
     },
     flags, nested,
 };
@@ -25,8 +25,8 @@ pub(super) struct Model {
     pub tool: Tool,
     /// The name by which the tool knows the chip.
     pub chip: String,
-    /// The absolute path of the ELF file.
-    pub firmware: PathBuf,
+    /// The absolute path of the ELF file. `None`: the board has its firmware, and only gets settings.
+    pub firmware: Option<PathBuf>,
 }
 
 impl Model {
@@ -47,21 +47,29 @@ impl Model {
             return Err(format!("There is no board {name:?}. Choose one of: {}", choices().join(", ")));
         }
         let (tool, chip) = flash::tool(board, chip).map_err(|failure| nested::text(&flash::SPEC, failure))?;
+        let board_name = board.map(str::to_owned);
+        if Place::of(matches, tool, &chip)?.is_some() {
+            let why = "cannot be used with -partition or -address, which write only the settings";
+            flags::refuse(matches, &["firmware"], why)?;
+            return Ok(Model { board: board_name, tool, chip, firmware: None });
+        }
         let given = flags::value(matches, "firmware").map(PathBuf::from).or_else(firmware::packaged).ok_or(
             "There is no firmware on this machine. Install the package lictor-firmware, or pass -firmware=PATH",
         )?;
         let path = firmware::find(Some(&given.display().to_string()), board)?;
         firmware::read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
-        let firmware = std::path::absolute(&path).unwrap_or(path);
-        Ok(Model { board: board.map(str::to_owned), tool, chip, firmware })
+        let firmware = Some(std::path::absolute(&path).unwrap_or(path));
+        Ok(Model { board: board_name, tool, chip, firmware })
     }
 
     pub fn is_emulated(&self) -> bool {
         matches!(self.tool, Tool::Qemu(_))
     }
 
+    /// Whether the board is known to have no other network. A project's firmware may bring its own, as that of ESPHome does.
     pub fn needs_wifi(&self) -> bool {
-        matches!(self.tool, Tool::Espflash(_)) || self.board.as_deref() == Some(PICO_W)
+        let is_esp32 = matches!(self.tool, Tool::Espflash(_));
+        is_esp32 && (self.firmware.is_some() || self.board.is_some()) || self.board.as_deref() == Some(PICO_W)
     }
 }
 
