@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the style and the types of the Python files beside it. It first downloads into FOLDER:
+# Checks the style and the types of the Python files beside it, and of the component for ESPHome. It first downloads into FOLDER:
 #   ruff      MIT       lints and formatting
 #   mypy      MIT       types
 #   unicorn   GPL-2.0   for its types
@@ -31,4 +31,10 @@ status=0
 "$folder/packages/bin/ruff" format --no-cache --diff . || status=1
 # The cases of the boot have no annotations.
 PYTHONPATH=$folder/packages python3 -m mypy --strict --cache-dir "$folder/cache" --exclude '(board|test_boot)\.py$' . || status=1
+
+cd ../../agent-embedded/c/esphome
+"$folder/packages/bin/ruff" check --no-cache . || status=1
+"$folder/packages/bin/ruff" format --no-cache --diff . || status=1
+# ESPHome publishes no types.
+PYTHONPATH=$folder/packages python3 -m mypy --strict --cache-dir "$folder/cache" --ignore-missing-imports lictor || status=1
 exit $status

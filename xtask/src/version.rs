@@ -10,7 +10,16 @@ use lexopt::ValueExt as _;
 use crate::shell::{self, Result, root};
 
 /// The files that contain the version, as patterns for git.
-const FILES: [&str; 4] = ["*Cargo.toml", "*Cargo.lock", "agent-embedded/c/include/lictor.h", "docs/c-library.md"];
+const FILES: [&str; 8] = [
+    "*Cargo.toml",
+    "*Cargo.lock",
+    "agent-embedded/c/include/lictor.h",
+    "agent-embedded/c/esp-idf/lictor/idf_component.yml",
+    "docs/c-library.md",
+    "docs/esp-idf.md",
+    "docs/esphome.md",
+    "docs/pico-sdk.md",
+];
 /// Directories of crates with versions of their own: templates become the user's firmware.
 const INDEPENDENT: [&str; 2] = ["agent-embedded/examples/", "agent-core/fuzz/"];
 
@@ -35,7 +44,7 @@ fn changes(version: &str) -> Result<Vec<(String, String)>> {
     let names = shell::output(Command::new("git").arg("ls-files").args(FILES).current_dir(root()));
     let names = names.ok_or("git cannot list the files of this checkout")?;
     let mut files = Vec::new();
-    let mut prefixes = vec!["#define LICTOR_VERSION \"".to_owned(), "lictor-c-".to_owned()];
+    let mut prefixes = vec!["#define LICTOR_VERSION \"".to_owned(), "lictor-c-".to_owned(), "\nversion: \"".to_owned()];
     for name in names.lines() {
         let text = fs::read_to_string(root().join(name)).map_err(|error| format!("{name}: {error}"))?;
         if name.ends_with(".toml") && !INDEPENDENT.iter().any(|directory| name.starts_with(directory)) {

@@ -38,6 +38,7 @@ Usage: cargo xtask firmware <action>
                    `--remote`: the firmware without gossip of docs/reference/board-settings.md;
                    `--faulty`: for boards with OTA updates, firmware that tests can spoil;
                    `--c`: the library for C, only for this machine, into a folder like its archive;
+                   `--c-for PROCESSOR FOLDER`: the same for one processor of the archive, such as cortex-m0, into FOLDER;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
   check            type-check the firmware of the boards that QEMU does not run, as every test run does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
@@ -123,6 +124,10 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
                     Long("c") => {
                         println!("{}", c_library::build_for_host()?.display());
                         return Ok(());
+                    }
+                    Long("c-for") => {
+                        let processor = args.value()?.string()?;
+                        return c_library::build_into(&processor, args.value()?.as_ref());
                     }
                     Long("smallest") => features = runnable_product,
                     Long("tiny") => features = |_| Ok(TINY.into()),

@@ -1,4 +1,4 @@
-//! The library for firmware in C, from `agent-embedded/c`: its headers, ports and example, and its compiled code.
+//! The library for firmware in C, from `agent-embedded/c`: its headers, ports, components and example, and its compiled code.
 
 use std::{
     fs,
@@ -17,9 +17,19 @@ use crate::{
 const CRATE: &str = "agent-embedded/c";
 /// The folder with everything that is built here.
 const FOLDER: &str = "target/c";
-/// The pages of the manual in the archive, and their names there. The first one links to the second.
-const PAGES: [(&str, &str); 2] =
-    [("docs/c-library.md", "README.md"), ("docs/reference/c-library.md", "reference/c-library.md")];
+/// The pages of the manual in the archive, and their names there. They link to each other.
+const PAGES: [(&str, &str); 6] = [
+    ("docs/c-library.md", "README.md"),
+    ("docs/esp-idf.md", "esp-idf.md"),
+    ("docs/esphome.md", "esphome.md"),
+    ("docs/pico-sdk.md", "pico-sdk.md"),
+    ("docs/reference/c-library.md", "reference/c-library.md"),
+    ("docs/reference/sdks.md", "reference/sdks.md"),
+];
+/// The component for ESP-IDF in the archive. Projects copy it, so it has its own headers, port and libraries.
+const COMPONENT: &str = "esp-idf/lictor";
+/// The processor of that component.
+const RISCV: &str = "rv32imc";
 
 /// The name of each library, and the features of its crate.
 const VARIANTS: [(&str, &str); 2] = [("lictor", "log"), ("lictor_quiet", "")];
@@ -57,20 +67,9 @@ struct Processor {
 pub fn pack(version: &str, folder: &Path) -> Result<()> {
     let name = format!("lictor-c-{version}");
     let files = folder.join(&name);
+    new_folder(&files)?;
     copy_sources(&files)?;
-    let arm = Package { name: "binutils-arm-none-eabi", provides: "arm-none-eabi-objcopy" };
-    let riscv = Package { name: "binutils-riscv64-unknown-elf", provides: "riscv64-unknown-elf-objcopy" };
-    let processors = [
-        Processor { name: "cortex-m0".into(), target: "thumbv6m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
-        // The first one runs there too, but takes 10 KB more, and several times as long for the channel's handshake.
-        Processor { name: "cortex-m3".into(), target: "thumbv7m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
-        Processor {
-            name: "rv32imc".into(),
-            target: "riscv32imc-unknown-none-elf".into(),
-            tools: ("riscv64-unknown-elf-", riscv),
-        },
-        host()?,
-    ];
+    let processors = processors()?;
     for processor in &processors {
         VARIANTS.into_iter().try_for_each(|variant| build(processor, variant, &files))?;
     }
@@ -92,9 +91,25 @@ pub fn pack(version: &str, folder: &Path) -> Result<()> {
 /// As for [`pack`].
 pub fn build_for_host() -> Result<PathBuf> {
     let files = root().join(FOLDER).join("host");
+    new_folder(&files)?;
     copy_sources(&files)?;
     build(&host()?, VARIANTS[0], &files)?;
     Ok(files)
+}
+
+/// Adds the sources to `folder`, and only the library with log lines for the processor `name`. With that processor, the folder
+/// then works like the unpacked archive.
+///
+/// # Errors
+/// There is no such processor, or as for [`pack`].
+pub fn build_into(name: &str, folder: &Path) -> Result<()> {
+    let processors = processors()?;
+    let names = processors.each_ref().map(|processor| &*processor.name).join(", ");
+    let processor = processors.iter().find(|processor| processor.name == name);
+    let processor = processor.ok_or_else(|| format!("there is no processor {name:?}, only {names}"))?;
+    let files = std::path::absolute(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    copy_sources(&files)?;
+    build(processor, VARIANTS[0], &files)
 }
 
 /// The manifest of the crate.
@@ -113,6 +128,22 @@ pub fn lints(has_log: bool) -> Result<Command> {
     Ok(clippy)
 }
 
+fn processors() -> Result<[Processor; 4]> {
+    let arm = Package { name: "binutils-arm-none-eabi", provides: "arm-none-eabi-objcopy" };
+    let riscv = Package { name: "binutils-riscv64-unknown-elf", provides: "riscv64-unknown-elf-objcopy" };
+    Ok([
+        Processor { name: "cortex-m0".into(), target: "thumbv6m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
+        // The first one runs there too, but takes 10 KB more, and several times as long for the channel's handshake.
+        Processor { name: "cortex-m3".into(), target: "thumbv7m-none-eabi".into(), tools: ("arm-none-eabi-", arm) },
+        Processor {
+            name: RISCV.into(),
+            target: "riscv32imc-unknown-none-elf".into(),
+            tools: ("riscv64-unknown-elf-", riscv),
+        },
+        host()?,
+    ])
+}
+
 fn host() -> Result<Processor> {
     let target = shell::output(Command::new("rustc").args(["--print", "host-tuple"])).ok_or("rustc does not run")?;
     let name = format!("{}-{}", std::env::consts::OS, std::env::consts::ARCH);
@@ -120,9 +151,16 @@ fn host() -> Result<Processor> {
 }
 
 fn copy_sources(files: &Path) -> Result<()> {
-    new_folder(files)?;
+    copy_all(&["CMakeLists.txt", "esp-idf", "esphome", "example", "include", "pico-sdk", "port"], files)?;
+    copy_all(&["include"], &files.join(COMPONENT))?;
+    copy_all(&["port/sockets.c", "port/lwip_neighbours.h"], &files.join(COMPONENT).join("port"))
+}
+
+/// Copies files and folders, whose paths begin at the crate, into `folder`.
+fn copy_all(paths: &[&str], folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
     let mut copy = Command::new("cp");
-    copy.args(["-R", "CMakeLists.txt", "example", "include", "port"]).arg(files).current_dir(root().join(CRATE));
+    copy.arg("-R").args(paths).arg(folder).current_dir(root().join(CRATE));
     step_quietly("sources of the library for C", &mut copy)
 }
 
@@ -187,5 +225,9 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
     step_quietly("its size", tool("strip").args(["--strip-debug", "--strip-unneeded", "lictor.o"]))?;
     step_quietly("its archive", tool("ar").args(["rcsD", &format!("lib{name}.a"), "lictor.o"]))?;
     let removed = [object, "lictor.o"].iter().try_for_each(|file| fs::remove_file(folder.join(file)));
-    removed.map_err(|error| format!("cannot clean {}: {error}", folder.display()).into())
+    removed.map_err(|error| format!("cannot clean {}: {error}", folder.display()))?;
+    if processor.name == RISCV {
+        copy_all(&[&folder.join(format!("lib{name}.a")).to_string_lossy()], &files.join(COMPONENT).join("lib"))?;
+    }
+    Ok(())
 }

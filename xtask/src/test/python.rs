@@ -1,4 +1,4 @@
-//! Checks the Python of the ESP32's emulator with ruff and mypy.
+//! Checks the Python of the ESP32's emulator and of the component for ESPHome with ruff and mypy.
 
 use std::process::Command;
 
@@ -13,7 +13,7 @@ const NO_TOOLS: i32 = 2;
 /// # Errors
 /// When a file has a finding. The message has them all.
 pub fn check() -> Result<()> {
-    const TITLE: &str = "lints and types of tests/esp32";
+    const TITLE: &str = "lints and types of tests/esp32 and the component for ESPHome";
     let mut script = Command::new("bash");
     script.arg(shell::root().join("tests/esp32/lint.sh")).arg(shell::root().join("target/python-lints"));
     let output = with_priority(19, &script).output().map_err(|error| format!("{TITLE}: {error}"))?;

@@ -1,0 +1,88 @@
+"""Makes an ESPHome device a member of a Lictor or Consul cluster."""
+
+import platform
+from pathlib import Path
+
+import esphome.codegen as cg
+from esphome import automation
+from esphome.components import logger, ota
+from esphome.core import CORE, HexInt
+
+from . import schema
+from .schema import Config
+
+DEPENDENCIES = ["logger", "network"]
+CONFIG_SCHEMA = schema.COMPONENT
+
+# The unpacked archive, which has the libraries.
+ARCHIVE = Path(__file__).resolve().parents[2]
+PARTITION = "lictor"
+SECTOR = 0x1000
+
+
+def _final_validate(_config: Config) -> None:
+    library = "esp-idf/lictor/lib" if CORE.is_esp32 else f"lib/linux-{platform.machine()}"
+    schema.check_library(ARCHIVE / library / "liblictor.a")
+
+
+FINAL_VALIDATE_SCHEMA = _final_validate
+
+
+def _link_for_esp32(config: Config) -> None:
+    from esphome.components import esp32
+
+    esp32.add_idf_component(name="lictor", path=str(ARCHIVE / "esp-idf" / "lictor"))
+    esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_MEMBERS", config["members"])
+    # ESPHome has its own Wi-Fi and its own logger.
+    esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_WIFI", False)
+    esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_COPY_LOG", False)
+    if "settings" not in config:
+        esp32.add_partition(PARTITION, "data", "undefined", SECTOR)
+
+
+def _link_for_host(config: Config) -> None:
+    cg.add_define("LICTOR_MEMBERS", config["members"])
+    folders = {"-I": ["include", "port"], "-L": [f"lib/linux-{platform.machine()}"]}
+    for option, names in folders.items():
+        for name in names:
+            cg.add_build_flag(f'{option}"{ARCHIVE / name}"')
+    cg.add_build_flag("-llictor")
+    cg.add_build_flag("-pthread")
+
+
+async def _add_check(agent: cg.MockObj, service: str | None, check: Config) -> None:
+    common = (service or cg.nullptr, check["name"], int(check["interval"].total_seconds))
+    if "sensor" in check:
+        limits = (check.get("min", cg.RawExpression("-INFINITY")), check.get("max", cg.RawExpression("INFINITY")))
+        cg.add(agent.add_sensor(*common, await cg.get_variable(check["sensor"]), *limits))
+    else:
+        cg.add(agent.add_binary_sensor(*common, await cg.get_variable(check["binary_sensor"]), check["critical_when"]))
+
+
+async def to_code(config: Config) -> None:
+    """Generates the C++ code."""
+    if CORE.is_esp32:
+        _link_for_esp32(config)
+    else:
+        _link_for_host(config)
+    logger.request_log_listener()
+    ota.request_ota_state_listeners()
+
+    agent = cg.new_Pvariable(config["id"])
+    await cg.register_component(agent, config)
+    if "settings" in config:
+        image = schema.read_settings(config["settings"])
+        data = cg.progmem_array(config["raw_data_id"], [HexInt(byte) for byte in image])
+        cg.add(agent.set_settings(data, len(image)))
+    if "address" in config:
+        cg.add(agent.set_address(str(config["address"])))
+    for check in config["checks"]:
+        await _add_check(agent, None, check)
+    for service in config["services"]:
+        cg.add(agent.add_service(service["name"], service["port"], ",".join(service["tags"])))
+        for check in service["checks"]:
+            await _add_check(agent, service["name"], check)
+    for watch in config["watches"]:
+        await automation.build_automation(agent.add_watch(watch["key"]), [(cg.std_string, "x")], watch["on_value"])
+    if "on_identify" in config:
+        await automation.build_automation(agent.use_identify(), [(cg.uint32, "seconds")], config["on_identify"])

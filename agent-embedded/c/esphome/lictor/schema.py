@@ -1,0 +1,197 @@
+"""The options of the component, and what makes them invalid."""
+
+import re
+import struct
+import zlib
+from pathlib import Path
+from typing import Any
+
+import esphome.codegen as cg
+import esphome.config_validation as cv
+from esphome import automation
+from esphome.components import binary_sensor, sensor, socket
+from esphome.core import CORE, TimePeriod
+
+Config = dict[str, Any]
+# The place of an option below that of the component.
+Place = list[str | int]
+
+# Limits of the library.
+WATCHES = 3
+KEY_BYTES = 128
+TAGS = 8
+TAG_BYTES = 128
+SETTINGS_BYTES = 1024
+# How an image begins: with its checksum, and the length of what follows.
+HEADER = struct.Struct("<4xI2xH")
+SUMMED_FROM = 8
+# More entries would take too much of an ESP32's RAM.
+ENTRIES = 32
+CHIPS = ("ESP32C3", "ESP32C6")
+SOCKETS = {socket.SocketType.TCP: 6, socket.SocketType.UDP: 2, socket.SocketType.TCP_LISTEN: 1}
+
+Lictor = cg.esphome_ns.namespace("lictor").class_("Lictor", cg.Component)
+
+
+def read_settings(path: Path) -> bytes:
+    """Returns an image of `lictor device provision`."""
+    with CORE.relative_config_path(path).open("rb") as file:
+        image: bytes = file.read(SETTINGS_BYTES)
+    if len(image) < HEADER.size or not image.startswith(b"lctr"):
+        raise cv.Invalid("This is not an image of `lictor device provision`")
+    checksum, length = HEADER.unpack_from(image)
+    if zlib.crc32(image[SUMMED_FROM : HEADER.size + length]) != checksum:
+        raise cv.Invalid("This image is damaged")
+    return image
+
+
+def check_library(path: Path) -> None:
+    """Checks that the component is in the archive, and that this has a library for the device."""
+    if not path.is_file():
+        raise cv.Invalid(f"{path} is missing. The source must be the folder `esphome` of the unpacked archive lictor-c")
+
+
+def _settings(value: object) -> Path:
+    path: Path = cv.file_(value)
+    read_settings(path)
+    return path
+
+
+def _service_name(value: object) -> str:
+    name: str = cv.string_strict(value)
+    if not re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?", name):
+        raise cv.Invalid("A service's name is a label in DNS: use 1 to 63 letters, digits and hyphens")
+    return name
+
+
+def _check_name(value: object) -> str:
+    name: str = cv.string_strict(value)
+    if not 1 <= len(name.encode()) <= 63:
+        raise cv.Invalid("A check's name has 1 to 63 bytes")
+    if name in ("board", "serfHealth"):
+        raise cv.Invalid(f"The name '{name}' is reserved for a check of Lictor")
+    return name
+
+
+def _tags(value: object) -> list[str]:
+    tags: list[str] = cv.ensure_list(cv.string)(value)
+    if len(tags) > TAGS or len("".join(tags).encode()) > TAG_BYTES:
+        raise cv.Invalid(f"A service has at most {TAGS} tags, with {TAG_BYTES} bytes together")
+    if any(not tag or tag != tag.strip() or "," in tag for tag in tags):
+        raise cv.Invalid("A tag is not empty, has no comma, and has no space at its ends")
+    return tags
+
+
+def _key(value: object) -> str:
+    key: str = cv.string_strict(value)
+    if not 1 <= len(key.encode()) <= KEY_BYTES or key.startswith("/"):
+        raise cv.Invalid(f"A key has 1 to {KEY_BYTES} bytes, and does not begin with a slash")
+    return key
+
+
+def _check(check: Config) -> Config:
+    if "sensor" in check:
+        if "critical_when" in check:
+            raise cv.Invalid("This is only for a binary_sensor. Use min and max", ["critical_when"])
+        if check.get("min", float("-inf")) > check.get("max", float("inf")):
+            raise cv.Invalid("min is above max, so the check could never pass", ["min"])
+        return check
+    for limit in ("min", "max"):
+        if limit in check:
+            raise cv.Invalid("This is only for a sensor. Use critical_when", [limit])
+    if "critical_when" not in check:
+        raise cv.Invalid("Say which state of the binary_sensor is the problem: 'critical_when: true' or 'false'")
+    return check
+
+
+def _refuse_repeated(entries: list[tuple[Place, Config]], option: str, what: str) -> None:
+    seen: set[str] = set()
+    for place, entry in entries:
+        if entry[option] in seen:
+            raise cv.Invalid(f"The device already has the {what} '{entry[option]}'", [*place, option])
+        seen.add(entry[option])
+
+
+def _listed(parent: Config, option: str, place: Place) -> list[tuple[Place, Config]]:
+    return [([*place, option, index], entry) for index, entry in enumerate(parent[option])]
+
+
+def _entries(config: Config) -> Config:
+    services = _listed(config, "services", [])
+    checks = _listed(config, "checks", [])
+    for place, service in services:
+        checks += _listed(service, "checks", place)
+    _refuse_repeated(services, "name", "service")
+    _refuse_repeated(checks, "name", "check")
+    _refuse_repeated(_listed(config, "watches", []), "key", "watch")
+    if len(services) + len(checks) > ENTRIES:
+        raise cv.Invalid(f"A device has at most {ENTRIES} services and checks together")
+    if len(config["watches"]) > WATCHES:
+        raise cv.Invalid(f"A device watches at most {WATCHES} keys", ["watches"])
+    return config
+
+
+def _device(config: Config) -> Config:
+    if CORE.is_esp32:
+        from esphome.components import esp32
+
+        if esp32.get_esp32_variant() not in CHIPS:
+            raise cv.Invalid(
+                "Lictor works on the ESP32-C3 and C6. It has no library for Xtensa, as in the ESP32 and S3"
+            )
+    elif "settings" not in config:
+        raise cv.Invalid("The host has no partition for the settings: add 'settings' with the file of the image")
+    for kind, count in SOCKETS.items():
+        socket.consume_sockets(count, "lictor", kind)(config)
+    return config
+
+
+CHECK = cv.All(
+    cv.Schema(
+        {
+            cv.Required("name"): _check_name,
+            cv.Optional("sensor"): cv.use_id(sensor.Sensor),
+            cv.Optional("min"): cv.float_,
+            cv.Optional("max"): cv.float_,
+            cv.Optional("binary_sensor"): cv.use_id(binary_sensor.BinarySensor),
+            cv.Optional("critical_when"): cv.boolean,
+            cv.Optional("interval", default="5s"): cv.All(
+                cv.positive_time_period_seconds, cv.Range(min=TimePeriod(seconds=1), max=TimePeriod(hours=24))
+            ),
+        }
+    ),
+    cv.has_exactly_one_key("sensor", "binary_sensor"),
+    _check,
+)
+SERVICE = cv.Schema(
+    {
+        cv.Required("name"): _service_name,
+        cv.Required("port"): cv.port,
+        cv.Optional("tags", default=[]): _tags,
+        cv.Optional("checks", default=[]): cv.ensure_list(CHECK),
+    }
+)
+WATCH = cv.Schema(
+    {
+        cv.Required("key"): _key,
+        cv.Required("on_value"): automation.validate_automation(single=True),
+    }
+)
+COMPONENT = cv.All(
+    cv.only_on(["esp32", "host"]),
+    cv.Schema(
+        {
+            cv.GenerateID(): cv.declare_id(Lictor),
+            cv.GenerateID("raw_data_id"): cv.declare_id(cg.uint8),
+            cv.Optional("settings"): _settings,
+            cv.Optional("address"): cv.ipv4address,
+            cv.Optional("members", default=16): cv.int_range(4, 120),
+            cv.Optional("services", default=[]): cv.ensure_list(SERVICE),
+            cv.Optional("checks", default=[]): cv.ensure_list(CHECK),
+            cv.Optional("watches", default=[]): cv.ensure_list(WATCH),
+            cv.Optional("on_identify"): automation.validate_automation(single=True),
+        }
+    ).extend(cv.COMPONENT_SCHEMA),
+    _entries,
+    _device,
+)
