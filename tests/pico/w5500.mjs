@@ -10,6 +10,8 @@ const FREE = 2 << 10;
 
 /** What the control byte of an SPI transfer selects. */
 const [COMMON, SOCKET, TX, RX] = [0, 1, 2, 3];
+/** It selects the registers of socket n by SOCKET + n * NEXT_SOCKET. */
+const NEXT_SOCKET = 4;
 /** Its bit for writing. */
 const WRITE = 1 << 2;
 
@@ -55,6 +57,8 @@ export class W5500 {
 
   reset() {
     this.blocks = [new Uint8Array(0x40), new Uint8Array(0x30), new Uint8Array(BUFFER), new Uint8Array(BUFFER)];
+    // Firmware may write to the other sockets, to take their buffers away.
+    for (let socket = 1; socket < 8; socket++) this.blocks[SOCKET + socket * NEXT_SOCKET] = new Uint8Array(0x30);
     this.pointers = new DataView(this.blocks[SOCKET].buffer);
     this.blocks[COMMON][VERSIONR] = 4;
     this.pointers.setUint16(SN_TX_FSR, FREE);

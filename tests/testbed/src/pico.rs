@@ -20,6 +20,8 @@ use crate::{Result, board_log::Log, firmware, npm, peers::root};
 pub const NAME: &str = "w5500-evb-pico";
 /// The same of the board with Wi-Fi.
 pub const WIFI_NAME: &str = "pico-w";
+/// Bytes of the flash.
+const FLASH: usize = 2 << 20;
 /// Bytes of the settings page, which is the last one of the flash.
 const SETTINGS: usize = 0x1000;
 /// Bytes before it for the agent's saved state.
@@ -40,13 +42,22 @@ pub fn install() -> Result<()> {
 pub struct Pico {
     /// What it has logged.
     pub log: Arc<Log>,
-    firmware: &'static Path,
+    firmware: PathBuf,
+    language: Language,
     number: u8,
     /// For a Pico W, the network in reach.
     wifi: Option<Network>,
     cable: UdpSocket,
     folder: tempfile::TempDir,
     emulator: Child,
+}
+
+/// What firmware is written in, which decides how it logs, and how it makes its MAC address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Language {
+    Rust,
+    /// With our library for the Pico SDK.
+    C,
 }
 
 /// A Wi-Fi network: its name and its password, which is empty if the network is open.
@@ -163,11 +174,46 @@ impl Pico {
         cable: UdpSocket,
         flash: &[u8],
     ) -> Result<Self> {
+        Self::start_in(Language::Rust, firmware, wifi, number, cable, flash)
+    }
+
+    /// Starts a W5500-EVB-Pico with a project of the Pico SDK, which the file `uf2` has put into its flash. `firmware` only gives
+    /// the symbols.
+    ///
+    /// # Errors
+    /// When the emulator does not start.
+    pub fn start_with_sdk(firmware: &Path, number: u8, cable: UdpSocket, uf2: &[u8]) -> Result<Self> {
+        let mut flash = vec![0xff; FLASH];
+        write_uf2(&mut flash, uf2)?;
+        Self::start_in(Language::C, firmware, None, number, cable, &flash)
+    }
+
+    fn start_in(
+        language: Language,
+        firmware: &Path,
+        wifi: Option<Network>,
+        number: u8,
+        cable: UdpSocket,
+        flash: &[u8],
+    ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         std::fs::write(folder.path().join("flash"), flash)?;
         let log = Arc::new(Log::default());
-        let emulator = run(firmware, wifi, number, &cable, &folder, &log)?;
-        Ok(Pico { log, firmware, number, wifi, cable, folder, emulator })
+        let emulator = run(language, firmware, wifi, number, &cable, &folder, &log)?;
+        Ok(Pico { log, firmware: firmware.to_owned(), language, number, wifi, cable, folder, emulator })
+    }
+
+    /// Switches it off, writes a UF2 file as the boot ROM does, and switches it on.
+    ///
+    /// # Errors
+    /// When the file is malformed, or the emulator does not start.
+    pub fn copy_to_drive(&mut self, uf2: &[u8]) -> Result<()> {
+        self.power_off()?;
+        let path = self.folder.path().join("flash");
+        let mut flash = std::fs::read(&path)?;
+        write_uf2(&mut flash, uf2)?;
+        std::fs::write(&path, flash)?;
+        self.power_on()
     }
 
     /// Switches it off. [`Pico::power_on`] finds the same flash.
@@ -185,7 +231,8 @@ impl Pico {
     /// # Errors
     /// When the emulator does not start.
     pub fn power_on(&mut self) -> Result<()> {
-        self.emulator = run(self.firmware, self.wifi, self.number, &self.cable, &self.folder, &self.log)?;
+        self.emulator =
+            run(self.language, &self.firmware, self.wifi, self.number, &self.cable, &self.folder, &self.log)?;
         Ok(())
     }
 
@@ -282,6 +329,19 @@ fn flash_with(image: &[u8]) -> Vec<u8> {
     flash
 }
 
+/// Writes the pages of a UF2 file. An address behind the end of the flash leads to its start again.
+fn write_uf2(flash: &mut [u8], uf2: &[u8]) -> Result<()> {
+    const PAGE: usize = 256;
+    for block in uf2.chunks(512) {
+        if block.len() != 512 || !block.starts_with(b"UF2\n") {
+            return Err("this is no UF2 file".into());
+        }
+        let address = u32::from_le_bytes(block[12..16].try_into()?) as usize;
+        flash[address % FLASH..][..PAGE].copy_from_slice(&block[32..][..PAGE]);
+    }
+    Ok(())
+}
+
 /// The MAC address that the firmware makes from the unique id of its flash.
 fn mac(id: [u8; 8]) -> [u8; 6] {
     let [a, b, c, d] = crc::checksum(&id).to_le_bytes();
@@ -301,6 +361,7 @@ fn script(name: &str, firmware: &Path) -> Command {
 }
 
 fn run(
+    language: Language,
     firmware: &Path,
     wifi: Option<Network>,
     number: u8,
@@ -310,8 +371,9 @@ fn run(
 ) -> Result<Child> {
     let mut node = script("main.mjs", firmware);
     node.arg(folder.path()).arg(cable.as_raw_fd().to_string());
-    // The address of a Pico W ends like this id, and that of the other board is made from it.
-    node.arg(format!("{:016x}", if wifi.is_some() { number.into() } else { u64::from_be_bytes(id(number)) }));
+    // The address of a Pico W or of firmware in C ends like this id, and that of the other board is made from it.
+    let is_plain = wifi.is_some() || language == Language::C;
+    node.arg(format!("{:016x}", if is_plain { number.into() } else { u64::from_be_bytes(id(number)) }));
     if let Some((name, password)) = wifi {
         node.args([name, password]);
     }
@@ -321,7 +383,10 @@ fn run(
     // The emulator has its own copy now. Other boards must not inherit this one.
     rustix::io::fcntl_setfd(cable, rustix::io::FdFlags::CLOEXEC)?;
     let mut emulator = emulator.map_err(|error| format!("node does not start: {error}"))?;
-    log.follow(&format!("board {number}"), firmware, &mut emulator);
+    match language {
+        Language::Rust => log.follow(&format!("board {number}"), firmware, &mut emulator),
+        Language::C => log.follow_text(&format!("board {number}"), &mut emulator),
+    }
     Ok(emulator)
 }
 
