@@ -6,6 +6,7 @@
 # If NAME is prometheus or rabbitmq, it installs only that program, which uses Consul's HTTP API:
 #   prometheus 2.24.1  from bullseye
 #   rabbitmq   3.10.8  from bookworm, with Erlang, in FOLDER/rabbitmq
+# If NAME is pico-sdk, it installs only the sources of the Pico SDK 2.1.1 from trixie, in FOLDER/pico-sdk.
 # Usage: peers.sh FOLDER [NAME]. The other programs are in FOLDER/bin. Existing programs are kept.
 # Needs apt-get and dpkg-deb, and no root.
 set -euo pipefail
@@ -84,6 +85,14 @@ case ${2:-} in
       sed -i "s|ROOTDIR=/usr|ROOTDIR=$folder/rabbitmq|" "$files/usr/lib/erlang/bin/erl"
       mv "$files/usr" "$folder/rabbitmq"
       rm -rf "$folder/apt-bookworm"
+    fi
+    exit
+    ;;
+  pico-sdk)
+    if [ ! -d "$folder/pico-sdk" ]; then
+      unpack trixie pico-sdk-source
+      mv "$folder/apt-trixie/files/usr/src/pico-sdk" "$folder/pico-sdk"
+      rm -rf "$folder/apt-trixie"
     fi
     exit
     ;;

@@ -55,6 +55,7 @@ pub mod receiver;
 pub mod released;
 pub mod sample;
 pub mod scenario;
+pub mod sdk;
 pub mod serf;
 pub mod sim;
 pub mod site;

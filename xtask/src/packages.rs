@@ -88,11 +88,13 @@ pub const WINE: [Package; 2] = [
 pub const C_TESTS: [Package; 2] =
     [Package { name: "g++", provides: "g++" }, Package { name: "valgrind", provides: "valgrind" }];
 /// What builds firmware in C for Cortex-M and RISC-V.
-pub const C_FIRMWARE: [Package; 6] = [
+pub const C_FIRMWARE: [Package; 7] = [
     Package { name: "cmake", provides: "cmake" },
     Package { name: "make", provides: "make" },
     Package { name: "gcc-arm-none-eabi", provides: "arm-none-eabi-gcc" },
     Package { name: "libnewlib-arm-none-eabi", provides: "/usr/lib/arm-none-eabi/newlib/nano.specs" },
+    // The Pico SDK has a file in C++.
+    Package { name: "libstdc++-arm-none-eabi-newlib", provides: "/usr/lib/arm-none-eabi/newlib/libstdc++.a" },
     Package { name: "gcc-riscv64-unknown-elf", provides: "riscv64-unknown-elf-gcc" },
     Package { name: "picolibc-riscv64-unknown-elf", provides: "/usr/lib/picolibc/riscv64-unknown-elf" },
 ];

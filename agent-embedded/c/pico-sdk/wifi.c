@@ -40,7 +40,7 @@ int lictor_pico_network_start(const lictor_network *network) {
         return lictor_pico_fail(LICTOR_SYSTEM, "the Wi-Fi chip does not start");
     cyw43_wifi_set_up(&cyw43_state, CYW43_ITF_STA, true, country);
     /* A radio that sleeps answers the probes of other members late. */
-    cyw43_wifi_pm(&cyw43_state, CYW43_NONE_PM);
+    cyw43_wifi_pm(&cyw43_state, cyw43_pm_value(CYW43_NO_POWERSAVE_MODE, 200, 1, 1, 10));
     return LICTOR_OK;
 }
 

@@ -14,8 +14,7 @@
 #define MEM_ALIGNMENT 4
 #define MEM_SIZE 6000
 #define PBUF_POOL_SIZE 12
-/* The network of the tests is a part of 127.0.0.0/8, for which lwIP has no route of its own. */
-#define LWIP_HOOK_IP4_ROUTE(to) (netif_default && !ip4_addr_isany_val(*netif_ip4_addr(netif_default)) ? netif_default : NULL)
+#include "route.h"
 
 /* What the library needs. lwIP's defaults are 4 sockets, 5 connections, 2 datagrams and 10 neighbours. */
 #define MEMP_NUM_NETCONN 9

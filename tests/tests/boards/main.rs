@@ -15,6 +15,10 @@ mod c_library;
 mod esp32;
 #[cfg(feature = "long")]
 mod esp32_boot;
+mod esp_idf;
+#[cfg(feature = "long")]
+mod esphome;
+mod flash_settings;
 mod flash_tools;
 mod fleet;
 #[cfg(feature = "long")]
@@ -25,6 +29,8 @@ mod load_balancer;
 mod nucleo;
 #[cfg(feature = "long")]
 mod pico;
+#[cfg(feature = "long")]
+mod pico_sdk;
 #[cfg(feature = "long")]
 mod pico_w;
 mod qemu_boot;

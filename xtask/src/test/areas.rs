@@ -81,6 +81,10 @@ pub const MODULES: &[Module] = &[
     // Building their firmware takes minutes.
     Module { name: "esp32", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
+    module("esp_idf", Boards, 40),
+    // It downloads ESPHome, and compiles it.
+    Module { name: "esphome", area: Boards, seconds: 300, alone: false, long: true },
+    module("flash_settings", Boards, 5),
     module("expensive_reads", Servers, 15),
     module("fleet", Boards, 150),
     module("history", Servers, 20),
@@ -122,6 +126,8 @@ pub const MODULES: &[Module] = &[
     module("real_agents", Peers, 10),
     // Building its firmware takes longer than the test itself.
     Module { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
+    // Its emulator must finish a handshake before the server's timeout.
+    Module { name: "pico_sdk", area: Boards, seconds: 240, alone: true, long: true },
     Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
     // They build firmware, also that of an earlier release, and update it in the emulator.
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },

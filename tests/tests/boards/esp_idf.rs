@@ -1,0 +1,167 @@
+//! The project of `docs/esp-idf.md` with our component, on Linux. `tests/c/esp_idf` stands in for ESP-IDF.
+
+use std::{fmt::Write as _, fs, net::IpAddr, path::Path, process::Command, sync::LazyLock};
+
+use agent_tests::{
+    Result,
+    c_device::{NAME, TIMEOUT, run, source},
+    process::Process,
+    sdk::{self, ARCHIVE, Partition, Project, Thermo, WIFI_PASSWORD},
+    secure_cluster::SecureCluster,
+    wait,
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+/// The headers of ESP-IDF that the component and the page include.
+const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_partition esp_random \
+                       esp_system esp_timer esp_wifi freertos/FreeRTOS freertos/semphr freertos/task nvs nvs_flash";
+const SETTINGS: Partition = Partition::data("lictor", 0x19_0000);
+/// Values of `esp_reset_reason_t` in the stand-ins.
+const SOFTWARE: &str = "3";
+const PANIC: &str = "4";
+const TASK_WATCHDOG: &str = "6";
+
+/// The project, with the file `program`.
+static PROJECT: LazyLock<Project> = LazyLock::new(|| build().expect("the project compiles"));
+
+/// Returns `sdkconfig.h` with the defaults of the component, and the page's own values.
+fn sdkconfig(kconfig: &str, own: &str) -> Result<String> {
+    let mut header = "#define CONFIG_IDF_TARGET \"esp32c3\"\n".to_owned();
+    for option in kconfig.split("    config ").skip(1) {
+        let name = format!("CONFIG_{}", option.lines().next().unwrap_or_default());
+        let given = own.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix('='));
+        if let Some(value) = given.or_else(|| option.lines().find_map(|line| line.trim().strip_prefix("default "))) {
+            writeln!(header, "#define {name} {}", if value == "y" { "1" } else { value })?;
+        }
+    }
+    Ok(header)
+}
+
+fn build() -> Result<Project> {
+    let project = Project::new("esp-idf.md", None)?;
+    let component = project.path(ARCHIVE).join("esp-idf/lictor");
+    for name in HEADERS.split(' ') {
+        let path = project.path(&format!("sdk/{name}.h"));
+        fs::create_dir_all(path.parent().ok_or("it is in a folder")?)?;
+        fs::write(path, "#include \"esp_idf.h\"\n")?;
+    }
+    let options = sdkconfig(&fs::read_to_string(component.join("Kconfig"))?, project.files("ini")[0])?;
+    fs::write(project.path("sdk/sdkconfig.h"), options)?;
+    fs::write(project.path("thermo.c"), project.files("c")[0])?;
+
+    let mut cc = Command::new("cc");
+    cc.args(["-Wall", "-Werror", "-pthread", "-Wl,--wrap=bind", "-Isdk", "-o", "program", "thermo.c"]);
+    cc.arg("-I").arg(source("esp_idf")).arg("-I").arg(component.join("include")).arg(source("esp_idf/esp_idf.c"));
+    let files = fs::read_dir(&component)?.flatten().map(|file| file.path());
+    cc.args(files.filter(|file| file.extension() == Some("c".as_ref()))).arg(component.join("port/sockets.c"));
+    cc.arg(project.path(ARCHIVE).join(format!("lib/linux-{}/liblictor.a", std::env::consts::ARCH)));
+    run(cc.current_dir(project.path("")))?;
+    Ok(project)
+}
+
+/// Returns the directory of a board on which `idf.py flash` has written these partitions.
+fn flashed(partitions: &[Partition]) -> Result<TempDir> {
+    let board = tempfile::tempdir()?;
+    fs::write(board.path().join("flash"), sdk::esp32_flash(partitions))?;
+    Ok(board)
+}
+
+fn start(board: &Path, lease: IpAddr, environment: &[(&str, &str)]) -> Result<Process> {
+    let mut program = Command::new(PROJECT.path("program"));
+    program.current_dir(board).env("LEASE", lease.to_string()).env("VERSION", "1").envs(environment.iter().copied());
+    Process::start("the board", program, &board.join("log"))
+}
+
+fn says(board: &Process, words: &str) -> Result<()> {
+    wait::until(words, TIMEOUT, || wait::check(board.log().contains(words), || board.log()))
+}
+
+fn joins_and_obeys(flags: &[&str]) -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let folder = flashed(&[SETTINGS])?;
+    let line = PROJECT.command("lictor device setup")?;
+    let setup = PROJECT.start_setup(&cluster, line, &[flags, &["-port=/dev/null"]].concat(), folder.path())?;
+    wait::until("the settings", TIMEOUT, || wait::check(setup.log().contains("Waiting until"), || setup.log()))?;
+    let board = start(folder.path(), thermo.address, &[])?;
+    thermo.was_added_by(setup)?;
+    thermo.has_started("1 power-on")?;
+    thermo.follows_its_key()?;
+
+    thermo.obeys(&["identify", "-duration=1s"])?;
+    for words in ["GPIO 8 is 1", "GPIO 8 is 0", "GPIO 8 is an input"] {
+        says(&board, words)?;
+    }
+    cluster.manage(&["device", "restart", NAME])?;
+    thermo.has_started("2 requested")?;
+    thermo.has_logged(&[
+        "WARN lictor-wifi: no connection: reason 201",
+        "INFO thermo: the limit is 20\n",
+        "-- reset --",
+    ])?;
+    wait::check(!board.log().contains("no effect") && !board.log().contains(WIFI_PASSWORD), || board.log())
+}
+
+#[test]
+fn the_project_joins_and_obeys() {
+    joins_and_obeys(&[]).unwrap();
+}
+
+#[test]
+#[ignore = "the quick run has no time for a second cluster"]
+fn the_project_joins_and_obeys_as_a_remote_board() {
+    joins_and_obeys(&["-remote"]).unwrap();
+}
+
+#[test]
+#[ignore = "it restarts the board five times"]
+fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let network = json!({ "address": format!("{}/9", thermo.address), "gateway": "127.0.0.3", "dns": "127.0.0.4" });
+    let settings = json!({ "name": NAME, "wifi": "home", "country": "DE", "network": network });
+    fs::write(cluster.path("kitchen.json"), settings.to_string())?;
+    fs::write(cluster.path("password"), WIFI_PASSWORD)?;
+    let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
+    cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
+    let folder = flashed(&[SETTINGS])?;
+    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"])?;
+    sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
+    run(&mut flash)?;
+
+    let unused = cluster.network.address(3);
+    let board = start(folder.path(), unused, &[])?;
+    thermo.has_started("1 power-on")?;
+    says(&board, "netmask 255.128.0.0\ngateway 127.0.0.3\nname server 127.0.0.4\ncountry DE\n")?;
+    drop(board);
+    for (reset, version, reported) in [
+        (SOFTWARE, "1", "2 software"),
+        (SOFTWARE, "2", "3 update"),
+        (SOFTWARE, "2", "4 software"),
+        (PANIC, "3", "5 panic esp-idf"),
+        (TASK_WATCHDOG, "3", "6 watchdog"),
+    ] {
+        let _board = start(folder.path(), unused, &[("RESET", reset), ("VERSION", version)])?;
+        thermo.has_started(reported)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_board_that_cannot_start_says_why() -> Result<()> {
+    for (partitions, has_full_nvs, reason) in [
+        (&[][..], false, "the partition \"lictor\": ESP_ERR_NOT_FOUND"),
+        (&[SETTINGS], false, "the settings page is blank"),
+        (&[SETTINGS], true, "nvs_flash_init: ESP_FAIL"),
+    ] {
+        let folder = flashed(partitions)?;
+        if has_full_nvs {
+            fs::write(folder.path().join("nvs-is-full"), "")?;
+        }
+        let mut board = start(folder.path(), [127, 0, 0, 1].into(), &[])?;
+        assert!(board.wait(TIMEOUT)?.success(), "no task is left");
+        assert!(board.log().contains(reason), "{}", board.log());
+    }
+    Ok(())
+}

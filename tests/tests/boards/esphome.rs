@@ -1,0 +1,190 @@
+//! The configuration of `docs/esphome.md` with ESPHome from PyPI. It runs on the platform `host`.
+
+use std::{
+    fs,
+    io::{self, Read as _, Write as _},
+    net::{Ipv4Addr, Shutdown, TcpListener, TcpStream},
+    path::PathBuf,
+    process::Command,
+    thread,
+    time::Duration,
+};
+
+use agent_embedded::provision::{MAX_IMAGE, Settings};
+use agent_tests::{
+    Result,
+    c_device::{NAME, TIMEOUT, run},
+    http::{list, text},
+    peers::root,
+    ports,
+    process::Process,
+    sdk::{ARCHIVE, Project, Thermo},
+    secure_cluster::SecureCluster,
+    skip, wait,
+};
+
+const YAML: &str = "thermo.yaml";
+const PROGRAM: &str = ".esphome/build/thermo/.pioenvs/thermo/program";
+/// How long an upload stalls. A member that is silent for so long has failed.
+const STALL: Duration = Duration::from_secs(30);
+
+/// The page's project.
+struct Device {
+    project: Project,
+    esphome: PathBuf,
+}
+
+impl Device {
+    /// Skips the test if this machine cannot install ESPHome.
+    fn new(processor: Option<&str>) -> Result<Self> {
+        let folder = root().join("target/esphome");
+        let output = Command::new("bash").arg(root().join("tests/esphome.sh")).arg(&folder).output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        if output.status.code() == Some(2) {
+            skip::test(said.lines().last().unwrap_or_default());
+        }
+        wait::check(output.status.success(), || said.to_string())?;
+        let project = Project::new("esphome.md", processor)?;
+        fs::write(project.path("secrets.yaml"), "wifi_ssid: home\nwifi_password: twelve hens\nota_password: seven\n")?;
+        Ok(Device { project, esphome: folder.join("bin/esphome") })
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.esphome);
+        command.args(args).arg(YAML).current_dir(self.project.path(""));
+        command
+    }
+
+    /// Builds the page's configuration for the host, with the settings of `thermo`. It takes updates on `port`.
+    fn compile(&self, thermo: &Thermo<'_>, port: u16) -> Result<()> {
+        let host = format!("esphome:\n  name: thermo\nhost:\nlogger:\nota:\n  - platform: esphome\n    port: {port}\n");
+        let image = thermo.cluster.path(&format!("{}.img", thermo.name));
+        let options = format!("  settings: {}\n  address: {}\n", image.display(), thermo.address);
+        fs::write(self.project.path(YAML), [&host, self.project.files("yaml")[1], &options].concat())?;
+        run(&mut self.command(&["compile"])).map(drop)
+    }
+
+    /// Starts the copy of the program that stands for the device's flash.
+    fn start(&self) -> Result<Process> {
+        let mut program = Command::new(self.project.path("installed"));
+        program.env("ESPHOME_PREFDIR", self.project.path("preferences"));
+        Process::start("ESPHome", program, &self.project.path("log"))
+    }
+
+    fn does_everything(&self, thermo: &Thermo<'_>, program: &mut Process, next_start: u32) -> Result<()> {
+        thermo.follows_its_key()?;
+        let checks = thermo.cluster.get(&format!("/v1/health/node/{}", thermo.name))?;
+        let has_reading = list(&checks).iter().any(|check| text(check, "Output") == "21.0 °C");
+        wait::check(has_reading, || checks.to_string())?;
+        thermo.obeys(&["identify", "-duration=7s"])?;
+        wait::until("the log", TIMEOUT, || thermo.has_logged(&["INFO thermo: the limit is 20\n", "blinking for 7 s"]))?;
+        thread::scope(|scope| -> Result<()> {
+            let restart = || thermo.cluster.manage(&["device", "restart", thermo.name]).map_err(|why| why.to_string());
+            let command = scope.spawn(restart);
+            program.wait(TIMEOUT)?;
+            *program = self.start()?;
+            command.join().map_err(|_| "the command's thread has panicked")??;
+            Ok(())
+        })?;
+        thermo.has_started(&format!("{next_start} requested"))
+    }
+
+    /// Uploads the program to `port` with ESPHome's own client. `meanwhile` runs while the upload stalls.
+    fn upload(&self, port: u16, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+        let relay = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let config = fs::read_to_string(self.project.path(YAML))?;
+        let relayed = config.replace(&format!("port: {port}\n"), &format!("port: {}\n", relay.local_addr()?.port()));
+        fs::write(self.project.path(YAML), relayed)?;
+        let upload = self.command(&["upload", "--device", "127.0.0.1"]);
+        let mut upload = Process::start("the upload", upload, &self.project.path("upload.log"))?;
+        relay.set_nonblocking(true)?;
+        let (client, _) = wait::until("the upload", TIMEOUT, || Ok(relay.accept()?))?;
+        let device = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+        let (mut answers, mut back) = (device.try_clone()?, client.try_clone()?);
+        thread::spawn(move || io::copy(&mut answers, &mut back).and_then(|_| back.shutdown(Shutdown::Both)));
+        io::copy(&mut (&client).take(50_000), &mut &device)?;
+        (&device).flush()?;
+        meanwhile()?;
+        // The device may restart before the client has closed the connection.
+        let _ = io::copy(&mut &client, &mut &device);
+        wait::check(upload.wait(TIMEOUT)?.success(), || upload.log())
+    }
+}
+
+#[test]
+fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<()> {
+    let device = Device::new(None)?;
+    let cluster = SecureCluster::start(1)?;
+    let port = ports::spare()?;
+    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
+    device.compile(&kitchen, port)?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+    let mut program = device.start()?;
+    kitchen.has_started("1 unknown")?;
+
+    device.upload(port, || {
+        wait::holds("the device's health", STALL, || cluster.shows_check(NAME, "serfHealth", "passing"))?;
+        kitchen.has_logged(&["WARN component: esphome.ota set Warning flag"])
+    })?;
+    kitchen.has_started("2 update")?;
+    let history = cluster.get(&format!("/v1/health/history?node={NAME}"))?;
+    let entries = list(&history["Entries"]);
+    assert!(entries.iter().any(|entry| entry["Type"] == "restart"), "{history}");
+    // The device had not joined while its program was compiled.
+    assert!(entries.iter().all(|entry| entry["Type"] != "problem" || entry["Kind"] == "never-joined"), "{history}");
+    assert_eq!(history["Availability"][0]["Down"], 0, "{history}");
+    device.does_everything(&kitchen, &mut program, 3)?;
+
+    program.kill()?;
+    cluster.run(&["device", "remove", "-cluster=cluster", NAME])?;
+    let hall = Thermo { name: "hall", ..kitchen };
+    cluster.provision(hall.name, &["-watch-key=thermo/limit", "-remote"])?;
+    device.compile(&hall, port)?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+    let mut program = device.start()?;
+    hall.has_started("4 unknown")?;
+    device.does_everything(&hall, &mut program, 5)
+}
+
+#[test]
+fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
+    let device = Device::new(Some("rv32imc"))?;
+    let project = &device.project;
+    let page = project.files("yaml").concat();
+    fs::write(project.path(YAML), &page)?;
+    run(&mut device.command(&["compile", "--only-generate"]))?;
+    let generated = |name: &str| fs::read_to_string(project.path(".esphome/build/thermo").join(name));
+    assert!(generated("partitions.csv")?.contains("lictor, data, undefined, , 0x1000"));
+    assert!(generated("src/idf_component.yml")?.contains(&format!("{ARCHIVE}/esp-idf/lictor")));
+    assert!(!generated("src/main.cpp")?.contains("set_settings"));
+
+    let mut image = [0; MAX_IMAGE];
+    let len = Settings::default().encode(&mut image)?;
+    fs::write(project.path("cut.img"), &image[..len - 1])?;
+    let watches = ["a", "b", "c"].map(|key| format!("    - {{key: {key}, on_value: []}}\n")).concat();
+    for (right, wrong, error) in [
+        ("esp32c3", "esp32s3", "no library for Xtensa"),
+        ("port: 80", "prot: 80", "Did you mean [port]"),
+        ("- name: thermo", "- name: my_thermo", "a label in DNS"),
+        ("[indoor]", "['a,b']", "has no comma"),
+        ("name: heat", "name: board", "is reserved"),
+        ("name: heat", "name: temperature", "already has the check 'temperature'"),
+        ("sensor: temperature,", "sensor: missing,", "Couldn't find ID 'missing'"),
+        ("sensor: temperature,", "sensor: too_hot,", "doesn't inherit from sensor::Sensor"),
+        ("min: -40", "min: 400", "min is above max"),
+        ("min: -40", "interval: 0s", "must be at least 1s"),
+        (", critical_when: true", "", "Say which state"),
+        ("critical_when: true", "max: 1", "only for a sensor"),
+        ("  watches:\n", &format!("  watches:\n{watches}"), "at most 3 keys"),
+        ("  watches:\n", "  settings: secrets.yaml\n  watches:\n", "not an image"),
+        ("  watches:\n", "  settings: cut.img\n  watches:\n", "is damaged"),
+    ] {
+        assert!(page.contains(right), "{right}");
+        fs::write(project.path(YAML), page.replace(right, wrong))?;
+        let said = run(&mut device.command(&["config"])).expect_err(wrong).to_string();
+        assert!(said.contains("Failed config"), "{said}");
+        assert!(said.contains(error), "{said}");
+    }
+    Ok(())
+}

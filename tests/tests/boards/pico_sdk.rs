@@ -1,0 +1,173 @@
+//! The project of `docs/pico-sdk.md`, built with Debian's Pico SDK, on an emulated W5500-EVB-Pico.
+
+use std::{fs, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
+
+use agent_tests::{
+    Result,
+    c_device::{KEY, TIMEOUT, run, source},
+    ether::Switch,
+    gateway::Gateway,
+    http::list,
+    peers::root,
+    pico::{self, Pico},
+    sdk::{Project, Thermo},
+    secure_cluster::SecureCluster,
+    wait,
+};
+use serde_json::json;
+
+/// The last byte of the board's MAC address.
+const NUMBER: u8 = 5;
+const FIRMWARE: &str = "build/thermo.elf";
+
+/// The folder with the Pico SDK and lwIP.
+static SOURCES: LazyLock<PathBuf> = LazyLock::new(|| {
+    let folder = root().join("target/c/sources");
+    run(Command::new("bash").arg(source("sources.sh")).arg(&folder)).expect("lwIP is downloaded");
+    let mut sdk = Command::new("bash");
+    run(sdk.arg(root().join("tests/peers.sh")).arg(&folder).arg("pico-sdk")).expect("the Pico SDK is downloaded");
+    folder
+});
+
+fn write_project() -> Result<Project> {
+    let project = Project::new("pico-sdk.md", Some("cortex-m0"))?;
+    fs::write(project.path("CMakeLists.txt"), project.files("cmake")[0])?;
+    fs::write(project.path("main.c"), project.files("c")[0])?;
+    Ok(project)
+}
+
+/// Runs the page's commands for the SDK's `board`.
+fn build(project: &Project, board: &str) -> Result<()> {
+    for words in ["cmake -B", "cmake --build"] {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(project.command(words)?.replace("pico_w", board)).current_dir(project.path(""));
+        shell.env("PICO_SDK_PATH", SOURCES.join("pico-sdk")).env("PICO_LWIP_PATH", SOURCES.join("lwip"));
+        run(shell.env("CFLAGS", format!("-Wall -Werror -include {}", source("board/route.h").display())))?;
+    }
+    Ok(())
+}
+
+/// A cluster, the board's network, and the drive that the board shows while BOOTSEL is held.
+struct Desk {
+    project: Project,
+    cluster: SecureCluster,
+    switch: Switch,
+    gateway: Gateway,
+}
+
+impl Desk {
+    /// Runs the page's `device setup` with these words, and gives `copy` the file that it writes to the drive.
+    fn add<T>(&self, words: &str, flags: &[&str], name: &str, copy: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
+        let drive = self.project.path(name);
+        fs::create_dir(&drive)?;
+        fs::write(drive.join("INFO_UF2.TXT"), "")?;
+        let line = self.project.command(words)?.replace(" -wifi=home", "");
+        let port = format!("-port={}", drive.display());
+        let setup = self.project.start_setup(&self.cluster, &line, &[flags, &[&port]].concat(), &drive)?;
+        wait::until("the copy", TIMEOUT, || wait::check(setup.log().contains("Waiting until"), || setup.log()))?;
+        let board = copy(&fs::read(drive.join("lictor.uf2"))?)?;
+        self.thermo(name, NUMBER).was_added_by(setup)?;
+        Ok(board)
+    }
+
+    fn thermo<'a>(&'a self, name: &'a str, host: u8) -> Thermo<'a> {
+        Thermo { cluster: &self.cluster, name, address: self.gateway.address_of(host).into() }
+    }
+}
+
+/// `start` is the number of the board's start so far.
+fn does_everything(thermo: &Thermo<'_>, board: &Pico, start: u32) -> Result<()> {
+    thermo.has_started(&format!("{start} power-on"))?;
+    thermo.follows_its_key()?;
+    let seen = board.log.lines();
+    thermo.obeys(&["identify", "-duration=2s"])?;
+    board.log.wait_for_new(seen, "emulator: the LED is on", TIMEOUT);
+    thermo.cluster.manage(&["device", "restart", thermo.name])?;
+    thermo.has_started(&format!("{} requested", start + 1))?;
+    thermo.has_logged(&["INFO the limit is 20", "-- reset --"])
+}
+
+fn rotate_the_key(cluster: &SecureCluster) -> Result<()> {
+    let rings = wait::until("the keys", TIMEOUT, || cluster.get("/v1/operator/keyring"))?;
+    let old = rings[0]["Keys"].as_object().and_then(|keys| keys.keys().next()).ok_or("there is no key")?;
+    for (action, key) in [("install", KEY), ("use", KEY), ("remove", old)] {
+        wait::until(action, TIMEOUT, || {
+            cluster.manage(&["keyring", &format!("-{action}={key}")])?;
+            // The command also succeeds without the board, if a busy machine has made it seem failed.
+            let rings = cluster.get("/v1/operator/keyring")?;
+            wait::check(list(&rings).iter().any(|ring| ring["Keys"][KEY] == 2), || rings.to_string())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()> {
+    pico::install()?;
+    let project = write_project()?;
+    build(&project, "pico")?;
+    // The emulator needs seconds for a handshake, in which the board answers no probe.
+    let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
+    cluster.enable_acls()?;
+    let switch = Switch::new(3);
+    let gateway = Gateway::new(&switch, &cluster.network)?;
+    // lwIP counts leases in minutes.
+    gateway.set_lease(Duration::from_secs(3600));
+    let desk = Desk { project, cluster, switch, gateway };
+    let Desk { project, cluster, gateway, .. } = &desk;
+
+    let start = |uf2: &[u8]| Pico::start_with_sdk(&project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
+    let mut board = desk.add("-firmware=", &[], "kitchen", start)?;
+    let kitchen = desk.thermo("kitchen", NUMBER);
+    does_everything(&kitchen, &board, 1)?;
+    rotate_the_key(cluster)?;
+    board.power_off()?;
+    board.power_on()?;
+    kitchen.has_started("3 power-on")?;
+    board.hang_card()?;
+    kitchen.follows_its_key()?;
+
+    board.power_off()?;
+    cluster.run(&["device", "remove", "-cluster=cluster", "kitchen"])?;
+    desk.add("-address=", &["-remote"], "hall", |uf2| {
+        wait::check(uf2.len() == 16 * 512, || "it has more than one sector".into())?;
+        board.copy_to_drive(uf2)
+    })?;
+    does_everything(&desk.thermo("hall", NUMBER), &board, 4)?;
+
+    board.power_off()?;
+    cluster.run(&["device", "remove", "-cluster=cluster", "hall"])?;
+    let address = gateway.address_of(NUMBER + 1);
+    let settings = json!({ "name": "attic", "network": { "address": format!("{address}/8") } });
+    fs::write(cluster.path("attic.json"), settings.to_string())?;
+    cluster.run(&[
+        "device",
+        "provision",
+        "-cluster=cluster",
+        "-watch-key=thermo/limit",
+        "-out=attic.img",
+        "attic.json",
+    ])?;
+    cluster.run(&[
+        "device",
+        "flash",
+        "-chip=rp2040",
+        "-address=0x101ff000",
+        "-settings=attic.img",
+        "-uf2=attic.uf2",
+    ])?;
+    board.copy_to_drive(&fs::read(cluster.path("attic.uf2"))?)?;
+    desk.thermo("attic", NUMBER + 1).is_in_dns()
+}
+
+/// Debian's SDK lacks the driver of the Wi-Fi chip.
+#[test]
+fn what_cannot_work_stops_the_build_with_its_reason() -> Result<()> {
+    // For that chip, the SDK would download picotool.
+    const PICO_2: &str = "pico2 -DPICO_NO_PICOTOOL=1";
+    for (board, reason) in [(PICO_2, "works on the RP2040"), ("pico_w", "cyw43-driver or PICO_CYW43_DRIVER_PATH")] {
+        let error = build(&write_project()?, board).unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+    Ok(())
+}
