@@ -18,6 +18,10 @@ const UNITS: &str = "the test `systemd_unit` uses this unit";
 const RESOLVED: &str = "it needs systemd as the first process";
 const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
 const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
+const ESP_IDF: &str = "the test `esp_idf` does the same with stand-ins";
+const NO_ESP_IDF: &str = "no registry has ESP-IDF";
+const ESPHOME: &str = "the test `esphome` does the same on the platform host";
+const PICO_SDK: &str = "the test `pico_sdk` does the same with an emulated board";
 const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
 const PROMETHEUS: &str = "the test `metrics` gives it to the real Prometheus";
@@ -452,6 +456,53 @@ pub const PARTS: &[Part] = &[
             ("set(LICTOR_PORT", Skips(C_LIBRARY)),
             ("#include", Skips(C_LIBRARY)),
             ("__attribute__", Skips("the test `c_library` makes these calls")),
+        ],
+    },
+    Part {
+        page: "docs/esp-idf.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("tar", Skips(ESP_IDF)),
+            ("idf.py create-project", Skips(NO_ESP_IDF)),
+            ("cd", Skips(NO_ESP_IDF)),
+            ("mkdir", Skips(NO_ESP_IDF)),
+            ("cp", Skips(NO_ESP_IDF)),
+            ("nvs,", Skips(NO_ESP_IDF)),
+            ("CONFIG_", Skips(ESP_IDF)),
+            ("#include", Skips(ESP_IDF)),
+            ("idf.py set-target", Skips(NO_ESP_IDF)),
+            ("idf.py flash", Skips(NO_ESP_IDF)),
+            ("lictor device setup", Skips(ESP_IDF)),
+            ("dig", Skips(ESP_IDF)),
+        ],
+    },
+    Part {
+        page: "docs/esphome.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("tar", Skips(ESPHOME)),
+            ("esphome:", Skips(ESPHOME)),
+            ("external_components:", Skips(ESPHOME)),
+            ("esphome run", Skips(ESPHOME)),
+            ("lictor device setup", Skips(ESP_IDF)),
+            ("dig", Skips(ESPHOME)),
+        ],
+    },
+    Part {
+        page: "docs/pico-sdk.md",
+        heading: "",
+        machines: ONE,
+        steps: &[
+            ("tar", Skips(PICO_SDK)),
+            ("cmake_minimum_required", Skips(PICO_SDK)),
+            ("#include", Skips(PICO_SDK)),
+            ("cmake -B", Skips(PICO_SDK)),
+            ("cmake --build", Skips(PICO_SDK)),
+            ("lictor device setup", Skips(PICO_SDK)),
+            ("dig", Skips(PICO_SDK)),
+            ("lictor device setup", Skips(PICO_SDK)),
         ],
     },
     Part {
