@@ -72,8 +72,8 @@ function delivery(server) {
 function openAlerts(open, count, view) {
   if (!open?.length) return h('p', { class: 'dim' }, open ? told.noOpen : told.unknownOpen);
   return [
-    firstRows(open, 'open alerts', view, (rows) => table('Open alerts', ['Alert', 'Since', 'State'], rows, (one) => JSON.stringify([one.Node, one.Service, one.Name, one.Since]), (one) => [
-      [status(one.Status, short(one.Name)), h('span', { class: 'hidden' }, ` (${one.Status})`), h('span', { class: 'dim' }, one.Service && [' of ', link(view, 'services', one.Service)], one.Node && [' on ', link(view, 'nodes', one.Node)])],
+    firstRows(open, 'open alerts', view, (rows) => table('Open alerts', ['Alert', 'Since', 'State'], rows, (one) => JSON.stringify([one.Node, one.Site, one.Service, one.Name, one.Since]), (one) => [
+      [status(one.Status, short(one.Name)), h('span', { class: 'hidden' }, ` (${one.Status})`), h('span', { class: 'dim' }, one.Service && [' of ', link(view, 'services', one.Service)], one.Node && [' on ', link(view, 'nodes', one.Node)], one.Site && [' at the site ', short(one.Site)])],
       one.Since ? since(one.Since, view.now()) : none(),
       one.Silenced ? status('maintenance', say.silenced) : one.Undelivered ? status('warning', 'not delivered yet') : 'delivered',
     ], { class: 'rows alerts' })),

@@ -146,7 +146,7 @@ export function listing(view, kind, heads, cells, instead, above) {
         troubles(data.Rows, view),
         rows.length === 0
           ? h('p', { key: 'none' }, say.noMatch, ' ', h('button', { type: 'button', onclick: clear }, 'Clear the search'))
-          : table(titles[kind], columns.map(head), rows, (row) => row.Name, (row) => [...cells(row, data), ...(data.Days ? [trend(row)] : [])].map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row.Name, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
+          : table(titles[kind], columns.map(head), rows, (row) => row.Name, (row) => [...cells(row, data), ...(data.Days ? [trend(row)] : [])].map((cell, at) => (at === STATUS ? [cell, silenceMark(data.Silences, kind === 'services' ? 'Service' : 'Node', row, view)] : cell)), { class: `rows ${kind}`, onmouseleave: release, key: 'rows' }),
         h('p', { class: 'dim count', key: 'count' }, data.Matched === data.Total ? counted(data.Total, kind.slice(0, -1)) : `${number(data.Matched)} of ${counted(data.Total, kind.slice(0, -1))}`),
         pager(view, page, data.Matched),
         !data.History && historyNote(false),

@@ -9,7 +9,7 @@ import { milliseconds, number, say, titles } from '../text.js';
 import { formerHistory, historySection, isKept, readHistory } from './history.js';
 import { leader } from './lists.js';
 import { checkStatus, historyOrNull } from './service.js';
-import { choice, readSilences, same, silenceButton, silences } from './silences.js';
+import { choice, names, readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Sections of this page by their names in the URLs of Consul's UI. @type {Record<string, string>} */
 const SECTIONS = { 'service-instances': 'services', services: 'services', 'lock-sessions': 'sessions', sessions: 'sessions', 'round-trip-time': 'trips', rtt: 'trips', metadata: 'metadata' };
@@ -119,7 +119,7 @@ export default function node(view, name, tab) {
         ofBoard?.reasons,
         trouble && h('p', { class: 'notice', key: 'trouble' }, prose(trouble)),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
-        silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? same(one.Node, data.Node) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
+        silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? names(one.Node, data.Node, data.Meta?.site) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
         profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { Room: room, Site: site, ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
         !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         historySection(past, view),

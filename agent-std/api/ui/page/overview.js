@@ -103,18 +103,19 @@ function problem(one, data, view) {
   const service = (/** @type {string} */ name) => h('a', { key: name, href: view.link([view.dc, 'services', name]) }, short(name));
   const joined = (/** @type {any[]} */ parts, /** @type {number} */ all) => [parts.map((part, at) => [at > 0 && ', ', part]), all > parts.length && say.others(all - parts.length)];
   const nodes = joined(one.Nodes.map(node), one.NodeCount);
+  const site = one.Offline && h('a', { href: view.link([view.dc, 'boards'], { site: one.Site }) }, 'Site ', short(one.Site));
   const [own] = one.Services;
   const word = one.Silenced ? say.silenced : one.Kind === 'failed' ? say.nodeFailed : one.Kind === 'registration' && say.cannotRegister;
   const silent = one.Kind === 'check' ? silence(one) : one.Kind === 'failed' && !one.Output && say.failedCause;
   const choices = choicesOf(one);
   const canSilence = data.Day && choices.length > 0 && one.Status !== 'maintenance' && one.Kind !== 'no-leader';
   return [
-    h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
+    h('div', { class: 'name' }, icon(one.ServiceName ? 'service' : one.NodeCount === 1 ? kindOf(data, one.Nodes[0]) : 'nodes'), h('strong', null, one.Offline ? site : one.ServiceName ? service(one.ServiceName) : one.NodeCount > 2 ? counted(one.NodeCount, 'node') : one.NodeCount ? nodes : say.cluster)),
     status(one.Status, word),
     since(one.Since, view.now(), one.Registered),
     [
       one.Silenced && !one.Name && say.kinds.has(one.Kind) && h('p', null, h('strong', null, say.kinds.get(one.Kind))),
-      (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes], one.Kind === 'check' && one.ServiceName && own?.Healthy < own?.Instances && h('span', { class: 'dim' }, ' · ', say.healthy(own.Healthy, own.Instances))),
+      one.Offline ? h('p', null, nodes) : (one.Name || one.ServiceName || one.NodeCount > 2) && h('p', null, one.Name && h('strong', null, short(one.Name)), (one.ServiceName || one.NodeCount > 2) && [' on ', nodes], one.Kind === 'check' && one.ServiceName && own?.Healthy < own?.Instances && h('span', { class: 'dim' }, ' · ', say.healthy(own.Healthy, own.Instances))),
       silent ? h('p', null, silent) : one.Output && h('p', null, brief(view, keyOf(one), one.Output, !['check', 'maintenance'].includes(one.Kind))),
       !one.ServiceName && one.ServiceCount > 0 && h('p', { class: 'affected' }, h('span', { class: 'dim' }, say.affected(one.ServiceCount, one.Down), ' '), joined(one.Services.map((/** @type {any} */ each) => h('span', { key: each.Name }, service(each.Name), ' ', h('span', { class: 'dim' }, say.healthy(each.Healthy, each.Instances)))), one.ServiceCount)),
       one.Silenced && h('p', { class: 'dim' }, say.silencedUntil(exact(one.Silenced))),

@@ -31,9 +31,15 @@ export const same = (a, b) => a?.toLowerCase() === b.toLowerCase();
 /** The name of a problem, as other pages show it. A service only has checks. @param {string} problem @param {string} [service] */
 const title = (problem, service) => (problem.startsWith('check:') ? problem.slice('check:'.length) : (!service && say.kinds.get(problem.replace(/^kind:/, ''))) || problem.replace(/^kind:/, ''));
 
+/** What a silence of a whole site has in front of that site, instead of a node. */
+const SITE = 'site:';
+
+/** Whether the field `Node` of a silence names this node, or its site. @param {string} named @param {string} node @param {string} [site] */
+export const names = (named, node, site) => same(named, node) || (Boolean(site) && same(named, SITE + site));
+
 /** What a silence covers, in words. @param {Target} target */
 const covered = ({ Node: node, Service: service, Problem: problem }) =>
-  `${problem ? `“${title(problem, service)}”` : 'all problems'}${service ? ` of ${service}` : ''}${node ? `${service ? ' on' : ' of'} ${node}` : service ? '' : ' on all nodes'}`;
+  `${problem ? `“${title(problem, service)}”` : 'all problems'}${service ? ` of ${service}` : ''}${node ? `${service ? ' on' : ' of'} ${node.replace(/^site:/, 'the site ')}` : service ? '' : ' on all nodes'}`;
 
 /** The option for one silence. @param {Target} target @returns {Choice} */
 export const choice = (target) => ({ label: covered(target), targets: [target] });
@@ -96,9 +102,9 @@ export function silences(all, view) {
   );
 }
 
-/** Says in a list that a row has a silence. @param {Silence[] | undefined} all @param {'Node' | 'Service'} field @param {string} name @param {View} view */
-export function silenceMark(all, field, name, view) {
-  const own = all?.filter((one) => same(one[field], name) && one.Until > view.now()) ?? [];
+/** Says in a list that a row has a silence. @param {Silence[] | undefined} all @param {'Node' | 'Service'} field @param {{Name: string, Site?: string}} row @param {View} view */
+export function silenceMark(all, field, row, view) {
+  const own = all?.filter((one) => names(one[field] ?? '', row.Name, row.Site) && one.Until > view.now()) ?? [];
   const whole = own.find((one) => !one.Problem && !(one.Node && one.Service));
   return own.length > 0 && h('span', { class: 'help', title: own.map((one) => `${covered(one)}: ${one.Reason}`).join('\n') }, status('maintenance', whole ? say.silenced : say.partlySilenced));
 }
