@@ -194,8 +194,14 @@ fn a_board_keeps_its_site(cluster: &SecureCluster) -> Result<()> {
     let shipped = fs::read(cluster.path("pump.img"))?;
     refuses(cluster.provision("pump", &["-keep-token", "-no-site", "-out=no/folder"]), "Error writing")?;
     has_sites(cluster, &shipped, &["acme"])?;
+    // The node of a board that has joined moves too, although it sends nothing.
+    let meta = json!({"board": "pico-w", "site": "acme"});
+    let joined = json!({"Node": "pump", "Address": "192.168.1.10", "NodeMeta": meta, "TaggedAddresses": {}});
+    cluster.request("PUT", "/v1/catalog/register", &joined.to_string())?;
     cluster.provision("pump", &["-remote", "-keep-token", "-site=other"])?;
     has_sites(cluster, &shipped, &["other"])?;
+    let node = cluster.get("/v1/catalog/node/pump")?;
+    wait::check(node["Node"]["Meta"] == json!({"board": "pico-w", "site": "other"}), || node.to_string())?;
     has(&["-remote", "-keep-token", "-no-site"], &[])?;
     has(&["-remote"], &[])?;
     let label = ["device", "provision", "-cluster=cluster", "-node-meta=site:acme", "-out=pump.img", "pump"];

@@ -286,6 +286,10 @@ impl Enrolment {
                 })?;
             } else if is_gone {
                 self.nodes.remove(&self.admin, name)?;
+            } else if site.is_some() || kept.iter().flat_map(board_acls::sites).next().is_some() {
+                self.nodes.move_to(&self.admin, name, site.as_deref()).map_err(|error| {
+                    format!("Error moving the node {name}: {error}. Its token has moved. Repeat the command")
+                })?;
             }
         }
         if !self.nodes.can_expect() {

@@ -3,6 +3,7 @@
 use agent_base::{
     feature::Feature,
     model::{HealthCheck, Map, NodeInfo, NodeServices, SERF_HEALTH},
+    site,
     url::escape_path,
 };
 use agent_devices::KEYS;
@@ -115,6 +116,24 @@ impl Nodes {
         admin.put("/v1/catalog/register", &node)?;
         take(admin, &Step::forget_id(name))?;
         self.member(name).map_or(Ok(()), |member| prune(admin, member))
+    }
+
+    /// Gives the node of a board another site, or none. The leader only does that when the board registers or sends a heartbeat,
+    /// which one that gossips or is dead may never do.
+    ///
+    /// # Errors
+    /// A request has failed, or the node has changed at that moment.
+    pub fn move_to(&self, admin: &Admin, name: &str, wanted: Option<&str>) -> Result<(), ClientError> {
+        if self.node(name).is_none() || self.meta(name, site::META) == wanted {
+            return Ok(());
+        }
+        // With a table of boards, the list of nodes is old by now.
+        let found: Option<NodeServices> = admin.client.get(&format!("/v1/catalog/node/{}", escape_path(name)), &[])?;
+        let Some(mut node) = found.and_then(|found| found.node) else { return Ok(()) };
+        let meta = node.meta.get_or_insert_default();
+        meta.remove(site::META);
+        meta.extend(wanted.map(|wanted| (site::META.to_owned(), wanted.to_owned())));
+        admin.put("/v1/txn", &json!([{"Node": {"Verb": "cas", "Node": node}}])).map(drop)
     }
 
     /// Whether no board with this name is known to have joined.

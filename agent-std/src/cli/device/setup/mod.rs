@@ -99,8 +99,19 @@ pub(crate) const SPEC: Spec = Spec {
 };
 
 /// The flags that `device provision` gets as they are.
-const SHARED: [&str; 8] =
-    ["remote", "heartbeat", "node-meta", "service", "watch-key", "update-key", "replace", "keep-token"];
+const SHARED: [&str; 11] = [
+    "remote",
+    "heartbeat",
+    "site",
+    "no-site",
+    "node-meta",
+    "service",
+    "watch-key",
+    "update-key",
+    "replace",
+    "force",
+    "keep-token",
+];
 /// The settings of a board that has joined, in its directory.
 const IMAGE: &str = "settings.img";
 /// The same until it has. If the command is killed, the next one finds the board's token there.
