@@ -102,7 +102,8 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
     let api = Api::connect(context, matches)?;
     let links = Links::read(&api, matches, "")?;
-    if links.is_empty() {
+    // The role of a site grants nothing.
+    if links.is_empty() && agent_base::site::of_role(name).is_none() {
         return Err("Cannot create a role without specifying -policy-name, -policy-id, -service-identity, or \
                     -node-identity at least once"
             .into());
