@@ -70,7 +70,7 @@ pub struct Thief {
     channels: Vec<Channel>,
     /// `None` for a remote board.
     gossip: Option<Gossip>,
-    /// All replies to its random calls, as msgpack.
+    /// All replies to its random calls and its reads, as msgpack.
     pub replies: Vec<u8>,
 }
 
@@ -155,6 +155,26 @@ impl Thief {
             wait::check(is_refused, || format!("the field {field} is not refused: {shown}: {answer:?}"))?;
         }
         Ok(format!("{shown}: {}", answer.err().unwrap_or_else(|| "done".to_owned())))
+    }
+
+    /// Makes each read of the catalog for each node that it aims at, with its token and without any.
+    ///
+    /// # Errors
+    /// A server has closed the channel.
+    pub fn read_everything(&mut self) -> Result<()> {
+        let lookup = json!({"Limit": 8, "Query": {"Service": {"Service": "thermo"}}});
+        let mut reads = vec![(Method::ExecuteRemote, lookup)];
+        for method in [Method::NodeServiceList, Method::NodeServices, Method::NodeChecks] {
+            reads.extend(self.targets.iter().map(|target| (method, json!({"Node": target.name}))));
+        }
+        for (method, mut args) in reads {
+            for token in [&self.token, ""] {
+                args["Token"] = token.into();
+                self.channels[0].call(method.name(), &args)??;
+                self.replies.extend(&self.channels[0].last_reply);
+            }
+        }
+        Ok(())
     }
 
     /// Registers records of random sizes and counts on its own node, through all servers at once. Returns what they were.

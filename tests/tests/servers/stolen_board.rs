@@ -361,6 +361,7 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
                 assert_eq!(text(&node["Node"]["Meta"], "site"), site, "LICTOR_SEED={seed}: {step}");
             }
         }
+        thief.read_everything()?;
         assert!(has(&thief.replies, "of-everybody"), "{name} at port {port}");
         assert!(has(&thief.replies, "of-its-site"), "{name} at port {port}");
         assert_eq!(has(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");

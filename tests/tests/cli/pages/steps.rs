@@ -316,6 +316,7 @@ pub const PARTS: &[Part] = &[
             ("lictor device list", Shows("server-1", "acme")),
             ("lictor history", Shows("server-1", "pump")),
             ("lictor silence", Shows("server-1", "Silenced the site acme until")),
+            ("CRITICAL", Skips("the test `two_sites` gets this alert")),
             ("", ShowsInstead("server-1", "lictor status -check -site=acme", "LICTOR OK - 1 silenced")),
             ("", ShowsInstead("server-1", "lictor status -check -site=rival", "LICTOR OK - no problem")),
             ("", Instead(ONE, "lictor status -check -site=acne | grep 'UNKNOWN.*no node at the site'")),
