@@ -77,7 +77,7 @@ fn three_hundred_nodes_are_seen_at_a_glance() {
 
     // The nodes can be grouped by any metadata that divides them.
     browser.click("Overview").unwrap();
-    browser.fill("main select", "os").unwrap();
+    browser.fill("[aria-labelledby=map] select", "os").unwrap();
     browser.sees(&["Nodes by os", "debian-13"]).unwrap();
     browser.ends_well(http, &[]).unwrap();
 }
