@@ -18,6 +18,8 @@ use serde_json::json;
 
 /// The last byte of the board's MAC address.
 const NUMBER: u8 = 5;
+/// The host number of the gateway's router.
+const ROUTER: u8 = 126;
 const FIRMWARE: &str = "build/thermo.elf";
 
 /// The folder with the Pico SDK and lwIP.
@@ -137,8 +139,11 @@ fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()>
 
     board.power_off()?;
     cluster.run(&["device", "remove", "-cluster=cluster", "hall"])?;
-    let address = gateway.address_of(NUMBER + 1);
-    let settings = json!({ "name": "attic", "network": { "address": format!("{address}/8") } });
+    // The router only serves an address that it has leased before. From now on, DHCP would give another one.
+    let attic = desk.thermo("attic", NUMBER);
+    gateway.renumber(NUMBER, 100);
+    let network = json!({ "address": format!("{}/26", attic.address), "gateway": cluster.network.address(ROUTER) });
+    let settings = json!({ "name": attic.name, "network": network });
     fs::write(cluster.path("attic.json"), settings.to_string())?;
     cluster.run(&[
         "device",
@@ -157,7 +162,7 @@ fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()>
         "-uf2=attic.uf2",
     ])?;
     board.copy_to_drive(&fs::read(cluster.path("attic.uf2"))?)?;
-    desk.thermo("attic", NUMBER + 1).is_in_dns()
+    attic.is_in_dns()
 }
 
 /// Debian's SDK lacks the driver of the Wi-Fi chip.
