@@ -346,8 +346,7 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
     let has = |replies: &[u8], mark: &str| replies.windows(mark.len()).any(|part| part == mark.as_bytes());
 
     let first: u32 = std::env::var("LICTOR_SEED").map_or(Ok(0), |seed| seed.parse())?;
-    for (name, site, port) in
-        [(STOLEN, "acme", port), (STOLEN, "acme", cluster.network.ports.server), (REMOTE, "", port)]
+    for (name, site, port) in [(STOLEN, "acme", port), (OFF, "acme", cluster.network.ports.server), (REMOTE, "", port)]
     {
         let flags = if site.is_empty() { vec!["-remote"] } else { vec!["-remote", "-site=acme"] };
         let servers = vec![(cluster.network.address(1), port).into()];
@@ -365,8 +364,6 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
         assert!(has(&thief.replies, "of-everybody"), "{name} at port {port}");
         assert!(has(&thief.replies, "of-its-site"), "{name} at port {port}");
         assert_eq!(has(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");
-        cluster.run(&["device", "remove", "-cluster=cluster", name])?;
-        fs::remove_file(cluster.path(&format!("{name}.img")))?;
     }
     Ok(())
 }
