@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, fs, time::Duration};
 use agent_tests::{
     Result,
     cluster::SETTLE_TIMEOUT,
-    dns::{self, RecordType},
+    dns::{self, Record, RecordType},
     ether::Switch,
     http::{list, text},
     nat::{GATEWAY, Nat, private, public},
-    qemu::{Board, Network, WITH_DOOR},
+    qemu::{Board, MPS2_AN386, Network, WITH_DOOR},
     receiver::Receiver,
     secure_cluster::SecureCluster,
     subject::Program,
@@ -29,12 +29,16 @@ fn start(cluster: &SecureCluster, lan: &Switch, site: &str, port: u16, first_num
     let mut boards = Vec::new();
     for ((name, host), number) in BOARDS.into_iter().zip(first_number..) {
         let network = json!({"address": format!("{}/24", private(host)), "gateway": GATEWAY});
-        let services = if boards.is_empty() { json!([{"name": "mqtt", "port": port}]) } else { json!([]) };
+        // Only the first firmware takes services from its settings, and only the second one has the command `find`.
+        let (model, services) = match name {
+            "hub" => (&MPS2_AN386, json!([{"name": "mqtt", "port": port}])),
+            _ => (&WITH_DOOR, json!([])),
+        };
         let file = format!("{site}-{name}.json");
         let settings = json!({"name": format!("{site}-{name}"), "network": network, "services": services});
         fs::write(cluster.path(&file), settings.to_string())?;
         let image = cluster.provision(&file, &["-remote", "-heartbeat=10s", &format!("-site={site}")])?;
-        boards.push(Board::start_with_page(&WITH_DOOR, number, Network::Cable(lan.plug()?.1), &image));
+        boards.push(Board::start_with_page(model, number, Network::Cable(lan.plug()?.1), &image));
     }
     Ok(boards)
 }
@@ -70,25 +74,26 @@ fn run(nat: &Nat) -> Result<()> {
     let branch = nat.branch(public(201), public(1))?;
     let acme = start(&cluster, &nat.lan, "acme", 1883, 10)?;
     let rival = start(&cluster, &branch.lan, "rival", 8883, 20)?;
-    let instances = |name: &str| Ok(dns::ask(cluster.servers[0].dns, name, RecordType::Srv)?.records.len());
-    let has_instances = |name: &str, expected: usize| {
-        let found: Result<usize> = instances(name);
-        found.and_then(|found| wait::check(found == expected, || format!("{name} has {found} instances")))
+    let has_healthy = |service: &str, expected: usize| {
+        let found = list(&cluster.get(&format!("/v1/health/service/{service}?passing"))?).len();
+        wait::check(found == expected, || format!("{service} has {found} healthy instances"))
     };
     wait::until("all boards", TIMEOUT, || {
-        has_instances("thermo.service.consul", 6)?;
-        has_instances("mqtt.service.consul", 2)?;
+        has_healthy("thermo", 6)?;
+        has_healthy("mqtt", 2)?;
         cluster.manage(&["status", "-check"])
     })?;
-    has_instances("mqtt.service.acme.site.consul", 1)?;
-    has_instances("thermo.service.rival.site.consul", 3)?;
+    for (site, port) in [("acme", 1883), ("rival", 8883)] {
+        let answer = dns::ask(cluster.servers[0].dns, &format!("mqtt.service.{site}.site.consul"), RecordType::Srv)?;
+        assert!(matches!(answer.records[..], [Record::Srv(found, _)] if found == port), "{answer:?}");
+    }
     for (board, port) in [(&acme[1], 1883), (&rival[1], 8883)] {
         assert_eq!(found_by(board), [format!("at 192.168.1.10:{port}, stale: false")].into());
     }
     let before = alerts(&receiver).len();
 
     branch.set_cut(true)?;
-    wait::until("three failed boards", TIMEOUT, || has_instances("thermo.service.consul", 3))?;
+    wait::until("three failed boards", TIMEOUT, || has_healthy("thermo", 3))?;
     let status: Value = serde_json::from_str(&cluster.manage(&["status", "-format=json"])?)?;
     let [problem] = list(&status["Overview"]["Problems"]) else {
         return Err(format!("not one problem: {status}").into());
@@ -117,6 +122,7 @@ fn run(nat: &Nat) -> Result<()> {
 fn each_finds_its_own_service_and_a_lost_uplink_is_one_alert() {
     // Nothing can be downloaded in the datacenter.
     Program::Lictor.program().unwrap();
+    MPS2_AN386.firmware();
     WITH_DOOR.firmware();
     let nat = Nat::new(1).unwrap();
     nat.datacenter.inside(|| run(&nat)).unwrap();

@@ -364,6 +364,8 @@ fn a_board_neither_reads_another_site_nor_leaves_its_own() -> Result<()> {
         assert!(has(&thief.replies, "of-everybody"), "{name} at port {port}");
         assert!(has(&thief.replies, "of-its-site"), "{name} at port {port}");
         assert_eq!(has(&thief.replies, "of-the-rival"), site.is_empty(), "{name} at port {port}");
+        // The next thief has the same node ID.
+        cluster.run(&["device", "remove", "-cluster=cluster", name])?;
     }
     Ok(())
 }
