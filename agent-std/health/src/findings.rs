@@ -27,6 +27,9 @@ pub struct Finding {
     pub status: Severity,
     /// Empty if it concerns the whole cluster.
     pub node: String,
+    /// The site of a device that has no node yet.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) site: String,
     /// What is wrong, and what to do. It names no other node, because the reader may not be allowed to see that.
     pub text: String,
     /// For [`ProblemKind::Refused`], what is refused.
@@ -53,7 +56,7 @@ impl Finding {
     /// Creates a warning.
     pub fn new(kind: ProblemKind, node: &str, text: impl Into<String>) -> Self {
         let (node, text) = (node.to_owned(), text.into());
-        Finding { kind, status: Severity::Warning, node, text, denied: None, is_board: false }
+        Finding { kind, status: Severity::Warning, node, site: String::new(), text, denied: None, is_board: false }
     }
 
     /// Returns the problems that the live member `node` announces in its tags. Those that only servers can have are
@@ -66,6 +69,12 @@ impl Finding {
         let is_board = || Peer::from_tags(|name| Some(tags.clone().find(|tag| tag.0 == name)?.1)).is_board();
         let credible = Announced::parse(tags.clone()).filter(|one| may_be_voter || !one.is_of_server());
         credible.filter_map(|one| Some(Finding { is_board: is_board(), ..one.finding(node)? })).collect()
+    }
+
+    /// Adds the site of a device that has no node yet.
+    #[must_use]
+    pub fn at_site(self, site: String) -> Self {
+        Finding { site, ..self }
     }
 
     /// Makes it critical.
@@ -113,6 +122,8 @@ pub struct Health<'a> {
     pub(crate) is_partial: bool,
     /// The silences that have not ended.
     pub(crate) silences: Silences,
+    /// Whether boards get their sites from their tokens, so that a site can be offline.
+    pub(crate) has_sites: bool,
 }
 
 impl<'a> Health<'a> {
@@ -126,8 +137,13 @@ impl<'a> Health<'a> {
     /// Like [`Health::new`] for only some nodes. The caller adds [`Finding::unheard`], which depends on the others.
     pub fn of_part(nodes: &'a [NodeView<'a>], findings: Vec<Finding>) -> Self {
         let all = nodes.iter().map(Node::new).collect();
-        let mut health =
-            Health { nodes: all, findings: BTreeMap::new(), is_partial: false, silences: Silences::default() };
+        let mut health = Health {
+            nodes: all,
+            findings: BTreeMap::new(),
+            is_partial: false,
+            silences: Silences::default(),
+            has_sites: false,
+        };
         findings.into_iter().for_each(|finding| health.add(finding));
         for node in nodes {
             // The leader has written the tag into the catalog, or has found that a board registers nothing.
@@ -152,6 +168,12 @@ impl<'a> Health<'a> {
     #[must_use]
     pub fn with_silences(self, silences: Silences) -> Self {
         Health { silences, ..self }
+    }
+
+    /// Says whether any token can be bound to a site. Otherwise, boards with the same label `site` keep their own problems.
+    #[must_use]
+    pub fn with_sites(self, has_sites: bool) -> Self {
+        Health { has_sites, ..self }
     }
 
     fn add(&mut self, finding: Finding) {

@@ -1,8 +1,11 @@
 //! Sites as a whole. One is offline if all its boards are silent, which is one problem instead of one for each board.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
-use agent_base::{name_case::fold, site};
+use agent_base::{
+    name_case::{fold, same},
+    site,
+};
 
 use crate::{Awaited, Health, Node, NodeKind, ProblemKind};
 
@@ -40,7 +43,7 @@ impl<'a> Health<'a> {
 
     /// Returns the silent boards of the sites at which none is heard. It is empty if ACLs hide nodes, which may be heard.
     pub(crate) fn boards_of_silent_sites(&self) -> HashSet<&'a str> {
-        if self.is_partial {
+        if self.is_partial || !self.has_sites {
             return HashSet::new();
         }
         let mut heard = HashSet::new();
@@ -65,15 +68,17 @@ impl<'a> Health<'a> {
             return Ok(self);
         }
         self.nodes.retain(|node| site::is_selected(node.meta, wanted));
-        if self.nodes.is_empty() {
+        let nodes: HashSet<_> = self.nodes.iter().map(|node| fold(node.name)).collect();
+        self.findings.retain(|node, own| {
+            node.is_empty() || nodes.contains(&fold(node)) || own.iter().any(|it| same(&it.site, wanted))
+        });
+        if nodes.is_empty() && self.findings.keys().all(String::is_empty) {
             return Err(self.no_such_site(wanted));
         }
-        let nodes: BTreeMap<_, _> = self.nodes.iter().map(|node| (fold(node.name), node.site())).collect();
-        self.findings.retain(|node, _| node.is_empty() || nodes.contains_key(&fold(node)));
         let mut silences = self.silences.all().to_vec();
         silences.retain(|silence| match silence.site() {
-            Some(site) => fold(site) == fold(wanted),
-            None => silence.node.is_empty() || nodes.contains_key(&fold(&silence.node)),
+            Some(site) => same(site, wanted),
+            None => silence.node.is_empty() || nodes.contains(&fold(&silence.node)),
         });
         Ok(self.with_silences(crate::Silences::new(silences)))
     }
@@ -102,7 +107,8 @@ mod tests {
         let findings = late.iter().map(|node| Finding::new(ProblemKind::Late, node, "late")).collect();
         let silence = |node: &&str| Silence { node: (*node).to_owned(), until: 9, ..Silence::default() };
         let silences = Silences::new(silenced.iter().map(silence).collect());
-        let health = Health::new(&views, findings, false).with_silences(silences).at_site(site).unwrap();
+        let health =
+            Health::new(&views, findings, false).with_sites(true).with_silences(silences).at_site(site).unwrap();
         let overview = Overview::new(&health, &ListingRequest::default());
         let shown =
             overview.problems.iter().map(|it| format!("{} {} {}", it.status.as_str(), it.site, it.nodes.join(",")));
@@ -130,6 +136,14 @@ mod tests {
     }
 
     #[test]
+    fn a_device_that_has_never_reported_is_at_its_site() {
+        let unreported = |name, site: &str| Finding::new(ProblemKind::NeverJoined, name, "").at_site(site.into());
+        let health =
+            Health::new(&[], vec![unreported("door", "a"), unreported("gate", "b")], false).at_site("a").unwrap();
+        assert_eq!(Vec::from_iter(health.symptoms().iter().map(|it| (it.node, it.site))), [("door", "a")]);
+    }
+
+    #[test]
     fn overdue_heartbeats_alone_are_a_warning() {
         let nodes = [board("a1", "a", "passing"), board("a2", "a", "passing")];
         assert_eq!(problems(&nodes, &["a1", "a2"], &[], ""), ["warning a a1,a2"]);
@@ -140,6 +154,9 @@ mod tests {
         let nodes = [board("a1", "a", "critical"), board("a2", "a", "critical")];
         let views: Vec<NodeView<'_>> = nodes.iter().map(Into::into).collect();
         let health = Health::new(&views, Vec::new(), false);
+        let with_labels_only = Overview::new(&health, &ListingRequest::default()).problem_count;
+        assert_eq!(with_labels_only, 2);
+        let health = health.with_sites(true);
         let overview: Value = json!(Overview::new(&health, &ListingRequest::default()));
         assert_eq!(
             overview["Problems"][0]["Targets"],

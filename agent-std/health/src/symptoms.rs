@@ -107,7 +107,7 @@ impl Health<'_> {
                 finding.status
             },
             node: &finding.node,
-            site: sites.get(finding.node.as_str()).copied().unwrap_or_default(),
+            site: sites.get(finding.node.as_str()).copied().unwrap_or(&finding.site),
             service: "",
             name: finding.kind.title(),
             output: &finding.text,

@@ -126,8 +126,8 @@ impl Attendance {
         const REST: usize = 20;
         let count = self.silent.len();
         let mut output = match self.heard {
-            0 => format!("the site is offline, and all {count} boards are silent"),
-            _ => format!("the site is back, but {count} boards are still silent"),
+            0 => "the site is offline, and all its boards are silent".to_owned(),
+            _ => "the site is coming back, and these boards are the last".to_owned(),
         };
         for (named, board) in self.silent.iter().enumerate() {
             if output.len() + board.len() + REST > MAX_OUTPUT {
@@ -231,7 +231,7 @@ mod tests {
         let silent = (0..500).map(|number| key_of(&format!("board-{number:03}"))).collect();
         let output = Attendance { silent, ..Attendance::default() }.alert("acme").output;
         assert!(
-            output.starts_with("the site is offline, and all 500 boards are silent: board-000, board-001"),
+            output.starts_with("the site is offline, and all its boards are silent: board-000, board-001"),
             "{output}"
         );
         assert!(output.ends_with("board-029 and 470 more"), "{output}");

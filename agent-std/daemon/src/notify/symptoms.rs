@@ -43,6 +43,8 @@ pub(super) struct Symptoms {
     /// Only nodes with symptoms.
     by_node: BTreeMap<NodeKey, Vec<Alert>>,
     sites: Sites,
+    /// Whether any token can be bound to a site. A mere label joins no alerts.
+    has_sites: bool,
     /// The services that have lost their last instance, and the index of the history that they are from.
     lost: Vec<Alert>,
     history_index: u64,
@@ -87,7 +89,9 @@ impl Symptoms {
             self.is_changed |= lost != self.lost;
             self.lost = lost;
         }
-        self.is_changed |= is_first || self.sites.has_overdue_return(now.elapsed);
+        let has_sites = state.acl().has_sites();
+        self.is_changed |= std::mem::replace(&mut self.has_sites, has_sites) != has_sites;
+        self.is_changed |= is_first || has_sites && self.sites.has_overdue_return(now.elapsed);
         has_other_silences
     }
 
@@ -110,7 +114,9 @@ impl Symptoms {
         // A new instance that fails on the same node continues the alert.
         let is_replaced = |lost: &Alert| self.of_node(&lost.node).iter().any(|alert| alert.service == lost.service);
         present.extend(self.lost.iter().filter(|lost| !is_replaced(lost)).cloned());
-        self.sites.cover(&mut present, tracker, now.elapsed);
+        if self.has_sites {
+            self.sites.cover(&mut present, tracker, now.elapsed);
+        }
         let keys: BTreeSet<Key> = present.iter().map(Alert::key).collect();
         let mut missing: BTreeMap<NodeKey, Vec<&Alert>> = BTreeMap::new();
         for (alert, was_present) in tracker.followed().filter(|(alert, _)| !keys.contains(&alert.key())) {
@@ -130,6 +136,7 @@ impl Symptoms {
                     let is_back = alert.is_removed && state.instances(&alert.service).1.next().is_some();
                     let absence = match absence(&alert.node, &alert.check) {
                         _ if is_back => Absence::Recovered,
+                        _ if alert.is_of_site() && !self.has_sites => Absence::Removed,
                         _ if alert.is_of_site() => {
                             self.sites.absence(site::of_selector(&alert.check).unwrap_or_default())
                         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent_base::model::GoTime;
-use agent_devices::{KEYS, is_name};
+use agent_devices::{KEYS, Record, is_name};
 use agent_health::{Finding, ProblemKind};
 use agent_store::state::{State, history::Scope};
 
@@ -12,10 +12,14 @@ const TEXT: &str = "it was added, but has never reported. Check its name, its ke
 
 /// Returns a warning for each of them.
 pub(super) fn findings(state: &State) -> Vec<Finding> {
-    let added = state.keys_below(KEYS).filter_map(|entry| Some((entry.key.strip_prefix(KEYS)?, entry.modify_time)));
+    let added = state.keys_below(KEYS).filter_map(|entry| Some((entry.key.strip_prefix(KEYS)?, entry)));
     let absent = added.filter(|(name, _)| state.node(name).is_none() && is_name(name));
-    let unreported = absent.filter(|(name, added)| !has_left(state, name, *added));
-    unreported.map(|(name, _)| Finding::new(ProblemKind::NeverJoined, name, TEXT)).collect()
+    let unreported = absent.filter(|(name, entry)| !has_left(state, name, entry.modify_time));
+    let findings = unreported.map(|(name, entry)| {
+        let record = entry.value.as_ref().and_then(|value| Record::parse(&value.0).ok());
+        Finding::new(ProblemKind::NeverJoined, name, TEXT).at_site(record.map(|it| it.site).unwrap_or_default())
+    });
+    findings.collect()
 }
 
 /// A device that signs off has no node either, which is no problem. Only the history remembers that it had one.

@@ -7,7 +7,7 @@ use agent_store::state::State;
 /// Returns the site that the node of a board must have, which is empty for none. `None`: no token of this cluster can be bound to
 /// a site, so that metadata is a label like any other.
 pub(crate) fn required<'a>(state: &State, may: &'a dyn Authorizer) -> Option<&'a str> {
-    may.site().or_else(|| state.acl().roles.has_name_with(&site::role_name("")).then_some(""))
+    may.site().or_else(|| state.acl().has_sites().then_some(""))
 }
 
 /// Sets the site in node metadata, or removes it if `required` is empty.

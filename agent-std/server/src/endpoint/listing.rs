@@ -30,7 +30,8 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         let health = |findings| {
             let mut silences = context.state.history().silences(unix_millis());
             silences.retain(|silence| super::silences::sees(context.may, context.state, silence));
-            Health::new(&nodes, findings, is_partial).with_silences(agent_health::Silences::new(silences))
+            let health = Health::new(&nodes, findings, is_partial).with_sites(context.state.acl().has_sites());
+            health.with_silences(agent_health::Silences::new(silences))
         };
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })

@@ -61,7 +61,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let settings = flags::value(matches, "settings").unwrap_or_default().to_owned();
     let site = match flags::value(matches, "site") {
         Some("") => Some(String::new()),
-        _ => flags::site(matches)?,
+        Some(given) => Some(site::parse(given).map_err(|why| format!("-site={given}: {why}"))?),
+        None => None,
     };
     let mut record = Record { key: new_key, services, settings, site: String::new() };
     record.check().map_err(|why| format!("Error in the options: {why}"))?;

@@ -9,7 +9,7 @@ use std::{
 use agent_base::{name_case::same, peer::Version};
 use agent_devices as sleeping;
 use agent_health::{
-    Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
+    Awaited, Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
     remote::Remote,
     restarts::with_reason,
     updates::{self, WantedReleases},
@@ -94,6 +94,9 @@ struct Device {
     /// Its heartbeat interval and source address, if it is a remote board.
     #[serde(skip_serializing_if = "Option::is_none")]
     remote: Option<Remote>,
+    /// Whether it has never joined or waits for its spare, so that nobody knows how it will connect.
+    #[serde(skip)]
+    is_awaited: bool,
     /// The status of the node, `never-joined`, `joining`, or `missing` for a board that does not answer.
     status: String,
     /// Why it is not passing.
@@ -245,6 +248,7 @@ fn devices(health: &Health<'_>) -> Vec<Device> {
     for symptom in symptoms.iter().filter(|it| it.kind == ProblemKind::NeverJoined && !all.contains_key(it.node)) {
         devices.push(Device {
             node: symptom.node.to_owned(),
+            site: symptom.site.to_owned(),
             status: NEVER_JOINED.to_owned(),
             causes: causes_of(symptom.node),
             gateway: Some(String::new()),
@@ -270,6 +274,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
         firmware: meta(FIRMWARE).unwrap_or_default(),
         lictor_version: remote.as_ref().and_then(|it| Version::parse(&it.version)).map(|it| it.to_string()),
         remote,
+        is_awaited: Awaited::of_node(node).is_some(),
         status: match item.status() {
             _ if item.failed => MISSING,
             _ if item.has_never_joined() => NEVER_JOINED,
@@ -370,7 +375,11 @@ fn table(devices: &[&Device]) -> Rows {
         cells.extend(
             has_keys.then(|| if device.update_keys.is_empty() { "-".to_owned() } else { device.update_keys.join(" ") }),
         );
-        let connection = device.remote.as_ref().map_or("gossip".to_owned(), |it| format!("remote from {}", it.source));
+        let connection = match &device.remote {
+            Some(remote) => format!("remote from {}", remote.source),
+            None if device.is_awaited => "-".to_owned(),
+            None => "gossip".to_owned(),
+        };
         cells.extend(has_remote.then_some(connection));
         rows.push(cells);
     }

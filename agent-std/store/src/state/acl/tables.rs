@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use agent_base::{
     model::{AclAuthMethod, AclBindingRule, AclLink, AclPolicy, AclRole, AclToken},
-    msgpack,
+    msgpack, site,
 };
 use imbl::OrdMap;
 use serde::Deserialize;
@@ -78,11 +78,6 @@ impl<T: Labelled> Named<T> {
         self.by_id.values()
     }
 
-    /// Whether any name begins with `prefix`, which is in lower case.
-    pub fn has_name_with(&self, prefix: &str) -> bool {
-        with_prefix(&self.ids, prefix).next().is_some()
-    }
-
     /// Returns whether another object has the same name.
     pub fn is_taken(&self, item: &T) -> bool {
         self.by_name(item.name()).is_some_and(|other| !other.id().eq_ignore_ascii_case(item.id()))
@@ -132,6 +127,11 @@ impl fmt::Debug for AclTables {
 }
 
 impl AclTables {
+    /// Whether any role binds tokens to a site. Without one, the metadata `site` of a board is only a label.
+    pub fn has_sites(&self) -> bool {
+        with_prefix(&self.roles.ids, &site::role_name("")).next().is_some()
+    }
+
     /// A token by its secret.
     pub fn token(&self, secret: &str) -> Option<&Arc<AclToken>> {
         self.tokens.get(secret)
