@@ -140,8 +140,8 @@ impl Branch {
     /// # Errors
     /// A command fails.
     pub fn set_cut(&self, is_cut: bool) -> Result<()> {
-        let cut = "nft 'table ip cut { chain all { type filter hook forward priority 0; policy drop; }; }'";
-        self.router.shell(if is_cut { cut } else { "nft delete table ip cut" }).map(drop)
+        let cut = "nft 'table ip outage { chain uplink { type filter hook forward priority 0; policy drop; }; }'";
+        self.router.shell(if is_cut { cut } else { "nft delete table ip outage" }).map(drop)
     }
 }
 
