@@ -7,6 +7,7 @@ use agent_tests::{
     Result,
     c_device::run,
     sdk::{self, Partition},
+    secure_cluster::SecureCluster,
     subject::Program,
 };
 use tempfile::TempDir;
@@ -147,7 +148,7 @@ fn a_probe_only_writes_to_flash_that_is_free() -> Result<()> {
 #[test]
 fn a_uf2_file_only_has_the_last_sector() -> Result<()> {
     let board = Board::new(Vec::new())?;
-    for address in ["0x10000000", "0x10007000", "0x101fe000", "0x10200000"] {
+    for address in ["0x10000000", "0x10007000", "0x100ff000", "0x101fe000", "0x10200000"] {
         board.refuses(&format!("-chip=rp2040 -uf2=out -address={address}"), "only takes the last sector")?;
     }
     assert!(!board.folder.path().join("out").exists());
@@ -156,6 +157,22 @@ fn a_uf2_file_only_has_the_last_sector() -> Result<()> {
     assert_eq!(file.len(), 16 * 512);
     assert_eq!(file[12..16], 0x101f_f000_u32.to_le_bytes());
     assert!(file[32..].starts_with(&board.page));
+    Ok(())
+}
+
+#[test]
+fn setup_refuses_the_drive_of_a_pico_2() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    fs::create_dir(cluster.path("drive"))?;
+    fs::write(
+        cluster.path("drive/INFO_UF2.TXT"),
+        "UF2 Bootloader v1.0\nModel: Raspberry Pi RP2350\nBoard-ID: RP2350\n",
+    )?;
+    let setup =
+        ["device", "setup", "-cluster=cluster", "-chip=rp2040", "-address=0x101ff000", "-port=drive", "kitchen"];
+    let error = cluster.run(&setup).unwrap_err().to_string();
+    assert!(error.contains(r#"names the board "RP2350""#), "{error}");
+    assert!(!cluster.path("drive/lictor.uf2").exists());
     Ok(())
 }
 

@@ -137,14 +137,15 @@ pub(super) fn commands(context: &mut Context<'_>, matches: &ArgMatches) -> Resul
 }
 
 /// A flash that is smaller than the address repeats itself, so that another address could be that of the firmware's start. The
-/// last sector of any size is the last one of each smaller flash too.
+/// last sector of any size is the last one of each smaller flash too, so boards with less than a Pico's 2 MB need no
+/// address of their own.
 fn check_last_sector(address: u32) -> Result<(), String> {
     let end = address + SECTOR - uf2::FLASH.start as u32;
-    if end.is_power_of_two() && end >= 1 << 20 {
+    if end.is_power_of_two() && end >= 2 << 20 {
         return Ok(());
     }
-    Err("a UF2 file cannot check what it overwrites, so it only takes the last sector of the flash: 0x101ff000 with 2 MB. \
-         For another place, use a debug probe, or write the firmware too"
+    Err("a UF2 file cannot check what it overwrites, so it only takes the last sector of the flash: 0x101ff000 with 2 MB \
+         or less. For another place, use a debug probe, or write the firmware too"
         .to_owned())
 }
 

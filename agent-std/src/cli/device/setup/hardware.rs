@@ -194,10 +194,10 @@ fn serial_port(context: &mut Context<'_>) -> Result<String, String> {
 /// Prefers the drive, for which nothing has to be installed.
 fn pico(context: &mut Context<'_>, given: Option<&str>) -> Result<Link, String> {
     if let Some(drive) = given.map(PathBuf::from) {
-        return match drive.join(DRIVE_INFO).is_file() {
-            true => Ok(Link::Drive(drive)),
-            false => Err(format!("-port={}: this is not the drive of a Pico: it has no {DRIVE_INFO}", drive.display())),
-        };
+        check_drive(&drive).map_err(|why| {
+            format!("-port={}: this is not the drive of a Pico with an RP2040: {why}", drive.display())
+        })?;
+        return Ok(Link::Drive(drive));
     }
     let advice = format!("Hold the button BOOTSEL while you plug the board in, so that the drive {DRIVE} appears");
     let has_probe = flash::check_installed(context, "probe-rs").is_ok();
@@ -208,6 +208,15 @@ fn pico(context: &mut Context<'_>, given: Option<&str>) -> Result<Link, String> 
     find_drive().map(Link::Drive).or(has_probe.then_some(Link::Probe)).ok_or_else(|| {
         format!("No Pico was found. {advice}. Without a desktop, mount that drive, and pass its directory with -port")
     })
+}
+
+/// Other boards have such a drive too, and silently ignore a file for the RP2040.
+fn check_drive(drive: &Path) -> Result<(), String> {
+    let info = fs::read(drive.join(DRIVE_INFO)).map_err(|_| format!("it has no {DRIVE_INFO}"))?;
+    match String::from_utf8_lossy(&info).lines().find_map(|line| line.strip_prefix("Board-ID:")).map(str::trim) {
+        None | Some(DRIVE) => Ok(()),
+        Some(other) => Err(format!("its {DRIVE_INFO} names the board {other:?}")),
+    }
 }
 
 fn find_drive() -> Option<PathBuf> {
