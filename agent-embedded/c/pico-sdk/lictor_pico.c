@@ -6,8 +6,11 @@
 #include "lwip/dns.h"
 #include "lwip/netif.h"
 #include "parts.h"
+#include "pico/time.h"
 
 enum { POLL_MS = 250 };
+/* How long one poll goes on with frames that wait, so that it also returns during a flood. */
+enum { BACKLOG_MS = 50 };
 
 static enum { UNUSED, WAITING, RUNNING, ENDED } phase;
 static bool is_polling;
@@ -62,8 +65,7 @@ static int prepare(void) {
     return memory ? LICTOR_OK : lictor_pico_fail(LICTOR_FULL, "the heap has no room for the agent");
 }
 
-static int step(void) {
-    lictor_pico_network_poll(MIN(due_ms, sleep_limit_ms));
+static int run_agent(void) {
     if (phase == WAITING) {
         due_ms = POLL_MS;
         if (!netif_default || !netif_is_link_up(netif_default)) return LICTOR_OK;
@@ -77,6 +79,17 @@ static int step(void) {
     lictor_pico_blink();
     due_ms = lictor_poll(0);
     return MIN(due_ms, LICTOR_OK);
+}
+
+static int step(void) {
+    bool has_more = lictor_pico_network_poll(MIN(due_ms, sleep_limit_ms));
+    int result = run_agent();
+    const absolute_time_t end = make_timeout_time_ms(BACKLOG_MS);
+    while (result == LICTOR_OK && has_more && !time_reached(end)) {
+        has_more = lictor_pico_network_poll(0);
+        result = run_agent();
+    }
+    return result;
 }
 
 int lictor_pico_start(const lictor_config *given, void (*started)(void)) {

@@ -140,7 +140,7 @@ int lictor_pico_network_start(const lictor_network *network) {
     return dhcp_start(&interface) == ERR_OK ? LICTOR_OK : lictor_pico_fail(LICTOR_SYSTEM, "lwIP has no room for DHCP");
 }
 
-void lictor_pico_network_poll(int wait_ms) {
+bool lictor_pico_network_poll(int wait_ms) {
     /* A static discharge can make the chip lose its registers. */
     const bool works = (!is_confused && get_byte(SOCKET, SN_SR) == SOCK_MACRAW) || reset_chip();
     if (works && get_byte(COMMON, PHYCFGR) & LNK) netif_set_link_up(&interface);
@@ -150,6 +150,8 @@ void lictor_pico_network_poll(int wait_ms) {
     while (!time_reached(end) && get_word(SOCKET, SN_RX_RSR) == 0)
         sleep_until(absolute_time_min(end, make_timeout_time_ms(IDLE_MS)));
     /* The port holds only a few datagrams, so the agent must get its turn. */
-    for (int count = 0; works && count < FRAMES_PER_POLL && receive_frame(); count++) {}
+    int count = 0;
+    while (works && count < FRAMES_PER_POLL && receive_frame()) count++;
     sys_check_timeouts();
+    return count == FRAMES_PER_POLL;
 }

@@ -44,9 +44,11 @@ int lictor_pico_network_start(const lictor_network *network) {
     return LICTOR_OK;
 }
 
-void lictor_pico_network_poll(int wait_ms) {
+bool lictor_pico_network_poll(int wait_ms) {
     keep_joined();
     cyw43_arch_wait_for_work_until(make_timeout_time_ms((uint32_t)wait_ms));
+    /* This takes all frames that wait. */
     cyw43_arch_poll();
+    return false;
 }
 #endif

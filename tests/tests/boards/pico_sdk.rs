@@ -1,6 +1,13 @@
 //! The project of `docs/pico-sdk.md`, built with Debian's Pico SDK, on an emulated W5500-EVB-Pico.
 
-use std::{fs, path::PathBuf, process::Command, sync::LazyLock, time::Duration};
+use std::{
+    fs,
+    path::PathBuf,
+    process::Command,
+    sync::{LazyLock, mpsc},
+    thread,
+    time::Duration,
+};
 
 use agent_tests::{
     Result,
@@ -58,11 +65,25 @@ struct Desk {
 }
 
 impl Desk {
+    /// Builds `project`.
+    fn new(project: Project) -> Result<Self> {
+        pico::install()?;
+        build(&project, "pico")?;
+        // The emulator needs seconds for a handshake, in which the board answers no probe.
+        let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
+        cluster.enable_acls()?;
+        let switch = Switch::new(3);
+        let gateway = Gateway::new(&switch, &cluster.network)?;
+        // lwIP counts leases in minutes.
+        gateway.set_lease(Duration::from_secs(3600));
+        Ok(Desk { project, cluster, switch, gateway })
+    }
+
     /// Runs the page's `device setup` with these words, and gives `copy` the file that it writes to the drive.
     fn add<T>(&self, words: &str, flags: &[&str], name: &str, copy: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
         let drive = self.project.path(name);
         fs::create_dir(&drive)?;
-        fs::write(drive.join("INFO_UF2.TXT"), "")?;
+        fs::write(drive.join("INFO_UF2.TXT"), "UF2 Bootloader v3.0\nModel: Raspberry Pi RP2\nBoard-ID: RPI-RP2\n")?;
         let line = self.project.command(words)?.replace(" -wifi=home", "");
         let port = format!("-port={}", drive.display());
         let setup = self.project.start_setup(&self.cluster, &line, &[flags, &[&port]].concat(), &drive)?;
@@ -104,18 +125,31 @@ fn rotate_the_key(cluster: &SecureCluster) -> Result<()> {
 }
 
 #[test]
-fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()> {
-    pico::install()?;
+fn a_slow_main_loop_keeps_up_with_broadcasts() -> Result<()> {
+    const RUN: &str = "return lictor_pico_run(NULL, started);";
+    const OWN_LOOP: &str = "lictor_pico_start(NULL, started); for (;;) { lictor_pico_poll(0); sleep_ms(250); }";
+    /// Four times as many frames as the driver passes in one turn of that loop.
+    const PAUSE: Duration = Duration::from_millis(15);
     let project = write_project()?;
-    build(&project, "pico")?;
-    // The emulator needs seconds for a handshake, in which the board answers no probe.
-    let mut cluster = SecureCluster::create(1, &[], &json!({ "gossip_lan": { "suspicion_mult": 60 } }))?;
-    cluster.enable_acls()?;
-    let switch = Switch::new(3);
-    let gateway = Gateway::new(&switch, &cluster.network)?;
-    // lwIP counts leases in minutes.
-    gateway.set_lease(Duration::from_secs(3600));
-    let desk = Desk { project, cluster, switch, gateway };
+    let main = project.files("c")[0];
+    assert!(main.contains(RUN));
+    fs::write(project.path("main.c"), main.replace(RUN, OWN_LOOP))?;
+    let desk = Desk::new(project)?;
+    let (_, neighbour) = desk.switch.plug()?;
+    let (_running, ended) = mpsc::channel::<()>();
+    thread::spawn(move || {
+        // It has the type for local experiments, and is long so that few of them fill the chip's buffer.
+        let frame = [&[0xff; 6][..], &[2, 0, 0, 0, 0, 99], &[0x88, 0xb5], &[0; 500]].concat();
+        while ended.recv_timeout(PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) && neighbour.send(&frame).is_ok() {}
+    });
+    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
+    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
+    desk.thermo("kitchen", NUMBER).follows_its_key()
+}
+
+#[test]
+fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()> {
+    let desk = Desk::new(write_project()?)?;
     let Desk { project, cluster, gateway, .. } = &desk;
 
     let start = |uf2: &[u8]| Pico::start_with_sdk(&project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);

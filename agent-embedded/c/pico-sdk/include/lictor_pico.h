@@ -4,6 +4,8 @@
  * SPDX-License-Identifier: MIT OR Apache-2.0 */
 #ifndef LICTOR_PICO_H
 #define LICTOR_PICO_H
+#include <stdbool.h>
+
 #include "lictor.h"
 #ifdef __cplusplus
 extern "C" {
@@ -17,7 +19,8 @@ extern "C" {
 int lictor_pico_run(const lictor_config *config, void (*started)(void));
 
 /* The same for firmware with a main loop. lictor_pico_start returns without waiting for an address. After LICTOR_OK, call
- * lictor_pico_poll at least every 400 ms. It sleeps for at most wait_ms, and returns LICTOR_OK until the agent has stopped. */
+ * lictor_pico_poll at least every 400 ms. It sleeps for at most wait_ms, and returns LICTOR_OK until the agent has stopped.
+ * Outside of callbacks, the functions of lictor.h take 2.2 KB of the caller's stack: define PICO_STACK_SIZE=4096. */
 int lictor_pico_start(const lictor_config *config, void (*started)(void));
 int lictor_pico_poll(int wait_ms);
 
@@ -25,8 +28,9 @@ int lictor_pico_poll(int wait_ms);
 
 /* Initializes lwIP, and brings up its default interface with DHCP. Returns LICTOR_OK or an error. */
 int lictor_pico_network_start(const lictor_network *network);
-/* Waits for frames for at most wait_ms, passes them to lwIP, and runs its timers. */
-void lictor_pico_network_poll(int wait_ms);
+/* Waits for frames for at most wait_ms, passes some to lwIP, and runs its timers. Returns whether more may be waiting. It is
+ * then called again after the agent's turn. Pass at most 4 at a time, because the port holds only a few datagrams. */
+bool lictor_pico_network_poll(int wait_ms);
 
 #ifdef __cplusplus
 }
