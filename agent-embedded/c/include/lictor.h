@@ -133,7 +133,8 @@ void lictor_log(int level, const char *line);
 
 /* The rest is since 0.3. */
 
-/* Like lictor_watch, but the other watches go on. Keys are read in turn: with several, a change takes up to 30 s. */
+/* Like lictor_watch, but the other watches go on. Keys are read in turn: with several, a change takes up to 30 s. On a
+ * remote device, the first two keys are prompt, and a change of the third takes up to a heartbeat. */
 #define LICTOR_WATCHES 3 /* the most keys, with that of lictor_watch */
 int lictor_add_watch(const char *key, lictor_value_fn changed, void *arg);
 int lictor_remove_watch(const char *key);

@@ -65,9 +65,9 @@ fn tell_agent(shared: &mut Shared, index: usize, key: &'static str) -> Result<()
     let now = shared.clock.now();
     let done = match index {
         0 => shared.agent.command(now, Command::Watch { key }).map(drop),
-        1 => shared.agent.watch_second(now, key),
-        // The library has no OTA updates, so their place is free.
-        _ => shared.agent.watch_for_updates(now, key),
+        // The library has no OTA updates, so their place is free. A heartbeat asks about it, and about the first key.
+        1 => shared.agent.watch_for_updates(now, key),
+        _ => shared.agent.watch_second(now, key),
     };
     done.map_err(|why| Error::of_command(key, why))
 }

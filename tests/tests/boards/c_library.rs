@@ -187,6 +187,32 @@ fn a_device_watches_three_keys_and_sets_its_metadata() -> Result<()> {
 }
 
 #[test]
+#[ignore = "it waits for a remote device"]
+fn the_first_two_keys_of_a_remote_device_do_not_wait_for_a_heartbeat() -> Result<()> {
+    let program = compile(&[source("keys.c")], &["posix.c", "sockets.c"])?;
+    let cluster = SecureCluster::start(1)?;
+    let keys = ["-watch-key=first", "-watch-key=second", "-watch-key=third"];
+    cluster.provision(NAME, &[&keys[..], &["-remote", "-heartbeat=15m"]].concat())?;
+    let put = |key: &str, value: &str| cluster.request("PUT", &format!("/v1/kv/{key}"), value);
+    let shows = |key: &str, value: &str| {
+        wait::until(key, TIMEOUT, || {
+            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
+            wait::check(meta[key] == value, || meta.to_string())
+        })
+    };
+    put("third", "3")?;
+    let mut command = Command::new(program.path().join("program"));
+    command.arg(cluster.path(&format!("{NAME}.img"))).arg(cluster.network.address(2).to_string());
+    let _device = Process::start("the device", command, &cluster.path("log"))?;
+    shows("third", "3")?;
+    for (key, value) in [("first", "1"), ("second", "2"), ("second", "4"), ("second", "5")] {
+        put(key, value)?;
+        shows(key, value)?;
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "it waits for the next full sync, and for a server's restart"]
 fn a_device_shows_its_problems_and_outlives_a_restart_of_the_server() {
     with_trial(|cluster, launch, address| {
