@@ -58,9 +58,14 @@ impl Device {
     /// Builds the page's configuration for the host, with the settings of `thermo`. It takes updates on `port`.
     fn compile(&self, thermo: &Thermo<'_>, port: u16) -> Result<()> {
         let host = format!("esphome:\n  name: thermo\nhost:\nlogger:\nota:\n  - platform: esphome\n    port: {port}\n");
+        self.compile_text(thermo, &[&host, self.project.files("yaml")[1]].concat())
+    }
+
+    /// Builds `config`, which ends with options of the component, with the settings of `thermo`.
+    fn compile_text(&self, thermo: &Thermo<'_>, config: &str) -> Result<()> {
         let image = thermo.cluster.path(&format!("{}.img", thermo.name));
         let options = format!("  settings: {}\n  address: {}\n", image.display(), thermo.address);
-        fs::write(self.project.path(YAML), [&host, self.project.files("yaml")[1], &options].concat())?;
+        fs::write(self.project.path(YAML), [config, &options].concat())?;
         run(&mut self.command(&["compile"])).map(drop)
     }
 
@@ -78,15 +83,20 @@ impl Device {
         wait::check(has_reading, || checks.to_string())?;
         thermo.obeys(&["identify", "-duration=7s"])?;
         wait::until("the log", TIMEOUT, || thermo.has_logged(&["INFO thermo: the limit is 20\n", "blinking for 7 s"]))?;
-        thread::scope(|scope| -> Result<()> {
+        self.restart(thermo, program)?;
+        thermo.has_started(&format!("{next_start} requested"))
+    }
+
+    /// Runs `device restart`, and starts the program again when that has ended it.
+    fn restart(&self, thermo: &Thermo<'_>, program: &mut Process) -> Result<()> {
+        thread::scope(|scope| {
             let restart = || thermo.cluster.manage(&["device", "restart", thermo.name]).map_err(|why| why.to_string());
             let command = scope.spawn(restart);
             program.wait(TIMEOUT)?;
             *program = self.start()?;
             command.join().map_err(|_| "the command's thread has panicked")??;
             Ok(())
-        })?;
-        thermo.has_started(&format!("{next_start} requested"))
+        })
     }
 
     /// Uploads the program to `port` with ESPHome's own client. `meanwhile` runs while the upload stalls.
@@ -147,6 +157,107 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
     device.does_everything(&hall, &mut program, 5)
 }
 
+/// The key `fault` breaks this device. The check `early` could only pass while that key has not arrived.
+const FAULTY: &str = r#"
+esphome: {name: thermo}
+host:
+logger:
+external_components: [{source: ARCHIVE/esphome}]
+globals: [{id: fault, type: std::string}]
+sensor:
+  - {platform: template, id: unplugged, lambda: 'if (id(fault) == "unplug") return {}; return 21;', update_interval: 1s}
+  - platform: template
+    id: filtered
+    lambda: 'return id(fault) == "unplug" ? NAN : 21;'
+    update_interval: 1s
+    filters: [{filter_out: nan}]
+  - {platform: template, id: steady, lambda: 'return 21;', update_interval: 1s, filters: [{delta: 5}]}
+  - {platform: template, id: once}
+binary_sensor:
+  - {platform: template, id: has_key, lambda: 'return !id(fault).empty();'}
+lictor:
+  watches:
+    - key: fault
+      on_value:
+        - lambda: |-
+            id(fault) = x;
+            if (!id(once).has_state()) id(once).publish_state(1);
+            if (x == "fail") id(once).mark_failed();
+            if (x == "hang") ESP_LOGI("thermo", "hanging");
+            while (x == "hang") delay(1000);
+  checks:
+    - {name: unplugged, sensor: unplugged, interval: 1s}
+    - {name: filtered, sensor: filtered, interval: 1s}
+    - {name: steady, sensor: steady, interval: 1s}
+    - {name: once, sensor: once, max_age: never, interval: 1s}
+    - {name: early, binary_sensor: has_key, critical_when: true, interval: 1min}
+  services:
+"#;
+
+#[test]
+fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit() -> Result<()> {
+    let device = Device::new(None)?;
+    let cluster = SecureCluster::start(1)?;
+    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let names: Vec<String> = (0..13).map(|number| format!("{number:x>63}")).collect();
+    let tags = (0..8).map(|number| format!("{number:t>16}")).collect::<Vec<_>>().join(", ");
+    let mut config = FAULTY.replace("ARCHIVE", ARCHIVE);
+    let mut flags = vec!["-watch-key=fault".to_owned()];
+    for name in &names {
+        config +=
+            &format!("    - {{name: {name}, port: 80, tags: [{tags}], checks: [{{name: {name}, sensor: steady}}]}}\n");
+        flags.push(format!("-service={name}"));
+    }
+    cluster.provision(NAME, &flags.iter().map(String::as_str).collect::<Vec<_>>())?;
+    device.compile_text(&kitchen, &config)?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+    let cause = |fault: &str| cluster.request("PUT", "/v1/kv/fault", fault).map(drop);
+    let shows = |check: &str, status: &str| wait::until(check, TIMEOUT, || cluster.shows_check(NAME, check, status));
+    let has_started = |start: &str| {
+        wait::until(start, TIMEOUT, || {
+            let meta = &cluster.get(&format!("/v1/catalog/node/{NAME}"))?["Node"]["Meta"];
+            wait::check(text(meta, "lictor-start") == start, || meta.to_string())
+        })
+    };
+
+    cause("none")?;
+    let mut program = device.start()?;
+    shows("unplugged", "passing")?;
+    shows("filtered", "passing")?;
+    names.iter().try_for_each(|name| shows(name, "passing"))?;
+    // Its interval is long, so it would still have a result from before the key.
+    cluster.shows_check(NAME, "early", "critical")?;
+    let checks = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
+    assert!(checks.contains("has_key is on"), "{checks}");
+
+    cause("unplug")?;
+    shows("unplugged", "critical")?;
+    shows("filtered", "critical")?;
+    cluster.shows_check(NAME, "steady", "passing")?;
+    cluster.shows_check(NAME, "once", "passing")?;
+    cause("fail")?;
+    shows("unplugged", "passing")?;
+    shows("once", "critical")?;
+
+    cause("hang")?;
+    assert!(!program.wait(TIMEOUT)?.success());
+    program = device.start()?;
+    has_started("2 watchdog")?;
+    wait::until("the next hang", TIMEOUT, || kitchen.has_logged(&["hanging"]))?;
+    cause("none")?;
+    device.restart(&kitchen, &mut program)?;
+    has_started("3 requested")?;
+
+    program.kill()?;
+    cluster.run(&["device", "remove", "-cluster=cluster", NAME])?;
+    let hall = Thermo { name: "hall", ..kitchen };
+    cluster.provision(hall.name, &["-remote"])?;
+    device.compile_text(&hall, &FAULTY.replace("ARCHIVE", ARCHIVE).replace("  services:\n", ""))?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+    let _program = device.start()?;
+    wait::until("the warning about the key", TIMEOUT, || cluster.shows_check(hall.name, "steady", "warning"))
+}
+
 #[test]
 fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     let device = Device::new(Some("rv32imc"))?;
@@ -159,14 +270,26 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     assert!(generated("src/idf_component.yml")?.contains(&format!("{ARCHIVE}/esp-idf/lictor")));
     assert!(!generated("src/main.cpp")?.contains("set_settings"));
 
+    let shown = device.command(&["config"]).output()?;
+    assert!(shown.status.success());
+    assert!(!String::from_utf8_lossy(&shown.stderr).contains("Field 'key'"));
+
     let mut image = [0; MAX_IMAGE];
     let len = Settings::default().encode(&mut image)?;
     fs::write(project.path("cut.img"), &image[..len - 1])?;
+    fs::write(project.path("plain.csv"), "nvs, data, nvs, , 0x6000\n")?;
     let watches = ["a", "b", "c"].map(|key| format!("    - {{key: {key}, on_value: []}}\n")).concat();
     for (right, wrong, error) in [
         ("esp32c3", "esp32s3", "no library for Xtensa"),
         ("port: 80", "prot: 80", "Did you mean [port]"),
         ("- name: thermo", "- name: my_thermo", "a label in DNS"),
+        ("- name: thermo", "- name: consul", "is reserved"),
+        ("name: heat", "name: consul", "is reserved"),
+        ("update_interval: 5s", "update_interval: never", "Say how long it may be silent"),
+        ("lambda: \"return 21;\", ", "", "Say how long it may be silent"),
+        ("critical_when: true", "max_age: 1h", "only for a sensor"),
+        ("logger:\n", "logger:\ndeep_sleep:\n", "does not work with deep_sleep"),
+        ("  framework:\n", "  partitions: plain.csv\n  framework:\n", "needs the line 'lictor,"),
         ("[indoor]", "['a,b']", "has no comma"),
         ("name: heat", "name: board", "is reserved"),
         ("name: heat", "name: temperature", "already has the check 'temperature'"),

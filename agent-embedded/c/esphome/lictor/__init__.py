@@ -16,11 +16,15 @@ CONFIG_SCHEMA = schema.COMPONENT
 
 # The unpacked archive, which has the libraries.
 ARCHIVE = Path(__file__).resolve().parents[2]
-PARTITION = "lictor"
+# The key in `CORE.data` for the result of `schema.find_drivers`.
+DRIVERS = "lictor_drivers"
 SECTOR = 0x1000
 
 
-def _final_validate(_config: Config) -> None:
+def _final_validate(config: Config) -> None:
+    schema.check_other_components(config)
+    schema.complete_max_ages(config)
+    CORE.data[DRIVERS] = schema.find_drivers(config)
     library = "esp-idf/lictor/lib" if CORE.is_esp32 else f"lib/linux-{platform.machine()}"
     schema.check_library(ARCHIVE / library / "liblictor.a")
 
@@ -36,8 +40,8 @@ def _link_for_esp32(config: Config) -> None:
     # ESPHome has its own Wi-Fi and its own logger.
     esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_WIFI", False)
     esp32.add_idf_sdkconfig_option("CONFIG_LICTOR_COPY_LOG", False)
-    if "settings" not in config:
-        esp32.add_partition(PARTITION, "data", "undefined", SECTOR)
+    if "settings" not in config and not schema.has_own_partition(CORE.config):
+        esp32.add_partition(schema.PARTITION, "data", "undefined", SECTOR)
 
 
 def _link_for_host(config: Config) -> None:
@@ -51,10 +55,13 @@ def _link_for_host(config: Config) -> None:
 
 
 async def _add_check(agent: cg.MockObj, service: str | None, check: Config) -> None:
-    common = (service or cg.nullptr, check["name"], int(check["interval"].total_seconds))
+    driver_id = CORE.data[DRIVERS].get(check["name"])
+    driver = await cg.get_variable(driver_id) if driver_id else cg.nullptr
+    common = (service or cg.nullptr, check["name"], int(check["interval"].total_seconds), driver)
     if "sensor" in check:
         limits = (check.get("min", cg.RawExpression("-INFINITY")), check.get("max", cg.RawExpression("INFINITY")))
-        cg.add(agent.add_sensor(*common, await cg.get_variable(check["sensor"]), *limits))
+        max_age = 0 if check["max_age"] == schema.NEVER else int(check["max_age"].total_seconds)
+        cg.add(agent.add_sensor(*common, await cg.get_variable(check["sensor"]), *limits, max_age))
     else:
         cg.add(agent.add_binary_sensor(*common, await cg.get_variable(check["binary_sensor"]), check["critical_when"]))
 

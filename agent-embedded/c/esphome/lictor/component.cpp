@@ -2,10 +2,12 @@
 
 #include <lictor_port.h>
 
+#include <algorithm>
 #include <cstring>
 
 #include "esphome/components/logger/logger.h"
 #include "esphome/core/application.h"
+#include "esphome/core/hal.h"
 #include "esphome/core/log.h"
 #include "esphome/core/version.h"
 #include "platform.h"
@@ -13,6 +15,12 @@
 namespace esphome::lictor {
 
 static const char *const TAG = "lictor";
+
+/// How long checks wait for the first values of the keys, once there is a server. The token may lack the right to read one.
+static constexpr uint64_t KEYS_MS = 20 * 1000;
+/// How long the main loop may hang: usually, and in an OTA update, which gives up after 105 s without data.
+static constexpr int LOOP_SECONDS = 30;
+static constexpr int UPDATE_SECONDS = 120;
 
 /// The library has one agent, and its start has no argument.
 static Lictor *instance;
@@ -79,20 +87,61 @@ void Lictor::setup() {
   this->config_.firmware = ESPHOME_VERSION;
 #endif
   // The settings and lambdas may add some more.
-  this->config_.services = this->services_.size() + 2;
+  this->config_.services = this->services_.size() + this->services_for_long_texts_() + 2;
   this->config_.checks = this->checks_.size() + 4;
-  for (Check &check : this->checks_)
-    check.copy_state();
-  if (!start_task(this->config_, on_started_))
+  if (!start_task(this->config_, on_started_)) {
     this->mark_failed();
+    return;
+  }
+  start_watchdog(LOOP_SECONDS, [](uint8_t reason) { instance->plan_reset_(reason); });
+}
+
+/// All entries share the library's room for texts, which only grows with their number. So long ones count as more services.
+size_t Lictor::services_for_long_texts_() const {
+  // Bytes that each entry adds to that room, without the share of outputs, and those of its record beside the texts.
+  constexpr size_t SERVICE_ROOM = 192;
+  constexpr size_t CHECK_ROOM = 240;
+  constexpr size_t SERVICE_RECORD = 144;
+  constexpr size_t CHECK_RECORD = 104;
+  size_t missing = 0;
+  for (const Service &service : this->services_)
+    missing += std::max(SERVICE_RECORD + 2 * strlen(service.name) + strlen(service.tags), SERVICE_ROOM) - SERVICE_ROOM;
+  for (const Check &check : this->checks_)
+    missing += std::max(CHECK_RECORD + check.text_size(), CHECK_ROOM) - CHECK_ROOM;
+  return (missing + SERVICE_ROOM - 1) / SERVICE_ROOM;
+}
+
+/// A key whose automation has not run yet, or else null.
+const char *Lictor::missing_key_() const {
+  for (const Watch &watch : this->watches_) {
+    if (!watch.has_run)
+      return watch.key;
+  }
+  return nullptr;
+}
+
+bool Lictor::is_done_waiting_() {
+  lictor_state state;
+  if (!this->server_found_at_ && lictor_status(&state) == LICTOR_OK && state.servers > 0)
+    this->server_found_at_ = millis_64();
+  return this->server_found_at_ && millis_64() - *this->server_found_at_ >= KEYS_MS;
 }
 
 void Lictor::loop() {
-  for (Check &check : this->checks_) {
-    // Otherwise its service would stay out of DNS for up to an interval longer.
-    if (check.copy_state() && this->has_started_)
-      check.run_now();
-  }
+  feed_watchdog(LOOP_SECONDS);
+  // With a default in the place of a key, a check could pass although it was critical before the restart.
+  const char *missing_key = this->missing_key_();
+  if (missing_key != nullptr && !this->is_done_waiting_())
+    return;
+  Check::missing_key = missing_key;
+  bool has_first_value = false;
+  for (Check &check : this->checks_)
+    has_first_value |= check.copy_state();
+  if (!has_first_value || !this->has_started_)
+    return;
+  // Otherwise a service would stay out of DNS for up to an interval longer. The other checks may depend on this value.
+  for (Check &check : this->checks_)
+    check.run_now();
 }
 
 void Lictor::dump_config() {
@@ -115,7 +164,11 @@ void Lictor::on_started_() {
   for (Check &check : instance->checks_)
     check.run_now();
 
-  lictor_on_restart([](void *) { instance->defer([] { App.safe_reboot(); }); }, nullptr);
+  const lictor_restart_fn restart = [](void *) {
+    expect_restart();
+    instance->defer([] { App.safe_reboot(); });
+  };
+  lictor_on_restart(restart, nullptr);
   const lictor_identify_fn identify = [](unsigned seconds, void *) {
     instance->defer("identify", [seconds] { instance->on_identify_.trigger(seconds); });
   };
@@ -126,7 +179,10 @@ void Lictor::on_started_() {
 void Lictor::on_value_(const char *value, size_t size, void *arg) {
   Watch *watch = static_cast<Watch *>(arg);
   const std::string text = value != nullptr ? std::string(value, size) : std::string();
-  instance->defer([watch, text] { watch->on_value.trigger(text); });
+  instance->defer([watch, text] {
+    watch->on_value.trigger(text);
+    watch->has_run = true;
+  });
 }
 
 // ESPHome shuts down in this way for its restart button and for `lictor device restart`, but not after a failure.
@@ -137,6 +193,14 @@ void Lictor::on_safe_shutdown() {
 
 #ifdef USE_OTA_STATE_LISTENER
 void Lictor::on_ota_global_state(ota::OTAState state, float, uint8_t, ota::OTAComponent *) {
+  feed_watchdog(UPDATE_SECONDS);
+  if (state == ota::OTA_STARTED) {
+    this->update_began_at_ = millis_64();
+  } else if (state != ota::OTA_IN_PROGRESS && this->update_began_at_) {
+    for (Check &check : this->checks_)
+      check.excuse_silence(millis_64() - *this->update_began_at_);
+    this->update_began_at_.reset();
+  }
   if (state == ota::OTA_COMPLETED)
     this->plan_reset_(LICTOR_RESET_UPDATE);
 }

@@ -3,6 +3,7 @@
 #include <lictor.h>
 
 #include <list>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -30,14 +31,15 @@ class Lictor : public Component
   void set_address(const char *address) { this->config_.address = address; }
   void add_service(const char *name, uint16_t port, const char *tags) { this->services_.push_back({name, port, tags}); }
 #ifdef USE_SENSOR
-  void add_sensor(const char *service, const char *name, unsigned seconds, sensor::Sensor *sensor, float min, float max) {
-    this->checks_.emplace_back(service, name, seconds).follow(sensor, min, max);
+  void add_sensor(const char *service, const char *name, unsigned seconds, const Component *driver, sensor::Sensor *sensor,
+                  float min, float max, uint32_t max_age) {
+    this->checks_.emplace_back(service, name, seconds, driver).follow(sensor, min, max, max_age);
   }
 #endif
 #ifdef USE_BINARY_SENSOR
-  void add_binary_sensor(const char *service, const char *name, unsigned seconds, binary_sensor::BinarySensor *sensor,
-                         bool critical_when) {
-    this->checks_.emplace_back(service, name, seconds).follow(sensor, critical_when);
+  void add_binary_sensor(const char *service, const char *name, unsigned seconds, const Component *driver,
+                         binary_sensor::BinarySensor *sensor, bool critical_when) {
+    this->checks_.emplace_back(service, name, seconds, driver).follow(sensor, critical_when);
   }
 #endif
   Trigger<std::string> *add_watch(const char *key);
@@ -61,6 +63,7 @@ class Lictor : public Component
   struct Watch {
     const char *key;
     Trigger<std::string> on_value;
+    bool has_run{false};
   };
 
   /// These run in the agent's task.
@@ -68,6 +71,9 @@ class Lictor : public Component
   static void on_value_(const char *value, size_t size, void *watch);
 
   void plan_reset_(uint8_t reason);
+  size_t services_for_long_texts_() const;
+  const char *missing_key_() const;
+  bool is_done_waiting_();
 
   lictor_config config_{};
   std::vector<Service> services_;
@@ -76,6 +82,9 @@ class Lictor : public Component
   Trigger<uint32_t> on_identify_;
   bool identifies_{false};
   std::atomic<bool> has_started_{false};
+  /// When the agent first knew a server, and when the OTA update began that is under way. Both are by `millis_64`.
+  std::optional<uint64_t> server_found_at_;
+  std::optional<uint64_t> update_began_at_;
   /// Why the device is about to restart, if that is planned.
   uint8_t planned_reset_{LICTOR_RESET_UNKNOWN};
   ESPPreferenceObject saved_reset_;

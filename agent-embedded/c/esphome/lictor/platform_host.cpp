@@ -1,7 +1,9 @@
 #ifdef USE_HOST
 #include <fcntl.h>
+#include <lictor_port.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <cstdio>
 #include <cstdlib>
 #include <filesystem>
@@ -11,11 +13,16 @@
 
 #include "esphome/core/application.h"
 #include "esphome/core/hal.h"
+#include "esphome/core/log.h"
 #include "platform.h"
 
 namespace esphome::lictor {
 
 static constexpr int POLL_MS = 250;
+static constexpr int RESTART_SECONDS = 5;
+
+static std::atomic<int> seconds_left;
+static std::atomic<bool> is_restarting;
 
 /// The file with the saved state, beside ESPHome's preferences. Those are for the main loop, and a power cut can destroy them.
 static std::filesystem::path state_path() {
@@ -51,6 +58,8 @@ static void run(lictor_config config, void (*started)()) {
   int result;
   while ((result = lictor_start(&config, memory.data(), memory.size())) == LICTOR_AGAIN)
     delay(POLL_MS);
+  if (result == LICTOR_SYSTEM && config.address == nullptr)
+    lictor_port_log(ESPHOME_LOG_LEVEL_WARN, "if another agent runs on this machine, give each its own address: set 'address:'");
   if (result != LICTOR_OK)
     return;
   started();
@@ -66,6 +75,28 @@ bool start_task(const lictor_config &config, void (*started)()) {
 }
 
 bool may_be_planned_reset() { return true; }
+
+/// It counts its own turns, so the time for which the whole process is suspended does not count.
+static void watch_main_loop(void (*note)(uint8_t)) {
+  int restart_left = RESTART_SECONDS;
+  while (restart_left > 0 && --seconds_left >= 0) {
+    delay(1000);
+    if (is_restarting)
+      restart_left--;
+  }
+  fputs("lictor: the main loop hangs, so the process ends\n", stderr);
+  note(is_restarting ? LICTOR_RESET_REQUESTED : LICTOR_RESET_WATCHDOG);
+  _exit(EXIT_FAILURE);
+}
+
+void start_watchdog(int seconds, void (*note)(uint8_t)) {
+  feed_watchdog(seconds);
+  std::thread(watch_main_loop, note).detach();
+}
+
+void feed_watchdog(int seconds) { seconds_left = seconds; }
+
+void expect_restart() { is_restarting = true; }
 
 }  // namespace esphome::lictor
 #endif

@@ -8,9 +8,11 @@ from typing import Any
 
 import esphome.codegen as cg
 import esphome.config_validation as cv
+import esphome.final_validate as fv
 from esphome import automation
 from esphome.components import binary_sensor, sensor, socket
-from esphome.core import CORE, TimePeriod
+from esphome.const import SCHEDULER_DONT_RUN
+from esphome.core import CORE, ID, TimePeriod
 
 Config = dict[str, Any]
 # The place of an option below that of the component.
@@ -22,6 +24,8 @@ KEY_BYTES = 128
 TAGS = 8
 TAG_BYTES = 128
 SETTINGS_BYTES = 1024
+# The servers register these themselves.
+RESERVED = ("consul", "serfHealth")
 # How an image begins: with its checksum, and the length of what follows.
 HEADER = struct.Struct("<4xI2xH")
 SUMMED_FROM = 8
@@ -29,6 +33,11 @@ SUMMED_FROM = 8
 ENTRIES = 32
 CHIPS = ("ESP32C3", "ESP32C6")
 SOCKETS = {socket.SocketType.TCP: 6, socket.SocketType.UDP: 2, socket.SocketType.TCP_LISTEN: 1}
+# By default, a sensor has failed after so many intervals without a reading, and the seconds that one may take.
+SILENT_INTERVALS = 3
+READING_SECONDS = 10
+NEVER = "never"
+PARTITION = "lictor"
 
 Lictor = cg.esphome_ns.namespace("lictor").class_("Lictor", cg.Component)
 
@@ -61,6 +70,8 @@ def _service_name(value: object) -> str:
     name: str = cv.string_strict(value)
     if not re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?", name):
         raise cv.Invalid("A service's name is a label in DNS: use 1 to 63 letters, digits and hyphens")
+    if name in RESERVED:
+        raise cv.Invalid(f"The name '{name}' is reserved for the servers")
     return name
 
 
@@ -68,8 +79,8 @@ def _check_name(value: object) -> str:
     name: str = cv.string_strict(value)
     if not 1 <= len(name.encode()) <= 63:
         raise cv.Invalid("A check's name has 1 to 63 bytes")
-    if name in ("board", "serfHealth"):
-        raise cv.Invalid(f"The name '{name}' is reserved for a check of Lictor")
+    if name in ("board", *RESERVED):
+        raise cv.Invalid(f"The name '{name}' is reserved for Lictor")
     return name
 
 
@@ -89,6 +100,12 @@ def _key(value: object) -> str:
     return key
 
 
+def _max_age(value: object) -> TimePeriod | str:
+    if value == NEVER:
+        return NEVER
+    return cv.Range(min=TimePeriod(seconds=1), max=TimePeriod(days=30))(cv.positive_time_period_seconds(value))
+
+
 def _check(check: Config) -> Config:
     if "sensor" in check:
         if "critical_when" in check:
@@ -96,7 +113,7 @@ def _check(check: Config) -> Config:
         if check.get("min", float("-inf")) > check.get("max", float("inf")):
             raise cv.Invalid("min is above max, so the check could never pass", ["min"])
         return check
-    for limit in ("min", "max"):
+    for limit in ("min", "max", "max_age"):
         if limit in check:
             raise cv.Invalid("This is only for a sensor. Use critical_when", [limit])
     if "critical_when" not in check:
@@ -116,11 +133,79 @@ def _listed(parent: Config, option: str, place: Place) -> list[tuple[Place, Conf
     return [([*place, option, index], entry) for index, entry in enumerate(parent[option])]
 
 
+def _all_checks(config: Config) -> list[tuple[Place, Config]]:
+    checks = _listed(config, "checks", [])
+    for place, service in _listed(config, "services", []):
+        checks += _listed(service, "checks", place)
+    return checks
+
+
+def _entries_around(sensor_id: ID) -> list[Config]:
+    """Returns the entry that declares a sensor, and then those that contain it."""
+    everything = fv.full_config.get()
+    path = everything.get_path_for_id(sensor_id)
+    entries = (everything.get_config_for_path(path[:length]) for length in range(len(path) - 1, 0, -1))
+    return [entry for entry in entries if isinstance(entry, dict)]
+
+
+def find_drivers(config: Config) -> dict[str, ID]:
+    """Returns the components that read the sensors, by the names of their checks."""
+    drivers: dict[str, ID] = {}
+    for _, check in _all_checks(config):
+        for entry in _entries_around(check.get("sensor") or check["binary_sensor"]):
+            if isinstance(own := entry.get("id"), ID) and own.type.inherits_from(cg.Component):
+                drivers.setdefault(check["name"], own)
+    return drivers
+
+
+def has_own_partition(everything: Config) -> bool:
+    """Whether the option `partitions` of `esp32` has that for the settings."""
+    table = everything["esp32"].get("partitions", [])
+    if isinstance(table, list):
+        return any(partition["name"] == PARTITION for partition in table)
+    lines = CORE.relative_config_path(table).read_text(errors="replace").splitlines()
+    return any(line.split(",")[0].strip() == PARTITION for line in lines)
+
+
+def check_other_components(config: Config) -> None:
+    """Refuses what keeps the agent from working."""
+    everything = fv.full_config.get()
+    if "deep_sleep" in everything:
+        raise cv.Invalid("Lictor does not work with deep_sleep: the device would count as failed whenever it sleeps")
+    if not CORE.is_esp32 or "settings" in config or isinstance(everything["esp32"].get("partitions", []), list):
+        return
+    if not has_own_partition(everything):
+        raise cv.Invalid(f"The file of the partitions needs the line '{PARTITION}, data, undefined, , 0x1000'")
+
+
+def _update_interval(sensor_id: ID) -> TimePeriod | None:
+    """Returns how often the sensor is read, if its configuration says so."""
+    for entry in _entries_around(sensor_id):
+        if isinstance(interval := entry.get("update_interval"), TimePeriod):
+            is_idle = entry.get("platform") == "template" and "lambda" not in entry
+            return None if is_idle or interval.total_milliseconds == SCHEDULER_DONT_RUN else interval
+    return None
+
+
+def complete_max_ages(config: Config) -> None:
+    """Gives each check of a sensor its `max_age`. This needs the whole configuration."""
+    for place, check in _all_checks(config):
+        if "sensor" not in check or "max_age" in check:
+            continue
+        interval = _update_interval(check["sensor"])
+        if interval is None:
+            raise cv.Invalid(
+                "This sensor is not read at an update_interval. Say how long it may be silent: "
+                "'max_age: 10min', or 'max_age: never' if it only reports changes",
+                [*place, "sensor"],
+            )
+        seconds = SILENT_INTERVALS * interval.total_milliseconds // 1000 + READING_SECONDS
+        check["max_age"] = TimePeriod(seconds=seconds)
+
+
 def _entries(config: Config) -> Config:
     services = _listed(config, "services", [])
-    checks = _listed(config, "checks", [])
-    for place, service in services:
-        checks += _listed(service, "checks", place)
+    checks = _all_checks(config)
     _refuse_repeated(services, "name", "service")
     _refuse_repeated(checks, "name", "check")
     _refuse_repeated(_listed(config, "watches", []), "key", "watch")
@@ -153,6 +238,7 @@ CHECK = cv.All(
             cv.Optional("sensor"): cv.use_id(sensor.Sensor),
             cv.Optional("min"): cv.float_,
             cv.Optional("max"): cv.float_,
+            cv.Optional("max_age"): _max_age,
             cv.Optional("binary_sensor"): cv.use_id(binary_sensor.BinarySensor),
             cv.Optional("critical_when"): cv.boolean,
             cv.Optional("interval", default="5s"): cv.All(
@@ -173,7 +259,8 @@ SERVICE = cv.Schema(
 )
 WATCH = cv.Schema(
     {
-        cv.Required("key"): _key,
+        # It is no secret, but ESPHome warns about every option of this name without the mark.
+        cv.Required("key"): cv.sensitive(_key),
         cv.Required("on_value"): automation.validate_automation(single=True),
     }
 )
