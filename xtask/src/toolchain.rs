@@ -106,10 +106,8 @@ impl Toolchain {
         if self == Toolchain::Distribution || !installed(SOURCE) {
             return Vec::new();
         }
-        let options = SIZE_OPTIONS.iter().chain(&["-disable-post-ra"]);
-        let mut flags: Vec<_> = options.map(|option| format!("-Clink-arg=--mllvm={option}")).collect();
+        let mut flags: Vec<_> = linker_options().iter().map(|option| format!("-Clink-arg={option}")).collect();
         flags.extend(["-Clinker-plugin-lto", "-Cllvm-args=-inline-threshold=-20000"].map(String::from));
-        flags.push(format!("-Clink-arg=--lto-newpm-passes={LINKER_PASSES}"));
         flags
     }
 
@@ -177,6 +175,12 @@ impl Toolchain {
         command.args(["--target", target]);
         command
     }
+}
+
+/// The linker's part of [`Toolchain::link_for_size`].
+pub fn linker_options() -> Vec<String> {
+    let options = SIZE_OPTIONS.iter().chain(&["-disable-post-ra"]).map(|option| format!("--mllvm={option}"));
+    options.chain([format!("--lto-newpm-passes={LINKER_PASSES}")]).collect()
 }
 
 /// Makes sure that the toolchain which runs this task has the standard library for `target`.

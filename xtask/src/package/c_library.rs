@@ -10,7 +10,7 @@ use super::{copy, gzip, licences, new_folder, remove_folder, tar, write};
 use crate::{
     packages::{self, Package},
     shell::{self, Result, root, step, step_quietly},
-    toolchain::{SIZE_OPTIONS, SMALLEST, Toolchain},
+    toolchain::{SIZE_OPTIONS, SMALLEST, Toolchain, linker_options},
 };
 
 /// The crate. It is not in the workspace, because it has a panic handler.
@@ -186,6 +186,17 @@ fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
     Ok(command)
 }
 
+/// Replaces the bitcode that [`Toolchain::link_for_size`] leaves in `object` with machine code. The firmware's linker cannot do that.
+fn compile_bitcode(object: &Path) -> Result<()> {
+    let libraries =
+        shell::output(Command::new("rustc").args(["--print", "target-libdir"])).ok_or("rustc does not run")?;
+    let mut link = Command::new(Path::new(&libraries).with_file_name("bin").join("rust-lld"));
+    link.args(["-flavor", "gnu", "--relocatable"]).args(linker_options());
+    // This saves 1.5 KB. With 0 or 30, the code is larger than without the option.
+    link.arg("--mllvm=-inline-threshold=15");
+    step_quietly("its machine code", link.arg(object).arg("-o").arg(object))
+}
+
 /// Writes one library into `files`.
 ///
 /// Cargo's own archive also has Rust's copies of `memcpy` and of the compiler's helpers, which would silently replace those
@@ -199,7 +210,9 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
     let _locked = locked
         .and_then(|file| file.lock().map(|()| file))
         .map_err(|error| format!("cannot lock {}: {error}", lock.display()))?;
-    step(&format!("lib{name}.a for {}", processor.name), &mut cargo("build", target, features)?)?;
+    let size_flags = if target == SMALLEST { Toolchain::find(target)?.link_for_size() } else { Vec::new() };
+    let mut compile = cargo("rustc", target, features)?;
+    step(&format!("lib{name}.a for {}", processor.name), compile.arg("--").args(&size_flags))?;
     let built = root().join(FOLDER).join("cargo").join(target).join("release/liblictor.a");
     let folder = files.join("lib").join(&processor.name);
     fs::create_dir_all(&folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
@@ -214,6 +227,9 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
         return Err(format!("{} has not exactly one object of ours, but {own:?}", built.display()).into());
     };
     step_quietly("its object", tool("ar").arg("x").arg(&built).arg(object))?;
+    if !size_flags.is_empty() {
+        compile_bitcode(&folder.join(object))?;
+    }
     let mut hide = tool("objcopy");
     hide.args(["--wildcard", "--keep-global-symbol=lictor_*"]);
     hide.args(REMOVED.map(|section| format!("--remove-section={section}")));
