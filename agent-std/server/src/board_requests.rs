@@ -112,7 +112,7 @@ impl BoardRequests {
             if !poll.log.filter(|_| is_reading).is_some_and(|part| request.needs_more_after(part)) {
                 let Request { action, log, answer, .. } = all.remove(at);
                 // The operator may be gone.
-                let _ = answer.send((poll.status, BoardReply { failure: None, start: poll.start, log }));
+                let _ = answer.send((poll.status, BoardReply { start: poll.start, log, ..<_>::default() }));
                 if action == RESTART && poll.status == DONE {
                     return 0;
                 }

@@ -66,6 +66,7 @@ export const told = {
   blinks: (/** @type {string} */ name, /** @type {number} */ seconds) => `The LED of ${name} flashes three times a second, for ${seconds} s.`,
   restart: (/** @type {string} */ name) => `Restart ${name}? This counts neither as a crash nor as a problem.`,
   restarting: (/** @type {string} */ name) => `${name} is restarting. Waiting for it to come back …`,
+  unconfirmed: (/** @type {string} */ name) => `There was no answer, so it is unknown whether ${name} restarts.`,
   restarted: (/** @type {string} */ name, /** @type {number} */ time) => `${name} has restarted, and is back after ${span(Math.max(1000, time))}.`,
   otherReason: (/** @type {string} */ reason) => ` It reports “${reason || 'no reason'}” for this start, instead of “requested”.`,
   notBack: (/** @type {string} */ name, /** @type {number} */ time) => `${name} has accepted the restart, but has not registered a new start within ${span(time)}.`,

@@ -29,8 +29,14 @@ export default async function controls(view, name) {
 
 const confirmed = async (/** @type {string} */ label, /** @type {string} */ question) => (await dialog(label, h('p', null, question), [label, 'Cancel'])) === label;
 
-/** @param {View} view @param {string} action @param {string} name @param {object} [query] */
-const ask = (view, action, name, query) => view.read(`operator/board/${action}/${encodeURIComponent(name)}`, query, { method: 'PUT' });
+/** Repeats a dropped request for as long as the agent expects the board. @param {View} view @param {string} action @param {string} name @param {object} [query] */
+async function ask(view, action, name, query) {
+  for (const began = performance.now(); ; ) {
+    const waited = Math.round((performance.now() - began) / 1000);
+    const reply = await view.read(`operator/board/${action}/${encodeURIComponent(name)}`, { dc: view.dc, waited, ...query }, { method: 'PUT' });
+    if (!reply?.Dropped) return reply;
+  }
+}
 
 /** @param {View} view @param {string} name */
 const identify = (view, name) =>
@@ -47,7 +53,11 @@ const start = (text = '') => [text.split(' ')[0], text.split(' ').slice(1).join(
 const restart = (view, name, data) =>
   perform(view, async (progress) => {
     progress(told.asking(name));
-    const reply = await ask(view, 'restart', name);
+    const reply = await ask(view, 'restart', name).catch((error) => {
+      // This status says that the request may have arrived.
+      if (error.status !== 502) throw error;
+    });
+    if (reply === undefined) return ['warning', told.unconfirmed(name)];
     progress(told.restarting(name));
     // The catalog may not have had the current start yet.
     const old = ['', start(reply.Start)[0], start(data.Meta?.['lictor-start'])[0]];

@@ -7,7 +7,7 @@ use super::ByteString;
 
 /// The longest time for which a board blinks, in seconds.
 pub const MAX_IDENTIFY_SECS: u32 = 3600;
-/// The longest time for which a request waits for the next connection of a remote board, in seconds.
+/// The longest time for which a request is repeated until the next connection of a remote board, in seconds.
 pub const MAX_REQUEST_WAIT_SECS: u64 = 300;
 
 /// `Board.Request` and `Board.Wake`
@@ -33,6 +33,12 @@ pub struct BoardReply {
     /// Why the request was not carried out, and a text that says what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<(BoardFailure, String)>,
+    /// The request was dropped, and can safely be repeated. The board may connect within so many seconds of the first attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeat_for: Option<u64>,
+    /// The board has not answered, but may have carried out the request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
     /// The board's value of the node metadata `lictor-start` when it answered.
     pub start: String,
     /// The part of its log that was requested.

@@ -15,6 +15,7 @@ use crate::{
 };
 
 /// How long a request waits for its board. A slow board needs several seconds for the handshake of a new connection.
+/// The leader does not notice that an operator has given up, so a longer wait is left to the operator's client.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two wake-ups, because one may be lost.
 const WAKE_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,9 +45,9 @@ pub(super) async fn request(call: Call<'_>) -> CallResult {
         call.shared.may_read(Freshness::Default).await?;
         let reply = match obstacle(&call.shared.config.store.state(), &args.node) {
             None => ask(call.shared, args).await?,
-            Some(failure) => Err(failure),
+            Some(failure) => failed(failure),
         };
-        Ok(Reply::new(reply.unwrap_or_else(|failure| BoardReply { failure: Some(failure), ..<_>::default() })))
+        Ok(Reply::new(reply))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
 }
@@ -67,6 +68,8 @@ pub(super) async fn poll(call: Call<'_>) -> CallResult {
         if !args.is_valid() {
             return Err(CallError::refused("the answer is too long").into());
         }
+        // A leader that was paused may still have requests that their operators have given up.
+        call.shared.may_read(Freshness::Default).await?;
         Ok(Reply::new(PollReply { request: call.shared.board_requests.poll(args.clone()) }))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await
@@ -95,34 +98,40 @@ fn obstacle(state: &State, name: &str) -> Option<Failure> {
     }
 }
 
-/// Returns how long a request waits. If a NAT has forgotten a remote board's connection, the board only notices that when the
-/// reply to its heartbeat is overdue.
-fn time_limit(state: &State, name: &str) -> Duration {
-    let Some((_, remote)) = state.node(name).and_then(record) else { return TIMEOUT };
-    (Duration::from_secs(remote.interval.into()) + OVERDUE + TIMEOUT).min(Duration::from_secs(MAX_REQUEST_WAIT_SECS))
+fn failed(failure: Failure) -> BoardReply {
+    BoardReply { failure: Some(failure), ..<_>::default() }
+}
+
+/// Returns the seconds within which a remote board connects again. If a NAT has forgotten its connection, it only notices
+/// that when the reply to its heartbeat is overdue.
+fn next_connection(state: &State, name: &str) -> Option<u64> {
+    let (_, remote) = state.node(name).and_then(record)?;
+    Some((u64::from(remote.interval) + (OVERDUE + TIMEOUT).as_secs()).min(MAX_REQUEST_WAIT_SECS))
 }
 
 /// Wakes the board until it has answered.
-async fn ask(shared: &Shared, args: &BoardRequest) -> Result<Result<BoardReply, Failure>, Unanswered> {
+async fn ask(shared: &Shared, args: &BoardRequest) -> Result<BoardReply, Unanswered> {
     let (name, view) = (&args.node, shared.view());
     let Some((waiting, answer)) = shared.board_requests.add(name, args.action, args.argument) else {
-        return Ok(Err((BoardFailure::Busy, format!("too many requests wait for {name:?}: try again later"))));
+        return Ok(failed((BoardFailure::Busy, format!("too many requests wait for {name:?}: try again later"))));
     };
-    let limit = time_limit(&shared.config.store.state(), name);
     let is_leader = tokio::select! {
         biased;
-        Ok((status, reply)) = answer => return Ok(if status == DONE { Ok(reply) } else { Err(refusal(args, status)) }),
+        Ok((status, reply)) = answer => return Ok(if status == DONE { reply } else { failed(refusal(args, status)) }),
         () = shared.config.consensus.leadership_change(&view) => false,
-        _ = timeout(limit, keep_waking(shared, args)) => true,
+        _ = timeout(TIMEOUT, keep_waking(shared, args)) => true,
     };
-    let text = if waiting.withdraw() && args.action == RESTART {
-        format!("{name:?} has not confirmed the request, but may have restarted. The request is not repeated")
-    } else if is_leader {
-        format!("{name:?} has not answered within {} s, so the request was dropped", limit.as_secs())
-    } else {
+    if waiting.withdraw() && args.action == RESTART {
+        let text =
+            format!("{name:?} has not confirmed the request, but may have restarted. The request is not repeated");
+        return Ok(BoardReply { is_unconfirmed: true, ..failed((BoardFailure::NoAnswer, text)) });
+    }
+    if !is_leader {
         return Err(Unanswered::Moved);
-    };
-    Ok(Err((BoardFailure::NoAnswer, text)))
+    }
+    let text = format!("{name:?} has not answered within {} s, so the request was dropped", TIMEOUT.as_secs());
+    let repeat_for = next_connection(&shared.config.store.state(), name);
+    Ok(BoardReply { repeat_for, ..failed((BoardFailure::NoAnswer, text)) })
 }
 
 async fn keep_waking(shared: &Shared, args: &BoardRequest) {

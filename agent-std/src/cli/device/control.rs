@@ -31,8 +31,8 @@ pub(crate) const RESTART: Spec = Spec {
     usage: "[options] NAME",
     about: "Restarts a board, and waits until it has registered its new start. The restart is planned, so it counts \
             neither as a crash nor as a problem. If the board does not answer within 20 seconds, the request is \
-            dropped, and is never carried out later. For a remote board, it also waits for the next connection, up to 5 \
-            minutes in all. The token needs on_call:write or operator:write, and node:read for the board.\n\n\
+            dropped, and is never carried out later. For a remote board, the command repeats it until the next \
+            connection, for up to 5 minutes. The token needs on_call:write or operator:write, and node:read for the board.\n\n\
             $ {cmd} device restart oven",
     kind: CommandKind::Leaf {
         flags: |command| {
@@ -68,19 +68,15 @@ pub(crate) const IDENTIFY: Spec = Spec {
 };
 
 /// Timeout of a request. An election may come before the leader's wait for the board.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(MAX_REQUEST_WAIT_SECS + 40);
-/// Time after which the user is told why a request takes so long. Only a remote board's waits longer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which the user is told why a request takes so long. Only a remote board's is repeated.
 const NOTICE_AFTER: Duration = Duration::from_secs(22);
-/// Timeout of a read of the catalog.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two looks at the catalog for the new start.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A board, and the agent through which it is reached.
 pub(super) struct Target {
     pub client: Client,
-    /// The same with the timeout of a request to the board.
-    patient: Client,
     pub name: String,
 }
 
@@ -93,14 +89,23 @@ impl Target {
     pub fn of(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, Failure> {
         let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
         let admin = Admin::of_flags(context, matches)?;
-        let patient = Admin::of_flags(context, matches)?.client.with_timeout(REQUEST_TIMEOUT);
-        Ok(Target { client: admin.client.with_timeout(READ_TIMEOUT), patient, name })
+        Ok(Target { client: admin.client.with_timeout(REQUEST_TIMEOUT), name })
     }
 
-    /// Sends a request, and returns the board's answer.
+    /// Sends a request, and returns the board's answer. It is repeated for as long as the agent says that it was dropped, and
+    /// that the board may still connect.
     pub fn ask(&self, method: Method, action: &str, query: &[(&str, &str)]) -> Result<BoardReply, ClientError> {
         let path = format!("/v1/operator/board/{action}/{}", self.name);
-        Ok(serde_json::from_slice(&self.patient.ask(method, &path, query, "")?)?)
+        let began = Instant::now();
+        loop {
+            let waited = began.elapsed().as_secs();
+            let text = waited.to_string();
+            let query = [query, &[("waited", text.as_str())]].concat();
+            match self.client.ask(method.clone(), &path, &query, "") {
+                Err(ClientError::Status { status: 202, .. }) if waited < MAX_REQUEST_WAIT_SECS => {}
+                answer => return Ok(serde_json::from_slice(&answer?)?),
+            }
+        }
     }
 
     /// Runs `requests`, and says what they wait for if that takes long.
@@ -135,7 +140,7 @@ pub(super) fn explain(error: &ClientError) -> String {
                 "this agent does not support {name}: it needs Lictor {since} or later. Select another with -http-addr"
             )
         }
-        ClientError::Status { status: 400 | 409 | 429 | 504, body } => body.trim().to_owned(),
+        ClientError::Status { status: 400 | 409 | 429 | 502 | 504, body } => body.trim().to_owned(),
         _ => error.to_string(),
     }
 }
@@ -148,7 +153,12 @@ fn restart(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if before.is_null() {
         return Err(format!("There is no node {name}, or the token lacks node:read for it").into());
     }
-    let reply = target.patiently(context, || target.ask(Method::PUT, "restart", &[])).map_err(failed)?;
+    let reply = target.patiently(context, || target.ask(Method::PUT, "restart", &[])).map_err(|error| match error {
+        ClientError::Transport { .. } | ClientError::Timeout(_) => {
+            format!("{}. It is unknown whether {name} restarts", failed(error))
+        }
+        error => failed(error),
+    })?;
     // The catalog may not have had the current start yet.
     let old = [split(&reply.start).0, start_of(&before).0];
     let (began, mut last_error) = (Instant::now(), String::new());

@@ -72,8 +72,24 @@ async fn a_request_that_cannot_work_names_the_cause_and_is_never_carried_out_lat
 
     let mut board = site.oven(json!({"lictor-start": "4"})).await;
     tokio::time::pause();
-    let (kind, text) = site.failure().await;
+    let reply = site.request(MASTER, RESTART).await.unwrap();
     tokio::time::resume();
-    assert!(kind == BoardFailure::NoAnswer && text.contains("within 65 s, so the request was dropped"), "{text}");
+    assert_eq!(reply.repeat_for, Some(65));
+    let (kind, text) = reply.failure.unwrap();
+    assert!(kind == BoardFailure::NoAnswer && text.contains("within 20 s, so the request was dropped"), "{text}");
     assert_eq!(board.call(POLL, json!({"Node": "oven", "Token": "board"})).await, json!({}));
+}
+
+#[tokio::test]
+async fn a_restart_that_may_have_arrived_is_not_repeated() {
+    let site = Site::start().await;
+    let mut board = site.oven(json!({"lictor-start": "4"})).await;
+    let (reply, ()) = tokio::join!(site.request(MASTER, RESTART), async {
+        board.fetch().await;
+        tokio::time::pause();
+    });
+    let reply = reply.unwrap();
+    assert_eq!(reply.repeat_for, None);
+    assert!(reply.is_unconfirmed);
+    assert!(reply.failure.unwrap().1.contains("may have restarted"));
 }
