@@ -101,6 +101,9 @@ pub struct RaftConfigurationReply {
     pub servers: Option<Vec<RaftServer>>,
     /// Raft index of the log entry with this configuration.
     pub index: u64,
+    /// The index at which a snapshot was last restored, if one was. Only Lictor 0.3 and later sends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_index: Option<u64>,
 }
 
 /// `Operator.RaftRemovePeerByAddress` and `Operator.RaftRemovePeerByID`. Only one of the two fields is set.

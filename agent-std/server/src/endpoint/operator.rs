@@ -29,8 +29,10 @@ pub(super) async fn raft_get_configuration(call: Call<'_>) -> CallResult {
             protocol_version: "3".into(),
             voter: server.suffrage == Suffrage::Voter,
         };
-        // Consul 1.8.7 always returns 0 here.
-        Ok(Reply::new(RaftConfigurationReply { servers: Some(servers.into_iter().map(row).collect()), index: 0 }))
+        let servers = Some(servers.into_iter().map(row).collect());
+        let restored_index = Some(call.shared.config.store.state().restored_index()).filter(|index| *index > 0);
+        // Consul 1.8.7 always returns the index 0.
+        Ok(Reply::new(RaftConfigurationReply { servers, index: 0, restored_index }))
     };
     call.shared.answer(&args.datacenter, freshness, call.method, call.args, local).await
 }

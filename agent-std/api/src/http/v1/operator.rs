@@ -20,7 +20,11 @@ fn request(api: &Api, ask: &ApiRequest) -> std::result::Result<DcRequest, HttpEr
 }
 
 pub(super) async fn raft_configuration(api: &Api, ask: &ApiRequest) -> Result {
-    let reply: RaftConfigurationReply = api.rpc.call("Operator.RaftGetConfiguration", &request(api, ask)?).await?;
+    let mut reply: RaftConfigurationReply = api.rpc.call("Operator.RaftGetConfiguration", &request(api, ask)?).await?;
+    // Consul does not have this field.
+    if ask.params.first("restored") != "true" {
+        reply.restored_index = None;
+    }
     Ok(Reply::json(&reply))
 }
 
