@@ -156,6 +156,13 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
         run("lictor device setup -board=emulated -keep-token -node-meta=room=attic pump"),
         ShowsInstead("server-1", "lictor catalog nodes -node-meta=room:attic", "pump"),
+        // The image has the only copy of a token that nobody has revoked.
+        run(
+            "cp $OWN/cluster/boards.d/far/settings.img far.img && lictor acl token delete -id=$(lictor acl token list | \
+             awk '/^AccessorID/ { id = $2 } /^Description: *board far$/ { print id }')",
+        ),
+        run("lictor device setup -board=emulated -remote -replace far"),
+        run("cmp far.img $OWN/cluster/boards.d/far/settings.img.*.old"),
     ]);
 }
 

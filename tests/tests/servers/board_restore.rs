@@ -1,13 +1,13 @@
 //! After a restore, boards come back from their images, and those that were locked out on purpose do not.
 
-use std::{fs, net::SocketAddr};
+use std::{fs, net::SocketAddr, time::Duration};
 
 use agent_embedded::provision::Settings;
 use agent_tests::{
     Result,
     channel::{self, Channel, HEARTBEAT},
     cluster::SETTLE_TIMEOUT,
-    http::{list, text},
+    http::{Client, list, text},
     secure_cluster::SecureCluster,
     wait,
 };
@@ -55,6 +55,15 @@ impl Fleet {
     fn roles(&self, token: &str) -> Result<Vec<String>> {
         let own = self.0.servers[0].request("GET", "/v1/acl/token/self", token, "")?;
         Ok(list(&own["Roles"]).iter().map(|role| text(role, "Name").to_owned()).collect())
+    }
+
+    fn delete_token(&self, token: &str) -> Result<()> {
+        let own = self.0.servers[0].request("GET", "/v1/acl/token/self", token, "")?;
+        self.0.request("DELETE", &format!("/v1/acl/token/{}", text(&own, "AccessorID")), "").map(drop)
+    }
+
+    fn policy(&self, name: &str) -> Result<String> {
+        self.0.manage(&["acl", "policy", "read", &format!("-name=lictor-board-{name}")])
     }
 
     fn copies(&self) -> Result<Vec<String>> {
@@ -177,4 +186,97 @@ fn provisioning_neither_overwrites_the_only_token_nor_locks_out_a_live_board() -
     // A removed board's image is worth nothing.
     fleet.device("remove", "pump")?;
     fleet.provision("pump", "").map(drop)
+}
+
+#[test]
+fn a_restore_admits_every_token_that_a_board_may_have() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let key = format!("-update-key={}", fleet.0.run(&["keygen"])?.trim());
+    let early = fleet.provision("early", &key)?;
+    fleet.snapshot("save")?;
+    let late = fleet.provision("late", &format!("{key} -site=acme"))?;
+    let new_early = fleet.provision("early", &format!("{key} -rotate"))?;
+    let new_late = fleet.provision("late", &format!("{key} -rotate"))?;
+    let gate = fleet.provision("gate", "-service=door")?;
+    says(fleet.device("provision", "-remote -out=boards/gate.img oven"), "Kept the previous image");
+    fleet.snapshot("restore")?;
+
+    refuses(fleet.provision("late", "-keep-token"), "`device restore` brings the board back");
+    refuses(fleet.device("restore", "cluster/server-1"), "There is no image");
+    says(fleet.device("restore", "boards"), "may register the service thermo");
+    for (name, token) in
+        [("early", &early), ("early", &new_early), ("late", &late), ("late", &new_late), ("gate", &gate)]
+    {
+        fleet.beat(name, token)?;
+    }
+    assert_eq!(fleet.roles(&late)?, ["lictor-board", "lictor-site-acme"]);
+    assert_eq!(fleet.provision("late", &format!("{key} -rotate"))?, new_late);
+
+    let again = format!("-service=door {}", fleet.copies()?.remove(0));
+    says(fleet.device("restore", &again), "restored: 1, already known: 0");
+    says(fleet.policy("gate"), "service \"door\"");
+    says(fleet.device("restore", &again), "restored: 0, already known: 1");
+    Ok(())
+}
+
+#[test]
+fn a_token_that_no_restore_has_lost_stays_deleted() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let pump = fleet.provision("pump", "")?;
+    fleet.delete_token(&pump)?;
+    for why in ["reports no restore", "its policy is still there"] {
+        refuses(fleet.provision("pump", "-keep-token"), why);
+        refuses(fleet.device("restore", "boards"), why);
+        assert!(fleet.roles(&pump).is_err());
+        fleet.snapshot("save")?;
+        fleet.snapshot("restore")?;
+    }
+    fleet.device("restore", "-force boards/pump.img")?;
+    fleet.beat("pump", &pump)
+}
+
+#[test]
+fn a_label_never_becomes_a_site() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let early = fleet.provision("early", "-node-meta=site:hall")?;
+    fleet.provision("freed", "-site=acme")?;
+    fleet.snapshot("save")?;
+    let late = fleet.provision("late", "-node-meta=site:hall")?;
+    assert!(fleet.0.get("/v1/catalog/node/late")?["Node"]["Meta"]["site"].is_null());
+    fleet.provision("freed", "-keep-token -no-site")?;
+    fleet.snapshot("restore")?;
+
+    says(fleet.device("restore", "-service=door boards"), "freed stays bound to the site acme");
+    assert!(!fleet.policy("early")?.contains("door"));
+    says(fleet.device("provision", "-remote -out=boards/early.img early"), "early has no site, so it sees all sites");
+    for token in [&early, &late] {
+        assert_eq!(fleet.roles(token)?, ["lictor-board"]);
+    }
+    says(fleet.device("provision", "-remote -node-meta=Site:acme -out=oven.img oven"), "binds no token to a site");
+    Ok(())
+}
+
+#[test]
+fn only_a_client_that_repeats_a_request_waits_for_the_next_connection() -> Result<()> {
+    let fleet = Fleet::start()?;
+    let token = fleet.provision("pump", "")?;
+    let id = "00000000-0000-4000-8000-000000000001";
+    let mut board = fleet.connect(&token)?;
+    board.call(HEARTBEAT, &channel::heartbeat("pump", id, [192, 168, 1, 10].into(), 30))??;
+    let meta = serde_json::json!({"board": "pico-w", "lictor-start": "1 power"});
+    let node =
+        serde_json::json!({"Node": "pump", "ID": id, "Address": "192.168.1.10", "NodeMeta": meta, "Token": token});
+    board.call("Catalog.Register", &node)??;
+    let management = fs::read_to_string(fleet.0.path("cluster/management-token"))?;
+    let http = &Client::with_limit(fleet.0.servers[0].http.address(), Duration::from_secs(60));
+    std::thread::scope(|scope| {
+        for (query, status) in [("", 504), ("?waited=0", 202), ("?waited=60", 504), ("?waited=long", 400)] {
+            let token = management.trim();
+            scope.spawn(move || {
+                let answer = http.send("PUT", &format!("/v1/operator/board/restart/pump{query}"), token, "").unwrap();
+                assert_eq!(answer.status(), status, "{query}");
+            });
+        }
+    });
+    Ok(())
 }

@@ -76,6 +76,25 @@ pub(super) fn write_policy(
     Ok(id.to_owned())
 }
 
+/// Whether [`write_policy`] would change the policy of a board that is not new.
+///
+/// # Errors
+/// The policy cannot be read.
+pub(super) fn lacks_rules(acls: &BoardAcls, admin: &Admin, board: &str, rules: &[Rule]) -> Result<bool, ClientError> {
+    let Some(id) = acls.policy(board) else { return Ok(true) };
+    let policy = admin.get(&policy_path(id))?;
+    Ok(policy::extend(text(&policy, "Rules"), rules) != text(&policy, "Rules").trim())
+}
+
+/// Returns the sites that have a role.
+///
+/// # Errors
+/// The roles cannot be read.
+pub fn all_sites(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
+    let roles: Vec<Value> = admin.list("/v1/acl/roles", &[])?;
+    Ok(roles.iter().filter_map(|role| site::of_role(text(role, "Name"))).map(str::to_ascii_lowercase).collect())
+}
+
 /// Explains an error of [`read`]. `command` is the name of this program.
 pub fn unreadable(error: &ClientError, command: &str) -> String {
     match error {

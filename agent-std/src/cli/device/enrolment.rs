@@ -10,11 +10,11 @@
 mod choice;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
-use agent_base::{model::Map, text::uuid};
+use agent_base::{model::Map, site::META, text::uuid};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
@@ -27,6 +27,7 @@ use super::{
     provision::Board,
     remote,
     revoked::{self, Revoked},
+    site::Wanted,
 };
 use crate::cli::{context::Context, flags};
 
@@ -98,6 +99,8 @@ pub struct Enrolment {
     nodes: Nodes,
     folder: PathBuf,
     revoked: Revoked,
+    /// The sites that the cluster has.
+    sites: BTreeSet<String>,
     /// What the firmware does besides its settings.
     firmware: Needs,
     plans: Vec<Plan>,
@@ -122,8 +125,9 @@ impl Enrolment {
         for board in &mut *boards {
             adapt(board, &folder).map_err(|why| board.error(&why))?;
         }
-        let acls =
-            board_acls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+        let unreadable = |error| board_acls::unreadable(&error, context.product.command());
+        let acls = board_acls::read(&admin).map_err(unreadable)?;
+        let sites = board_acls::all_sites(&admin).map_err(unreadable)?;
         let nodes = Nodes::read(&admin)?;
         let servers = folder.servers(&nodes.members)?;
         // A table has no column for this, so all boards agree.
@@ -144,6 +148,7 @@ impl Enrolment {
             nodes,
             folder: path.to_owned(),
             revoked,
+            sites,
             firmware,
             plans: Vec::new(),
             undo: Vec::new(),
@@ -165,9 +170,13 @@ impl Enrolment {
                     .to_owned(),
             );
         }
-        if enrolment.plans.iter().any(|plan| plan.site.is_some()) {
-            for Plan { name, .. } in enrolment.plans.iter().filter(|plan| plan.site.is_none()) {
-                context.complain(&format!("Warning: {name} has no site, so it sees all sites"));
+        if !enrolment.sites.is_empty() || enrolment.plans.iter().any(|plan| plan.site.is_some()) {
+            for (board, plan) in boards.iter().zip(&mut enrolment.plans).filter(|(_, plan)| plan.site.is_none()) {
+                // The leader only removes a label when the board joins. Until then, it would pass for a site.
+                plan.meta.remove(META);
+                if board.site != Wanted::NoSite {
+                    context.complain(&format!("Warning: {} has no site, so it sees all sites", plan.name));
+                }
             }
         }
         let gossip_keys = if is_remote { String::new() } else { cluster_settings::gossip_keys(&enrolment.admin)? };

@@ -20,6 +20,7 @@ mod fleet;
 pub(super) mod key;
 pub(super) mod list;
 pub(super) mod logs;
+mod lost;
 mod node_meta;
 mod nodes;
 mod orders;

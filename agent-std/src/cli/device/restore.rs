@@ -19,9 +19,10 @@ use super::{
     admin::{Admin, text},
     board_acls::{self, BoardAcls, token_path},
     cluster_settings::Folder,
-    files::Files,
+    files::{self, Files},
+    lost,
     nodes::Nodes,
-    policy::{self, Needs},
+    policy::{self, Needs, Rule},
     provision::channel_token,
     revoked::{self, Revoked},
     site::{self, Recorded, Wanted},
@@ -40,7 +41,7 @@ pub(crate) const SPEC: Spec = Spec {
             `{cmd} device provision -cluster` has written. The boards then connect by themselves, and keep their \
             sites. No image is changed, and the command can be repeated.\n\n\
             Of a DIRECTORY, it reads the files NAME.img, and NAME/settings.img as `{cmd} device setup` keeps them in \
-            cluster/boards.d.\n\n\
+            cluster/boards.d. It also finds the previous images that `{cmd} device provision` has kept.\n\n\
             It skips boards that were removed or replaced on purpose. If a token was rotated or replaced after the \
             snapshot, it deletes the old one again. It names removed boards whose tokens are valid again.\n\n\
             $ {cmd} device restore -cluster=cluster boards cluster/boards.d",
@@ -53,14 +54,14 @@ pub(crate) const SPEC: Spec = Spec {
             flags::http(command).args(site).args([
                 flags::text("cluster", "directory", "The directory from `cluster create`."),
                 flags::list("service", "name", {
-                    "A service that the firmware registers, as for `device provision`. Images do not say that. May be \
-                     given several times."
+                    "A service that the firmware registers, as for `device provision`. Images do not say that, so the \
+                     default is thermo. May be given several times."
                 }),
                 flags::list("watch-key", "key", "The same for a key that the firmware watches."),
                 flags::switch("dry-run", "Only print what would be done."),
                 flags::switch("force", {
                     "Restore each IMAGE even if its board was removed on purpose, has another token, or is bound to \
-                     another site. Not for directories."
+                     another site, or if the cluster was never restored. Not for directories."
                 }),
             ])
         },
@@ -79,6 +80,17 @@ struct Image {
     meta: Map<String>,
 }
 
+impl Image {
+    /// Whether it was kept when another image took its place.
+    fn is_copy(&self) -> bool {
+        Path::new(&self.path).extension().is_some_and(|suffix| suffix == files::COPY)
+    }
+
+    fn predecessor_path(&self) -> String {
+        files::predecessor_path(&self.path, &self.secret)
+    }
+}
+
 /// What has become of a board.
 enum Done {
     Restored,
@@ -88,6 +100,7 @@ enum Done {
 struct Restore {
     admin: Admin,
     folder: PathBuf,
+    datacenter: String,
     acls: BoardAcls,
     nodes: Nodes,
     revoked: Revoked,
@@ -95,6 +108,8 @@ struct Restore {
     site: Wanted,
     is_forced: bool,
     is_dry: bool,
+    /// Whether a token was created for the default service.
+    has_assumed_service: bool,
     /// The boards, in lower case, whose revoked tokens were dealt with.
     settled: BTreeSet<String>,
 }
@@ -109,25 +124,46 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if flags::is_on(matches, "force") && args.iter().any(|path| Path::new(path).is_dir()) {
         return Err(Failure::Usage("-force is not for directories: name each image.".to_owned()));
     }
-    let paths = args.iter().map(|path| images_in(path)).collect::<Result<Vec<_>, _>>()?.concat();
+    let mut paths = Vec::new();
+    for path in &args {
+        let images = images_in(path)?;
+        if images.is_empty() {
+            context.complain(&format!("Warning: {path} has neither a file NAME.img nor NAME/settings.img"));
+        }
+        paths.extend(images);
+    }
+    if paths.is_empty() {
+        return Err("There is no image. Name the directories that contain them".into());
+    }
     let mut restore = Restore::new(context, matches, folder)?;
-    let cluster = Folder::read(&restore.folder)?;
-    cluster.servers(&restore.nodes.members)?;
 
     let (mut failures, mut skipped) = (Vec::new(), 0);
-    let mut boards: BTreeMap<String, Vec<Image>> = BTreeMap::new();
+    let mut images = Vec::new();
     for path in &paths {
-        match read(path, &cluster.datacenter) {
-            Ok(Some(image)) if restore.revoked.has(&image.secret) && !restore.is_forced => {
-                context.say(&format!("Skipped {path}: this token of {} was deleted on purpose", image.name));
-                skipped += 1;
-            }
-            Ok(Some(image)) => boards.entry(image.name.to_ascii_lowercase()).or_default().push(image),
+        match read(path, &restore.datacenter) {
+            Ok(Some(image)) => images.push(image),
             Ok(None) => {
                 context.say(&format!("Skipped {path}: `device provision -cluster` has not written it"));
                 skipped += 1;
             }
             Err(why) => failures.push(why),
+        }
+    }
+    let predecessors: BTreeSet<String> = images.iter().map(Image::predecessor_path).collect();
+    images.retain(|image| !predecessors.contains(&image.path));
+    let current: BTreeSet<String> =
+        images.iter().filter(|image| !image.is_copy()).map(|image| image.name.to_ascii_lowercase()).collect();
+    let mut boards: BTreeMap<String, Vec<Image>> = BTreeMap::new();
+    for image in images {
+        let (Image { path, name, .. }, key) = (&image, image.name.to_ascii_lowercase());
+        if restore.revoked.has(&image.secret) && !restore.is_forced {
+            context.say(&format!("Skipped {path}: this token of {name} was deleted on purpose"));
+            skipped += 1;
+        } else if image.is_copy() && current.contains(&key) {
+            context.say(&format!("Skipped {path}: {name} has a newer image"));
+            skipped += 1;
+        } else {
+            boards.entry(key).or_default().push(image);
         }
     }
     let (mut restored, mut unchanged) = (0, 0);
@@ -137,6 +173,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             Ok(Done::Unchanged) => unchanged += 1,
             Err(why) => failures.push(format!("Error in {}: {why}", images[0].path)),
         }
+    }
+    if restore.has_assumed_service {
+        context.say(&format!(
+            "These boards may register the service {}, and those in their images. For your own firmware, repeat the command \
+             with -service and -watch-key",
+            policy::STOCK_SERVICE
+        ));
     }
     failures.extend(restore.valid_again(context.product.command()));
     let dry = if restore.is_dry { "Dry run, nothing was written. " } else { "" };
@@ -150,9 +193,14 @@ impl Restore {
         let firmware = Needs::of_flags(matches)?;
         let admin = Admin::connect(context, matches, Some(&folder))?;
         let unreadable = |error| board_acls::unreadable(&error, context.product.command());
+        let acls = board_acls::read(&admin).map_err(unreadable)?;
+        let nodes = Nodes::read(&admin)?;
+        let cluster = Folder::read(&folder)?;
+        cluster.servers(&nodes.members)?;
         Ok(Restore {
-            acls: board_acls::read(&admin).map_err(unreadable)?,
-            nodes: Nodes::read(&admin)?,
+            acls,
+            nodes,
+            datacenter: cluster.datacenter,
             revoked: Revoked::read(&admin, &folder)?,
             admin,
             folder,
@@ -160,6 +208,7 @@ impl Restore {
             site,
             is_forced: flags::is_on(matches, "force"),
             is_dry: flags::is_on(matches, "dry-run"),
+            has_assumed_service: false,
             settled: BTreeSet::new(),
         })
     }
@@ -172,16 +221,33 @@ impl Restore {
         }
         let tokens = board_acls::read_tokens(&self.acls, &self.admin, name)?;
         let own = tokens.iter().find(|token| token["SecretID"] == *secret);
-        let (stale, others): (Vec<&Value>, Vec<&Value>) = (tokens.iter().filter(|token| Some(*token) != own))
-            .partition(|token| self.revoked.has(text(token, "SecretID")));
+        let predecessor = self.predecessor(image)?;
+        let is_predecessor = |token: &Value| token["SecretID"].as_str() == predecessor.as_deref();
+        let (stale, others): (Vec<&Value>, Vec<&Value>) =
+            (tokens.iter().filter(|token| Some(*token) != own && !is_predecessor(token)))
+                .partition(|token| self.revoked.has(text(token, "SecretID")));
         if own.is_none() {
             self.check_name(name, &tokens, !others.is_empty())?;
         }
-        let site = self.site_of(image, &tokens)?;
-        let is_right = own.is_some_and(|own| board_acls::sites(own).eq(site.clone()));
+        let site = self.site_of(context, image, &tokens)?;
+        let rules = policy::rules_of_image(name, &image.bytes, &self.firmware)?;
+        let is_right = match own {
+            Some(own) => board_acls::sites(own).eq(site.clone()) && !self.lacks_rules(name, own, &rules)?,
+            None => false,
+        };
+        // The board has one of the two tokens of a rotation. The old one is written first, because it must be the older.
+        let mut wanted = Vec::new();
+        let mut description = board_acls::description(name);
+        if let Some(old) = &predecessor {
+            let new = || json!({ "SecretID": old, "Description": description });
+            wanted
+                .extend(tokens.iter().find(|token| is_predecessor(token)).cloned().or_else(|| own.is_none().then(new)));
+            description = board_acls::unconfirmed_description(name);
+        }
+        wanted.push(own.cloned().unwrap_or_else(|| json!({ "SecretID": secret, "Description": description })));
         if !self.is_dry {
             if !is_right {
-                self.write(image, own, site.as_deref())?;
+                self.write(image, &rules, &wanted, site.as_deref())?;
             }
             if self.revoked.has(secret) {
                 revoked::forget(&self.admin, &self.folder, secret)?;
@@ -192,9 +258,13 @@ impl Restore {
             }
         }
         self.settled.insert(name.to_ascii_lowercase());
+        self.has_assumed_service |= own.is_none() && self.firmware.services.is_empty();
         if !is_right {
             let place = site.map_or("without a site".to_owned(), |site| format!("at the site {site}"));
             context.say(&format!("Restored {name}, {place}"));
+        }
+        if own.is_none() && predecessor.is_some() {
+            context.say(&format!("Both tokens of {name} hold until `device configure -cluster` has sent the new one"));
         }
         if !stale.is_empty() {
             context.say(&format!("Deleted the old token of {name} again"));
@@ -207,23 +277,52 @@ impl Restore {
         Ok(if is_right && stale.is_empty() { Done::Unchanged } else { Done::Restored })
     }
 
+    /// Returns the old token of a board that has not confirmed the one in this image.
+    fn predecessor(&self, image: &Image) -> Result<Option<String>, String> {
+        let path = image.predecessor_path();
+        if !Path::new(&path).exists() {
+            return Ok(None);
+        }
+        Ok(read(&path, &self.datacenter)?.map(|old| old.secret).filter(|secret| !self.revoked.has(secret)))
+    }
+
+    /// Whether the flags add rules to a board with this token. They are not for the boards in the snapshot, which have their own.
+    fn lacks_rules(&self, name: &str, token: &Value, rules: &[Rule]) -> Result<bool, String> {
+        if self.firmware.services.is_empty() && self.firmware.keys.is_empty() {
+            return Ok(false);
+        }
+        if !self.is_forced {
+            let restored = lost::restored_index(&self.admin)?;
+            if restored.is_none_or(|restored| token["CreateIndex"].as_u64() < Some(restored)) {
+                return Ok(false);
+            }
+        }
+        board_acls::lacks_rules(&self.acls, &self.admin, name, rules)
+            .map_err(|error| format!("the policy of {name} cannot be read: {error}"))
+    }
+
     /// Checks that a token may be created for this name.
     fn check_name(&self, name: &str, tokens: &[Value], has_other_token: bool) -> Result<(), String> {
         let kind = self.nodes.owner(&self.admin, name, !tokens.is_empty())?;
         if kind.is_some_and(|kind| kind.is_machine() || kind.is_device()) {
             return Err(format!("{name} is now the name of a machine or of a sleeping device"));
         }
-        if has_other_token && !self.is_forced {
+        if self.is_forced {
+            return Ok(());
+        }
+        if has_other_token {
             return Err(format!(
                 "{name} has another token, so this image may be outdated. If the board runs with it, pass -force and only \
                  this image"
             ));
         }
-        Ok(())
+        lost::check(&self.admin, &self.acls, name, tokens).map_err(|why| {
+            format!("the token of {name} is unknown, but {why}. To admit it again, pass -force and this image")
+        })
     }
 
     /// Returns the site of a board. It keeps that of its `tokens`, even if its image has none.
-    fn site_of(&self, image: &Image, tokens: &[Value]) -> Result<Option<String>, String> {
+    fn site_of(&self, context: &mut Context<'_>, image: &Image, tokens: &[Value]) -> Result<Option<String>, String> {
         let name = &image.name;
         let site = match (&image.site, board_acls::site_of(name, tokens)?) {
             (Recorded::Site(site), Some(bound)) if *site != bound && !self.is_forced => {
@@ -233,6 +332,13 @@ impl Restore {
                 ));
             }
             (Recorded::Site(site), _) => Some(site.clone()),
+            (Recorded::NoSite, Some(bound)) => {
+                context.complain(&format!(
+                    "Warning: {name} stays bound to the site {bound}, which its image does not name. If it has left that site \
+                     after the snapshot, repeat `device provision` with -keep-token and -no-site"
+                ));
+                Some(bound)
+            }
             (_, Some(bound)) => Some(bound),
             (Recorded::NoSite, None) => None,
             (recorded, None) => match &self.site {
@@ -250,14 +356,13 @@ impl Restore {
         Ok(site)
     }
 
-    /// Creates the token of an image, or binds its `own` one to the site. The token comes last, because the board connects
+    /// Creates or updates the `tokens` of an image, with the policy and the site. They come last, because the board connects
     /// at once, and a repeated command takes a token for the sign that all is done.
-    fn write(&self, image: &Image, own: Option<&Value>, site: Option<&str>) -> Result<(), String> {
-        let Image { name, secret, bytes, .. } = image;
+    fn write(&self, image: &Image, rules: &[Rule], tokens: &[Value], site: Option<&str>) -> Result<(), String> {
+        let name = &image.name;
         let mut roles = vec![board_acls::role(&self.admin)?];
         roles.extend(site.map(|site| board_acls::site_role(&self.admin, site)).transpose()?);
-        let rules = policy::rules_of_image(name, bytes, &self.firmware)?;
-        let policy = board_acls::write_policy(&self.acls, &self.admin, name, &rules, false, &mut Vec::new());
+        let policy = board_acls::write_policy(&self.acls, &self.admin, name, rules, false, &mut Vec::new());
         let policy = policy.map_err(|error| format!("the policy of {name} cannot be written: {error}"))?;
         if self.nodes.can_expect() && self.nodes.is_new(name) {
             let mut meta = image.meta.clone();
@@ -265,24 +370,24 @@ impl Restore {
             let expected = self.nodes.expect(&self.admin, name, meta);
             expected.map_err(|error| format!("the node {name} cannot be registered: {error}"))?;
         }
-        let new = json!({ "SecretID": secret, "Description": board_acls::description(name) });
-        let path = own.map_or("/v1/acl/token".to_owned(), |own| token_path(text(own, "AccessorID")));
-        let written = self.admin.put(&path, &board_acls::linked(own.unwrap_or(&new), &policy, &roles));
-        written.map(drop).map_err(|error| format!("the token of {name} cannot be written: {error}"))
+        for token in tokens {
+            let path = token["AccessorID"].as_str().map_or("/v1/acl/token".to_owned(), token_path);
+            let written = self.admin.put(&path, &board_acls::linked(token, &policy, &roles));
+            written.map_err(|error| format!("the token of {name} cannot be written: {error}"))?;
+        }
+        Ok(())
     }
 
     /// Names the boards whose revoked tokens are valid again. The restore may have been meant to undo their removal.
     fn valid_again(&self, command: &str) -> Vec<String> {
-        let problem = |name: &String| {
-            match board_acls::read_tokens(&self.acls, &self.admin, name) {
+        let problem = |name: &String| match board_acls::read_tokens(&self.acls, &self.admin, name) {
             Ok(tokens) => tokens.iter().any(|token| self.revoked.has(text(token, "SecretID"))).then(|| {
                 format!(
-                    "A deleted token of {name} is valid again. Repeat `{command} device remove {name}`. To keep the board, \
-                     pass its current image, if necessary with -force"
+                    "A deleted token of {name} is valid again. If the board was replaced or has a new token, pass its \
+                     current image. Only if it was removed, repeat `{command} device remove {name}`"
                 )
             }),
             Err(why) => Some(format!("Error: {why}")),
-        }
         };
         self.revoked.boards.difference(&self.settled).filter_map(problem).collect()
     }
@@ -298,7 +403,9 @@ fn images_in(path: &str) -> Result<Vec<String>, String> {
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?.path();
         let image = if entry.is_dir() { entry.join("settings.img") } else { entry };
-        if image.extension().is_some_and(|suffix| suffix == "img") && image.is_file() {
+        let name = image.file_name().unwrap_or_default().to_string_lossy();
+        let is_copy = name.contains(".img.") && image.extension().is_some_and(|suffix| suffix == files::COPY);
+        if (name.ends_with(".img") || is_copy) && image.is_file() {
             images.push(image.display().to_string());
         }
     }

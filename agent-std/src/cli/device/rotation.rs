@@ -42,9 +42,9 @@ impl Rotation {
         for token in &self.old {
             revoked::revoke(context, admin, folder, board, token).map_err(failed)?;
             context.say(&format!("Deleted the old token of {board}"));
-            // The copy only exists if the new image has taken the place of the old one.
-            let _ = std::fs::remove_file(files::copy_path(image, text(token, "SecretID")));
         }
+        // The copy only exists if the new image has taken the place of the old one.
+        let _ = std::fs::remove_file(files::predecessor_path(image, text(&self.new, "SecretID")));
         // Its site may have changed during the rollout.
         let path = token_path(text(&self.new, "AccessorID"));
         let mut token = admin.get(&path).map_err(failed)?;

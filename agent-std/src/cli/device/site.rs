@@ -14,6 +14,10 @@ use clap::{Arg, ArgMatches};
 use super::{admin::Member, table};
 use crate::cli::{context::Failure, flags};
 
+/// Precedes the site in an image, to tell it from a label with the same key. The leader replaces the value. This is a stored
+/// format.
+const BOUND: &str = "@";
+
 /// What the user has said about the site of a board.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Wanted {
@@ -86,9 +90,11 @@ impl Recorded {
     /// Reads the node metadata of an image.
     pub fn of(settings: &Settings<'_>) -> Self {
         let meta = || settings.node_meta();
-        match meta().find(|(key, _)| *key == META) {
-            Some((_, "")) => Recorded::Unnamed,
-            Some((_, name)) => site::parse(name).map_or(Recorded::NoSite, Recorded::Site),
+        match meta().find(|(key, _)| *key == META).map(|(_, value)| value.strip_prefix(BOUND)) {
+            Some(Some("")) => Recorded::Unnamed,
+            Some(Some(name)) => site::parse(name).map_or(Recorded::NoSite, Recorded::Site),
+            // A label.
+            Some(None) => Recorded::NoSite,
             None if fits(meta(), "") => Recorded::NoSite,
             None => Recorded::Unknown,
         }
@@ -108,7 +114,7 @@ pub fn record(meta: &mut BTreeMap<String, String>, name: &str) -> Result<bool, S
     }
     let pairs = || meta.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let value = [name, ""].into_iter().find(|value| fits(pairs(), value));
-    meta.extend(value.map(|value| (META.to_owned(), value.to_owned())));
+    meta.extend(value.map(|value| (META.to_owned(), format!("{BOUND}{value}"))));
     Ok(value == Some(name))
 }
 
@@ -124,7 +130,8 @@ pub fn check_servers(members: &[Member]) -> Result<(), String> {
 /// Whether an image has room for a site beside this metadata.
 fn fits<'a>(meta: impl Iterator<Item = (&'a str, &'a str)>, name: &str) -> bool {
     let lengths: Vec<usize> = meta.map(|(key, value)| key.len() + value.len()).collect();
-    lengths.len() < NodeMeta::MAX_PAIRS && lengths.iter().sum::<usize>() + META.len() + name.len() <= NodeMeta::MAX_TEXT
+    lengths.len() < NodeMeta::MAX_PAIRS
+        && lengths.iter().sum::<usize>() + META.len() + BOUND.len() + name.len() <= NodeMeta::MAX_TEXT
 }
 
 #[cfg(test)]
@@ -144,11 +151,25 @@ mod tests {
         let acme = (true, Recorded::Site("acme".to_owned()));
         assert_eq!(recorded(json!({})), acme);
         assert_eq!(recorded(json!({"a": "", "b": "", "c": "", "site": "Acme"})), acme);
-        assert_eq!(recorded(json!({"a": "x".repeat(71)})), acme);
-        assert_eq!(recorded(json!({"a": "x".repeat(72)})), (false, Recorded::Unnamed));
-        assert_eq!(recorded(json!({"a": "x".repeat(76)})), (false, Recorded::Unknown));
+        assert_eq!(recorded(json!({"a": "x".repeat(70)})), acme);
+        assert_eq!(recorded(json!({"a": "x".repeat(71)})), (false, Recorded::Unnamed));
+        assert_eq!(recorded(json!({"a": "x".repeat(75)})), (false, Recorded::Unknown));
         assert_eq!(recorded(json!({"a": "", "b": "", "c": "", "d": ""})), (false, Recorded::Unknown));
         assert_eq!(Recorded::of(&Settings::default()), Recorded::NoSite);
+    }
+
+    /// As versions 0.3.0 and 0.2.0 store them. Never change these texts.
+    #[test]
+    fn a_stored_site_differs_from_a_label() {
+        for (value, wanted) in [
+            ("@acme", Recorded::Site("acme".to_owned())),
+            ("@", Recorded::Unnamed),
+            ("acme", Recorded::NoSite),
+            ("", Recorded::NoSite),
+        ] {
+            let registrations = &node_meta::encode(&[("site".to_owned(), value.to_owned())].into()).unwrap();
+            assert_eq!(Recorded::of(&Settings { registrations, ..Settings::default() }), wanted);
+        }
     }
 
     #[test]

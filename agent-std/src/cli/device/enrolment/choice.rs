@@ -13,8 +13,8 @@ use crate::cli::{
     context::Context,
     device::{
         admin::text,
-        board_acls, files,
-        provision::{Board, channel_token},
+        board_acls, files, lost,
+        provision::{Board, Previous, channel_token},
         remote,
         site::{self, Recorded, Wanted},
     },
@@ -40,20 +40,24 @@ impl Enrolment {
         let image = previous.as_deref().and_then(|image| Settings::decode(image).ok());
         let own_image = image.clone().filter(|image| image.node_name.eq_ignore_ascii_case(&name));
         let tokens = board_acls::read_tokens(&self.acls, &self.admin, &name)?;
-        let lost = match (&image, previous.as_deref().and_then(channel_token)) {
-            (Some(image), Some(secret)) => self.is_lost(image.node_name, secret)?.then_some(secret),
-            _ => None,
-        };
-        let mut plan = match lost.filter(|_| own_image.is_some()) {
-            Some(lost) => self.choose_for_lost_token(&name, &tokens, lost, existing)?,
+        let secret = previous.as_deref().and_then(channel_token);
+        let has = |tokens: &[Value]| tokens.iter().any(|token| token["SecretID"].as_str() == secret);
+        let is_revoked = secret.is_some_and(|secret| self.revoked.has(secret));
+        let mut plan = match secret.filter(|_| own_image.is_some() && !is_revoked && !has(&tokens)) {
+            Some(unknown) => self.choose_for_unknown_token(&name, board, &tokens, unknown, existing)?,
             None => self.choose_token(&name, &tokens, image.as_ref().map(|image| image.token), existing)?,
         };
         if plan.source == Source::Rotation {
             self.check_rotation(&name, board)?;
         }
-        // Until the board has confirmed the new token, a restore may need the old one.
-        let is_rotated = |token: &Value| image.as_ref().is_some_and(|image| token["SecretID"] == image.token);
-        board.keeps_previous = lost.is_some() || plan.kept.iter().any(is_rotated);
+        let is_rotating = plan.source == Source::Rotation || board_acls::is_rotating(&plan.kept);
+        board.previous = if is_revoked || plan.replaces.as_deref().is_some_and(has) {
+            Previous::Revoked
+        } else if is_rotating && has(&plan.kept) {
+            Previous::Rotated
+        } else {
+            Previous::Kept
+        };
         plan.site = self.choose_site(context, board, &plan, &tokens, own_image.as_ref())?;
         plan.meta.clone_from(&board.input.node_meta);
         if let Some(site) = &plan.site {
@@ -71,31 +75,32 @@ impl Enrolment {
         Ok(plan)
     }
 
-    /// Whether the cluster lacks a token of the board `name`, although nobody has revoked it.
-    fn is_lost(&self, name: &str, secret: &str) -> Result<bool, String> {
-        if self.revoked.has(secret) {
-            return Ok(false);
-        }
-        Ok(board_acls::read_tokens(&self.acls, &self.admin, name)?.iter().all(|token| token["SecretID"] != secret))
-    }
-
     /// Like [`Enrolment::choose_token`], if the output file has the only copy of a token of this board.
-    fn choose_for_lost_token(
+    fn choose_for_unknown_token(
         &self,
         name: &str,
+        board: &Board,
         tokens: &[Value],
-        lost: &str,
+        unknown: &str,
         existing: Existing,
     ) -> Result<Plan, String> {
         let is_current = |token: &Value| !self.revoked.has(text(token, "SecretID"));
         if matches!(existing, Existing::Replace | Existing::ReplaceLive) || tokens.iter().any(is_current) {
             return self.choose_token(name, tokens, None, existing);
         }
-        if existing == Existing::KeepToken && tokens.is_empty() {
+        lost::check(&self.admin, &self.acls, name, tokens).map_err(|why| {
+            format!(
+                "the image in -out has the only copy of a token of {name}, which the cluster does not know: {why}. For a new \
+                 token, delete the image or pass -replace. To admit the old one again, pass the image to `device restore -force`"
+            )
+        })?;
+        // A board whose token was being rotated needs both tokens.
+        let predecessor = board.out.as_deref().and_then(|out| files::previous(&files::predecessor_path(out, unknown)));
+        if existing == Existing::KeepToken && tokens.is_empty() && predecessor.is_none() {
             self.check_owner(name, tokens)?;
             return Ok(Plan {
                 name: name.to_owned(),
-                secret: lost.to_owned(),
+                secret: unknown.to_owned(),
                 source: Source::Image,
                 ..Plan::default()
             });
@@ -225,14 +230,10 @@ impl Enrolment {
             }
             return Ok(Some(site));
         }
-        // In these cases, the metadata is a mere label.
         let is_restored = plan.source == Source::Image;
-        if board.input.node_meta.contains_key(META) || !is_restored && site::check_servers(&self.nodes.members).is_err()
-        {
-            return Ok(None);
-        }
         let of_node = self.nodes.meta(name, META).filter(|_| plan.replaces.is_some() && tokens.is_empty());
-        match (recorded, of_node.and_then(|site| agent_base::site::parse(site).ok())) {
+        // Without a role, the node's metadata is a mere label.
+        match (recorded, of_node.map(str::to_ascii_lowercase).filter(|site| self.sites.contains(site))) {
             (Recorded::Site(site), _) | (_, Some(site)) => Ok(Some(site)),
             (Recorded::NoSite, None) => Ok(None),
             (Recorded::Unknown, None) if !is_restored => Ok(None),

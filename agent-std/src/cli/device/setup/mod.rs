@@ -20,7 +20,7 @@ use agent_base::text::io_error_text;
 use clap::{ArgMatches, Command};
 
 use self::{emulated::Emulator, hardware::Hardware, joining::Waiter, model::Model};
-use super::{admin::Admin, ask, control, flash::Tool, provision, remove};
+use super::{admin::Admin, ask, control, files, flash::Tool, provision, remove, revoked::Revoked};
 use crate::cli::{
     CommandKind, Spec,
     cluster::folder,
@@ -220,6 +220,7 @@ impl<'a> Job<'a> {
         }
         args.push(format!("-out={}", image.display()));
         let mut waiter = Waiter::new(&self.admin, name, self.timeout, interrupt)?;
+        let previous = self.previous_image(&folder)?;
         Home::create(&folder)?;
         let flash = |context: &mut Context<'_>| hardware.flash(context, self.matches, model, &image, interrupt);
         if let Err(why) = self.provision(context, name, args, hardware.wifi_password(), flash) {
@@ -239,13 +240,22 @@ impl<'a> Job<'a> {
             started.and_then(|()| waiter.wait(context, model.is_emulated().then_some(&emulator), &hardware.advice()));
         let is_new = !["replace", "keep-token"].iter().any(|flag| flags::is_on(self.matches, flag));
         match joined {
-            Err(why) if is_new => Err(format!("{why}\n{}", self.undo(context, name))),
+            // A removal would delete the previous image too.
+            Err(why) if is_new && previous.is_none() => Err(format!("{why}\n{}", self.undo(context, name))),
             joined => {
+                previous.map_or(Ok(()), |previous| keep_copy(context, &folder, &previous))?;
                 fs::rename(&image, folder.join(IMAGE))
                     .map_err(|error| format!("Error renaming {}: {}", image.display(), io_error_text(&error)))?;
                 joined.map(|report| context.say(&report))
             }
         }
+    }
+
+    /// Returns the image in a board's directory, unless it has no token or a revoked one.
+    fn previous_image(&self, folder: &Path) -> Result<Option<Vec<u8>>, String> {
+        let Some(image) = files::previous(&folder.join(IMAGE).display().to_string()) else { return Ok(None) };
+        let revoked = Revoked::read(&self.admin, &self.cluster)?;
+        Ok(provision::channel_token(&image).is_some_and(|secret| !revoked.has(secret)).then_some(image))
     }
 
     /// Starts an emulated board again, unless it runs.
@@ -336,6 +346,19 @@ pub(super) fn switch_off(cluster: &Path, name: &str) -> Result<bool, String> {
         return Ok(false);
     }
     emulator.discard(true).map(|()| true)
+}
+
+/// Keeps the `previous` image of a board in its directory, if the new one has another token.
+fn keep_copy(context: &mut Context<'_>, folder: &Path, previous: &[u8]) -> Result<(), String> {
+    let new = files::previous(&folder.join(NEW_IMAGE).display().to_string()).unwrap_or_default();
+    let Some(secret) = provision::channel_token(previous).filter(|old| Some(*old) != provision::channel_token(&new))
+    else {
+        return Ok(());
+    };
+    let path = files::copy_path(&folder.join(IMAGE).display().to_string(), secret);
+    files::write_private(&path, previous)?;
+    context.say(&format!("Kept the previous image as {path}"));
+    Ok(())
 }
 
 /// Deletes the settings that no board has got, and the directory if that leaves it empty.

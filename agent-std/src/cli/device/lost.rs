@@ -1,0 +1,34 @@
+//! Tells a token that a restore may have lost from one that was deleted without a record in [`revoked`](super::revoked).
+
+use agent_base::model::RaftConfigurationReply;
+use serde_json::Value;
+
+use super::{admin::Admin, board_acls::BoardAcls};
+
+/// Returns the index at which the cluster was last restored from a snapshot. `None`: it never was, or does not say.
+///
+/// # Errors
+/// The request has failed. It needs `operator:read`.
+pub fn restored_index(admin: &Admin) -> Result<Option<u64>, String> {
+    let reply = admin.client.get::<RaftConfigurationReply>("/v1/operator/raft/configuration", &[("restored", "true")]);
+    reply
+        .map(|reply| reply.restored_index)
+        .map_err(|error| format!("it is unknown whether the cluster was restored: {error}"))
+}
+
+/// Checks that a restore can have lost a token of the board `name`, which now has `tokens`.
+///
+/// # Errors
+/// The text says why the token counts as deleted on purpose.
+pub fn check(admin: &Admin, acls: &BoardAcls, name: &str, tokens: &[Value]) -> Result<(), String> {
+    if restored_index(admin)?.is_none() {
+        return Err(
+            "the cluster reports no restore from a snapshot, so the token was probably deleted on purpose".to_owned()
+        );
+    }
+    // A restore loses the policy together with the first token.
+    if tokens.is_empty() && acls.policy(name).is_some() {
+        return Err("its policy is still there, so the token was probably deleted on purpose".to_owned());
+    }
+    Ok(())
+}
