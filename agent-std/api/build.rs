@@ -1,4 +1,4 @@
-//! Compresses the files of the web UI with gzip, and leaves out the comments and the indentation of scripts. The program
+//! Compresses the files of the web UI with gzip, and leaves out the comments and needless spaces of scripts. The program
 //! contains only the compressed files, which take a quarter of the space. Browsers ask for this format.
 
 use std::{
@@ -49,14 +49,44 @@ fn without_comments(script: &str) -> String {
         let is_comment = is_inside || begins || text.starts_with("//");
         is_inside = (is_inside || begins) && !text.ends_with("*/");
         let mut rest = if is_comment { "" } else { text };
+        let mut code_of_line = String::new();
         while let Some((code, annotated)) = rest.split_once("/** @type ")
             && let Some((_, after)) = annotated.split_once("*/")
         {
-            out.push_str(code);
+            code_of_line.push_str(code);
             rest = after.trim_start();
         }
-        out.push_str(rest);
+        code_of_line.push_str(rest);
+        out.push_str(&without_spaces(&code_of_line));
         out.push('\n');
+    }
+    out
+}
+
+/// Removes the spaces around punctuation, outside of strings. The rest of a line stays as it is from a template, a regular
+/// expression or a division on, because only a parser finds their ends.
+fn without_spaces(line: &str) -> String {
+    const PUNCTUATION: [char; 13] = [',', ';', ':', '=', '?', '&', '|', '(', ')', '[', ']', '{', '}'];
+    let mut out = String::with_capacity(line.len());
+    let mut quote = None;
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        let rest = letters.as_str();
+        match (quote, letter) {
+            (None, '`' | '/') => return format!("{out}{letter}{rest}"),
+            (None, ' ') if out.ends_with(PUNCTUATION) || out.ends_with("=>") || rest.starts_with(PUNCTUATION) => {
+                continue;
+            }
+            (None, '\'' | '"') => quote = Some(letter),
+            (Some(_), '\\') => {
+                out.push(letter);
+                out.extend(letters.next());
+                continue;
+            }
+            (Some(open), _) if letter == open => quote = None,
+            _ => {}
+        }
+        out.push(letter);
     }
     out
 }
