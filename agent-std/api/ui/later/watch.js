@@ -2,7 +2,7 @@
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { button, denials, dialog, output } from '../parts.js';
+import { button, denials, dialog, output, statusOf } from '../parts.js';
 import { say, titles } from '../text.js';
 import { INTERVAL, WATCH } from '../page/service.js';
 import { perform, reasons, told, until } from './actions.js';
@@ -14,10 +14,8 @@ import { perform, reasons, told, until } from './actions.js';
  */
 
 const INTERVALS = [['10s', '10 seconds'], ['30s', '30 seconds'], ['60s', 'minute'], ['300s', '5 minutes']];
-/** An agent runs a new check at a random time of its first interval. So it has this interval until its first result. */
-const TRIAL = '1s';
 const TIMEOUT = '5s';
-/** Milliseconds in which the first result must be there. */
+/** Milliseconds in which the first result must be there, or a change in the catalog. */
 const FIRST_RESULT = 15_000;
 /** The limit for a value of a service's metadata. */
 const LONGEST = 512;
@@ -93,8 +91,10 @@ function parse(text) {
   return { Address: url.hostname.replace(/^\[|\]$/g, ''), Port, check: isWeb ? { Name: 'HTTP', HTTP: url.href.replace(/#.*/, '') } : { Name: 'TCP', TCP: url.host } };
 }
 
-/** A short code of a text. @param {string} text */
-const hash = (text) => [...text].reduce((sum, letter) => (Math.imul(sum, 31) + letter.charCodeAt(0)) >>> 0, 0).toString(36);
+/** The checks of a service, as its agent knows them. @param {View} view @param {string} name @returns {Promise<any[]>} */
+const checksOf = async (view, name) => Object.values(await view.read('agent/checks', { filter: `ServiceID == "${name}"` }));
+
+const isMaintenance = (/** @type {any} */ check) => statusOf(check) === 'maintenance';
 
 /** @param {View} view @param {Form} form @param {boolean} isNew */
 const save = (view, { name, target: text, interval }, isNew) =>
@@ -104,18 +104,16 @@ const save = (view, { name, target: text, interval }, isNew) =>
     progress(told.trying(text));
     // Another instance would change what DNS answers for that service.
     if (isNew && ((await view.read(`catalog/service/${name}`)).length || Object.hasOwn(await view.read('agent/services'), name))) return ['critical', told.taken(name)];
-    // A check that is registered again keeps its result, which must not count for another address.
-    const id = `watch:${name}:${hash(text)}`;
+    // A new check runs at once. One that is registered again would keep its result, which is not that of this try.
+    const CheckID = `watch:${name}:${Date.now()}`;
     const { check, ...place } = target;
-    const register = (/** @type {string} */ Interval) =>
-      view.read('agent/service/register', { 'replace-existing-checks': 'true' }, { method: 'PUT', body: { Name: name, ...place, Meta: { [WATCH]: text, [INTERVAL]: Interval }, Check: { CheckID: id, ...check, Interval, Timeout: TIMEOUT } } });
-    await register(TRIAL);
+    const old = await checksOf(view, name);
+    // Replacing all checks would end the maintenance, which is one of them.
+    const isPlanned = old.some(isMaintenance);
+    await view.read('agent/service/register', { 'replace-existing-checks': !isPlanned }, { method: 'PUT', body: { Name: name, ...place, Meta: { [WATCH]: text, [INTERVAL]: interval }, Check: { CheckID, ...check, Interval: interval, Timeout: TIMEOUT } } });
     view.local.saved = true;
-    const result = await until(FIRST_RESULT, async () => {
-      const found = (await view.read('agent/checks', { filter: `ServiceID == "${name}"` }))[id];
-      return (found?.Output || found?.Status === 'passing') && found;
-    });
-    await register(interval);
+    for (const one of old) if (isPlanned && !isMaintenance(one)) await view.read(`agent/check/deregister/${encodeURIComponent(one.CheckID)}`, {}, { method: 'PUT' });
+    const result = await until(FIRST_RESULT, async () => (await checksOf(view, name)).find((one) => one.CheckID === CheckID && (one.Output || one.Status === 'passing')));
     const more = [output(result?.Output), h('p', null, h('a', { href: view.link([view.dc, 'services', name]) }, `Open ${name}`))];
     return !result ? ['warning', told.noResult(name), more] : result.Status === 'passing' ? ['passing', told.works(name), more] : ['critical', told.fails(name), more];
   });
@@ -125,7 +123,13 @@ async function remove(view, name) {
   if ((await dialog('Remove', h('p', null, told.unwatch(name)), ['Remove', 'Cancel'])) !== 'Remove') return;
   perform(view, async (progress) => {
     progress(told.removing(name));
-    await view.read(`agent/service/deregister/${encodeURIComponent(name)}`, {}, { method: 'PUT' });
+    const id = encodeURIComponent(name);
+    // A failing service that vanishes counts as lost, and is alerted again. Maintenance tells the servers that this is intended.
+    if ((await checksOf(view, name)).some((one) => one.Status === 'critical')) {
+      await view.read(`agent/service/maintenance/${id}`, { enable: true, reason: told.removing(name) }, { method: 'PUT' });
+      await until(FIRST_RESULT, async () => (await view.read(`health/checks/${id}`)).some(isMaintenance));
+    }
+    await view.read(`agent/service/deregister/${id}`, {}, { method: 'PUT' });
     view.local.isRemoved = true;
     return ['passing', told.unwatched(name)];
   });
