@@ -134,7 +134,7 @@ impl Step {
     pub fn record_revoked(name: &str, secret: &str) -> Self {
         let path = format!("/v1/kv/{}", revoked_key(&Keys::of(secret).id()));
         let step = Step::new(format!("recording the revoked token of {name}"), "PUT", path);
-        Step { body: name.to_owned(), may_be_denied: true, ..step }
+        Step { body: name.to_owned(), ..step }
     }
 
     fn of_node(name: &str, method: &'static str, path: String) -> Self {

@@ -14,18 +14,21 @@ const COME_BACK = 120_000;
 
 /** Finds out what the token may do, and returns a function that draws the buttons. @param {View} view @param {string} name */
 export default async function controls(view, name) {
-  const [cannotAsk, cannotRemove] = await denials(view, [['on_call']], [['acl'], ['node', name], ['operator']]);
+  const [cannotAsk, cannotRemove] = await denials(view, [['on_call']], [['acl'], ['node', name], ['operator'], ['key', 'lictor/revoked-boards/']]);
   return (/** @type {any} */ data, /** @type {View} */ view) => {
     const unasked = data.Checks.some(isExpected) ? told.neverJoined : cannotAsk;
     /** @type {[string, string, () => void][]} */
     const all = [
       ['Identify', unasked, () => identify(view, name)],
       ['Restart', unasked, async () => (await confirmed('Restart', told.restart(name))) && restart(view, name, data)],
-      ['Remove', view.dc === agent.dc ? cannotRemove : told.otherDatacenter, async () => (await confirmed('Remove', told.remove(name))) && remove(view, name)],
+      ['Remove', view.dc === agent.dc ? cannotRemove : told.otherDatacenter, async () => (await confirmed('Remove', told.remove(name, data.Checks.some(gossips)))) && remove(view, name)],
     ];
     return { buttons: all.map(([label, why, click]) => button(label, why, click, view)), reasons: !agent.readOnly && reasons(all.map(([label, why]) => [label, why])) };
   };
 }
+
+/** Whether a check shows a live member of the gossip pool. @param {import('../parts.js').Check} check */
+const gossips = ({ CheckID, Status, Type }) => CheckID === 'serfHealth' && Status !== 'critical' && Type !== 'remote';
 
 const confirmed = async (/** @type {string} */ label, /** @type {string} */ question) => (await dialog(label, h('p', null, question), [label, 'Cancel'])) === label;
 

@@ -7,10 +7,12 @@ use agent_core::pool::MemberStatus;
 use agent_health::{
     NodeKind,
     board_acls::BoardAcls,
+    remote::REVOKED_KEYS,
     removal::{Found, Removal, Step},
 };
 use agent_rpc::authorizer::{Access, Resource};
 use hyper::Method;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Api, ApiRequest, HttpError, Reply, Result, named, rights::may_write};
@@ -57,10 +59,10 @@ pub(super) async fn remove(api: &Api, ask: &ApiRequest) -> Result {
     let removal = Removal::new(found, is_board, registered, acls.as_ref());
     let mut removal = removal.ok_or_else(|| HttpError::bad(format!("There is no board {name}")))?;
     let mut records = Vec::new();
-    // Lists have no secrets. A token that cannot be read is still deleted.
+    // Lists have no secrets. A token that is deleted without its record would return with `device restore`.
     for Step { path, .. } in &removal.tokens {
-        let answer = api.ask_own(Method::GET, path, &ask.token, <_>::default()).await;
-        let token: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        may_write(may, Resource::Key(REVOKED_KEYS))?;
+        let token: Value = get(api, ask, path).await?;
         records.extend(token["SecretID"].as_str().map(|secret| Step::record_revoked(name, secret)));
     }
     removal.tokens.splice(..0, records);
@@ -102,11 +104,14 @@ async fn node(api: &Api, ask: &ApiRequest, name: &str) -> std::result::Result<Op
 }
 
 async fn list(api: &Api, ask: &ApiRequest, path: &str) -> std::result::Result<Vec<Value>, HttpError> {
+    let all: Option<Vec<Value>> = get(api, ask, path).await?;
+    Ok(all.unwrap_or_default())
+}
+
+async fn get<T: DeserializeOwned>(api: &Api, ask: &ApiRequest, path: &str) -> std::result::Result<T, HttpError> {
     let answer = api.ask_own(Method::GET, path, &ask.token, <_>::default()).await;
     if answer.status != 200 {
         return Err(HttpError::new(answer.status, String::from_utf8_lossy(&answer.body)));
     }
-    let all: Option<Vec<Value>> =
-        serde_json::from_slice(&answer.body).map_err(|error| HttpError::new(500, error.to_string()))?;
-    Ok(all.unwrap_or_default())
+    serde_json::from_slice(&answer.body).map_err(|error| HttpError::new(500, error.to_string()))
 }
