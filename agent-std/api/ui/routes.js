@@ -89,7 +89,8 @@ export function find(view) {
 /** A page of a module that may have to be loaded first. @param {View} view @param {string} name @param {string} title while it is loaded @param {(make: any) => Page} make @returns {Page} */
 function later(view, name, title, make) {
   if (loaded[name]) return make(loaded[name].default);
-  load(view, name).then((found) => found && view.reload());
+  // Unlike `reload`, this does not wait for a leader.
+  load(view, name).then((found) => found && view.set({}));
   return { title, draw: () => null };
 }
 

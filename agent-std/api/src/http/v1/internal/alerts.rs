@@ -7,7 +7,7 @@ use agent_health::{Announced, Delivery, DeliveryError};
 use agent_rpc::authorizer::Resource;
 use serde::Serialize;
 
-use super::{Api, ApiRequest, HttpError, Reply, Result};
+use super::{Api, ApiRequest, HttpError, Reply, Result, servers::is_server};
 use crate::http::local::{Member, OpenAlert};
 
 /// Maximum number of open alerts in an answer.
@@ -57,7 +57,9 @@ pub(super) async fn page(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::bad(format!("Only the servers of {datacenter} know its alerts: ask one of them")));
     }
     let may = api.authorizer(ask).await?;
-    let mut servers = api.local.servers(false).await;
+    // Only the members include the servers that have failed.
+    let mut servers = api.local.members(false).await;
+    servers.retain(is_server);
     servers.retain(|server| server.status != MemberStatus::Left as u8 && may.reads(Resource::Node(&server.name)));
     servers.sort_by(|a, b| a.name.cmp(&b.name));
     let mut page =

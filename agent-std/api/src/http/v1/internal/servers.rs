@@ -122,7 +122,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     Ok(Reply::json(&servers))
 }
 
-fn is_server(member: &Member) -> bool {
+pub(super) fn is_server(member: &Member) -> bool {
     member.tags.get("role").is_some_and(|role| role == "consul")
 }
 
