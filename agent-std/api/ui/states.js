@@ -23,7 +23,9 @@ export function failed(failure, age, view, page) {
   if (failure.status === 404) return isAnonymous() ? unseen(view) : notice(say.gone(page.title, agent.hasAcls));
   if (text.includes('No known Consul servers')) return [notice(say.noServers), members(failure, view)];
   if (text.includes('No path to datacenter')) return notice(say.noPath(view.dc), h('a', { href: view.link([]) }, 'Back to this agent’s datacenter'));
-  return notice([say.failed(failure.status), ' ', h('code', null, text)], age);
+  // If the address has a filter that is refused, the page has no controls to change it.
+  const reset = location.search && [400, 501].includes(failure.status) && h('p', null, h('a', { href: location.pathname }, 'Clear the filters'));
+  return notice([say.failed(failure.status), ' ', h('code', null, text)], age, reset);
 }
 
 /**

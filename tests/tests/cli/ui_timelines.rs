@@ -82,11 +82,24 @@ fn lists_compare_availability_and_the_history_has_its_filters_in_the_address() -
     browser.fill("[name=until]", "2020-01-02T08:00")?;
     browser.sees(&["Nothing is recorded that matches"])?;
     browser.is_usable("history-range")?;
+    open("history?node=nope")?;
+    browser.sees(&["There is no history of the node nope"])?;
+    open("history?site=nope")?;
+    browser.sees(&["(400)", "no node at the site \"nope\""])?;
+    browser.is_usable("history-refused")?;
+    browser.click("Clear the filters")?;
+    browser.sees(&["1 problem, 1 restart"])?;
     open("overview")?;
     browser.sees(&["Open the history"])?;
     browser.is_usable("overview")?;
 
-    for query in ["health/history?type=x", "health/history?from=2&until=1", "internal/ui/list/nodes?days=2"] {
+    for query in [
+        "health/history?type=x",
+        "health/history?from=2&until=1",
+        "health/history?site=nope",
+        "internal/ui/overview?site=nope",
+        "internal/ui/list/nodes?days=2",
+    ] {
         assert_eq!(http.ask(&format!("/v1/{query}"))?.status, 400, "{query}");
     }
     browser.ends_well(http, &["Failed to load resource"])

@@ -53,7 +53,7 @@ export default function history(view) {
         subject && h('button', { type: 'button', key: 'subject', 'aria-pressed': 'true', onclick: () => view.set({ node: '', service: '' }) }, `Only the ${subject} `, short(given(subject)), h('span', { 'aria-hidden': 'true' }, ' ✕')),
       ),
       isCustom && h('div', { class: 'tools', key: 'range' }, timeField('from', 'From', from), timeField('until', 'until', until)),
-      isBackwards ? h('p', { class: 'notice' }, say.badRange) : found ? [summary(found), entries(found, view, say.noEntriesThen)] : h('p', { class: 'dim' }, say.noHistoryYet),
+      isBackwards ? h('p', { class: 'notice' }, say.badRange) : found ? [summary(found), entries(found, view, say.noEntriesThen)] : h('p', { class: 'dim' }, subject ? `There is no history of the ${subject} ${given(subject)}, or this token may not read it.` : say.noHistoryYet),
     ],
   };
 }

@@ -4,7 +4,7 @@ use agent_base::{
     error_kind::ErrorKind,
     feature::Feature,
     model::{
-        DcRequest, EntryType, HistoryFilter, HistoryReply, HistoryRequest, QueryMeta, Silence, SilenceRequest,
+        DcRequest, EntryType, History, HistoryFilter, HistoryReply, HistoryRequest, QueryMeta, Silence, SilenceRequest,
         SilencesReply,
     },
     peer::Peer,
@@ -16,11 +16,15 @@ use super::{
     Api, ApiRequest, HttpError, Reply, Result,
     internal::{number, read_always},
     rights::name_on_call,
+    unknown_site,
 };
 use crate::http::{
     body,
-    read::{Indexed, shown},
+    read::{Indexed, options_at_once, shown},
 };
+
+/// Milliseconds that may pass between two reads of the history for one request.
+const SECOND_READ: u64 = 60_000;
 
 impl Indexed for HistoryReply {
     fn meta(&self) -> &QueryMeta {
@@ -56,13 +60,15 @@ pub(super) async fn history(api: &Api, ask: &ApiRequest) -> Result {
         ..HistoryRequest::default()
     };
     let read = read_always(api, ask, "Internal.History", |options| HistoryRequest { options, ..request.clone() });
-    let HistoryReply { history, version, meta } = read.await.map_err(unsupported)?;
+    let HistoryReply { mut history, version, meta } = match read.await {
+        Ok(reply) => reply,
+        Err(error) => return Err(unknown_site::classify(api, ask, unsupported(error)).await),
+    };
     if request.filter != HistoryFilter::default()
         && !Peer::from_reply(&version, false).supports(Feature::HISTORY_FILTERS)
+        && let Some(unfiltered) = &history
     {
-        let since = Feature::HISTORY_FILTERS.since;
-        let text = format!("The parameters site, q, type, from and until need Lictor {since} or later on the servers");
-        return Err(HttpError::new(501, text));
+        history = filtered_here(api, ask, request, unfiltered.now).await?;
     }
     let why = match format!("{name}{node}{service}") {
         _ if history.is_some() => return Ok(shown(ask, &history, &meta)),
@@ -70,6 +76,48 @@ pub(super) async fn history(api: &Api, ask: &ApiRequest) -> Result {
         name => format!("There is no history of {name:?}, or this token may not read it"),
     };
     Ok(Reply { meta: Some(meta), ..Reply::text(404, why) })
+}
+
+/// Applies the type and the range for a server that ignores them. `now` is its time in Unix milliseconds.
+async fn filtered_here(
+    api: &Api,
+    ask: &ApiRequest,
+    request: HistoryRequest,
+    now: u64,
+) -> std::result::Result<Option<History>, HttpError> {
+    let too_old = || {
+        let since = Feature::HISTORY_FILTERS.since;
+        HttpError::new(501, format!("This filter of the history needs Lictor {since} or later on the servers"))
+    };
+    let filter = request.filter.clone();
+    if !filter.site.is_empty() || !filter.search.is_empty() {
+        return Err(too_old());
+    }
+    let limit = request.limit;
+    // The shorter the time, the more likely all of its entries fit into one answer.
+    let needed = now.saturating_sub(filter.from) + SECOND_READ;
+    let within = if request.within == 0 { needed } else { request.within.min(needed) };
+    let all = HistoryRequest { within, limit: 0, options: options_at_once(api, ask)?, ..request };
+    let reply: HistoryReply = api.rpc.call("Internal.History", &all).await?;
+    reply.history.map(|history| narrowed(history, &filter, limit).ok_or_else(too_old)).transpose()
+}
+
+/// Keeps the latest `limit` entries of the filter's type and range, or all for 0. Returns `None` if the server may have left out some
+/// of those.
+fn narrowed(mut history: History, filter: &HistoryFilter, limit: u64) -> Option<History> {
+    history.entries.retain(|entry| {
+        let is_too_early = entry.end > 0 && entry.end < filter.from;
+        let is_too_late = filter.until > 0 && entry.start >= filter.until;
+        let fits = entry.what == EntryType::Unknown || filter.what.is_none_or(|what| what == entry.what);
+        fits && !is_too_early && !is_too_late
+    });
+    let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    if history.more && history.entries.len() < limit {
+        return None;
+    }
+    history.more |= history.entries.len() > limit;
+    history.entries.truncate(limit);
+    Some(history)
 }
 
 fn filter(ask: &ApiRequest) -> std::result::Result<HistoryFilter, HttpError> {
@@ -131,5 +179,33 @@ fn unsupported(error: HttpError) -> HttpError {
             HttpError::new(501, "The history and silences need Lictor 0.2 or later on the servers of this datacenter")
         }
         _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_base::model::HistoryEntry;
+
+    use super::*;
+
+    #[test]
+    fn the_agent_filters_for_an_older_server_unless_entries_may_be_missing() {
+        let entry = |what, start, end| HistoryEntry { what, start, end, ..HistoryEntry::default() };
+        let entries = vec![
+            entry(EntryType::Problem, 30, 0),
+            entry(EntryType::Restart, 25, 25),
+            entry(EntryType::Unknown, 22, 23),
+            entry(EntryType::Problem, 15, 0),
+            entry(EntryType::Problem, 10, 19),
+        ];
+        let filter = HistoryFilter { what: Some(EntryType::Problem), from: 20, until: 30, ..HistoryFilter::default() };
+        let starts = |more, limit| {
+            let history = narrowed(History { entries: entries.clone(), more, ..History::default() }, &filter, limit)?;
+            Some((Vec::from_iter(history.entries.iter().map(|entry| entry.start)), history.more))
+        };
+        assert_eq!(starts(false, 0), Some((vec![22, 15], false)));
+        assert_eq!(starts(false, 1), Some((vec![22], true)));
+        assert_eq!(starts(true, 2), Some((vec![22, 15], true)));
+        assert_eq!(starts(true, 3), None);
     }
 }

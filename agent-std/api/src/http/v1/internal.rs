@@ -29,7 +29,7 @@ use agent_health::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Api, ApiRequest, HttpError, Reply, Result, catalog::about, named};
+use super::{Api, ApiRequest, HttpError, Reply, Result, catalog::about, named, unknown_site};
 use crate::http::{
     read::{Indexed, consistency, node_meta, options, options_at_once, shown},
     reply::Body,
@@ -290,9 +290,10 @@ async fn made(
     };
     match api.read(ask, "Internal.Listing", |options| ListingRequest { options, ..request.clone() }).await {
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
-        reply => reply.map(|reply: ListingReply| {
-            Peer::from_reply(&reply.version, reply.model > 0).supports(needed).then_some(reply)
-        }),
+        Err(error) => Err(unknown_site::classify(api, ask, error).await),
+        Ok::<ListingReply, _>(reply) => {
+            Ok(Peer::from_reply(&reply.version, reply.model > 0).supports(needed).then_some(reply))
+        }
     }
 }
 

@@ -31,6 +31,7 @@ mod session;
 mod snapshot;
 mod status;
 mod txn;
+mod unknown_site;
 
 pub(super) use internal::NodeListCache;
 pub(super) use metrics::accepts_prometheus;
