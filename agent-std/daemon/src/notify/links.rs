@@ -9,6 +9,8 @@ use super::{
 
 /// Maximum length of a link in bytes. A longer one is replaced by that of the overview.
 pub(super) const MAX_LINK: usize = 250;
+/// How the IDs of the checks begin that the web UI's form for watched addresses registers.
+const WATCH_PREFIX: &str = "watch:";
 
 impl Style {
     /// Returns the page that shows all alerts of a message. `None` without `lictor.ui_url`.
@@ -16,16 +18,20 @@ impl Style {
         if message.topic == Topic::Test { self.page("alerts") } else { self.link_to(&message.alerts) }
     }
 
-    /// Returns the page of their node if they have the same one, or else that of their service, or else the overview.
+    /// Returns the page of their node if they have the same one, or else that of their service, or else the boards of their
+    /// offline site, or else the overview. The node of a watched address only runs its check, so its service comes first.
     pub fn link_to(&self, alerts: &[Alert]) -> Option<String> {
-        let shared = |kind: &str, name: fn(&Alert) -> &str| {
+        let shared = |prefix: &str, name: fn(&Alert) -> &str| {
             let first = name(alerts.first()?);
             // A name that was cut has no page, and browsers resolve dots.
             let has_page = !["", ".", ".."].contains(&first) && !first.ends_with('…');
             let is_shared = alerts.iter().all(|alert| name(alert) == first);
-            (has_page && is_shared).then(|| format!("{kind}/{}", escape_query(first).replace('+', "%20")))
+            (has_page && is_shared).then(|| format!("{prefix}{}", escape_query(first).replace('+', "%20")))
         };
-        let page = shared("nodes", |alert| &alert.node).or_else(|| shared("services", |alert| &alert.service));
+        let page = shared("services/", |alert| if alert.check.starts_with(WATCH_PREFIX) { &alert.service } else { "" })
+            .or_else(|| shared("nodes/", |alert| &alert.node))
+            .or_else(|| shared("services/", |alert| &alert.service))
+            .or_else(|| shared("boards?site=", |alert| if alert.node.is_empty() { &alert.site } else { "" }));
         page.and_then(|page| self.page(&page)).or_else(|| self.page("overview"))
     }
 
@@ -69,6 +75,15 @@ mod tests {
         ] {
             assert_eq!(style(AlertFormat::Text).link(&message(alerts)), Some(format!("{PAGES}{page}")));
         }
+    }
+
+    #[test]
+    fn a_watched_address_and_an_offline_site_have_pages_of_their_own() {
+        let link = |alert| style(AlertFormat::Text).link_to(&[alert]);
+        let watch = Alert { node: "s1".into(), service: "nas".into(), check: "watch:nas:1".into(), ..<_>::default() };
+        assert_eq!(link(watch), Some(format!("{PAGES}services/nas")));
+        let site = Alert { site: "north".into(), check: "site:north".into(), ..<_>::default() };
+        assert_eq!(link(site), Some(format!("{PAGES}boards?site=north")));
     }
 
     #[test]
