@@ -53,7 +53,9 @@ export const token = {
   /** @param {string} text @param {boolean} remember */
   set(text, remember) {
     token.forget();
-    if (text) stored(() => (remember ? localStorage : sessionStorage).setItem(TOKEN, text));
+    // Messengers add curly quotes and invisible characters.
+    const secret = text.replace(/^[^!-~]+|[^!-~]+$/g, '');
+    if (secret) stored(() => (remember ? localStorage : sessionStorage).setItem(TOKEN, secret));
   },
   forget() {
     stored(() => sessionStorage.removeItem(TOKEN));
@@ -108,6 +110,8 @@ export async function call(path, query = {}, { method = 'GET', body, signal, mis
   const search = new URLSearchParams(pairs.filter(([, value]) => value)).toString();
   /** @type {Record<string, string>} */
   const headers = {};
+  // A header cannot carry this, and the browser's refusal would look like a lost connection.
+  if (/[^ -~]/.test(token.get())) throw new Failure(403, 'ACL not found');
   if (token.get()) headers['X-Consul-Token'] = token.get();
   const isText = body === undefined || typeof body === 'string' || body instanceof Uint8Array;
   if (!isText) headers['Content-Type'] = 'application/json';
@@ -134,6 +138,8 @@ export async function call(path, query = {}, { method = 'GET', body, signal, mis
   }
   const absent = missing && response.status === 404;
   const header = (/** @type {string} */ name) => response.headers.get(name) ?? '';
+  // This comes from a proxy that does not reach the agent.
+  if (response.status >= 502 && (!text || header('Content-Type').startsWith('text/html'))) throw new Failure(0, '');
   if (!response.ok && !absent) {
     const said = /Missing (.*)/.exec(text)?.[1];
     throw new Failure(response.status, text.trim(), said ?? decodeURIComponent(header('X-Lictor-Missing-Right')));

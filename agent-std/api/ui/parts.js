@@ -419,7 +419,11 @@ async function explain(label, why, view, isDenied) {
  */
 export async function denials(view, ...actions) {
   const body = actions.flat().map(([Resource, Segment = '']) => ({ Resource, Segment, Access: 'write' }));
-  const answers = agent.hasAcls && !agent.readOnly ? await view.read('internal/acl/authorize', {}, { method: 'POST', body }).catch(() => []) : [];
+  // A failed request does not enable what was denied before.
+  const known = (view.local.rights ??= {});
+  const key = JSON.stringify(body);
+  if (agent.hasAcls && !agent.readOnly) known[key] = await view.read('internal/acl/authorize', {}, { method: 'POST', body }).catch(() => known[key]);
+  const answers = [...(known[key] ?? [])];
   return actions.map((rights) => {
     const lacking = answers.splice(0, rights.length).filter((/** @type {any} */ one) => !one.Allow);
     return lacking.length ? say.lacks(lacking.map((/** @type {any} */ one) => say.right(one.Resource, one.Segment)).join(' and ')) : '';

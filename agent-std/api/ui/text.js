@@ -260,7 +260,7 @@ export const say = {
   dashboard: 'Dashboard URL for services. It may contain {{Service.Name}} and {{Datacenter}}',
 
   // Keys.
-  noKeys: 'There are no keys that your token can read. To write one:',
+  noKeys: 'There are no keys that your token can read.',
   emptyFolder: 'This folder has no keys that your token can read.',
   noAddress: 'not addressable over HTTP',
   picked: (/** @type {number} */ count) => `${number(count)} selected`,

@@ -108,13 +108,37 @@ fn an_alert_opens_its_page_through_a_proxy_that_admits_only_tokens() -> Result<(
     browser.sees(&["log in with the secret ID"])?;
     assert!(!browser.text()?.contains("too hot"));
     browser.is_usable("phone-login")?;
-    browser.fill("main input[name=token]", text(&token, "SecretID"))?;
-    browser.run("document.querySelector('main form').requestSubmit()")?;
-    browser.sees(&["too hot"])?;
+    // What a messenger adds around a secret is ignored. No secret has such characters inside.
+    let pasted = format!("“{}\u{200b}”", text(&token, "SecretID"));
+    for (secret, result) in [("a“b", "No such token"), (&pasted, "too hot")] {
+        browser.fill("main input[name=token]", secret)?;
+        browser.run("document.querySelector('main form').requestSubmit()")?;
+        browser.sees(&[result])?;
+    }
     browser.click("Silence")?;
     browser.fill("dialog input[name=reason]", "on my way")?;
     browser.click("Silence")?;
     browser.sees(&["all problems of oven", "on my way"])?;
     browser.click("Alerts")?;
-    browser.sees(&["Open alerts 1", "silenced", &format!("https://{authority}/ui/")])
+    browser.sees(&["Open alerts 1", "silenced", &format!("https://{authority}/ui/")])?;
+
+    // Watched addresses have the same node and the same name of their check.
+    for name in ["nas", "printer"] {
+        let check = json!({"CheckID": format!("watch:{name}:1"), "Name": "TCP", "ServiceID": name, "Status": "critical", "Output": "refused"});
+        let body = json!({"Node": "pi", "Address": "10.0.0.8", "Service": {"Service": name}, "Check": check});
+        cluster.request("PUT", "/v1/catalog/register", &body.to_string())?;
+    }
+    wait::until("the link to the service", TIMEOUT, || {
+        let messages = Value::from(receiver.messages()).to_string();
+        wait::check(messages.contains("/ui/dc1/services/nas"), || messages)
+    })?;
+    browser.tell("url", &json!({"url": format!("https://{authority}/ui/dc1/nodes/pi")}))?;
+    browser.click("Silence")?;
+    browser.wait("return document.querySelector('dialog select')?.textContent.includes('“TCP” of nas on pi')")?;
+    browser.click("Cancel")?;
+
+    // The proxy then answers with an error of its own.
+    cluster.servers[0].process.kill()?;
+    browser.sees(&["The agent is not responding"])?;
+    browser.wait("return [...document.querySelectorAll('button')].some((one) => one.textContent === 'Deregister' && one.ariaDisabled)").map(drop)
 }

@@ -2,7 +2,7 @@
 
 import { agent } from '../api.js';
 import { h } from '../dom.js';
-import { ROWS, announce, look, short, since, table } from '../parts.js';
+import { ROWS, announce, denials, look, short, since, table } from '../parts.js';
 import { empty } from '../states.js';
 import { counted, number, say, titles } from '../text.js';
 import { pager, searchField } from '../page/lists.js';
@@ -47,7 +47,9 @@ export default function folder(view, name) {
     menu: 'kv',
     path: 'internal/ui/list/keys',
     query: { prefix: name, q: search, offset: (page - 1) * ROWS, limit: ROWS },
-    draw(data) {
+    early: true,
+    more: () => denials(view, [['key', name]]),
+    draw(data, denied) {
       const chosen = data.Rows.filter((/** @type {any} */ row) => picked.has(row.Key));
       const pick = (/** @type {any[]} */ rows, /** @type {boolean} */ on) => {
         rows.forEach(({ Key }) => (on ? picked.add(Key) : picked.delete(Key)));
@@ -65,6 +67,8 @@ export default function folder(view, name) {
           !agent.readOnly && [h('a', { class: 'button', href: address(view, name, 'create') }, 'New key'), button('Import…', 'load')],
           !name && h('a', { href: view.link([view.dc, 'sessions']) }, titles.sessions),
         ),
+        // The buttons stay enabled, because a rule may allow keys further down.
+        denied?.[0] && h('p', { class: 'dim note', key: 'denied' }, 'This token may not write here, unless a rule names the key or a folder below.'),
         data.Total > 0 && data.Rows.length > 0 && h(
           'div',
           { class: 'tools', key: 'picked' },
@@ -72,7 +76,7 @@ export default function folder(view, name) {
           chosen.length > 0 && [button('Export', 'save'), !agent.readOnly && [button('Copy…', 'copy'), button('Move…', 'move'), button('Delete…', 'remove')]],
         ),
         data.Total === 0
-          ? empty(view, name ? say.emptyFolder : say.noKeys, name ? undefined : 'lictor kv put app/greeting hello')
+          ? empty(view, name ? say.emptyFolder : say.noKeys)
           : data.Rows.length === 0
             ? h('p', null, say.noMatch)
             : table('Keys', ['Name', 'Size', 'Written', 'Flags', 'Locked by'], data.Rows, (row) => row.Key, (row) => cells(view, name, row, picked.has(row.Key), pick), { class: 'rows keys' }),

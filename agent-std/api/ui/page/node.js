@@ -3,7 +3,7 @@
 import { Failure, agent } from '../api.js';
 import { h } from '../dom.js';
 import { KINDS, icon, kindOf, readings, release, reported, reports, restarts, update } from '../kinds.js';
-import { MAINTENANCE, action, axis, beginning, brief, historyBar, changes, checkName, copied, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, prose, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
+import { MAINTENANCE, action, axis, beginning, brief, historyBar, changes, checkName, copied, denials, dnsName, facts, hasFailed, historyNote, instability, isExpected, item, listed, nodeStatus, output, profile, prose, registrationProblem, section, severity, short, silence, since, firstRows, status, statusOf, table, tags, worst } from '../parts.js';
 import { failed } from '../states.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { formerHistory, historySection, isKept, readHistory } from './history.js';
@@ -75,7 +75,7 @@ export default function node(view, name, tab) {
       const place = (/** @type {string} */ name) => view.read(`coordinate/node/${encodeURIComponent(name)}`, { stale: '1' }).catch(() => []);
       // Only nodes with an agent have network coordinates.
       const isOther = lives && !isRemote && data.Node !== agent.node && view.dc === agent.dc;
-      const [history, leads, members, [there], [here], member, unapplied, row, device, board, past, quiet] = await Promise.all([
+      const [history, leads, members, [there], [here], member, unapplied, row, device, board, past, quiet, denied] = await Promise.all([
         historyOrNull(view.read('health/transitions', { node: data.Node, registrations: 1, stale: '1' })),
         view.read('status/leader').catch(() => ''),
         // There may be thousands of members. Only the buttons for failed nodes need them.
@@ -90,12 +90,13 @@ export default function node(view, name, tab) {
         isRemote && listed(view, 'boards', data.Node),
         readHistory(view, { node: data.Node }),
         readSilences(view),
+        denials(view, [['node', data.Node]], [['operator']]),
       ]);
       const kind = kindOf(row, data.Node) ?? (device ? (data.Meta.device === 'mqtt' ? 'mqtt' : 'sleeping') : data.Meta?.firmware && 'board');
       const controls = kind === 'board' && (await (await view.load('board'))?.default(view, data.Node));
-      return { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
+      return { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote: board?.Remote, away: here && there?.Segment === here.Segment && distance(here.Coord, there.Coord) };
     },
-    draw(data, { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, remote, away }) {
+    draw(data, { kind, controls, history, leads, members, member, unapplied, row, device, past, quiet, denied, remote, away }) {
       if (!data) return [failed(new Failure(404, ''), '', view, this), formerHistory(past, view)];
       const isDead = hasFailed(data.Checks);
       const isNew = data.Checks.some(isExpected);
@@ -115,7 +116,7 @@ export default function node(view, name, tab) {
       const room = Object.entries(data.Meta ?? {}).find(([key]) => key.toLowerCase() === 'room')?.[1];
       const site = data.Meta?.site && h('a', { href: view.link([view.dc, kind === 'board' ? 'boards' : 'nodes'], { site: data.Meta.site }) }, short(data.Meta.site));
       return [
-        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? ofBoard?.buttons : !isDevice && buttons(data, members, view))),
+        h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? ofBoard?.buttons : !isDevice && buttons(data, members, denied, view))),
         ofBoard?.reasons,
         trouble && h('p', { class: 'notice', key: 'trouble' }, prose(trouble)),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
@@ -148,13 +149,14 @@ function targets(data, past) {
   /** @type {any[]} */
   const all = data.Checks;
   if (all.some((one) => one.CheckID === 'serfHealth')) kinds.push('failed');
-  /** How many checks have an ID or name. @type {Map<string, number>} */
+  /** How many checks have an ID or name, on the node and in each service. @type {Map<string, number>} */
   const uses = new Map();
-  for (const one of all) new Set([one.CheckID.toLowerCase(), one.Name.toLowerCase()]).forEach((word) => uses.set(word, (uses.get(word) ?? 0) + 1));
+  const within = (/** @type {any} */ one, /** @type {string} */ word) => (one.ServiceName ? `${one.ServiceName}\n${word}` : word).toLowerCase();
+  for (const one of all) new Set([one.CheckID, one.Name].flatMap((word) => [word.toLowerCase(), within(one, word)])).forEach((word) => uses.set(word, (uses.get(word) ?? 0) + 1));
   // The name of a check would also cover others with that name, and the servers prefer a check to a kind.
   const ofKinds = [...new Set(kinds)].filter((kind) => !['check', 'maintenance', 'more'].includes(kind)).map((kind) => ({ Problem: uses.has(kind) ? `kind:${kind}` : kind }));
   const checks = all.filter((one) => one.CheckID !== 'serfHealth' && statusOf(one) !== 'maintenance');
-  const ofChecks = checks.map((one) => ({ Service: one.ServiceName, Problem: one.Name && uses.get(one.Name.toLowerCase()) === 1 ? one.Name : one.CheckID }));
+  const ofChecks = checks.map((one) => ({ Service: one.ServiceName, Problem: one.Name && uses.get(within(one, one.Name)) === 1 ? one.Name : one.CheckID }));
   return [{}, ...ofKinds, ...ofChecks].map((target) => ({ Node: data.Node, ...target }));
 }
 
@@ -203,19 +205,19 @@ function check(one, history, begin, view, isOld) {
   ]);
 }
 
-/** Buttons of the node. A live member cannot be removed, because it would register itself again. @param {any} data @param {any[] | null} members @param {import('../main.js').View} view */
-function buttons(data, members, view) {
+/** Buttons of the node. A live member cannot be removed, because it would register itself again. @param {any} data @param {any[] | null} members @param {string[]} denied why the token may not change the node, and the members @param {import('../main.js').View} view */
+function buttons(data, members, [ofNode, ofMembers], view) {
   const buttons = [];
   const member = members?.find((one) => one.Name === data.Node);
   if (members && member?.Status === FAILED) {
-    buttons.push(action('Force leave', say.forceLeave(data.Node), () => view.read(`agent/force-leave/${encodeURIComponent(data.Node)}`, {}, { method: 'PUT' }), view));
+    buttons.push(action('Force leave', say.forceLeave(data.Node), () => view.read(`agent/force-leave/${encodeURIComponent(data.Node)}`, {}, { method: 'PUT' }), view, undefined, ofMembers));
   } else if (members && !member) {
-    buttons.push(action('Deregister', say.removeNode(data.Node, data.Services.length), () => view.read('catalog/deregister', {}, { method: 'PUT', body: { Datacenter: view.dc, Node: data.Node } }), view));
+    buttons.push(action('Deregister', say.removeNode(data.Node, data.Services.length), () => view.read('catalog/deregister', {}, { method: 'PUT', body: { Datacenter: view.dc, Node: data.Node } }), view, undefined, ofNode));
   }
   // An agent can only start and end the maintenance of its own node.
   if (data.Node === agent.node && view.dc === agent.dc) {
     const on = data.Checks.some((/** @type {any} */ one) => one.CheckID === MAINTENANCE);
-    buttons.push(action(on ? 'End maintenance' : 'Start maintenance', on ? say.endMaintenance : say.startMaintenance, (reason) => view.read('agent/maintenance', { enable: `${!on}`, reason }, { method: 'PUT' }), view, on ? undefined : say.reason));
+    buttons.push(action(on ? 'End maintenance' : 'Start maintenance', on ? say.endMaintenance : say.startMaintenance, (reason) => view.read('agent/maintenance', { enable: `${!on}`, reason }, { method: 'PUT' }), view, on ? undefined : say.reason, ofNode));
   }
   return buttons;
 }
