@@ -119,9 +119,14 @@ fn tokens_without_the_right_are_told_so(site: &Site) -> Result<()> {
     site.browser.log_in(&site.on_call)?;
     site.is_denied("Remove", "acl:write")?;
     site.browser.sees(&[
-        "Remove: This needs a token with the permission acl:write and node:write on oven and operator:write.",
+        "Remove: This needs a token with the permission acl:write and node:write on oven and operator:write and key:write on lictor/revoked-boards/.",
     ])?;
     site.browser.is_usable("board-on-call")?;
+    site.open("nodes/server-1")?;
+    site.is_denied("Start maintenance", "node:write on server-1")?;
+    site.open("kv")?;
+    site.browser.sees(&["This token may not write here"])?;
+    assert!(!site.browser.text()?.contains("lictor kv"));
     site.open("alerts")?;
     site.is_denied("Send a test message", "agent:write on server-1")?;
     site.watch("nas", "127.0.0.1:1")?;
@@ -186,6 +191,7 @@ fn a_test_message_shows_its_result(site: &mut Site) -> Result<()> {
     site.open("alerts")?;
     site.browser.click("Send a test message")?;
     site.ends("critical", "server-1 cannot deliver a message")?;
+    site.browser.wait("return Boolean(document.querySelector('.delivery tbody tr:first-child .critical'))")?;
 
     site.board.set_sensor(900);
     site.browser.sees(&["on oven", "not delivered yet", "cannot deliver: "])?;
@@ -224,6 +230,19 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     };
     assert_eq!(check(site)?, json!([["tcp", "passing"]]));
 
+    // The same address is tried again, and its maintenance goes on.
+    let maintenance = |on: bool| {
+        let path = format!("/v1/agent/service/maintenance/nas?enable={on}");
+        site.cluster.servers[0].http.send("PUT", &path, &site.cluster.token, "").map(|answer| answer.status())
+    };
+    assert_eq!(maintenance(true)?, 200);
+    drop(listener);
+    site.open("watch/nas")?;
+    site.browser.click("Save and try")?;
+    site.ends("critical", "refused")?;
+    assert_eq!(check(site)?, json!([["maintenance", "critical"], ["tcp", "critical"]]));
+    assert_eq!(maintenance(false)?, 200);
+
     // The result of the old address does not count for a new one.
     let url = format!("http://{}/v1/status/leader", site.cluster.servers[1].http.address());
     for (target, level, words) in
@@ -257,7 +276,32 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     wait::until("the end of the service", TIMEOUT, || {
         let left = site.cluster.get("/v1/catalog/service/nas")?;
         wait::check(left == json!([]), || left.to_string())
+    })?;
+
+    // A failing service is retired by way of maintenance, so that it does not count as lost.
+    site.watch("typo", &port)?;
+    site.browser.click("Save and try")?;
+    site.ends("critical", "the check of typo fails")?;
+    site.browser.confirm("Remove")?;
+    site.browser.sees(&["typo is no longer watched"])?;
+    wait::until("the maintenance before the removal", TIMEOUT, || {
+        let history = site.cluster.get("/v1/health/history?service=typo")?;
+        let has = |field: &str, value: &str| list(&history["Entries"]).iter().any(|entry| entry[field] == value);
+        wait::check(has("Type", "removed") && has("Kind", "maintenance"), || history.to_string())
     })
+}
+
+fn alerts_do_not_look_well_without_a_leader(site: &mut Site) -> Result<()> {
+    site.cluster.servers[1].process.kill()?;
+    site.cluster.servers[2].process.kill()?;
+    site.open("alerts")?;
+    site.browser.sees(&["Without a leader, it is not known which alerts are open now"])?;
+    assert!(!site.browser.text()?.contains("No alert is open"));
+    wait::until("the failed servers", TIMEOUT, || {
+        let rows = site.browser.run("return document.querySelector('.delivery').innerText")?.to_string();
+        wait::check(rows.matches("no answer").count() == 2, || rows)
+    })?;
+    site.browser.is_usable("alerts-without-leader")
 }
 
 fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<()> {
@@ -271,6 +315,13 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
     let half = site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}]}"#)?;
     let refusal = site.cluster.servers[0].request("PUT", "/v1/operator/board/remove/oven", text(&half, "SecretID"), "");
     assert!(refusal.unwrap_err().to_string().contains("Missing node:write on oven"));
+    // Nor does one that cannot record the revocation, without which `device restore` would bring the board back.
+    let rules = "-rules=operator = \"write\"\nnode \"oven\" { policy = \"write\" }";
+    site.cluster.manage(&["acl", "policy", "create", "-name=nodes", rules])?;
+    let most =
+        site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "acls"}, {"Name": "nodes"}]}"#)?;
+    let refusal = site.cluster.servers[0].request("PUT", "/v1/operator/board/remove/oven", text(&most, "SecretID"), "");
+    assert!(refusal.unwrap_err().to_string().contains("Missing key:write on lictor/revoked-boards/"));
     assert!(site.cluster.get("/v1/acl/tokens")?.to_string().contains("board oven"));
 
     site.cluster.provision("spare", &[])?;
@@ -284,7 +335,9 @@ fn a_board_is_removed_with_its_token_and_its_policy(site: &mut Site) -> Result<(
 
     // A board that runs returns, which is no success.
     site.open("nodes/oven")?;
-    site.browser.confirm("Remove")?;
+    site.browser.click("Remove")?;
+    site.browser.sees(&["oven is still running: switch it off first"])?;
+    site.browser.click("Remove")?;
     site.ends("warning", "oven still counts as a live member")?;
     site.browser.is_usable("board-removed")?;
     wait::until("its return", TIMEOUT, || site.cluster.sees("oven", Status::Alive))?;
@@ -304,5 +357,6 @@ fn each_action_shows_its_real_result() -> Result<()> {
     a_test_message_shows_its_result(&mut site)?;
     an_address_is_watched_changed_and_removed(&mut site)?;
     a_board_is_removed_with_its_token_and_its_policy(&mut site)?;
+    alerts_do_not_look_well_without_a_leader(&mut site)?;
     site.browser.ends_well(&site.cluster.servers[0].http, &["Failed to load resource"])
 }
