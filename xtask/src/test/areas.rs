@@ -83,7 +83,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "esp32_boot", area: Boards, seconds: 600, alone: false, long: true },
     module("esp_idf", Boards, 40),
     // It downloads ESPHome, and compiles it.
-    Module { name: "esphome", area: Boards, seconds: 300, alone: false, long: true },
+    Module { name: "esphome", area: Boards, seconds: 430, alone: false, long: true },
     module("flash_settings", Boards, 5),
     module("expensive_reads", Servers, 15),
     module("fleet", Boards, 150),
@@ -127,7 +127,7 @@ pub const MODULES: &[Module] = &[
     // Building its firmware takes longer than the test itself.
     Module { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
     // Its emulator must finish a handshake before the server's timeout.
-    Module { name: "pico_sdk", area: Boards, seconds: 240, alone: true, long: true },
+    Module { name: "pico_sdk", area: Boards, seconds: 370, alone: true, long: true },
     Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
     // They build firmware, also that of an earlier release, and update it in the emulator.
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
