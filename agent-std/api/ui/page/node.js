@@ -205,8 +205,8 @@ function check(one, history, begin, view, isOld) {
   ]);
 }
 
-/** Buttons of the node. A live member cannot be removed, because it would register itself again. @param {any} data @param {any[] | null} members @param {string[]} denied why the token may not change the node, and the members @param {import('../main.js').View} view */
-function buttons(data, members, [ofNode, ofMembers], view) {
+/** Buttons of the node. A live member cannot be removed, because it would register itself again. @param {any} data @param {any[] | null} members @param {string[] | undefined} denied why the token may not change the node, and the members. Unknown for a node that has just returned @param {import('../main.js').View} view */
+function buttons(data, members, [ofNode, ofMembers] = [], view) {
   const buttons = [];
   const member = members?.find((one) => one.Name === data.Node);
   if (members && member?.Status === FAILED) {
