@@ -1,6 +1,7 @@
-//! Follows the pages of the documentation word by word. A page whose commands are not listed in `steps` fails the test.
+//! Follows the pages of the documentation word by word. A page whose commands are not listed here fails the test.
 
 mod commands;
+mod firmware;
 mod steps;
 
 use std::{
@@ -20,23 +21,28 @@ use agent_tests::{
     peers::root,
 };
 
-use self::steps::{PARTS, SECURE};
+use self::steps::SECURE;
 
 /// A new cluster must not take longer than this from nothing. It takes some three seconds on an idle machine.
 const SECURE_LIMIT: Duration = Duration::from_secs(30);
 /// The most commands that it may take, on all machines together.
 const SECURE_COMMANDS: usize = 10;
 
+fn all_parts() -> Vec<Part> {
+    [steps::PARTS, firmware::PARTS].concat()
+}
+
 #[test]
 fn the_pages_work_as_printed() {
+    let all = all_parts();
     let follow = |part: &Part| -> Result<()> {
-        let time = part.follow(PARTS)?;
+        let time = part.follow(&all)?;
         println!("{} {}: {:.1} s", part.page, part.heading, time.as_secs_f32());
         Ok(())
     };
     // They mostly wait.
     let wrong: Vec<String> = thread::scope(|scope| {
-        let parts: Vec<_> = PARTS.iter().skip(1).map(|part| scope.spawn(move || follow(part))).collect();
+        let parts: Vec<_> = all.iter().skip(1).map(|part| scope.spawn(move || follow(part))).collect();
         parts.into_iter().filter_map(|part| Some(part.join().unwrap().err()?.to_string())).collect()
     });
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -44,7 +50,7 @@ fn the_pages_work_as_printed() {
 
 #[test]
 fn a_secure_cluster_takes_ten_commands_and_half_a_minute() {
-    let time = SECURE.follow(PARTS).unwrap();
+    let time = SECURE.follow(steps::PARTS).unwrap();
     assert!(time < SECURE_LIMIT, "it took {time:?}");
     let commands = SECURE.steps.iter().map(|(_, step)| match step {
         Runs(machines) | Starts(machines) => machines.len(),
@@ -55,6 +61,7 @@ fn a_secure_cluster_takes_ten_commands_and_half_a_minute() {
 
 #[test]
 fn every_page_with_commands_is_followed() {
+    let all = all_parts();
     let mut pages = Vec::new();
     find(&root().join("docs"), &mut pages);
     for path in pages {
@@ -62,7 +69,7 @@ fn every_page_with_commands_is_followed() {
         let has_commands = blocks(&fs::read_to_string(&path).unwrap()).iter().any(|block| block.language.is_none());
         // The test `tutorial` follows that page, and the README.
         let is_followed =
-            ["docs/tutorial.md", "docs/grow.md"].contains(&name.as_str()) || PARTS.iter().any(|part| part.page == name);
+            ["docs/tutorial.md", "docs/grow.md"].contains(&name.as_str()) || all.iter().any(|part| part.page == name);
         assert!(!has_commands || is_followed, "{name} has commands that no test runs");
     }
 }

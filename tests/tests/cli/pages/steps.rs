@@ -1,4 +1,4 @@
-//! Each command and each file of the pages, with what the test does with it.
+//! Each command and each file of the pages, with what the test does with it. Those about firmware are in `firmware`.
 
 use agent_tests::pages::{
     FIRST_SERVICE, Part,
@@ -16,21 +16,15 @@ const PACKAGE: &str = "the test `package` installs one";
 const PROCESSORS: &str = "the test `processors` runs this client";
 const UNITS: &str = "the test `systemd_unit` uses this unit";
 const RESOLVED: &str = "it needs systemd as the first process";
-const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
-const UPDATES: &str = "the tests `secure_updates` and `rollouts` do this";
-const ESP_IDF: &str = "the test `esp_idf` does the same with stand-ins";
-const NO_ESP_IDF: &str = "no registry has ESP-IDF";
-const ESPHOME: &str = "the test `esphome` does the same on the platform host";
-const PICO_SDK: &str = "the test `pico_sdk` does the same with an emulated board";
-const C_LIBRARY: &str = "the test `c_archive` does the same with the archive";
+pub const BOARD: &str = "it starts emulated boards, as the tests `qemu_…` do";
 const OTHER_SYSTEM: &str = "it is for macOS or Windows";
 const PROMETHEUS: &str = "the test `metrics` gives it to the real Prometheus";
 const FIRST_PAGE: &str = "the test of the first page runs it";
-const IDS: &str = "the reader writes an ID or a secret of his own here";
+pub const IDS: &str = "the reader writes an ID or a secret of his own here";
 
 const ALL: &[&str] = &["server-1", "server-2", "server-3", "client-1", "client-2"];
 const SERVERS: &[&str] = &["server-1", "server-2", "server-3"];
-const ONE: &[&str] = &["server-1"];
+pub const ONE: &[&str] = &["server-1"];
 const CLIENT: &[&str] = &["client-1"];
 const PC: &[&str] = &["pc"];
 const MOVED: &[&str] = &["server-1", "server-2", "server-3", "client-1"];
@@ -436,148 +430,6 @@ pub const PARTS: &[Part] = &[
                 Instead(ONE, "lictor tls ca create && mkdir -p /etc/lictor && cp *-ca.pem /etc/lictor/authorities.pem"),
             ),
             ("ca_file", IsValid("server-1")),
-        ],
-    },
-    Part {
-        page: "docs/c-library.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("static char memory", Skips(C_LIBRARY)),
-            ("tar", Skips(C_LIBRARY)),
-            ("cd", Skips(C_LIBRARY)),
-            ("cmake", Skips(C_LIBRARY)),
-            ("cmake", Skips(C_LIBRARY)),
-            ("lictor agent -dev", Starts(ONE)),
-            ("ADDRESS=127.0.0.2", Skips(C_LIBRARY)),
-            ("dig", Skips(C_LIBRARY)),
-            ("lictor device list", Shows("server-1", "")),
-            ("lictor device provision", Skips(C_LIBRARY)),
-            ("build/thermometer", Skips(C_LIBRARY)),
-            ("set(LICTOR_PORT", Skips(C_LIBRARY)),
-            ("#include", Skips(C_LIBRARY)),
-            ("__attribute__", Skips("the test `c_library` makes these calls")),
-        ],
-    },
-    Part {
-        page: "docs/esp-idf.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("tar", Skips(ESP_IDF)),
-            ("idf.py create-project", Skips(NO_ESP_IDF)),
-            ("cd", Skips(NO_ESP_IDF)),
-            ("mkdir", Skips(NO_ESP_IDF)),
-            ("cp", Skips(NO_ESP_IDF)),
-            ("nvs,", Skips(NO_ESP_IDF)),
-            ("CONFIG_", Skips(ESP_IDF)),
-            ("#include", Skips(ESP_IDF)),
-            ("idf.py set-target", Skips(NO_ESP_IDF)),
-            ("idf.py flash", Skips(NO_ESP_IDF)),
-            ("lictor device setup", Skips(ESP_IDF)),
-            ("dig", Skips(ESP_IDF)),
-        ],
-    },
-    Part {
-        page: "docs/esphome.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("tar", Skips(ESPHOME)),
-            ("esphome:", Skips(ESPHOME)),
-            ("external_components:", Skips(ESPHOME)),
-            ("esphome run", Skips(ESPHOME)),
-            ("lictor device setup", Skips(ESP_IDF)),
-            ("dig", Skips(ESPHOME)),
-        ],
-    },
-    Part {
-        page: "docs/pico-sdk.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("tar", Skips(PICO_SDK)),
-            ("cmake_minimum_required", Skips(PICO_SDK)),
-            ("#include", Skips(PICO_SDK)),
-            ("cmake -B", Skips(PICO_SDK)),
-            ("cmake --build", Skips(PICO_SDK)),
-            ("lictor device setup", Skips(PICO_SDK)),
-            ("dig", Skips(PICO_SDK)),
-            ("lictor device setup", Skips(PICO_SDK)),
-        ],
-    },
-    Part {
-        page: "docs/board-updates.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("cargo xtask demo --ota", Skips(UPDATES)),
-            ("lictor device key", Shows("server-1", "=")),
-            ("lictor device setup", Skips(UPDATES)),
-            ("cargo xtask firmware build", Skips(UPDATES)),
-            ("lictor device sign", Skips(UPDATES)),
-            ("lictor device update", Skips(UPDATES)),
-            ("lictor device update -follow", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
-        ],
-    },
-    Part {
-        page: "docs/remote-boards.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1")),
-            ("", Instead(ONE, "scp -r cluster/server-1/. root@10.0.0.1:/etc/lictor")),
-            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
-            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
-            ("lictor device setup", Skips("it flashes a real board; the test provisions one")),
-            ("", Instead(ONE, "lictor device provision -cluster=cluster -remote -out=pump.img pump")),
-            ("", ShowsInstead("server-1", "lictor device show pump.img", "10.0.0.1:8300")),
-            ("lictor {", Writes(ONE, "/etc/lictor/remote.hcl")),
-            ("", Stops("lictor agent")),
-            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
-            ("listen boards", Skips("the test `load_balancer` runs HAProxy with it")),
-            ("lictor device provision", Skips("the test `token_rotation` runs it with an emulated board")),
-            ("lictor device configure", Skips(UPDATES)),
-            ("lictor device provision", Skips(UPDATES)),
-            ("lictor device configure", Skips(UPDATES)),
-            (
-                "",
-                ShowsInstead(
-                    "server-1",
-                    "lictor device provision -cluster=cluster -remote -out=gate.img gate",
-                    "gate.img",
-                ),
-            ),
-            ("", ShowsInstead("server-1", "lictor device show gate.img", "boards.example.com:8304")),
-        ],
-    },
-    Part {
-        page: "docs/reference/board-settings.md",
-        heading: "",
-        machines: ONE,
-        steps: &[
-            ("", Instead(ONE, "lictor cluster create -server=10.0.0.1 && cp -r cluster/server-1 /etc/lictor")),
-            ("", StartsInstead(ONE, "lictor agent -config-dir=/etc/lictor")),
-            ("", ShowsInstead("server-1", "lictor acl enable", "ACLs are on")),
-            ("export", Runs(ONE)),
-            ("lictor acl role create", Runs(ONE)),
-            ("lictor acl token update", Skips(IDS)),
-            ("lictor device admit", Skips(IDS)),
-            ("lictor keygen", Runs(ONE)),
-            ("lictor agent -dev", Skips("it has the address of the reader's computer")),
-            ("echo", Runs(ONE)),
-            ("lictor device provision", Shows("server-1", "board.img")),
-            ("lictor device provision", Skips("it prompts, and needs a serial port")),
-            ("name,address", Writes(ONE, "boards.csv")),
-            ("", Instead(ONE, r#"echo '{"seeds": ["10.0.0.1"]}' > common.json"#)),
-            ("lictor device provision", Runs(ONE)),
-            ("", ShowsInstead("server-1", "lictor device show boards/south.img", "cellar")),
-            ("lictor device provision", Shows("server-1", "door.img")),
-            ("lictor device flash", Skips(BOARD)),
         ],
     },
     Part {
