@@ -114,5 +114,6 @@ export const told = {
   fails: (/** @type {string} */ name) => `Saved, but the check of ${name} fails. Correct it below, or remove it.`,
   noResult: (/** @type {string} */ name) => `Saved, but the check of ${name} has no result yet.`,
   unwatch: (/** @type {string} */ name) => `Stop watching ${name}, and remove its service?`,
+  notRetired: (/** @type {string} */ name) => `${name} is in maintenance, but the servers do not know that yet. Remove it again.`,
   unwatched: (/** @type {string} */ name) => `${name} is no longer watched.`,
 };

@@ -110,10 +110,13 @@ const save = (view, { name, target: text, interval }, isNew) =>
     const old = await checksOf(view, name);
     // Replacing all checks would end the maintenance, which is one of them.
     const isPlanned = old.some(isMaintenance);
-    await view.read('agent/service/register', { 'replace-existing-checks': !isPlanned }, { method: 'PUT', body: { Name: name, ...place, Meta: { [WATCH]: text, [INTERVAL]: interval }, Check: { CheckID, ...check, Interval: interval, Timeout: TIMEOUT } } });
+    // A new check is critical until it has run, which would take a healthy service out of DNS meanwhile.
+    const isSame = (await view.read('agent/services'))[name]?.Meta?.[WATCH] === text;
+    const Status = isSame && old.some((one) => one.Status === 'passing') ? 'passing' : 'critical';
+    await view.read('agent/service/register', { 'replace-existing-checks': !isPlanned }, { method: 'PUT', body: { Name: name, ...place, Meta: { [WATCH]: text, [INTERVAL]: interval }, Check: { CheckID, Status, ...check, Interval: interval, Timeout: TIMEOUT } } });
     view.local.saved = true;
     for (const one of old) if (isPlanned && !isMaintenance(one)) await view.read(`agent/check/deregister/${encodeURIComponent(one.CheckID)}`, {}, { method: 'PUT' });
-    const result = await until(FIRST_RESULT, async () => (await checksOf(view, name)).find((one) => one.CheckID === CheckID && (one.Output || one.Status === 'passing')));
+    const result = await until(FIRST_RESULT, async () => (await checksOf(view, name)).find((one) => one.CheckID === CheckID && (one.Output || one.Status !== Status)));
     const more = [output(result?.Output), h('p', null, h('a', { href: view.link([view.dc, 'services', name]) }, `Open ${name}`))];
     return !result ? ['warning', told.noResult(name), more] : result.Status === 'passing' ? ['passing', told.works(name), more] : ['critical', told.fails(name), more];
   });
@@ -127,7 +130,8 @@ async function remove(view, name) {
     // A failing service that vanishes counts as lost, and is alerted again. Maintenance tells the servers that this is intended.
     if ((await checksOf(view, name)).some((one) => one.Status === 'critical')) {
       await view.read(`agent/service/maintenance/${id}`, { enable: true, reason: told.removing(name) }, { method: 'PUT' });
-      await until(FIRST_RESULT, async () => (await view.read(`health/checks/${id}`)).some(isMaintenance));
+      const isKnown = await until(FIRST_RESULT, async () => (await view.read(`health/checks/${id}`)).some(isMaintenance));
+      if (!isKnown) return ['warning', told.notRetired(name)];
     }
     await view.read(`agent/service/deregister/${id}`, {}, { method: 'PUT' });
     view.local.isRemoved = true;
