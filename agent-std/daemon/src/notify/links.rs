@@ -18,8 +18,8 @@ impl Style {
         if message.topic == Topic::Test { self.page("alerts") } else { self.link_to(&message.alerts) }
     }
 
-    /// Returns the page of their node if they have the same one, or else that of their service, or else the boards of their
-    /// offline site, or else the overview. The node of a watched address only runs its check, so its service comes first.
+    /// Returns the page of their node if they have the same one, or else that of their service, or else the overview, where an
+    /// offline site can be silenced. The node of a watched address only runs its check, so its service comes first.
     pub fn link_to(&self, alerts: &[Alert]) -> Option<String> {
         let shared = |prefix: &str, name: fn(&Alert) -> &str| {
             let first = name(alerts.first()?);
@@ -30,8 +30,7 @@ impl Style {
         };
         let page = shared("services/", |alert| if alert.check.starts_with(WATCH_PREFIX) { &alert.service } else { "" })
             .or_else(|| shared("nodes/", |alert| &alert.node))
-            .or_else(|| shared("services/", |alert| &alert.service))
-            .or_else(|| shared("boards?site=", |alert| if alert.node.is_empty() { &alert.site } else { "" }));
+            .or_else(|| shared("services/", |alert| &alert.service));
         page.and_then(|page| self.page(&page)).or_else(|| self.page("overview"))
     }
 
@@ -78,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn a_watched_address_and_an_offline_site_have_pages_of_their_own() {
+    fn a_watched_address_and_an_offline_site_open_the_page_that_silences_them() {
         let link = |alert| style(AlertFormat::Text).link_to(&[alert]);
         let watch = Alert { node: "s1".into(), service: "nas".into(), check: "watch:nas:1".into(), ..<_>::default() };
         assert_eq!(link(watch), Some(format!("{PAGES}services/nas")));
         let site = Alert { site: "north".into(), check: "site:north".into(), ..<_>::default() };
-        assert_eq!(link(site), Some(format!("{PAGES}boards?site=north")));
+        assert_eq!(link(site), Some(format!("{PAGES}overview")));
     }
 
     #[test]
