@@ -253,6 +253,7 @@ fn a_label_never_becomes_a_site() -> Result<()> {
         assert_eq!(fleet.roles(token)?, ["lictor-board"]);
     }
     says(fleet.device("provision", "-remote -node-meta=Site:acme -out=oven.img oven"), "binds no token to a site");
+    refuses(fleet.device("provision", "-remote -node-meta=site:@acme -out=lamp.img lamp"), "may not begin with @");
     Ok(())
 }
 

@@ -22,13 +22,15 @@ pub fn restored_index(admin: &Admin) -> Result<Option<u64>, String> {
 /// The text says why the token counts as deleted on purpose.
 pub fn check(admin: &Admin, acls: &BoardAcls, name: &str, tokens: &[Value]) -> Result<(), String> {
     if restored_index(admin)?.is_none() {
-        return Err(
-            "the cluster reports no restore from a snapshot, so the token was probably deleted on purpose".to_owned()
-        );
+        let why = "the cluster reports no restore from a snapshot, so the token was probably deleted on purpose, unless \
+                   the agent or the leader is older than 0.3";
+        return Err(why.to_owned());
     }
     // A restore loses the policy together with the first token.
     if tokens.is_empty() && acls.policy(name).is_some() {
-        return Err("its policy is still there, so the token was probably deleted on purpose".to_owned());
+        let why = "its policy is still there, so the token was probably deleted on purpose, unless the board was \
+                   provisioned again after the snapshot";
+        return Err(why.to_owned());
     }
     Ok(())
 }

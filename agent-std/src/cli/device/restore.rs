@@ -261,13 +261,15 @@ impl Restore {
         self.has_assumed_service |= own.is_none() && self.firmware.services.is_empty();
         if !is_right {
             let place = site.map_or("without a site".to_owned(), |site| format!("at the site {site}"));
-            context.say(&format!("Restored {name}, {place}"));
+            let verb = if self.is_dry { "Would restore" } else { "Restored" };
+            context.say(&format!("{verb} {name}, {place}"));
         }
         if own.is_none() && predecessor.is_some() {
             context.say(&format!("Both tokens of {name} hold until `device configure -cluster` has sent the new one"));
         }
         if !stale.is_empty() {
-            context.say(&format!("Deleted the old token of {name} again"));
+            let verb = if self.is_dry { "Would delete" } else { "Deleted" };
+            context.say(&format!("{verb} the old token of {name} again"));
         }
         for accessor in others.iter().filter(|_| own.is_none()).map(|token| text(token, "AccessorID")) {
             context.complain(&format!(
@@ -360,6 +362,10 @@ impl Restore {
     /// at once, and a repeated command takes a token for the sign that all is done.
     fn write(&self, image: &Image, rules: &[Rule], tokens: &[Value], site: Option<&str>) -> Result<(), String> {
         let name = &image.name;
+        if site.is_some() {
+            let moved = self.nodes.move_to(&self.admin, name, site);
+            moved.map_err(|error| format!("the node {name} cannot be moved to its site: {error}"))?;
+        }
         let mut roles = vec![board_acls::role(&self.admin)?];
         roles.extend(site.map(|site| board_acls::site_role(&self.admin, site)).transpose()?);
         let policy = board_acls::write_policy(&self.acls, &self.admin, name, rules, false, &mut Vec::new());

@@ -118,6 +118,19 @@ pub fn record(meta: &mut BTreeMap<String, String>, name: &str) -> Result<bool, S
     Ok(value == Some(name))
 }
 
+/// Checks the node metadata that a user has given.
+///
+/// # Errors
+/// A label looks like the copy of a site, so a restore would bind the board.
+pub fn check_label(meta: &BTreeMap<String, String>) -> Result<(), String> {
+    match meta.get(META) {
+        Some(label) if label.starts_with(BOUND) => {
+            Err(format!("the node metadata {META} may not begin with {BOUND}. Choose the site with -site instead"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks that all servers know sites, because a board may connect to each.
 ///
 /// # Errors
