@@ -23,7 +23,7 @@ use super::{
 
 pub(super) const SPEC: Spec = Spec {
     path: "silence",
-    synopsis: "Silences the alerts of a node, a site, a service or one problem",
+    synopsis: "Silences the alerts of a node, site, service or problem",
     usage: "[options] [NODE]",
     about: "Stops the alerts of a node, a site, a service or one problem until a time. It also works for boards and devices, and \
             while they are down. DNS does not change. `{cmd} status` lists the silence, and `status -check` ignores \
