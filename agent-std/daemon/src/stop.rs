@@ -86,6 +86,8 @@ impl StopParts<'_> {
     pub async fn end(&self, tasks: &mut JoinSet<()>, signals: &mut Signals) -> bool {
         let end = async {
             self.local.keep_results().await;
+            // If the disk hangs, the agent stops without them.
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.save_members()).await;
             if let Some(running) = self.running {
                 running.stop().await;
             }
@@ -99,6 +101,16 @@ impl StopParts<'_> {
                 log::warn!("second signal to stop: the agent exits immediately");
                 false
             }
+        }
+    }
+
+    /// Writes the snapshots of the pools, which do not yet have the members that joined in the last second.
+    async fn save_members(&self) {
+        if let Some(path) = serf_snapshot::path(self.config, false) {
+            serf_snapshot::save(self.lan, &path).await;
+        }
+        if let Some(wan) = self.wan {
+            wan.save_members(self.config).await;
         }
     }
 

@@ -123,10 +123,15 @@ impl Wan {
     /// Leaves the pool, and records in its snapshot file that this server has left.
     pub async fn leave(&self, config: &Settings) -> bool {
         let left = self.handle.finish(|pool, now| pool.leave(now)).await;
+        self.save_members(config).await;
+        matches!(left, Ok(Outcome::Ok))
+    }
+
+    /// Writes the pool's snapshot file.
+    pub async fn save_members(&self, config: &Settings) {
         if let Some(path) = serf_snapshot::path(config, true) {
             serf_snapshot::save(&self.handle, &path).await;
         }
-        matches!(left, Ok(Outcome::Ok))
     }
 
     /// Whether a server of another datacenter is alive.
