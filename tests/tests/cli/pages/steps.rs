@@ -143,8 +143,11 @@ const BACKUPS: Part = Part {
         ("", ShowsInstead("client-1", "lictor kv get -token-file=token/management-token app/port", "81")),
         ("", Instead(ONE, "lictor force-leave oven")),
         ("", ShowsInstead("server-1", "lictor status", "No check fails.")),
-        ("", Instead(ONE, "mkdir -p boards cluster/boards.d")),
-        ("lictor device restore", Shows("server-1", "Boards restored: 0")),
+        // A board is added, and a restore loses it.
+        ("", Instead(ONE, "mkdir -p boards cluster/boards.d && lictor snapshot save before.snap")),
+        ("", Instead(ONE, "lictor device provision -cluster=cluster -out=boards/pump.img pump")),
+        ("", Instead(ONE, "lictor snapshot restore before.snap")),
+        ("lictor device restore", Shows("server-1", "Boards restored: 1")),
         ("lictor snapshot save", Shows("server-1", "Saved and verified snapshot")),
         ("lictor snapshot inspect", Runs(ONE)),
         ("lictor snapshot restore", Runs(ONE)),
