@@ -53,7 +53,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let programs = root().join("target/debug");
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let mut demo = Command::new(programs.join("demo"));
-    demo.current_dir(root()).env("LICTOR_PROGRAMS", &programs).env(firmware::BUILT, &xtask);
+    demo.current_dir(root()).env("LICTOR_PROGRAMS", &programs).env(firmware::XTASK, &xtask).env(firmware::BUILT, "1");
     demo.args(once.then_some("--once")).args(is_ota.then_some("--ota"));
 
     shell::disable_incremental();

@@ -27,10 +27,14 @@ use shell::Result;
 const USAGE: &str = "\
 Usage: cargo xtask <task>
 
-  test [AREA…] [MODULE…] [--long]
+  test [AREA…] [MODULE…] [--long | --due MINUTES] [--jobs N]
                    run everything that CI does, or only some areas: lints, core, servers, cli, boards, peers, simulations
                    MODULE: only this file of tests/tests/AREA, such as qemu_join
-                   --long: run every check at full length
+                   --long: run every check at full length, which takes hours, and record each pass in tests/long.txt
+                   --due MINUTES: the same for this long, and only with those that have not passed on this version
+                   --jobs N: run N long tests at a time, instead of one
+  due              list the long tests that have not passed on this version; fails if there are any
+  advisories       compare all dependencies with RustSec's advisories, which it downloads
   hardware-test --board NAME
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options
   demo [--ota]     start servers and emulated boards, and show an outage or an OTA update; `--help` lists the options
@@ -84,6 +88,9 @@ fn run() -> Result<()> {
     };
     match task.as_str() {
         "test" => test::run(&mut args),
+        "due" => test::long::check(&mut args),
+        test::long::steps::TASK => test::long::steps::run(&mut args),
+        "advisories" => test::deny::advisories(&mut args),
         "hardware-test" => firmware::test_hardware(&mut args),
         "demo" => demo::run(&mut args),
         "emulate" => emulate::run(&mut args),

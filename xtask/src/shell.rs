@@ -43,6 +43,16 @@ impl From<lexopt::Error> for Failure {
     }
 }
 
+/// Succeeds if all of these have. Otherwise, fails with a line for each failure.
+///
+/// # Errors
+///
+/// When one has failed.
+pub fn all_of(ends: Vec<Result<()>>) -> Result<()> {
+    let failures: Vec<String> = ends.into_iter().filter_map(|end| Some(end.err()?.0)).collect();
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
 /// The workspace's root folder.
 pub fn root() -> PathBuf {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -52,10 +52,11 @@ pub const QEMU: [Package; 2] = [
     Package { name: "qemu-system-misc", provides: "qemu-system-riscv32" },
 ];
 
-/// `cargo xtask test` sets this variable to the path of this program, after it has built the firmware for its tests.
-/// The tests then run this program to get the paths of the firmware. `cargo run` would make them wait for other cargo
-/// processes.
-pub const BUILT: &str = "LICTOR_XTASK";
+/// `cargo xtask test` sets this variable to the path of this program, which the tests run to get their firmware.
+/// `cargo run` would make them wait for other cargo processes.
+pub const XTASK: &str = "LICTOR_XTASK";
+/// A task that has just built all firmware that it starts sets this variable. Then cargo is not asked again.
+pub const BUILT: &str = "LICTOR_FIRMWARE_IS_BUILT";
 
 /// The default features with the example in `boards/lm3s6965evb/src/door.rs`.
 const DOOR: &str = "default,door";

@@ -1,6 +1,9 @@
 //! The areas of the project, each with its tests. After a change in one area, it is usually enough to run its tests.
 
-use crate::shell::Result;
+use crate::{
+    packages::{self, Package},
+    shell::Result,
+};
 
 /// A part of the project with its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,6 +207,20 @@ impl Module {
         MODULES.iter().find(|module| module.name == name)
     }
 
+    /// The Debian packages that it needs with `--long`, beyond those of its area.
+    pub fn packages_at_full_length(&self) -> &'static [Package] {
+        match self.name {
+            "alerts" | "site" => &[packages::ALERTMANAGER],
+            "c_archive" | "pico_sdk" => &packages::C_FIRMWARE,
+            "load_balancer" => &[packages::HAPROXY],
+            "package" | "processors" => &packages::PACKAGES,
+            "patroni" => &packages::PATRONI,
+            "ui_phone" => &[packages::CADDY],
+            "windows" => &packages::WINE,
+            _ => &[],
+        }
+    }
+
     /// Whether it never waits and has no time limits, so that it can use the processor time that others leave.
     pub fn is_patient(&self) -> bool {
         self.area == Simulations && !self.alone || self.name == "boot_loader"
@@ -234,7 +251,8 @@ impl Area {
     pub fn find(name: &str) -> Result<Area> {
         Area::ALL.into_iter().find(|area| area.name() == name).ok_or_else(|| {
             let names = Area::ALL.map(Area::name).join(", ");
-            format!("{name:?} is neither an area nor a module in tests/tests/AREA; the areas are: {names}").into()
+            format!("{name:?} is neither an area, a module in tests/tests/AREA nor a long test; the areas are: {names}")
+                .into()
         })
     }
 

@@ -87,20 +87,20 @@ pub fn workspace(words: &[&str], lints: bool) -> Command {
 
 /// Whether building the tests also lints them. Only the whole quick run does so: other runs leave crates out or
 /// measure times, and clippy's driver generates slower code than rustc.
-pub fn includes_lints(areas: &[Area], long: bool) -> bool {
-    areas == Area::ALL && !long
+pub fn includes_lints(areas: &[Area]) -> bool {
+    areas == Area::ALL
 }
 
-/// Builds the tests of the crates in `areas`, and the cross-crate tests `modules`.
+/// Builds the tests of the crates in `areas`, and the cross-crate tests `modules`. With `long`, their programs also have
+/// the long modules.
 ///
 /// # Errors
 /// When something does not compile.
-pub fn build(areas: &[Area], modules: &[&'static Module]) -> Result<Vec<Built>> {
+pub fn build(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<Vec<Built>> {
     let has = |area: Area| areas.contains(&area);
-    let long = modules.iter().any(|module| module.long);
     let mut built = Vec::new();
     if areas == Area::ALL {
-        built.extend(tests(&[], long, includes_lints(areas, long))?);
+        built.extend(tests(&[], long, includes_lints(areas))?);
     } else {
         if has(Area::Core) {
             built.extend(run("tests of the core are built", cargo(&["test", "--locked", "--package", "agent-core"]))?);

@@ -6,9 +6,7 @@ use std::{process::Command, sync::OnceLock, thread};
 use super::{
     areas::Area,
     build::{self, LONG},
-    python, semver,
-    skipped::{self, if_long},
-    systems, workflows,
+    deny, python, skipped, workflows,
 };
 use crate::{
     firmware,
@@ -30,80 +28,83 @@ pub fn format() -> Result<()> {
     shell::step("formatting of the library for C", library.arg(c_library::manifest()))
 }
 
-/// Runs all steps of `areas`, even if some fail. Those that use the workspace's target folder wait until `free`
-/// returns.
+/// Runs the steps that a quick run has for `areas`, even if some fail. Those that use the workspace's target folder wait
+/// until `free` returns.
 ///
 /// # Errors
 /// The steps that failed. Their output has been shown.
-pub fn run(areas: &[Area], long: bool, firmware_built: &OnceLock<()>, free: impl FnOnce()) -> Result<()> {
+pub fn run(areas: &[Area], firmware_built: &OnceLock<()>, free: impl FnOnce()) -> Result<()> {
     let mut ends = Vec::new();
     thread::scope(|scope| {
         let check = || {
             // With its low priority, it would hold the lock of their common folder for minutes.
             firmware_built.wait();
-            firmware::check_untested(if_long(long, "the check of the boot loader and the firmware templates"))
+            firmware::check_untested(false)
         };
         let boards = areas.contains(&Area::Lints).then(|| scope.spawn(check));
         free();
-        run_on_host(areas, long, &mut ends);
+        if areas.contains(&Area::Lints) {
+            ends.push(run_on_host(build::includes_lints(areas)));
+        }
+        if areas.contains(&Area::Core) {
+            ends.push(features(false));
+        }
         let boards =
             boards.map(|boards| boards.join().unwrap_or_else(|_| Err("the check of boards has panicked".into())));
         ends.extend(boards);
     });
-    let problems: Vec<String> = ends.into_iter().filter_map(|end| Some(end.err()?.to_string())).collect();
-    if problems.is_empty() { Ok(()) } else { Err(problems.join("\n").into()) }
+    shell::all_of(ends)
 }
 
-/// Runs the steps that share the workspace's target folder, one after the other.
-fn run_on_host(areas: &[Area], long: bool, ends: &mut Vec<Result<()>>) {
-    if areas.contains(&Area::Lints) {
-        let is_linted = build::includes_lints(areas, long);
-        let all = |words: &[&str]| build::workspace(words, is_linted);
-        if if_long(!is_linted, "the lints of long tests and benchmarks, which `test lints` also has") {
-            ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
-        }
-        // With the flags of the tests, no crate is compiled again.
-        ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
-        if if_long(long, "the docs of all crates, and the lints of the reader of boards' logs") {
-            ends.push(quietly("docs", all(&["doc", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings")));
-            let log = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
-            ends.push(quietly("lints of the reader of boards' logs", &mut cargo(&log)));
-        }
-        // This compiles every dependency for two more systems.
-        if if_long(long, "the program for macOS and Windows") {
-            ends.push(systems::check());
-        }
-        if if_long(long, "cargo-semver-checks") {
-            ends.push(semver::check());
-        }
-        ends.push(c_library::lints(true).and_then(|mut clippy| quietly("lints of the library for C", &mut clippy)));
-        let title = "lints of the library for C without log lines";
-        if if_long(long, title) {
-            ends.push(c_library::lints(false).and_then(|mut clippy| quietly(title, &mut clippy)));
-        }
-        ends.push(licences());
-        ends.push(types());
-        ends.push(python::check());
-        ends.push(workflows::check());
+/// Runs the lints that share the workspace's target folder, one after the other. A whole run has linted the crates
+/// while it built their tests.
+fn run_on_host(is_whole_run: bool) -> Result<()> {
+    let all = |words: &[&str]| build::workspace(words, is_whole_run);
+    let mut ends = Vec::new();
+    if !is_whole_run {
+        ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
         // They check the links of the docs and the workflow's matrix. A whole run has them among its test programs.
-        if areas != Area::ALL {
-            ends.push(quietly("tests of xtask", &mut cargo(&["test", "--locked", "--package", "xtask", "--quiet"])));
-        }
+        ends.push(quietly("tests of xtask", &mut cargo(&["test", "--locked", "--package", "xtask", "--quiet"])));
     }
-    if areas.contains(&Area::Core) {
-        // Boards have fewer features. Gossip and the catalog must not depend on the others.
-        let small =
-            ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
-        let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
-        let title = "tests of the core as small boards have it";
-        if if_long(long, title) {
-            ends.push(quietly(title, cargo(&small).args(parts)));
-        }
-        ends.push(features(if_long(long, "each feature of the core alone")));
-        if if_long(long, "the core without alloc on bare targets") {
-            ends.push(no_alloc());
-        }
-    }
+    // With the flags of the tests, no crate is compiled again.
+    ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
+    ends.push(c_library::lints(true).and_then(|mut clippy| quietly("lints of the library for C", &mut clippy)));
+    ends.push(deny::licences());
+    ends.push(types());
+    ends.push(python::check());
+    ends.push(workflows::check());
+    shell::all_of(ends)
+}
+
+/// Runs the lints of a quick run, and those for which it has no time.
+///
+/// # Errors
+/// The steps that failed. Their output has been shown.
+pub fn run_all() -> Result<()> {
+    let mut docs = build::workspace(&["doc", "--no-deps"], false);
+    let log_reader = ["clippy", "--locked", "--package", "agent-log", "--", "-D", "warnings"];
+    let quiet_library = "lints of the library for C without log lines";
+    shell::all_of(vec![
+        format(),
+        run_on_host(false),
+        quietly("docs", docs.env("RUSTDOCFLAGS", "-D warnings")),
+        quietly("lints of the reader of boards' logs", &mut cargo(&log_reader)),
+        c_library::lints(false).and_then(|mut clippy| quietly(quiet_library, &mut clippy)),
+        firmware::check_untested(true),
+    ])
+}
+
+/// Checks the core with the features and on the processors of boards.
+///
+/// # Errors
+/// The steps that failed. Their output has been shown.
+pub fn check_core_features() -> Result<()> {
+    // Boards have fewer features. Gossip and the catalog must not depend on the others.
+    let small =
+        ["test", "--package", "agent-core", "--lib", "--locked", "--no-default-features", "--features", "names"];
+    let parts = ["--quiet", "--", "pool::tests::life", "pool::tests::hostile", "local::tests"];
+    let tests = quietly("tests of the core as small boards have it", cargo(&small).args(parts));
+    shell::all_of(vec![tests, features(true), no_alloc()])
 }
 
 pub(super) fn quietly(title: &str, command: &mut Command) -> Result<()> {
@@ -121,20 +122,6 @@ pub(super) fn install(tool: &str) -> Result<()> {
     install.args(["--config", r#"profile.dev.package."*".opt-level=0"#]);
     install.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_TARGET_DIR", shell::root().join("target/tools"));
     quietly(&format!("cargo-{tool}, once"), &mut install)
-}
-
-/// Checks licences and sources of all dependencies, also those of the boards, against deny.toml.
-fn licences() -> Result<()> {
-    install("deny")?;
-    let check = ["deny", "--workspace", "--locked", "check", "bans", "licenses", "sources"];
-    quietly("licences", &mut cargo(&check))?;
-    for (board, manifest) in firmware::manifests().chain([("the library for C", c_library::manifest())]) {
-        // cargo-deny finds deny.toml in a folder above the manifest.
-        let mut check = cargo(&["deny", "--locked", "--manifest-path"]);
-        check.arg(manifest).args(["check", "bans", "licenses", "sources"]);
-        quietly(&format!("licences of {board}"), &mut check)?;
-    }
-    Ok(())
 }
 
 /// Checks the types in the comments of the web UI's scripts, if npm is installed, which downloads the type checker.

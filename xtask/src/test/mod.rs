@@ -7,10 +7,14 @@
 //!                           tests of each crate ──┴─> lints, docs, … ───────┘   for themselves
 //!                                                     (low priority: the tests mostly wait)
 //! ```
+//!
+//! That is a quick run. [`long`] has the runs at full length.
 
 mod areas;
 mod build;
+pub mod deny;
 mod lints;
+pub mod long;
 mod programs;
 mod python;
 mod semver;
@@ -23,18 +27,17 @@ use std::{
     process::Command,
     sync::{OnceLock, mpsc},
     thread,
+    time::{Duration, Instant},
 };
 
 use areas::{Area, Module};
+use lexopt::prelude::*;
+use long::LongTest;
 
 use crate::{
     firmware, packages, peers,
     shell::{self, Background, Result},
-    sim,
 };
-
-/// How many groups of servers `--long` simulates.
-const LONG_SEEDS: u64 = 10_000;
 
 /// What the test programs need to know.
 struct Setting {
@@ -44,6 +47,32 @@ struct Setting {
     xtask: PathBuf,
     /// Whether everything runs at full length.
     long: bool,
+    /// When the time that the user has given is over.
+    deadline: Option<Instant>,
+}
+
+impl Setting {
+    /// Installs what the tests of `areas` need, and returns the setting of a quick run.
+    fn install(areas: &[Area], starts_agents: bool) -> Result<Setting> {
+        if starts_agents {
+            packages::ensure(&[packages::DIG, packages::KDIG, packages::DNSMASQ, packages::UNBOUND, packages::IP])?;
+            packages::ensure(&[packages::SYSTEMD])?;
+            packages::ensure(&packages::CHROMIUM)?;
+            packages::ensure(&packages::MOSQUITTO)?;
+            packages::ensure(&packages::CHECKS)?;
+            packages::ensure(&packages::APPRISE)?;
+        }
+        if areas.contains(&Area::Boards) {
+            packages::ensure(&packages::C_TESTS)?;
+            packages::ensure(&[packages::NFT])?;
+        }
+        if areas.contains(&Area::Boards) || areas.contains(&Area::Lints) {
+            firmware::install()?;
+        }
+        let peers = if starts_agents { peers::install()? } else { PathBuf::new() };
+        let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+        Ok(Setting { peers, xtask, long: false, deadline: None })
+    }
 }
 
 /// Runs the task.
@@ -51,85 +80,86 @@ struct Setting {
 /// # Errors
 /// What failed. Everything else has been run all the same.
 pub fn run(args: &mut lexopt::Parser) -> Result<()> {
-    let mut long = false;
-    let mut areas = Vec::new();
-    let mut modules = Vec::new();
+    let mut is_long = false;
+    let mut due_minutes = None;
+    let mut jobs = None;
+    let mut names = Vec::new();
     while let Some(arg) = args.next()? {
         match arg {
-            lexopt::Arg::Long("long") => long = true,
-            lexopt::Arg::Value(name) => match Module::find(&name.to_string_lossy()) {
-                Some(module) => modules.push(module),
-                None => areas.push(Area::find(&name.to_string_lossy())?),
-            },
+            Long("long") => is_long = true,
+            Long("due") => due_minutes = Some(positive_number(args, "--due needs a number of minutes, such as 90")?),
+            Long("jobs") => jobs = Some(positive_number(args, "--jobs needs a number of tests, such as 2")?),
+            Value(name) => names.push(name.string()?),
             other => return Err(other.unexpected().into()),
         }
     }
-    if let Some(module) = modules.iter().find(|module| module.long && !long) {
-        return Err(format!("{} is a long test: add --long", module.name).into());
-    }
-    if areas.is_empty() && modules.is_empty() {
-        areas = Area::ALL.to_vec();
-        shell::disable_incremental();
-    }
-    let is_included = |module: &&Module| !module.long || skipped::if_long(long, &format!("tests: {}", module.name));
-    modules.extend(areas.iter().flat_map(|area| area.modules()).filter(is_included));
-    modules.sort_by_key(|module| module.name);
-    modules.dedup();
-    let ended = run_areas(&areas, &modules, long);
+    let at_once = usize::from(jobs.unwrap_or(1));
+    let ended = match due_minutes {
+        Some(minutes) => long::run_due(LongTest::named(&names)?, at_once, Duration::from_mins(minutes.into())),
+        None if is_long => long::run_all(LongTest::named(&names)?, at_once),
+        None if jobs.is_some() => return Err("--jobs is only for --long and --due".into()),
+        None => {
+            let (areas, modules) = choose_quick(&names)?;
+            run_quick(&areas, &modules)
+        }
+    };
     shell::print_times();
     skipped::print();
     programs::print_counts();
     ended
 }
 
-fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<()> {
-    let has = |area: Area| areas.contains(&area);
-    if has(Area::Lints) {
+fn positive_number(args: &mut lexopt::Parser, message: &str) -> Result<u16> {
+    let number = args.value().ok().and_then(|value| value.parse().ok());
+    number.filter(|&number| number > 0).ok_or_else(|| message.into())
+}
+
+/// The areas and the modules of a quick run. Without names, it has all.
+fn choose_quick(names: &[String]) -> Result<(Vec<Area>, Vec<&'static Module>)> {
+    let mut areas = Vec::new();
+    let mut modules = Vec::new();
+    for name in names {
+        match Module::find(name) {
+            Some(module) if !module.long => modules.push(module),
+            _ if LongTest::find(name).is_some() => return Err(format!("{name} is a long test: add --long").into()),
+            _ => areas.push(Area::find(name)?),
+        }
+    }
+    if names.is_empty() {
+        areas = Area::ALL.to_vec();
+        shell::disable_incremental();
+    }
+    for module in areas.iter().flat_map(|area| area.modules()) {
+        if module.long {
+            skipped::only_long(format!("tests: {}", module.name));
+        } else {
+            modules.push(module);
+        }
+    }
+    for step in long::steps::STEPS.iter().filter(|step| areas.contains(&step.area)) {
+        skipped::only_long(format!("{}: {}", step.name, step.about));
+    }
+    modules.sort_by_key(|module| module.name);
+    modules.dedup();
+    Ok((areas, modules))
+}
+
+fn run_quick(areas: &[Area], modules: &[&'static Module]) -> Result<()> {
+    if areas.contains(&Area::Lints) {
         lints::format()?;
     }
     let across = !modules.is_empty();
-    let runs = |area: Area| modules.iter().any(|module| module.area == area);
-    if across {
-        packages::ensure(&[packages::DIG, packages::KDIG, packages::DNSMASQ, packages::UNBOUND, packages::IP])?;
-        packages::ensure(&[packages::SYSTEMD])?;
-        packages::ensure(&packages::CHROMIUM)?;
-        packages::ensure(&packages::MOSQUITTO)?;
-        packages::ensure(&packages::CHECKS)?;
-        packages::ensure(&packages::APPRISE)?;
-    }
-    if long && runs(Area::Cli) {
-        packages::ensure(&[packages::CADDY])?;
-        packages::ensure(&packages::PATRONI)?;
-        packages::ensure(&packages::PACKAGES)?;
-    }
-    if long && (runs(Area::Servers) || runs(Area::Boards)) {
-        packages::ensure(&[packages::ALERTMANAGER])?;
-    }
-    if long && runs(Area::Boards) {
-        packages::ensure(&packages::WINE)?;
-        packages::ensure(&packages::C_FIRMWARE)?;
-        packages::ensure(&[packages::HAPROXY])?;
-    }
-    if runs(Area::Boards) {
-        packages::ensure(&packages::C_TESTS)?;
-        packages::ensure(&[packages::NFT])?;
-    }
-    if runs(Area::Boards) || has(Area::Lints) {
-        firmware::install()?;
-    }
-    let peers = if across { peers::install()? } else { PathBuf::new() };
-    let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-    let setting = Setting { peers, xtask, long };
+    let touched: Vec<Area> = areas.iter().copied().chain(modules.iter().map(|module| module.area)).collect();
+    let setting = Setting::install(&touched, across)?;
 
-    let firmware = if runs(Area::Boards) {
+    let firmware = if touched.contains(&Area::Boards) {
         // This can run beside the next build: it has target folders of its own, and mostly uses only one processor, for
         // the linker.
-        let which = if long { "--all" } else { "--tested" };
-        Some(Background::start("firmware", Command::new(&setting.xtask).args(["firmware", "build", which]))?)
+        Some(Background::start("firmware", Command::new(&setting.xtask).args(["firmware", "build", "--tested"]))?)
     } else {
         None
     };
-    let programs = match build::build(areas, modules) {
+    let programs = match build::build(areas, modules, false) {
         Ok(programs) => programs,
         // Wait for the firmware too, so that nothing goes on in the background.
         Err(error) => return firmware.map_or(Ok(()), Background::finish).and(Err(error)),
@@ -142,7 +172,7 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
         let lints = scope.spawn(move || {
             // Cargo runs only one build at a time in a folder, and the tests wait for the helpers. So the lints that
             // use the same folder start after they are built. `recv` returns when `built` is dropped.
-            lints::run(areas, long, firmware_built, || {
+            lints::run(areas, firmware_built, || {
                 let _ = wait_for_build.recv();
             })
         });
@@ -160,19 +190,10 @@ fn run_areas(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
         ends.push(lints.join().unwrap_or_else(|_| Err("the lints have panicked".into())));
     });
     ends.push(programs::run_alone(&programs, &setting));
-    if has(Area::Servers) && skipped::if_long(long, "10,000 simulated groups of servers") {
-        // The unit tests have already simulated servers for some seconds. This many seeds need an optimised build.
-        ends.push(sim::servers(1, LONG_SEEDS));
-    }
-    if has(Area::Boards) && skipped::if_long(long, "1,000 simulated rollouts") {
-        ends.push(sim::rollouts(1, sim::SEEDS));
-    }
-    if has(Area::Boards) {
+    if areas.contains(&Area::Boards) {
         // This comes after the tests, which have measured the stack.
-        let each = skipped::if_long(long, "all firmware, and its size with each feature");
-        ends.push(if each { firmware::measure_with_each_feature(false) } else { firmware::measure_tested() });
-        ends.push(programs::print_figures(&shell::root().join("target/figures")));
+        ends.push(firmware::measure_tested());
+        ends.push(programs::print_figures());
     }
-    let problems: Vec<String> = ends.into_iter().filter_map(|end| Some(end.err()?.to_string())).collect();
-    if problems.is_empty() { Ok(()) } else { Err(problems.join("\n").into()) }
+    shell::all_of(ends)
 }

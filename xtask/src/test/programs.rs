@@ -1,10 +1,9 @@
 //! Runs test programs at the same time, because they mostly wait.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     os::unix::process::CommandExt as _,
-    path::Path,
     process::{Child, Command, ExitStatus, Stdio},
     sync::{Condvar, Mutex},
     thread,
@@ -78,11 +77,10 @@ pub fn run_side_by_side<'programs>(
         queue.waiting.pop()
     };
     thread::scope(|scope| {
-        // At full length, each program needs the processors for itself.
-        for _ in 0..if setting.long { 1 } else { AT_ONCE } {
+        for _ in 0..AT_ONCE {
             scope.spawn(|| {
                 while let Some(built) = next() {
-                    if let Err(error) = run(built, setting) {
+                    if let Err(error) = run_tests(built, setting) {
                         lock(&failures).push(error.to_string());
                     }
                 }
@@ -114,7 +112,7 @@ pub fn run_side_by_side<'programs>(
 /// As [`run_side_by_side`].
 pub fn run_alone(programs: &[Built], setting: &Setting) -> Result<()> {
     let alone = programs.iter().filter(|built| built.module.is_some_and(|module| module.alone));
-    ended(Mutex::new(alone.filter_map(|built| Some(run(built, setting).err()?.to_string())).collect()))
+    ended(Mutex::new(alone.filter_map(|built| Some(run_tests(built, setting).err()?.to_string())).collect()))
 }
 
 fn ended(failures: Mutex<Vec<String>>) -> Result<()> {
@@ -122,77 +120,131 @@ fn ended(failures: Mutex<Vec<String>>) -> Result<()> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
 
-fn run(built: &Built, setting: &Setting) -> Result<()> {
-    let title = &built.title;
+/// A program with tests, ready to start.
+pub struct Program {
+    title: String,
+    command: Command,
+    /// Whether it only gets the processor time that others leave.
+    is_patient: bool,
+    /// Whether the tests that it ignores are long ones.
+    ignores_long_tests: bool,
+}
+
+impl Program {
+    /// The tests of a crate, or of a module.
+    ///
+    /// # Errors
+    /// As [`Built::command`].
+    pub fn of_tests(built: &Built, setting: &Setting) -> Result<Program> {
+        let mut command = built.command()?;
+        // The ignored tests of a long module are parts of its other tests. All others are long ones.
+        if setting.long && built.module.is_none_or(|module| !module.long) {
+            command.arg("--include-ignored");
+        }
+        let is_patient = built.module.is_some_and(Module::is_patient);
+        if is_patient {
+            command = shell::with_priority(19, &command);
+        }
+        Ok(Program { title: built.title.clone(), command, is_patient, ignores_long_tests: !setting.long })
+    }
+
+    /// A long test that is no module. It lowers the priority of its compilers itself.
+    pub fn of_step(name: &str, command: Command) -> Program {
+        Program { title: name.to_owned(), command, is_patient: true, ignores_long_tests: false }
+    }
+}
+
+/// How a program has ended, if it has not failed.
+pub enum Ended {
+    /// All of it has passed, except for these parts, which cannot run here.
+    Passed { left_out: Vec<String> },
+    /// It was ended at the deadline of the run.
+    OutOfTime,
+}
+
+fn run_tests(built: &Built, setting: &Setting) -> Result<()> {
+    run(Program::of_tests(built, setting)?, setting).map(drop)
+}
+
+/// Runs a program, with its output in `target/test-logs`.
+///
+/// # Errors
+/// When it fails or hangs. Its output has been shown.
+pub fn run(program: Program, setting: &Setting) -> Result<Ended> {
+    let Program { title, mut command, is_patient, ignores_long_tests } = program;
     let folder = shell::root().join("target/test-logs");
     let path = folder.join(format!("{}.log", title.replace(' ', "-")));
     let log =
         fs::create_dir_all(&folder).and_then(|()| File::create(&path)).and_then(|log| Ok((log.try_clone()?, log)));
     let (out, err) = log.map_err(|error| format!("{title}: cannot write {}: {error}", path.display()))?;
-    let mut command = built.command()?;
-    command.env("LICTOR_PEERS", &setting.peers).env(firmware::BUILT, &setting.xtask);
+    command.env("LICTOR_PEERS", &setting.peers).env(firmware::XTASK, &setting.xtask);
     command.env("LICTOR_PROGRAMS", shell::root().join("target/debug"));
     let notes = path.with_extension("skipped");
     let _ = fs::remove_file(&notes);
-    command.env("LICTOR_SKIPPED", &notes);
-    // The ignored tests of a long module are parts of its other tests. All others are long ones.
-    let has_parts = built.module.is_some_and(|module| module.long);
+    command.env(skipped::NOTES, &notes);
     if setting.long {
-        command.env("LICTOR_LONG", "1").args((!has_parts).then_some("--include-ignored"));
+        command.env("LICTOR_LONG", "1");
     } else {
+        command.env(firmware::BUILT, "1");
         // Property tests try the same inputs in every quick run, so that a failure has to do with the change under
         // test.
         command.env("PROPTEST_RNG_SEED", "1");
     }
-    let mut limit = if setting.long { LONGEST_LONG } else { LONGEST };
-    if built.module.is_some_and(Module::is_patient) {
-        command = shell::with_priority(19, &command);
-        limit *= PATIENCE;
-    }
+    let limit = if setting.long { LONGEST_LONG } else { LONGEST } * if is_patient { PATIENCE } else { 1 };
     let start = Instant::now();
+    let time_left = setting.deadline.map(|deadline| deadline.saturating_duration_since(start));
+    let time_left = time_left.filter(|&time| time < limit);
     // Start it in its own process group, so that everything that it has started can be ended with it.
     let child = command.stdin(Stdio::null()).stdout(out).stderr(err).process_group(0).spawn();
-    let child = child.map_err(|error| format!("{title}: cannot start {}: {error}", built.path.display()))?;
-    let status = wait(child, limit);
+    let child = child.map_err(|error| format!("{title}: cannot start {}: {error}", command.get_program().display()))?;
+    let status = wait(child, time_left.unwrap_or(limit)).map_err(|error| format!("{title}: {error}"))?;
     shell::took(&format!("tests: {title}"), start.elapsed());
     let text = String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).into_owned();
     let notes = fs::read_to_string(&notes).unwrap_or_default();
     notes.lines().for_each(|note| skipped::impossible(format!("{title}, {note}")));
-    for name in ignored(&text).filter(|_| !has_parts) {
-        skipped::if_long(false, &format!("tests: {title}, {name}"));
+    for name in ignored(&text).filter(|_| ignores_long_tests) {
+        skipped::only_long(format!("tests: {title}, {name}"));
     }
     let Results { passed, failed, skipped } = Results::of(&text, &notes);
     lock(&COUNTS).insert(title.clone(), (passed, failed));
     let seconds = start.elapsed().as_secs();
     match status {
-        Ok(status) if status.success() || (status.code() == Some(TESTS_FAILED) && failed == 0 && skipped > 0) => {
+        Some(status) if status.success() || (status.code() == Some(TESTS_FAILED) && failed == 0 && skipped > 0) => {
+            let tests = if passed + skipped > 0 { format!("{passed} tests ") } else { String::new() };
             let skipped = if skipped > 0 { format!(", {skipped} skipped") } else { String::new() };
-            eprintln!("==> {title}: {passed} tests passed in {seconds} s{skipped}");
-            Ok(())
+            eprintln!("==> {title}: {tests}passed in {seconds} s{skipped}");
+            Ok(Ended::Passed { left_out: parts_of(&notes) })
+        }
+        None if time_left.is_some() => {
+            eprintln!("==> {title}: ended after {seconds} s because the time is over, so it has not passed");
+            Ok(Ended::OutOfTime)
         }
         ended => {
-            let why = ended.map_or_else(|why| why, |status| status.to_string());
+            let hangs = || format!("still running after {} s, and ended", limit.as_secs());
+            let why = ended.map_or_else(hangs, |status| status.to_string());
             eprintln!("\n==> {title}: {failed} tests failed after {seconds} s ({why})\n{text}");
             Err(format!("{title}: {why}; its output is in {}", path.display()).into())
         }
     }
 }
 
-/// Waits for the end of a program. If it hangs, ends it and everything that it has started.
-fn wait(mut child: Child, limit: Duration) -> std::result::Result<ExitStatus, String> {
+/// The parts that these notes say were left out, each once. Their reasons may name this machine, and are dropped.
+fn parts_of(notes: &str) -> Vec<String> {
+    let parts = notes.lines().map(|note| note.split_once(": ").map_or(note, |(part, _reason)| part));
+    parts.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
+}
+
+/// Waits for the end of a program. After `limit`, ends it and everything that it has started, and returns `None`.
+fn wait(mut child: Child, limit: Duration) -> std::io::Result<Option<ExitStatus>> {
     let end = Instant::now() + limit;
-    loop {
-        match child.try_wait() {
-            Ok(Some(status)) => return Ok(status),
-            Ok(None) if Instant::now() < end => thread::sleep(Duration::from_millis(50)),
-            Ok(None) => {
-                let _ = Command::new("kill").args(["-KILL", "--", &format!("-{}", child.id())]).status();
-                let _ = child.wait();
-                return Err(format!("still running after {} s, and ended", limit.as_secs()));
-            }
-            Err(error) => return Err(error.to_string()),
+    while Instant::now() < end {
+        if let Some(status) = child.try_wait()? {
+            return Ok(Some(status));
         }
+        thread::sleep(Duration::from_millis(50));
     }
+    let _ = Command::new("kill").args(["-KILL", "--", &format!("-{}", child.id())]).status();
+    child.wait().map(|_| None)
 }
 
 /// The numbers of tests in one program.
@@ -240,7 +292,8 @@ pub fn print_counts() {
 ///
 /// # Errors
 /// When a file cannot be read.
-pub fn print_figures(folder: &Path) -> Result<()> {
+pub fn print_figures() -> Result<()> {
+    let folder = &shell::root().join("target/figures");
     let unreadable = |error: std::io::Error| format!("cannot read {}: {error}", folder.display());
     let Ok(entries) = fs::read_dir(folder) else { return Ok(()) };
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>().map_err(unreadable)?;
@@ -262,6 +315,7 @@ mod tests {
         assert_eq!(count(text), (15, 2));
         let notes = "test a: npm is not installed\nstep b: axe-core\n";
         assert_eq!(Results::of(text, notes), Results { passed: 15, failed: 1, skipped: 1 });
+        assert_eq!(parts_of(&notes.repeat(2)), ["step b", "test a"]);
         assert_eq!(ignored("test a ... ok\ntest b::c ... ignored, long\n").collect::<Vec<_>>(), ["b::c"]);
     }
 
@@ -272,7 +326,7 @@ mod tests {
         let mut child = command.spawn().unwrap();
         let mut line = String::new();
         std::io::BufRead::read_line(&mut std::io::BufReader::new(child.stdout.take().unwrap()), &mut line).unwrap();
-        assert!(wait(child, Duration::from_millis(10)).unwrap_err().contains("still running"));
+        assert_eq!(wait(child, Duration::from_millis(10)).unwrap(), None);
         let entry = format!("/proc/{}/cmdline", line.trim());
         let end = Instant::now() + Duration::from_secs(10);
         // Its parent has ended too, and the process that inherits it may take a moment to notice its end.

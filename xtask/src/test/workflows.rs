@@ -45,9 +45,16 @@ mod tests {
     #[test]
     fn every_workflow_uses_the_rust_version_of_the_workspace() {
         let image = format!("rust:{}-bookworm", env!("CARGO_PKG_RUST_VERSION"));
-        for name in ["test.yml", "release.yml"] {
-            let workflow = fs::read_to_string(shell::root().join(FOLDER).join(name)).unwrap();
-            assert!(workflow.contains(&image), "{name} does not use {image}");
+        for path in files().unwrap() {
+            assert!(fs::read_to_string(&path).unwrap().contains(&image), "{} does not use {image}", path.display());
         }
+    }
+
+    #[test]
+    fn no_release_is_built_while_a_long_test_is_due() {
+        let workflow = fs::read_to_string(shell::root().join(FOLDER).join("release.yml")).unwrap();
+        let tasks: Vec<&str> =
+            workflow.lines().filter_map(|line| Some(line.split_once("run: cargo xtask ")?.1)).collect();
+        assert_eq!(tasks, ["due", "package --all"]);
     }
 }
