@@ -43,6 +43,9 @@ jobs:
             exit 1
           fi
 
+      - name: Refuse while a long test is due
+        run: cargo xtask due
+
       - run: cargo xtask package --all
 
       - uses: actions/upload-artifact@v7

@@ -6,13 +6,19 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      long:
+        description: Run every check at full length
+        type: boolean
+        required: true
 
 permissions:
   contents: read
 
 # A new commit cancels the run of its pull request. Runs on main always finish, because they write the caches.
 concurrency:
-  group: test-${{ github.ref }}
+  group: test-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 defaults:
@@ -28,7 +34,7 @@ jobs:
         # A test in xtask/src/test/workflows.rs compares this list with `Area::ALL`.
         area: [lints, core, servers, cli, boards, peers, simulations]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.long && 360 || 90 }}
     # xtask installs packages of Debian 12 as root, and takes the real Consul and Serf from Debian's mirror.
     container:
       image: rust:1.95-bookworm
@@ -39,6 +45,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          # Long tests build earlier releases from the history.
+          fetch-depth: ${{ inputs.long && '0' || '1' }}
 
       # xtask installs all other packages and the compiler's targets. Without pip and npm, it would skip some tests.
       - name: Prepare the container
@@ -52,9 +60,9 @@ jobs:
         with:
           node-version: 20
 
-      # .ci/run installs cargo-deny, actionlint and ShellCheck with it.
+      # .ci/run installs cargo-deny, actionlint and ShellCheck with it, and long tests some of their peers.
       - name: Install micromamba
-        if: matrix.area == 'lints'
+        if: matrix.area == 'lints' || inputs.long
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -65,7 +73,7 @@ jobs:
         uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.area }}
-          save-if: ${{ github.ref == 'refs/heads/main' }}
+          save-if: ${{ github.ref == 'refs/heads/main' && !inputs.long }}
 
       - name: Cache Consul, Serf and the API clients
         if: matrix.area != 'lints' && matrix.area != 'core'
@@ -77,7 +85,8 @@ jobs:
       - name: cargo xtask test ${{ matrix.area }}
         env:
           AREA: ${{ matrix.area }}
-        run: .ci/run "$AREA"
+          LONG: ${{ inputs.long && '--long' || '' }}
+        run: .ci/run ${LONG:+"$LONG"} "$AREA"
 
       - name: Upload the logs of a failed run
         if: failure()
