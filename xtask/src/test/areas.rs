@@ -221,6 +221,11 @@ impl Module {
         }
     }
 
+    /// Whether it runs `cargo xtask package`, which replaces the files that an earlier run has packed.
+    pub fn packs(&self) -> bool {
+        ["c_archive", "package", "processors", "tutorial_package", "windows"].contains(&self.name)
+    }
+
     /// Whether it never waits and has no time limits, so that it can use the processor time that others leave.
     pub fn is_patient(&self) -> bool {
         self.area == Simulations && !self.alone || self.name == "boot_loader"
@@ -292,6 +297,17 @@ mod tests {
             let main = fs::read_to_string(root().join("tests/tests").join(area.name()).join("main.rs")).unwrap();
             let (before, _) = main.split_once(&format!("\nmod {name};")).expect(name);
             assert_eq!(before.ends_with(r#"#[cfg(feature = "long")]"#), *long, "{name}");
+        }
+    }
+
+    #[test]
+    fn it_is_known_which_modules_pack() {
+        for module in MODULES {
+            let path = root().join("tests/tests").join(module.area.name()).join(module.name);
+            let text = fs::read_to_string(path.with_extension("rs"));
+            let text = text.or_else(|_| fs::read_to_string(path.join("mod.rs"))).unwrap();
+            let packs = [r#".arg("package")"#, r#".args(["package""#].iter().any(|call| text.contains(call));
+            assert_eq!(module.packs(), packs, "{}", module.name);
         }
     }
 

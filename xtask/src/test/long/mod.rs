@@ -3,6 +3,7 @@
 //! A long test is a module of cross-crate tests at its full length, or one of the [`steps`]. Each runs in a process of
 //! its own, and is recorded as soon as it has passed, so that the whole can be run in pieces.
 
+mod queue;
 mod record;
 pub mod steps;
 
@@ -14,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use queue::Queue;
 use record::{Record, Standing};
 use steps::{STEPS, Step};
 
@@ -92,6 +94,10 @@ impl LongTest {
             LongTest::Module(module) => Some(module),
             LongTest::Step(_) => None,
         }
+    }
+
+    fn packs(self) -> bool {
+        self.module().is_some_and(Module::packs)
     }
 
     fn runs_alone(self) -> bool {
@@ -222,15 +228,19 @@ impl Run {
     }
 
     fn work_off(&self, tests: Vec<LongTest>, jobs: usize) {
-        let waiting = Mutex::new(tests.into_iter());
-        let fits = |test: &LongTest| self.setting.deadline.is_none_or(|end| Instant::now() + test.usual_time() <= end);
-        let next = || lock(&waiting).find(fits);
+        let queue = Mutex::new(Queue::new(tests));
+        let next = |ended| {
+            let time_left = self.setting.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            lock(&queue).next(ended, time_left)
+        };
         thread::scope(|scope| {
             for _ in 0..jobs {
                 scope.spawn(|| {
-                    while let Some(test) = next() {
+                    let mut current = next(None);
+                    while let Some(test) = current {
                         let ended = self.run_and_record(test);
                         lock(&self.ends).push(ended);
+                        current = next(Some(test));
                     }
                 });
             }
