@@ -291,13 +291,14 @@ impl Agent<'_> {
             self.watch.end_pause(now);
         }
         let changed = self.session.index();
-        if changed & CHANGED_NODE != 0 {
+        let is_set = |bit: u8| changed & u64::from(bit) != 0;
+        if is_set(CHANGED_NODE) {
             self.sync.on_command(now);
         }
-        if changed & CHANGED_REQUEST != 0 {
+        if is_set(CHANGED_REQUEST) {
             self.on_wake_up();
         }
-        self.watch.on_changed(now, CHANGED_KEYS.map(|bit| changed & bit != 0));
+        self.watch.on_changed(now, CHANGED_KEYS.map(is_set));
     }
 
     fn try_next_seed(&mut self, now: Instant, problem: SyncProblem) {

@@ -3,7 +3,7 @@
 //! The leader keeps its record of such a board in the check `serfHealth`, because the board's own sync replaces the node
 //! metadata. The type and the notes of that check are a stored format, which only this file reads and writes.
 
-use std::{net::IpAddr, ops::RangeInclusive};
+use std::net::IpAddr;
 
 use agent_base::{
     listed::{CheckView, NodeView},
@@ -11,14 +11,18 @@ use agent_base::{
     name_case::fold,
     text::hex,
 };
+use agent_core::agent::HEARTBEAT_SECS;
 use serde::Serialize;
 
 use crate::{Finding, ProblemKind, reported};
 
-/// The heartbeat intervals that a board may have, in seconds.
-pub const INTERVALS: RangeInclusive<u32> = 10..=900;
 /// The type of the check.
 const TYPE: &str = "remote";
+
+/// Whether a board may have a heartbeat interval of so many seconds.
+pub fn is_valid_interval(seconds: u32) -> bool {
+    u16::try_from(seconds).is_ok_and(|seconds| HEARTBEAT_SECS.contains(&seconds))
+}
 
 /// Returns the key whose value is the node ID of a remote board that has left. This is a stored format.
 pub fn id_key(node: &str) -> String {
@@ -81,7 +85,7 @@ impl Remote {
         }
         let field = |wanted: &str| reported(check.notes()).find_map(|(name, value)| (name == wanted).then_some(value));
         Some(Remote {
-            interval: field("interval")?.strip_suffix('s')?.parse().ok().filter(|it| INTERVALS.contains(it))?,
+            interval: field("interval")?.strip_suffix('s')?.parse().ok().filter(|it| is_valid_interval(*it))?,
             version: field("version")?.to_owned(),
             source: field("source")?.parse().ok()?,
         })
@@ -89,7 +93,7 @@ impl Remote {
 
     /// Returns the warning for a board that loses one connection after the other.
     pub fn forgotten(&self, node: &str) -> Finding {
-        let advice = match self.interval > *INTERVALS.start() {
+        let advice = match self.interval > u32::from(*HEARTBEAT_SECS.start()) {
             true => "Provision it with a shorter -heartbeat, or raise that idle timeout",
             false => "Raise that idle timeout",
         };

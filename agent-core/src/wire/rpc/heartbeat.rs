@@ -12,11 +12,11 @@ use crate::{
 /// A msgpack nil. It makes the server reply at once to a heartbeat that it holds.
 pub(crate) const INTERRUPT: u8 = 0xc0;
 /// The bit of `Changed` in the reply that requests a full sync.
-pub(crate) const CHANGED_NODE: u64 = 1;
+pub const CHANGED_NODE: u8 = 1;
 /// The bits of `Changed` for the two watched keys.
-pub(crate) const CHANGED_KEYS: [u64; 2] = [2, 4];
+pub const CHANGED_KEYS: [u8; 2] = [2, 4];
 /// The bit of `Changed` that says that the leader has a request for the board.
-pub(crate) const CHANGED_REQUEST: u64 = 8;
+pub const CHANGED_REQUEST: u8 = 8;
 
 /// The arguments.
 pub(crate) struct Heartbeat<'a> {

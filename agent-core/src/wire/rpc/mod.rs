@@ -15,7 +15,7 @@
 pub mod control;
 mod digest;
 pub mod fields;
-pub(crate) mod heartbeat;
+pub mod heartbeat;
 mod reply;
 pub mod request;
 mod text;

@@ -9,7 +9,7 @@ use agent_base::{
     metrics::Count,
     msgpack, rpc_header,
 };
-use agent_core::wire::channel::Keys;
+use agent_core::wire::{channel::Keys, rpc::heartbeat::CHANGED_REQUEST};
 use agent_rpc::{
     Reply,
     exchange::{Exchange, MESSAGE_IDLE_TIMEOUT},
@@ -33,7 +33,7 @@ use crate::{
     remote::{
         batch,
         deadlines::MARGIN,
-        messages::{Forwarded, HeartbeatReply, REQUEST_WAITS},
+        messages::{Forwarded, HeartbeatReply},
     },
     server::{CallError, Server},
 };
@@ -175,7 +175,7 @@ impl<'a> Connection<'a> {
         let changed = tokio::select! {
             biased;
             // The next heartbeat finds the other news again.
-            () = wake_ups.next() => u8::from(hold.receipt.sync) | REQUEST_WAITS,
+            () = wake_ups.next() => hold.changed_node() | CHANGED_REQUEST,
             changed = hold.changed(self.server) => changed,
             // The next read finds the nil, the end or the error again.
             _ = self.exchange.begins() => 0,

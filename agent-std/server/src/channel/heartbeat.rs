@@ -3,7 +3,10 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use agent_base::{msgpack, name_case::fold};
-use agent_core::wire::rpc::fields;
+use agent_core::wire::rpc::{
+    fields,
+    heartbeat::{CHANGED_KEYS, CHANGED_NODE},
+};
 use agent_rpc::authorizer::{Access, Resource};
 use agent_store::state::{Interest, State, Topic};
 use tokio::time::{Instant, timeout_at};
@@ -76,7 +79,7 @@ impl Hold<'_> {
             let mut watch = server.store().watch(self.interests());
             {
                 let state = server.store().state();
-                let changed = u8::from(self.receipt.sync) | self.changed_keys(server, &state);
+                let changed = self.changed_node() | self.changed_keys(server, &state);
                 // Only the board's next heartbeat may repair the node: this connection may be dead.
                 let is_outdated = live_index(&state, node) != Some(self.receipt.check)
                     || state.restored_index() != self.restored_index;
@@ -90,9 +93,14 @@ impl Hold<'_> {
         }
     }
 
+    /// The bit that requests a full sync, if the leader wants one.
+    pub fn changed_node(&self) -> u8 {
+        if self.receipt.sync { CHANGED_NODE } else { 0 }
+    }
+
     /// The keys in use, each with its bit.
     fn keys(&self) -> impl Iterator<Item = (&WatchedKey, u8)> {
-        self.forwarded.heartbeat.keys.iter().zip([2, 4]).filter(|(watched, _)| !watched.key.is_empty())
+        self.forwarded.heartbeat.keys.iter().zip(CHANGED_KEYS).filter(|(watched, _)| !watched.key.is_empty())
     }
 
     fn interests(&self) -> Vec<Interest> {

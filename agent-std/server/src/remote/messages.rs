@@ -3,8 +3,8 @@
 use std::{net::IpAddr, sync::Arc};
 
 use agent_base::{model::is_zero, text::is_uuid};
-use agent_core::wire::channel::KEY_ID;
-use agent_health::remote::INTERVALS;
+use agent_core::wire::{channel::KEY_ID, rpc::heartbeat::CHANGED_KEYS};
+use agent_health::remote::is_valid_interval;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of heartbeats in one call to the leader, and of boards that are marked critical together. Raft writes
@@ -15,10 +15,7 @@ const MAX_NAME: usize = 512;
 /// Maximum length of a version or a problem, in bytes.
 const MAX_WORD: usize = 32;
 /// A board watches the key of its application, and its order for OTA updates.
-const MAX_KEYS: usize = 2;
-
-/// The bit of [`HeartbeatReply::changed`] that makes a board fetch an operator's request.
-pub const REQUEST_WAITS: u8 = 8;
+const MAX_KEYS: usize = CHANGED_KEYS.len();
 
 /// The arguments of `Board.Heartbeat`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,7 +52,7 @@ pub struct WatchedKey {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HeartbeatReply {
-    /// Bit 0 asks for a full sync. The next two stand for the keys, and then comes [`REQUEST_WAITS`].
+    /// The bits of [`agent_core::wire::rpc::heartbeat`].
     #[serde(skip_serializing_if = "is_zero")]
     pub changed: u8,
 }
@@ -132,7 +129,7 @@ impl Heartbeat {
             ("Node", (1..=MAX_NAME).contains(&self.node.len()) && !self.node.chars().any(char::is_control)),
             ("ID", is_uuid(&self.id)),
             ("Address", self.address.parse::<IpAddr>().is_ok()),
-            ("Interval", INTERVALS.contains(&self.interval)),
+            ("Interval", is_valid_interval(self.interval)),
             ("Version", is_word(&self.version)),
             ("Problem", is_word(&self.problem)),
             ("Keys", self.keys.len() <= MAX_KEYS && self.keys.iter().all(|it| it.key.len() <= MAX_NAME)),
