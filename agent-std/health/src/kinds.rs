@@ -16,7 +16,7 @@ use crate::{
     Awaited, Counts, Item,
     device::{DEVICE, MQTT, UDP},
     registration::UNREGISTERED,
-    remote::Remote,
+    remote::RemoteRecord,
 };
 
 /// The service that the leader registers for each server.
@@ -48,7 +48,7 @@ impl NodeKind {
     pub fn of(node: &NodeView<'_>) -> Self {
         let meta = |key: &str| node.meta.and_then(|meta| meta.get(key)).map(String::as_str);
         let liveness = node.checks.iter().copied().find(|check| check.id() == SERF_HEALTH);
-        if liveness.is_some_and(|check| Remote::of(check).is_some() || Awaited::of(check).is_some()) {
+        if liveness.is_some_and(|check| RemoteRecord::of(check).is_some() || Awaited::of(check).is_some()) {
             return NodeKind::Board;
         }
         if node.services.iter().any(|service| service.name() == SERVER_SERVICE) {

@@ -63,7 +63,7 @@ pub fn refused(count: usize, is_minimum: bool) -> Finding {
 /// The leader's record of a remote board.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Remote {
+pub struct RemoteRecord {
     /// Seconds between two heartbeats.
     pub interval: u32,
     /// The version of Lictor in its firmware: one word.
@@ -72,10 +72,10 @@ pub struct Remote {
     pub source: IpAddr,
 }
 
-impl Remote {
+impl RemoteRecord {
     /// Reads the record of a node. `None`: it is not a remote board.
     pub fn of_node(node: &NodeView<'_>) -> Option<Self> {
-        node.checks.iter().copied().find_map(Remote::of)
+        node.checks.iter().copied().find_map(RemoteRecord::of)
     }
 
     /// Reads the record in a check. Later versions may add words.
@@ -84,7 +84,7 @@ impl Remote {
             return None;
         }
         let field = |wanted: &str| reported(check.notes()).find_map(|(name, value)| (name == wanted).then_some(value));
-        Some(Remote {
+        Some(RemoteRecord {
             interval: field("interval")?.strip_suffix('s')?.parse().ok().filter(|it| is_valid_interval(*it))?,
             version: field("version")?.to_owned(),
             source: field("source")?.parse().ok()?,
@@ -107,7 +107,7 @@ impl Remote {
 
     /// Adds the record to a check `serfHealth`.
     pub fn add_to(&self, check: HealthCheck) -> HealthCheck {
-        let Remote { interval, version, source } = self;
+        let RemoteRecord { interval, version, source } = self;
         let notes = format!("interval={interval}s version={version} source={source}");
         HealthCheck { kind: TYPE.into(), notes, ..check }
     }
@@ -123,8 +123,8 @@ mod tests {
 
     #[test]
     fn the_stored_record_is_read_and_written() {
-        let read = |text: &str| Remote::of(&serde_json::from_str::<HealthCheck>(text).unwrap());
-        let remote = Remote { interval: 30, version: "0.2.0".into(), source: [203, 0, 113, 7].into() };
+        let read = |text: &str| RemoteRecord::of(&serde_json::from_str::<HealthCheck>(text).unwrap());
+        let remote = RemoteRecord { interval: 30, version: "0.2.0".into(), source: [203, 0, 113, 7].into() };
         let check = remote.add_to(HealthCheck { check_id: SERF_HEALTH.into(), ..<_>::default() });
         assert_eq!(check, serde_json::from_str(STORED).unwrap());
         assert_eq!(read(STORED), Some(remote.clone()));

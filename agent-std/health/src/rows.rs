@@ -22,7 +22,7 @@ use super::{
     places,
     progress::{Progress, rollouts},
     registration::UNREGISTERED,
-    remote::Remote,
+    remote::RemoteRecord,
     restarts::{Start, with_reason},
     search::{Field, Search, Searched},
 };
@@ -452,7 +452,7 @@ enum More<'a> {
         start: &'a str,
         report: BTreeMap<&'a str, &'a str>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        remote: Option<Remote>,
+        remote: Option<RemoteRecord>,
     },
     Device(device::Row<'a>),
     #[serde(rename_all = "PascalCase")]
@@ -617,7 +617,7 @@ impl<'a> Item<'a> {
                     update: meta(UPDATE),
                     start: Start::of(node).map_or("", |start| start.id),
                     report,
-                    remote: Remote::of_node(node),
+                    remote: RemoteRecord::of_node(node),
                 }
             }
             Some(node) if kind == ListingKind::Devices => More::Device(device::Row::new(node)),

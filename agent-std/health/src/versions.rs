@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use agent_base::{feature::Feature, peer::Peer};
 use serde::{Deserialize, Serialize};
 
-use crate::{Item, remote::Remote};
+use crate::{Item, remote::RemoteRecord};
 
 /// The features that can only be used if all servers have them.
 const NEED_ALL_SERVERS: [Feature; 6] = [
@@ -77,7 +77,7 @@ impl NodesByVersion {
     pub(crate) fn of_remote_boards(nodes: &[Item<'_>]) -> Self {
         let mut boards = NodesByVersion::default();
         for node in nodes.iter().filter(|node| !node.failed) {
-            if let Some(remote) = node.node.and_then(|node| Remote::of_node(node)) {
+            if let Some(remote) = node.node.and_then(|node| RemoteRecord::of_node(node)) {
                 boards.add(node.name, Peer::remote_board(&remote.version));
             }
         }

@@ -26,7 +26,7 @@ use agent_base::{
 use agent_core::wire::channel::KEY_ID;
 use agent_health::{
     Finding,
-    remote::{self, Remote},
+    remote::{self, RemoteRecord},
 };
 use agent_rpc::Rpc;
 use agent_store::state::{CheckRecord, NodeEntry, Nodes, State};
@@ -111,13 +111,13 @@ pub fn is_remote(state: &State, name: &str) -> bool {
 }
 
 /// Returns the check `serfHealth` of a remote board, and the record in it.
-pub(crate) fn record(entry: &NodeEntry) -> Option<(&CheckRecord, Remote)> {
+pub(crate) fn record(entry: &NodeEntry) -> Option<(&CheckRecord, RemoteRecord)> {
     let check: &CheckRecord = entry.checks.get(SERF_HEALTH)?;
-    Some((check, Remote::of(check)?))
+    Some((check, RemoteRecord::of(check)?))
 }
 
 /// Like [`record`], unless the board is critical.
-pub(crate) fn live_record(entry: &NodeEntry) -> Option<(&CheckRecord, Remote)> {
+pub(crate) fn live_record(entry: &NodeEntry) -> Option<(&CheckRecord, RemoteRecord)> {
     record(entry).filter(|(check, _)| check.status() != CRITICAL)
 }
 

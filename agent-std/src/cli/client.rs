@@ -18,11 +18,11 @@ use hyper::Method;
 use indicatif::ProgressBar;
 use serde::de::DeserializeOwned;
 
-use super::{context::Context, flags, hints::FailedRequest, remote::Remote, setup::server::Server};
+use super::{context::Context, flags, hints::FailedRequest, http_agent::HttpAgent, setup::server::Server};
 
 /// A configured client.
 pub struct Client {
-    remote: Remote,
+    remote: HttpAgent,
     runtime: tokio::runtime::Runtime,
     progress: ProgressBar,
     /// The time limit of each request.
@@ -147,7 +147,7 @@ impl Client {
             .build()
             .map_err(|error| format!("cannot start: {error}"))?;
         Ok(Client {
-            remote: Remote { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common },
+            remote: HttpAgent { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common },
             runtime,
             progress: ProgressBar::hidden(),
             timeout: None,
@@ -169,7 +169,7 @@ impl Client {
 
     /// Returns the same agent for a proxy, which keeps its connections open.
     pub(super) fn into_agent(self) -> RemoteAgent {
-        let Remote { endpoint, token, basic_auth, .. } = self.remote;
+        let HttpAgent { endpoint, token, basic_auth, .. } = self.remote;
         RemoteAgent::new(endpoint, token, basic_auth)
     }
 
@@ -262,8 +262,8 @@ impl Client {
     }
 
     /// Runs a job that waits for several things at the same time. It runs on this client's thread, and sends its
-    /// requests through the [`Remote`].
-    pub(super) fn run<T>(&self, job: impl AsyncFnOnce(&Remote) -> T) -> T {
+    /// requests through the [`HttpAgent`].
+    pub(super) fn run<T>(&self, job: impl AsyncFnOnce(&HttpAgent) -> T) -> T {
         self.runtime.block_on(job(&self.remote))
     }
 }

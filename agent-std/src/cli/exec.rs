@@ -22,8 +22,8 @@ use super::{
     client::{Client, ClientError},
     context::{Context, Failure, Outcome},
     flags,
+    http_agent::{HttpAgent, index_of, succeeded},
     members::first_words,
-    remote::{Remote, index_of, succeeded},
     session::{Session, TTL},
 };
 
@@ -158,7 +158,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 /// Returns a live server of the datacenter that receives the requests.
-async fn a_server(remote: &Remote) -> Result<String, String> {
+async fn a_server(remote: &HttpAgent) -> Result<String, String> {
     let answer = remote.get("/v1/health/service/consul", &[("passing", "1")]).await;
     let body = answer.and_then(succeeded).map_err(|error| error.to_string())?;
     let servers: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
@@ -166,7 +166,7 @@ async fn a_server(remote: &Remote) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-async fn carry_out(context: &mut Context<'_>, job: &Job, remote: &Remote, session: &str, folder: &str) -> Outcome {
+async fn carry_out(context: &mut Context<'_>, job: &Job, remote: &HttpAgent, session: &str, folder: &str) -> Outcome {
     let note = |context: &mut Context<'_>, text: String| {
         if job.verbose {
             context.say(&text);
@@ -200,7 +200,7 @@ async fn carry_out(context: &mut Context<'_>, job: &Job, remote: &Remote, sessio
 async fn results(
     context: &mut Context<'_>,
     job: &Job,
-    remote: &Remote,
+    remote: &HttpAgent,
     folder: &str,
 ) -> Result<BTreeMap<String, Option<i64>>, Failure> {
     let failed = |error: ClientError| Failure::Text(format!("Failed to list results: {error}"));

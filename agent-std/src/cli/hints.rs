@@ -18,7 +18,7 @@ use serde::Deserialize;
 use super::{
     Spec, commands,
     context::{Context, Failure},
-    remote::Remote,
+    http_agent::HttpAgent,
     setup::server::Server,
 };
 
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A request that the agent refused or did not answer.
 #[derive(Clone)]
 pub struct FailedRequest {
-    pub(super) remote: Remote,
+    pub(super) remote: HttpAgent,
     pub method: Method,
     pub path: String,
     /// 0 if there was no answer.
@@ -199,7 +199,7 @@ struct Member {
 }
 
 /// Says how many servers the cluster has, and what to check. Asks the agent, which knows that without a leader.
-fn missing_leader(remote: &Remote) -> String {
+fn missing_leader(remote: &HttpAgent) -> String {
     let members = async {
         let answer = tokio::time::timeout(TIMEOUT, remote.get("/v1/agent/members", &[])).await.ok()?.ok()?;
         serde_json::from_slice::<Vec<Member>>(answer.body()).ok()

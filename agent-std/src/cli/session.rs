@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use super::{client::ClientError, remote::Remote};
+use super::{client::ClientError, http_agent::HttpAgent};
 
 /// Time after which a session expires if it is not renewed, in Consul's format.
 pub(super) const TTL: &str = "15s";
@@ -17,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A session. If this value is dropped, the session is no longer renewed and expires.
 pub(super) struct Session {
-    remote: Remote,
+    remote: HttpAgent,
     id: String,
     renewal: JoinHandle<()>,
 }
@@ -33,7 +33,7 @@ impl Session {
     ///
     /// # Errors
     /// The agent has refused the request, or there is no answer.
-    pub async fn create(remote: &Remote, definition: Value) -> Result<Self, ClientError> {
+    pub async fn create(remote: &HttpAgent, definition: Value) -> Result<Self, ClientError> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Created {
@@ -61,7 +61,7 @@ impl Session {
     }
 }
 
-async fn renew(remote: Remote, id: String) {
+async fn renew(remote: HttpAgent, id: String) {
     let path = format!("/v1/session/renew/{id}");
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;

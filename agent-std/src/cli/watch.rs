@@ -25,7 +25,7 @@ use super::{
     client::Client,
     context::{Context, Failure, Outcome},
     flags,
-    remote::{Remote, index_of, succeeded},
+    http_agent::{HttpAgent, index_of, succeeded},
 };
 
 pub(super) const SPEC: Spec = Spec {
@@ -220,7 +220,7 @@ fn report(sentence: &str) {
     eprintln!("{now} [ERROR] watch.watch: {sentence}");
 }
 
-impl Source for Remote {
+impl Source for HttpAgent {
     async fn ask(&self, plan: &Plan, index: u64) -> Result<IndexedJson, String> {
         let text = index.to_string();
         // Without an index, the answer comes at once.

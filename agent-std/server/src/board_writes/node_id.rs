@@ -11,7 +11,7 @@ use agent_base::{
 use agent_core::wire::crc;
 use agent_health::{
     Awaited,
-    remote::{Remote, id_key},
+    remote::{RemoteRecord, id_key},
 };
 use agent_rpc::RpcError;
 use agent_store::state::{State, command::Command};
@@ -31,7 +31,7 @@ pub(crate) fn check(state: &State, node: &str, id: &str) -> Result<(), RpcError>
 /// Whether the node is that of a gossip member. It gets its ID from gossip, where any member can claim any ID.
 pub(crate) fn is_from_gossip(state: &State, node: &str, members: &[MemberInfo]) -> bool {
     let check = state.node(node).and_then(|entry| entry.checks.get(SERF_HEALTH));
-    check.is_some_and(|check| Remote::of(&**check).is_none() && Awaited::of(&**check).is_none())
+    check.is_some_and(|check| RemoteRecord::of(&**check).is_none() && Awaited::of(&**check).is_none())
         && members.iter().any(|member| same(&member.name, node))
 }
 

@@ -10,7 +10,7 @@ use agent_base::{
 use agent_health::{
     NodeKind,
     registration::{self, UNREGISTERED},
-    remote::Remote,
+    remote::RemoteRecord,
 };
 use agent_rpc::{RpcError, acl::NOT_FOUND, authorizer::Authorizer};
 use agent_store::state::{NodeEntry, State, command::Command};
@@ -141,7 +141,7 @@ fn decide(server: &Server, forwarded: &Forwarded) -> Result<(Receipt, Option<Com
         _ if !may_write(false) => return Err(RpcError::endpoint("rate limit exceeded: the node changes too often")),
         _ => log::info!(target: LOG, "remote board connected, marking health alive: node={node} from={source}"),
     }
-    let remote = Remote { interval: *interval, version: heartbeat.version.clone(), source };
+    let remote = RemoteRecord { interval: *interval, version: heartbeat.version.clone(), source };
     let unregistered = || Some([(UNREGISTERED.to_owned(), "true".to_owned())].into());
     let mut node_meta = known.map_or_else(unregistered, |it| it.node.meta.clone());
     if let Some(required) = required_site {

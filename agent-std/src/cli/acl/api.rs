@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cli::{
     client::{Client, ClientError},
     context::Context,
-    remote::{Remote, succeeded},
+    http_agent::{HttpAgent, succeeded},
 };
 
 /// The ACL endpoints of an agent.
@@ -54,7 +54,7 @@ impl Api {
     /// Sends a request with another token than usual.
     pub(super) fn with(&self, secret: &str, method: Method, path: &str) -> Result<Bytes, ClientError> {
         succeeded(self.0.run(async |remote| {
-            let remote = Remote { token: Some(secret.to_owned()), ..remote.clone() };
+            let remote = HttpAgent { token: Some(secret.to_owned()), ..remote.clone() };
             remote.send(method, path, &[], Bytes::new(), &ProgressBar::hidden()).await
         })?)
     }

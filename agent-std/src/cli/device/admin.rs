@@ -16,7 +16,7 @@ use crate::cli::{
     cluster::{folder::MANAGEMENT, silently},
     context::Context,
     flags,
-    remote::succeeded,
+    http_agent::succeeded,
     setup::server::Server,
 };
 

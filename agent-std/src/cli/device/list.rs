@@ -10,7 +10,7 @@ use agent_base::{name_case::same, peer::Version};
 use agent_devices as sleeping;
 use agent_health::{
     Awaited, Findings, Health, Item, ListingKind, NodeKind, ProblemKind,
-    remote::Remote,
+    remote::RemoteRecord,
     restarts::with_reason,
     updates::{self, WantedReleases},
 };
@@ -93,7 +93,7 @@ struct Device {
     lictor_version: Option<String>,
     /// Its heartbeat interval and source address, if it is a remote board.
     #[serde(skip_serializing_if = "Option::is_none")]
-    remote: Option<Remote>,
+    remote: Option<RemoteRecord>,
     /// Whether it has never joined or waits for its spare, so that nobody knows how it will connect.
     #[serde(skip)]
     is_awaited: bool,
@@ -265,7 +265,7 @@ fn device(item: &Item<'_>, causes: Vec<String>) -> Option<Device> {
     let report = node.checks.iter().find(|check| [CHECK, sleeping::CHECK].contains(&check.id()));
     let report = with_reason(node, report.map_or("", |check| check.output()));
     let keys = updates::metadata(node).into_iter().flat_map(|it| [it.everyday_key, it.emergency_key]).flatten();
-    let remote = Remote::of_node(node);
+    let remote = RemoteRecord::of_node(node);
     Some(Device {
         node: node.name.to_owned(),
         address: node.address.to_owned(),

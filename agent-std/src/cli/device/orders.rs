@@ -21,7 +21,7 @@ use crate::cli::{
     client::{Client, ClientError},
     context::{Context, Failure, Outcome},
     health::{self, Notes, Snapshot},
-    remote::{Remote, succeeded},
+    http_agent::{HttpAgent, succeeded},
     session::{Session, TTL},
 };
 
@@ -96,7 +96,7 @@ impl NoLock {
 
 /// The servers.
 pub struct Cluster {
-    remote: Remote,
+    remote: HttpAgent,
     lock: Option<Lock>,
 }
 

@@ -7,7 +7,7 @@ use agent_base::{
     url::escape_path,
 };
 use agent_embedded::provision::{Ports, Settings};
-use agent_health::remote::Remote;
+use agent_health::remote::RemoteRecord;
 
 use super::admin::{Admin, Member};
 use crate::cli::client::ClientError;
@@ -94,5 +94,5 @@ pub fn is_live(admin: &Admin, name: &str) -> Result<bool, ClientError> {
 /// Its checks cannot be read.
 pub fn status(admin: &Admin, name: &str) -> Result<Option<String>, ClientError> {
     let checks: Vec<HealthCheck> = admin.list(&format!("/v1/health/node/{}", escape_path(name)), &[])?;
-    Ok(checks.into_iter().find(|check| Remote::of(check).is_some()).map(|check| check.status))
+    Ok(checks.into_iter().find(|check| RemoteRecord::of(check).is_some()).map(|check| check.status))
 }

@@ -7,7 +7,7 @@ use super::{
     LockError,
     keys::{Patience, What, delete, read, write},
 };
-use crate::cli::{client::ClientError, remote::Remote};
+use crate::cli::{client::ClientError, http_agent::HttpAgent};
 
 /// Flags of keys that are locks of this type.
 const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
@@ -19,7 +19,12 @@ const BLOCKED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// There is no answer, or the key is used for something else.
-pub(super) async fn acquire(remote: &Remote, key: &str, session: &str, patience: Patience) -> Result<bool, LockError> {
+pub(super) async fn acquire(
+    remote: &HttpAgent,
+    key: &str,
+    session: &str,
+    patience: Patience,
+) -> Result<bool, LockError> {
     let (mut index, mut first) = (0, true);
     loop {
         let Some(wait) = patience.left(&mut first) else { return Ok(false) };
@@ -53,7 +58,7 @@ pub(super) async fn acquire(remote: &Remote, key: &str, session: &str, patience:
 /// # Errors
 /// There is no answer.
 pub(super) async fn holds(
-    remote: &Remote,
+    remote: &HttpAgent,
     key: &str,
     session: &str,
     index: u64,
@@ -67,7 +72,7 @@ pub(super) async fn holds(
 ///
 /// # Errors
 /// There is no answer.
-pub(super) async fn release(remote: &Remote, key: &str, session: &str) -> Result<(), ClientError> {
+pub(super) async fn release(remote: &HttpAgent, key: &str, session: &str) -> Result<(), ClientError> {
     // The answer is false if the lock was lost already.
     write(remote, key, ("release", session), FLAGS, String::new()).await?;
     Ok(())
@@ -77,7 +82,7 @@ pub(super) async fn release(remote: &Remote, key: &str, session: &str) -> Result
 ///
 /// # Errors
 /// There is no answer, or the key is used for something else.
-pub(super) async fn clean_up(remote: &Remote, key: &str) -> Result<bool, LockError> {
+pub(super) async fn clean_up(remote: &HttpAgent, key: &str) -> Result<bool, LockError> {
     let (_, found) = read(remote, What::Key(key), 0, Duration::ZERO).await.map_err(LockError::Read)?;
     let Some(pair) = found.first() else { return Ok(true) };
     if pair.flags != FLAGS {

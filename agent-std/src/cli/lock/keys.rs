@@ -6,7 +6,7 @@ use agent_base::{model::DirEntry, url::escape_path};
 
 use crate::cli::{
     client::ClientError,
-    remote::{Remote, index_of, succeeded},
+    http_agent::{HttpAgent, index_of, succeeded},
 };
 
 /// Maximum time of a single blocking read, as in Consul.
@@ -39,7 +39,7 @@ impl Patience {
 /// # Errors
 /// There is no answer, or its status is neither 200 nor 404.
 pub(super) async fn read(
-    remote: &Remote,
+    remote: &HttpAgent,
     what: What<'_>,
     index: u64,
     wait: Duration,
@@ -68,7 +68,7 @@ pub(super) async fn read(
 /// # Errors
 /// There is no answer, or its status is not 200.
 pub(super) async fn write(
-    remote: &Remote,
+    remote: &HttpAgent,
     key: &str,
     condition: (&str, &str),
     flags: u64,
@@ -84,7 +84,7 @@ pub(super) async fn write(
 ///
 /// # Errors
 /// There is no answer, or its status is not 200.
-pub(super) async fn delete(remote: &Remote, key: &str, index: u64) -> Result<bool, ClientError> {
+pub(super) async fn delete(remote: &HttpAgent, key: &str, index: u64) -> Result<bool, ClientError> {
     let answer = remote.delete(&format!("/v1/kv/{}", escape_path(key)), &[("cas", &index.to_string())]).await?;
     Ok(answer.trim_ascii() == b"true")
 }

@@ -11,7 +11,7 @@ use super::{
     LockError,
     keys::{Patience, What, delete, read, write},
 };
-use crate::cli::{client::ClientError, remote::Remote};
+use crate::cli::{client::ClientError, http_agent::HttpAgent};
 
 /// Flags of keys that belong to a semaphore.
 const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
@@ -55,7 +55,7 @@ fn own_key(prefix: &str, session: &str) -> String {
 /// # Errors
 /// There is no answer, the semaphore has another limit, or the keys are used for something else.
 pub(super) async fn acquire(
-    remote: &Remote,
+    remote: &HttpAgent,
     (prefix, key): (&str, &str),
     session: &str,
     limit: u64,
@@ -91,7 +91,7 @@ pub(super) async fn acquire(
 /// # Errors
 /// There is no answer.
 pub(super) async fn holds(
-    remote: &Remote,
+    remote: &HttpAgent,
     (prefix, key): (&str, &str),
     session: &str,
     index: u64,
@@ -105,7 +105,7 @@ pub(super) async fn holds(
 ///
 /// # Errors
 /// There is no answer, or the keys are used for something else.
-pub(super) async fn release(remote: &Remote, (prefix, key): (&str, &str), session: &str) -> Result<(), LockError> {
+pub(super) async fn release(remote: &HttpAgent, (prefix, key): (&str, &str), session: &str) -> Result<(), LockError> {
     loop {
         let (_, found) = read(remote, What::Prefix(prefix), 0, Duration::ZERO).await.map_err(LockError::Read)?;
         let (at, mut table) = table(key, &found, 0)?;
@@ -124,7 +124,7 @@ pub(super) async fn release(remote: &Remote, (prefix, key): (&str, &str), sessio
 ///
 /// # Errors
 /// There is no answer, or the key is used for something else.
-pub(super) async fn clean_up(remote: &Remote, (prefix, key): (&str, &str)) -> Result<bool, LockError> {
+pub(super) async fn clean_up(remote: &HttpAgent, (prefix, key): (&str, &str)) -> Result<bool, LockError> {
     let (_, found) = read(remote, What::Prefix(prefix), 0, Duration::ZERO).await.map_err(LockError::Read)?;
     match table(key, &found, 0)? {
         (0, _) => Ok(true),

@@ -23,7 +23,7 @@ use crate::cli::{
     client::Client,
     context::{Context, Outcome, single},
     flags,
-    remote::succeeded,
+    http_agent::succeeded,
 };
 
 pub(in crate::cli) const SPEC: Spec = Spec {

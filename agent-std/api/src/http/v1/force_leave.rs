@@ -12,7 +12,7 @@ use agent_base::{
     },
     url,
 };
-use agent_health::{Awaited, NodeKind, remote::Remote};
+use agent_health::{Awaited, NodeKind, remote::RemoteRecord};
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 
@@ -74,7 +74,7 @@ async fn look_up(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result
     Ok(match node.checks.iter().flatten().find(|check| check.check_id == SERF_HEALTH) {
         // `device provision -replace` makes the former board leave, and its node must stay.
         Some(check) if check.status == CRITICAL && Awaited::of(check) != Some(Awaited::Spare) => Found::DeadBoard,
-        Some(check) if Remote::of(check).is_some() => Found::LiveRemoteBoard,
+        Some(check) if RemoteRecord::of(check).is_some() => Found::LiveRemoteBoard,
         _ => Found::Other,
     })
 }

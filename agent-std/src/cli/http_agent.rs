@@ -20,7 +20,7 @@ const NAME: &str = concat!("lictor-command/", env!("CARGO_PKG_VERSION"));
 
 /// An agent, and the common parts of all requests to it.
 #[derive(Clone)]
-pub(crate) struct Remote {
+pub(crate) struct HttpAgent {
     pub endpoint: Endpoint,
     pub token: Option<String>,
     /// `user:password`.
@@ -29,7 +29,7 @@ pub(crate) struct Remote {
     pub common: Vec<(&'static str, String)>,
 }
 
-impl Remote {
+impl HttpAgent {
     /// Sends a request. The answer may have any status.
     ///
     /// # Errors
