@@ -1,6 +1,7 @@
 //! A copy of the member table for the other parts of the process. It follows the driver's notices. On a server, it
 //! has only those records of servers that [`proof`] accepts.
 
+mod observed;
 mod proof;
 
 use std::{
@@ -21,11 +22,9 @@ use agent_store::{
 };
 use tokio::sync::{broadcast::error::RecvError, mpsc, watch};
 
+use self::observed::Troubles;
 pub use self::proof::Proofs;
-use crate::{
-    driver::{AgentKind, Handle, Machine as _, MachineKind, Notice},
-    troubles::Troubles,
-};
+use crate::driver::{AgentKind, Handle, Machine as _, MachineKind, Notice};
 
 /// What has happened to a member, and its record after that.
 type Change = (MemberChange, MemberInfo);

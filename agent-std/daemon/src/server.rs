@@ -1,11 +1,11 @@
 //! The parts that only a server has: raft, the store, the RPC port, and the leader's work.
 
 mod bootstrap_expect;
+mod findings;
 mod forgotten;
 mod former_node_id;
 mod raft_servers;
 mod roll_call;
-mod trouble;
 mod unreported;
 
 use std::{
@@ -181,7 +181,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     };
     let list = members.clone();
     let all: leader::Members = Arc::new(move || list.records());
-    let findings = trouble::findings(config.clone(), raft.clone(), store.clone(), members.clone());
+    let findings = findings::gatherer(config.clone(), raft.clone(), store.clone(), members.clone());
     let server = Server::new(ServerConfig {
         findings,
         datacenter: config.datacenter.clone(),
@@ -268,7 +268,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(rejoin_after_data_loss(own.clone(), token.subscribe(), raft.clone(), members.clone(), server.clone()));
     tasks.spawn(forgotten::join(config.clone(), raft.clone(), handle.clone()));
     tasks.spawn(roll_call::run(raft.clone(), handle.clone()));
-    tasks.spawn(trouble::announce(server.clone(), raft.clone(), members.clone(), handle.clone()));
+    tasks.spawn(findings::announce(server.clone(), raft.clone(), members.clone(), handle.clone()));
     let pools = (handle.clone(), wan);
     let own = (own, token.subscribe());
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));

@@ -23,7 +23,7 @@ const LOOKS_WITHOUT_LEADER: u32 = 15;
 
 /// Returns the function that gathers the findings of all members, and those of the cluster as a whole.
 /// [`Server::findings`] adds those of the store.
-pub(super) fn findings(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
+pub(super) fn gatherer(config: Arc<Settings>, raft: Raft, store: Arc<Store>, members: Members) -> Findings {
     Arc::new(move || {
         let servers = raft.servers();
         members.set_voters(&servers);
