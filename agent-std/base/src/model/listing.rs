@@ -40,11 +40,12 @@ pub struct ListingRequest {
     /// Address and port of the leader, which is marked in a list of nodes.
     #[serde(skip_serializing_if = "is_zero")]
     pub leader: String,
-    /// Asks for the server's findings instead of the list. Servers with a `model` below 2 ignore it.
+    /// Asks for the server's findings instead of the list. Servers without
+    /// [`Feature::FINDINGS_REQUESTS`](crate::feature::Feature::FINDINGS_REQUESTS) ignore it.
     #[serde(skip_serializing_if = "is_zero")]
     pub findings: bool,
     /// What the requesting agent has observed in gossip itself, by the member's name. The page shows it as problems.
-    /// Servers with a `model` below 2 ignore it.
+    /// The servers that ignore `findings` ignore this too.
     #[serde(skip_serializing_if = "is_zero")]
     pub observed: Map<String>,
     /// Options of the read.
