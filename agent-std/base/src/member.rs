@@ -6,6 +6,11 @@ use agent_core::pool::{Member, MemberStatus};
 
 use crate::peer::Peer;
 
+/// Whether a member with these tags says that it is a server. Any member can say so.
+pub fn is_server<'a>(tag: impl Fn(&str) -> Option<&'a str>) -> bool {
+    tag("role") == Some("consul")
+}
+
 /// A member. It has the fields of [`Member`], but owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
@@ -37,6 +42,11 @@ impl MemberInfo {
     /// Its program and version.
     pub fn peer(&self) -> Peer {
         Peer::from_tags(|name| self.tag(name))
+    }
+
+    /// Whether its tags say that it is a server.
+    pub fn is_server(&self) -> bool {
+        is_server(|name| self.tag(name))
     }
 
     /// The value of one tag.

@@ -155,7 +155,7 @@ impl Members {
 
     /// True when a member with that address is a server.
     pub fn is_server_address(&self, ip: std::net::IpAddr) -> bool {
-        self.read().values().any(|member| member.address.ip() == ip && member.tag("role") == Some("consul"))
+        self.read().values().any(|member| member.address.ip() == ip && member.is_server())
     }
 
     fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<String, MemberInfo>> {
@@ -191,7 +191,7 @@ impl Members {
 
 /// True for a server of `datacenter` whose RPC address is known.
 fn is_server(member: &MemberInfo, datacenter: &str) -> bool {
-    member.tag("role") == Some("consul") && member.tag("dc") == Some(datacenter) && rpc_address(member).is_some()
+    member.is_server() && member.tag("dc") == Some(datacenter) && rpc_address(member).is_some()
 }
 
 /// Returns the address for RPC to a server: its gossip address with the port of the tag `port` (gossip.md §10.2).

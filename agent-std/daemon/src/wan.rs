@@ -235,7 +235,7 @@ fn log_event(change: MemberChange, member: &MemberInfo) {
 
 /// Returns the member as the router needs it, or `None` if it has left or is not a server.
 fn server(member: &MemberInfo, coordinate: Option<agent_base::model::Coordinate>) -> Option<WanServer> {
-    let datacenter = member.tag("dc").filter(|_| member.tag("role") == Some("consul"))?;
+    let datacenter = member.tag("dc").filter(|_| member.is_server())?;
     if member.status == MemberStatus::Left {
         return None;
     }

@@ -373,7 +373,7 @@ impl Leader {
         self.mark_denied_checks(member).await?;
         let state = self.server.store().state();
         let known = state.node(&member.name);
-        let service = (member.tag("role") == Some(CONSUL)).then(|| consul_service(member));
+        let service = member.is_server().then(|| consul_service(member));
         if service.is_none() && known.is_some_and(|entry| entry.services.get(CONSUL).is_some()) {
             log::info!(target: LOG, "member is no longer a server: member={}", member.name);
             let request = DeregisterRequest {
@@ -562,7 +562,7 @@ impl Leader {
 /// only leads while it is in contact with others, so they cannot all be gone. Without this check, such a leader would
 /// deregister all nodes.
 fn is_cut_off(servers: &[raft::Server], members: &[MemberInfo]) -> bool {
-    let is_server = |member: &&MemberInfo| member.tag("role") == Some(CONSUL) && member.status != MemberStatus::Left;
+    let is_server = |member: &&MemberInfo| member.is_server() && member.status != MemberStatus::Left;
     let voters = servers.iter().filter(|server| server.suffrage == Suffrage::Voter).count();
     // One of the members is this server.
     voters > 1 && members.iter().filter(is_server).count() <= 1

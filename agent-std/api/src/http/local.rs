@@ -53,6 +53,13 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether its tags say that it is a server.
+    pub fn is_server(&self) -> bool {
+        agent_base::member::is_server(|name| self.tags.get(name).map(String::as_str))
+    }
+}
+
+impl Member {
     /// Its program and version.
     pub fn peer(&self) -> Peer {
         Peer::from_tags(|name| self.tags.get(name).map(String::as_str))
@@ -184,7 +191,7 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn servers(&self, wan: bool) -> BoxFuture<'_, Vec<Member>> {
         Box::pin(async move {
             let mut members = self.members(wan).await;
-            members.retain(|member| member.tags.get("role").is_some_and(|role| role == "consul"));
+            members.retain(Member::is_server);
             members
         })
     }

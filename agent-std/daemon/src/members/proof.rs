@@ -101,7 +101,7 @@ impl Proofs {
         let (known, now) = (self.known(members), Instant::now());
         changes.retain(|change @ (_, member)| {
             let is_claim = member.name != self.own_name
-                && (is_server(member)
+                && (member.is_server()
                     || known.iter().any(|server| server.is_named_by(member))
                     || self.claims.contains_key(&member.name));
             if is_claim {
@@ -175,7 +175,7 @@ impl Proofs {
         let (mut claims, others): (Vec<_>, Vec<_>) = self.claims.values().map(|(claim, _)| claim).partition(is_known);
         claims.extend(others.into_iter().sample(&mut rand::rng(), MAX_NEWCOMERS));
         let named = known.iter().filter(|server| claims.iter().any(|(_, member)| server.is_named_by(member)));
-        let claimed = claims.iter().filter(|claim| lives(claim) && is_server(&claim.1));
+        let claimed = claims.iter().filter(|claim| lives(claim) && claim.1.is_server());
         let addresses: BTreeSet<SocketAddr> =
             named.map(|server| server.address).chain(claimed.filter_map(|(_, member)| rpc_address(member))).collect();
         let mut questions = JoinSet::new();
@@ -247,7 +247,7 @@ fn verdict(claim: &Change, known: &[Known], answers: &Answers, members: &Members
             return Verdict::Unproved;
         }
     }
-    if !lives(claim) || !is_server(member) {
+    if !lives(claim) || !member.is_server() {
         return Verdict::Believed;
     }
     let Some(address) = rpc_address(member) else { return Verdict::Unproved };
@@ -307,10 +307,6 @@ fn record(own: &MemberReply, claim: &MemberInfo) -> MemberInfo {
 
 fn lives((change, member): &Change) -> bool {
     *change != MemberChange::Reaped && matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
-}
-
-fn is_server(member: &MemberInfo) -> bool {
-    member.tag("role") == Some("consul")
 }
 
 fn id(member: &MemberInfo) -> &str {

@@ -136,7 +136,7 @@ pub(super) async fn follow_pool(
 /// Returns the servers among `members`. If a server has come back under another name, its old name is still listed as
 /// left. Such a record is left out, because the server itself has not left.
 fn without_old_names(mut members: Vec<MemberInfo>) -> Vec<MemberInfo> {
-    members.retain(|member| member.tag("role") == Some("consul"));
+    members.retain(MemberInfo::is_server);
     let id = |member: &MemberInfo| member.tag("id").unwrap_or_default().to_ascii_lowercase();
     let stay: Vec<String> = members.iter().filter(|member| member.status != MemberStatus::Left).map(id).collect();
     members.retain(|member| member.status != MemberStatus::Left || !stay.contains(&id(member)));
@@ -147,7 +147,7 @@ fn without_old_names(mut members: Vec<MemberInfo>) -> Vec<MemberInfo> {
 /// and would count as a failed voter for ever.
 fn turned_into_clients(known: &raft::Servers, members: &[MemberInfo]) -> Vec<raft::Server> {
     let is_server = |server: &raft::Server, member: &MemberInfo| {
-        member.tag("role") == Some("consul")
+        member.is_server()
             && member.status != MemberStatus::Left
             && member.tag("id").is_some_and(|id| id.eq_ignore_ascii_case(&server.id))
     };
@@ -316,7 +316,7 @@ async fn promote(raft: &Raft, stable: &[String], succession: Vec<(String, String
 /// Adds a live server to raft's configuration, or removes one that has left. Does nothing if the configuration is
 /// already up to date.
 async fn fit(config: &Settings, raft: &Raft, own: &raft::Server, member: &MemberInfo) -> Result<(), ProposeError> {
-    if member.tag("role") != Some("consul") || member.tag("dc") != Some(&config.datacenter) {
+    if !member.is_server() || member.tag("dc") != Some(&config.datacenter) {
         return Ok(());
     }
     let (Some(id), Some(address)) = (member.tag("id"), rpc_address(member)) else { return Ok(()) };
@@ -354,7 +354,7 @@ async fn force_leave_replaced(
     pools: &(Handle<AgentKind>, Option<Wan>),
     member: &MemberInfo,
 ) {
-    let is_server = member.tag("role") == Some("consul") && member.tag("dc") == Some(&config.datacenter);
+    let is_server = member.is_server() && member.tag("dc") == Some(&config.datacenter);
     if !is_server || member.tag("id").is_none_or(|id| raft.servers().by_id(id).is_some()) {
         return;
     }

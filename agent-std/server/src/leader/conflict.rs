@@ -15,7 +15,7 @@ use agent_health::{Awaited, NodeKind};
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
-use super::{CONSUL, LOG, Leader};
+use super::{LOG, Leader};
 use crate::remote;
 
 /// Node metadata of a board that gossip has at another address. The board finds a difference at its next sync, and writes
@@ -42,13 +42,13 @@ impl Conflict {
     pub fn of(member: &MemberInfo, state: &State) -> Option<Self> {
         let (node, id) = (state.node(&member.name), member.tag("id").unwrap_or_default());
         let is_remote = |entry: &NodeEntry| remote::live_record(entry).is_some();
-        match member.tag("role") {
+        match node {
             // A live server has proved its record.
-            Some(CONSUL) => None,
+            _ if member.is_server() => None,
             // The board is being converted, see `is_still_remote`.
-            _ if node.is_some_and(|entry| is_remote(entry) && entry.node.id.eq_ignore_ascii_case(id)) => None,
+            Some(entry) if is_remote(entry) && entry.node.id.eq_ignore_ascii_case(id) => None,
             _ if node.into_iter().chain(state.node_by_id(id)).any(is_remote) => Some(Conflict::Remote),
-            _ if node.is_some_and(has_no_agent) => Some(Conflict::Name),
+            Some(entry) if has_no_agent(entry) => Some(Conflict::Name),
             _ if state.node_by_id(id).is_some_and(has_no_agent) => Some(Conflict::Id),
             _ => node
                 .filter(|entry| is_from_agent(entry) && entry.node.address != member.address.ip().to_string())
@@ -131,7 +131,7 @@ impl Leader {
         let (state, name) = (self.server.store().state(), name_case::fold(&member.name));
         let Some(entry) = state.node(&name).filter(|entry| remote::live_record(entry).is_some()) else { return false };
         // Only the board's own registration moves its node.
-        let is_remote = member.tag("role") != Some(CONSUL)
+        let is_remote = !member.is_server()
             && (entry.node.address != member.address.ip().to_string()
                 || self.server.shared.with_deadlines(|all| all.overdue(&name)) < HANDOVER);
         if is_remote {

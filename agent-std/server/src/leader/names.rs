@@ -11,7 +11,7 @@ use agent_core::pool::MemberStatus;
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, command::Command};
 
-use super::{CONSUL, LOG, Leader};
+use super::{LOG, Leader};
 
 fn lives(member: &MemberInfo) -> bool {
     matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
@@ -75,7 +75,7 @@ impl Leader {
             return Ok(());
         }
         let (old, node) = (former.node.node.clone(), member.name.clone());
-        if self.server.acls().is_some() && member.tag("role") != Some(CONSUL) {
+        if self.server.acls().is_some() && !member.is_server() {
             // Only a token may put services on the new name. The agent can do that as soon as its ID is free.
             log::info!(target: LOG, "member {old} is called {node} now: its agent has to register its services again");
             let request = DeregisterRequest { node: old, ..DeregisterRequest::default() };

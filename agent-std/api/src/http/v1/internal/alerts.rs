@@ -7,7 +7,7 @@ use agent_health::{Announced, Delivery, DeliveryError};
 use agent_rpc::authorizer::Resource;
 use serde::Serialize;
 
-use super::{Api, ApiRequest, HttpError, Reply, Result, servers::is_server};
+use super::{Api, ApiRequest, HttpError, Reply, Result};
 use crate::http::local::{Member, OpenAlert};
 
 /// Maximum number of open alerts in an answer.
@@ -59,7 +59,7 @@ pub(super) async fn page(api: &Api, ask: &ApiRequest) -> Result {
     let may = api.authorizer(ask).await?;
     // Only the members include the servers that have failed.
     let mut servers = api.local.members(false).await;
-    servers.retain(is_server);
+    servers.retain(Member::is_server);
     servers.retain(|server| server.status != MemberStatus::Left as u8 && may.reads(Resource::Node(&server.name)));
     servers.sort_by(|a, b| a.name.cmp(&b.name));
     let mut page =

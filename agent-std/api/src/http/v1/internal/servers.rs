@@ -29,7 +29,7 @@ pub(super) async fn leader(api: &Api, ask: &ApiRequest) -> Result {
     let since = lost_since(api, ask).await;
     let Some(since) = since else { return Ok(Reply::json(&Leader { leader: true, ..Leader::default() })) };
     let mut servers = members(api, ask).await;
-    servers.retain(|member| is_server(member) && [ALIVE, FAILED].contains(&member.status));
+    servers.retain(|member| member.is_server() && [ALIVE, FAILED].contains(&member.status));
     let count = servers.len();
     servers.retain(|member| member.status == FAILED);
     let mut failed = readable(api, ask, servers).await;
@@ -95,7 +95,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let present = present.map(|member| versions::Member {
         name: &member.name,
         peer: member.peer(),
-        is_server: is_server(member) && !member.has_no_vote,
+        is_server: member.is_server() && !member.has_no_vote,
         is_alive: member.status == ALIVE,
     });
     let details = Versions::new(present.collect());
@@ -103,13 +103,13 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     let mut servers = Servers { rows: Vec::new(), versions, details };
     for member in members {
         let is_wanted = match node {
-            "" => is_server(&member) || !member.trouble.is_empty(),
+            "" => member.is_server() || !member.trouble.is_empty(),
             node => member.name == node,
         };
         if is_wanted {
             servers.rows.push(Row {
                 alive: member.status == ALIVE,
-                server: is_server(&member),
+                server: member.is_server(),
                 problem: registration::reported_problem(member.tags.get(registration::TAG).map(String::as_str))
                     .filter(|_| member.status == ALIVE),
                 version: member.peer().to_string(),
@@ -120,10 +120,6 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
     }
     servers.rows.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Reply::json(&servers))
-}
-
-pub(super) fn is_server(member: &Member) -> bool {
-    member.tags.get("role").is_some_and(|role| role == "consul")
 }
 
 /// Returns all members, if the request is about the datacenter of this agent.
