@@ -1,17 +1,14 @@
 //! Reads what the model of [`agent_health`] needs, for commands that list statuses. The findings come from the
 //! agent. Only Consul's agents and older ones of Lictor have none, so the commands read the members' tags there.
 
-use agent_base::{
-    model::{HealthCheck, Map, NodeInfo, NodeService},
-    peer::Peer,
-};
+use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
 use agent_health::{
     Finding, Findings, Health,
     versions::{self, Versions},
 };
 use serde::Deserialize;
 
-use super::{
+use super::{member::Member, 
     client::{Client, ClientError},
     context::Context,
 };
@@ -21,9 +18,6 @@ pub(super) const HIDDEN: &str = "ACLs hide nodes or services from this token, an
                                  token with node:read and service:read for all names: see -token and -token-file.";
 /// The endpoint that returns [`Findings`].
 pub(super) const FINDINGS: &str = "/v1/internal/ui/list/findings";
-/// [`Member::status`] of a member that is alive, and of one that does not answer.
-const ALIVE: u8 = 1;
-const FAILED: u8 = 4;
 
 /// The nodes and findings that the token may see.
 pub(super) struct Snapshot {
@@ -70,14 +64,6 @@ struct Check {
     service_name: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Member {
-    pub name: String,
-    status: u8,
-    tags: Option<Map<String>>,
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Notes {
@@ -98,31 +84,14 @@ impl From<Node> for NodeInfo {
     }
 }
 
-impl Member {
-    /// Its program and version.
-    pub fn peer(&self) -> Peer {
-        Peer::from_tags(|name| self.tag(name))
-    }
-
-    /// Whether it belongs to `datacenter`, which is the value of the flag.
-    pub fn is_in(&self, datacenter: Option<&str>) -> bool {
-        self.tag("dc")
-            .is_some_and(|own| datacenter.is_none_or(|name| name.is_empty() || name.eq_ignore_ascii_case(own)))
-    }
-
-    fn tag(&self, name: &str) -> Option<&str> {
-        self.tags.as_ref()?.get(name).map(String::as_str)
-    }
-}
-
 /// Returns the versions of members, for an agent of 0.1.0, which only counts them.
 pub(super) fn versions_of(members: &[Member]) -> Versions {
-    let present = members.iter().filter(|member| [ALIVE, FAILED].contains(&member.status));
+    let present = members.iter().filter(|member| member.is_alive() || member.has_failed());
     let present = present.map(|member| versions::Member {
         name: &member.name,
         peer: member.peer(),
-        is_server: member.tag("role") == Some("consul"),
-        is_alive: member.status == ALIVE,
+        is_server: member.is_server(),
+        is_alive: member.is_alive(),
     });
     Versions::new(present.collect())
 }
@@ -130,11 +99,8 @@ pub(super) fn versions_of(members: &[Member]) -> Versions {
 /// Returns what the live members of `datacenter` announce. That is the value of the flag.
 pub(super) fn announced(members: Vec<Member>, datacenter: Option<&str>) -> Findings {
     let mut findings = Vec::new();
-    for Member { name, tags, .. } in
-        members.into_iter().filter(|member| member.status == ALIVE && member.is_in(datacenter))
-    {
-        let tags = tags.unwrap_or_default();
-        findings.extend(Finding::announced(&name, tags.iter().map(|(tag, value)| (&**tag, &**value)), true));
+    for member in members.into_iter().filter(|member| member.is_alive() && member.is_in(datacenter)) {
+        findings.extend(Finding::announced(&member.name, member.all_tags(), true));
     }
     Findings { findings, ..Findings::default() }
 }

@@ -3,7 +3,7 @@
 //!
 //! They are written to standard error, and only if that is a terminal. So scripts see the same as without them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use agent_base::{
     error_kind::{self, ErrorKind},
@@ -13,9 +13,8 @@ use agent_config::schema::{FILE, Key, SERVICE, Shape};
 use agent_daemon::missing_leader::FoundServers;
 use clap::Command;
 use hyper::Method;
-use serde::Deserialize;
 
-use super::{
+use super::{member::Member, 
     Spec, commands,
     context::{Context, Failure},
     http_agent::HttpAgent,
@@ -187,17 +186,6 @@ fn missing_right(method: &Method, path: &str) -> Option<String> {
     })
 }
 
-/// The part of an entry in `/v1/agent/members` that is needed here.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Member {
-    name: String,
-    port: u16,
-    #[serde(default)]
-    tags: BTreeMap<String, String>,
-    status: u8,
-}
-
 /// Says how many servers the cluster has, and what to check. Asks the agent, which knows that without a leader.
 fn missing_leader(remote: &HttpAgent) -> String {
     let members = async {
@@ -214,12 +202,12 @@ fn missing_leader(remote: &HttpAgent) -> String {
 
 /// Returns the servers among `members`, or `None` if the token may not see them.
 fn found_servers(members: &[Member]) -> Option<FoundServers> {
-    let is_server = |member: &&Member| member.tags.get("role").is_some_and(|role| role == "consul");
-    let servers: Vec<&Member> = members.iter().filter(is_server).collect();
-    let with = |status| -> Vec<String> {
-        servers.iter().filter(|member| member.status == status).map(|member| member.name.clone()).collect()
+    let servers: Vec<&Member> = members.iter().filter(|member| member.is_server()).collect();
+    let names = |is_wanted: fn(&Member) -> bool| -> Vec<String> {
+        servers.iter().filter(|member| is_wanted(member)).map(|member| member.name.clone()).collect()
     };
-    let (alive, failed) = (with(1), with(4));
+    let alive = names(Member::is_alive);
+    let failed = names(Member::has_failed);
     // Servers have this tag until they belong to a cluster.
     let expect = servers.iter().filter_map(|member| member.tags.get("expect")?.parse().ok()).max();
     let expected = expect.unwrap_or(alive.len() + failed.len());

@@ -11,7 +11,7 @@ use super::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome},
-    device::admin::Member,
+    member::Member,
     flags,
 };
 

@@ -2,14 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::peer::Peer;
 use agent_health::registration;
 use anstyle::AnsiColor;
 use clap::ArgMatches;
 use regex::Regex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::{
+use super::{member::Member, 
     CommandKind, Spec,
     client::Client,
     connect::ca::warn_of_end,
@@ -49,21 +48,6 @@ const MOST_NAMES: usize = 5;
 /// Timeout for reading the catalog. This command must stay fast while the servers are down.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The part of an entry in `/v1/agent/members` that the table needs.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Member {
-    name: String,
-    addr: String,
-    port: u16,
-    #[serde(default)]
-    tags: BTreeMap<String, String>,
-    status: u8,
-    /// A problem with this member. Only our agents report it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    trouble: String,
-}
-
 /// The part of a check in the catalog that says whether its node can register.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -73,25 +57,6 @@ struct Check {
     id: String,
     status: String,
     output: String,
-}
-
-impl Member {
-    fn tag(&self, name: &str) -> &str {
-        self.tags.get(name).map_or("", String::as_str)
-    }
-
-    fn address(&self) -> String {
-        if self.addr.contains(':') {
-            format!("[{}]:{}", self.addr, self.port)
-        } else {
-            format!("{}:{}", self.addr, self.port)
-        }
-    }
-
-    /// Returns Serf's name for a status, which is a number in the API.
-    fn status(&self) -> &'static str {
-        ["none", "alive", "leaving", "left", "failed"].get(usize::from(self.status)).copied().unwrap_or("unknown")
-    }
 }
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -111,7 +76,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let members: Option<Vec<Member>> =
         client.get("/v1/agent/members", &query).map_err(|error| format!("Error retrieving members: {error}"))?;
     let mut members = members.unwrap_or_default();
-    members.retain(|member| status.is_match(member.status()));
+    members.retain(|member| status.is_match(member.status_name()));
     if members.is_empty() {
         if flags::value(matches, "status").is_none() && !flags::is_on(matches, "wan") && query.len() == 1 {
             context.hint("your token may not see any members: it needs node:read, see -token and CONSUL_HTTP_TOKEN. An agent that \
@@ -124,7 +89,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     for member in &mut members {
         // Servers are in every segment. An empty name means the default segment.
-        if member.tag("role") == "consul" {
+        if member.is_server() {
             member.tags.insert("segment".to_owned(), "<all>".to_owned());
         } else if member.tag("segment").is_empty() {
             member.tags.insert("segment".to_owned(), "<default>".to_owned());
@@ -144,10 +109,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 /// catalog knows of boards whose firmware has no such tag. `warnings` is only called if there are boards.
 fn add_registration_problems(members: &mut [Member], warnings: impl Fn() -> Vec<Check>) {
     let mut in_catalog: Option<BTreeMap<String, String>> = None;
-    for member in members.iter_mut().filter(|member| member.status() == "alive" && member.trouble.is_empty()) {
+    for member in members.iter_mut().filter(|member| member.is_alive() && member.trouble.is_empty()) {
         if let Some(problem) = registration::reported_problem(Some(member.tag(registration::TAG))) {
             member.trouble = problem;
-        } else if Peer::from_tags(|name| Some(member.tag(name))).is_board() {
+        } else if member.is_board() {
             let problems = in_catalog.get_or_insert_with(|| {
                 let checks = warnings().into_iter();
                 let problems = checks.filter(|check| registration::is_problem(&check.id, &check.status));
@@ -183,7 +148,7 @@ fn standard(members: &[Member]) -> String {
             "unknown" => ("unknown", member.tag("segment")),
             _ => (member.tag("dc"), member.tag("segment")),
         };
-        rows.push(row([&member.name, &member.address(), member.status(), kind, build, protocol, dc, segment]));
+        rows.push(row([&member.name, &member.address(), member.status_name(), kind, build, protocol, dc, segment]));
     }
     columns(&rows)
 }
@@ -206,7 +171,7 @@ fn detailed(members: &[Member]) -> String {
     let mut rows = vec![row(["Node", "Address", "Status", "Tags"])];
     for member in members {
         let tags: Vec<String> = member.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        rows.push(row([&member.name, &member.address(), member.status(), &tags.join(",")]));
+        rows.push(row([&member.name, &member.address(), member.status_name(), &tags.join(",")]));
     }
     columns(&rows)
 }

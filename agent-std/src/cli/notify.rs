@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, thread, time::Duration};
 use agent_health::{Announced, Delivery};
 use clap::ArgMatches;
 
-use super::{
+use super::{member::Member, 
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, none},
@@ -88,13 +88,12 @@ fn send_test(client: &Client) -> Result<Vec<String>, String> {
 
 /// Returns what each live server announces about its receiver, by its name.
 fn deliveries(client: &Client) -> BTreeMap<String, Option<Delivery>> {
-    let members: Vec<serde_json::Value> = client.get("/v1/agent/members", &[]).unwrap_or_default();
-    let servers = members.iter().filter(|member| member["Tags"]["role"] == "consul" && member["Status"] == 1);
-    let deliveries = servers.filter_map(|server| {
-        let tags = server["Tags"].as_object()?.iter().filter_map(|(tag, value)| Some((tag.as_str(), value.as_str()?)));
-        let delivery = Announced::parse(tags.collect::<Vec<_>>().into_iter())
+    let members: Vec<Member> = client.get("/v1/agent/members", &[]).unwrap_or_default();
+    let servers = members.iter().filter(|member| member.is_server() && member.is_alive());
+    let deliveries = servers.map(|server| {
+        let delivery = Announced::parse(server.all_tags())
             .find_map(|one| if let Announced::Notify(delivery) = one { Some(delivery) } else { None });
-        Some((server["Name"].as_str()?.to_owned(), delivery))
+        (server.name.clone(), delivery)
     });
     deliveries.collect()
 }

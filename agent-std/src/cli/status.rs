@@ -58,14 +58,14 @@ const NOT_BEGUN: &str = "There is no leader: the cluster has not bootstrapped, o
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Servers {
-    rows: Vec<Member>,
+    rows: Vec<ServerRow>,
     #[serde(flatten)]
     versions: Versions,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Member {
+struct ServerRow {
     name: String,
     alive: bool,
     server: bool,

@@ -8,10 +8,10 @@ use std::{
 use clap::ArgMatches;
 
 use super::folder::{Config, MANAGEMENT};
-use crate::cli::{
+use crate::cli::{member::Member, 
     context::Context,
     device::{
-        admin::{Admin, Member, text},
+        admin::{Admin, text},
         cluster_settings::gossip_keys,
     },
     flags,
@@ -56,7 +56,7 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
 fn read(admin: &Admin, configs: &[Config], running: &mut Running) -> Result<(), String> {
     let is_ours = |member: &Member| {
         configs.iter().any(|config| {
-            let is_same = config.name.eq_ignore_ascii_case(&member.name) && config.address == Some(member.addr);
+            let is_same = config.name.eq_ignore_ascii_case(&member.name) && member.ip().is_some_and(|ip| config.address == Some(ip));
             is_same && config.datacenter().is_some_and(|name| name.eq_ignore_ascii_case(member.tag("dc")))
         })
     };

@@ -1,17 +1,16 @@
 //! Requests of the commands that manage the tokens of boards. They may use the management token of a cluster folder.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
-use agent_base::peer::Peer;
 use bytes::Bytes;
 use clap::ArgMatches;
 use hyper::Method;
 use indicatif::ProgressBar;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::files::Files;
-use crate::cli::{
+use crate::cli::{member::Member, 
     client::{Client, ClientError},
     cluster::{folder::MANAGEMENT, silently},
     context::Context,
@@ -22,61 +21,10 @@ use crate::cli::{
 
 /// Timeout of a request. The slowest one lists the gossip keys: in a pool of 10,000 members, it waits 16 s for answers.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Serf's number for a member that runs.
-const ALIVE: u8 = 1;
-/// The same for one that should leave, but has not failed or left yet.
-const LEAVING: u8 = 2;
-/// The same for one that has left.
-const LEFT: u8 = 3;
 
 /// An agent of the cluster.
 pub struct Admin {
     pub client: Client,
-}
-
-/// A member of the gossip pool.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Member {
-    pub name: String,
-    pub addr: IpAddr,
-    pub port: u16,
-    status: u8,
-    #[serde(default)]
-    tags: Option<BTreeMap<String, String>>,
-}
-
-impl Member {
-    pub fn is_alive(&self) -> bool {
-        self.status == ALIVE
-    }
-
-    pub fn has_left(&self) -> bool {
-        self.status == LEFT
-    }
-
-    /// Whether it still takes part in gossip, also after `force-leave`.
-    pub fn answers(&self) -> bool {
-        [ALIVE, LEAVING].contains(&self.status)
-    }
-
-    pub fn is_board(&self) -> bool {
-        self.peer().is_board()
-    }
-
-    /// Its program and version.
-    pub fn peer(&self) -> Peer {
-        Peer::from_tags(|name| Some(self.tag(name)))
-    }
-
-    pub fn is_server(&self) -> bool {
-        self.tag("role") == "consul"
-    }
-
-    /// Returns the value of a gossip tag. It is empty if the member does not have the tag.
-    pub fn tag(&self, name: &str) -> &str {
-        self.tags.as_ref().and_then(|tags| tags.get(name)).map_or("", String::as_str)
-    }
 }
 
 impl Admin {

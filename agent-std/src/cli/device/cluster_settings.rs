@@ -1,12 +1,12 @@
 //! The settings that a board takes from its cluster: the datacenter, the seeds and the current gossip keys.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, path::Path};
+use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
 use agent_base::feature::Feature;
 use serde::Deserialize;
 
-use super::admin::{Admin, Member};
-use crate::cli::{
+use super::admin::{Admin};
+use crate::cli::{member::Member, 
     client::ClientError,
     cluster::folder::{self, CHANNEL_FILE, Machine},
 };
@@ -65,7 +65,7 @@ impl Folder {
                     .to_owned(),
             );
         }
-        servers.sort_by_key(|server| (!server.is_alive(), !server.addr.is_ipv4(), &server.name));
+        servers.sort_by_key(|server| (!server.is_alive(), !server.ip().is_some_and(|ip| ip.is_ipv4()), &server.name));
         servers.truncate(LIMIT);
         Ok(servers)
     }
@@ -73,7 +73,7 @@ impl Folder {
 
 /// Returns the gossip addresses of `servers`.
 pub fn seeds(servers: &[&Member]) -> Vec<String> {
-    servers.iter().map(|server| SocketAddr::new(server.addr, server.port).to_string()).collect()
+    servers.iter().map(|server| server.address()).collect()
 }
 
 /// Checks that a server offers the channel. Returns a warning if others do not.

@@ -28,7 +28,7 @@ use crate::cli::{
     client::Client,
     context::{Context, Failure, Outcome, none},
     flags,
-    health::{Member, Snapshot},
+    health::Snapshot, member::Member,
     local_time,
     members::trouble_lines,
     table::{columns, row},

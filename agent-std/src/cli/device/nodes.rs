@@ -16,8 +16,8 @@ use agent_health::{
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::admin::{Admin, Member, text};
-use crate::cli::client::{Client, ClientError};
+use super::admin::{Admin, text};
+use crate::cli::{member::Member, client::{Client, ClientError}};
 
 /// The names that are in use in a datacenter. Like the servers, it ignores case.
 pub struct Nodes {

@@ -9,8 +9,8 @@ use agent_base::{
 use agent_embedded::provision::{Ports, Settings};
 use agent_health::remote::RemoteRecord;
 
-use super::admin::{Admin, Member};
-use crate::cli::client::ClientError;
+use super::admin::{Admin};
+use crate::cli::{member::Member, client::ClientError};
 
 /// Bytes of the longest host name that firmware looks up.
 const MAX_HOST: usize = 64;

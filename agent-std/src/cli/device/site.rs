@@ -11,8 +11,8 @@ use agent_base::{
 use agent_embedded::provision::{NodeMeta, Settings};
 use clap::{Arg, ArgMatches};
 
-use super::{admin::Member, table};
-use crate::cli::{context::Failure, flags};
+use super::table;
+use crate::cli::{member::Member, context::Failure, flags};
 
 /// Precedes the site in an image, to tell it from a label with the same key. The leader replaces the value. This is a stored
 /// format.

@@ -11,7 +11,7 @@ use agent_health::{
     versions::{HeldBack, NodesByVersion, Versions},
 };
 
-use super::Member;
+use super::ServerRow;
 use crate::cli::{
     health::HIDDEN,
     members::trouble_lines,
@@ -31,7 +31,7 @@ pub(super) struct Shown<'a> {
     pub leader: &'a Leader,
     pub leader_address: &'a str,
     pub expected: Option<&'a ExpectedServers>,
-    pub members: &'a [Member],
+    pub members: &'a [ServerRow],
     pub overview: &'a Overview<'a>,
     pub versions: &'a Versions,
     /// Whether the overview has the problems of members and says if something is hidden. That of an older agent does not.
@@ -93,12 +93,12 @@ impl Shown<'_> {
         let Shown { overview, members, expected, .. } = *self;
         let ip = self.leader_address.rsplit_once(':').map_or("", |(ip, _)| ip.trim_matches(['[', ']']));
         let at_ip: Vec<_> = expected.iter().flat_map(|all| &all.found).filter(|server| server.address == ip).collect();
-        let name = |one: &Member| match at_ip[..] {
+        let name = |one: &ServerRow| match at_ip[..] {
             [leader] if leader.name == one.name => format!("{} (leader)", one.name),
             _ => one.name.clone(),
         };
         // Any member can claim the role of a server.
-        let is_found = |one: &&Member| expected.is_none_or(|all| all.found.iter().any(|it| it.name == one.name));
+        let is_found = |one: &&ServerRow| expected.is_none_or(|all| all.found.iter().any(|it| it.name == one.name));
         let servers: Vec<String> =
             members.iter().filter(|one| one.server && one.alive).filter(is_found).map(name).collect();
         // The token may not see their names, but everybody may know how many there are.

@@ -17,7 +17,6 @@ mod refusals;
 mod rights;
 
 use std::{
-    collections::BTreeMap,
     path::Path,
     time::{Duration, Instant},
 };
@@ -25,11 +24,10 @@ use std::{
 use agent_rpc::acl::WOULD_REFUSE;
 use clap::ArgMatches;
 use hyper::Method;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::{api::Api, given, object_type::ANONYMOUS, show::text};
-use crate::cli::{
+use crate::cli::{member::Member, 
     CommandKind, Spec,
     client::ClientError,
     cluster::{
@@ -75,37 +73,17 @@ const ANONYMOUS_SECRET: &str = "anonymous";
 /// Time between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Serf's number for a member that runs.
-const ALIVE: u8 = 1;
-/// Serf's number for a member that nobody reaches, although it has not left.
-const FAILED: u8 = 4;
-
-/// A member of the pool, as far as ACLs are concerned.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Member {
-    name: String,
-    #[serde(default)]
-    addr: String,
-    status: u8,
-    #[serde(default)]
-    tags: BTreeMap<String, String>,
-}
-
+/// What a member's tags say about ACLs.
 impl Member {
     /// Whether this is an agent with Consul's settings for ACLs. Boards and members of Serf are not. An agent that has
     /// failed may return, and then needs its tokens.
     fn is_agent(&self) -> bool {
-        [ALIVE, FAILED].contains(&self.status) && self.tags.contains_key("acls")
+        (self.is_alive() || self.has_failed()) && self.tags.contains_key("acls")
     }
 
     /// Whether the next step has to wait until this agent checks tokens.
     fn is_waiting(&self) -> bool {
-        self.status == ALIVE && !self.checks_tokens()
-    }
-
-    fn is_server(&self) -> bool {
-        self.tags.get("role").is_some_and(|role| role == "consul")
+        self.is_alive() && !self.checks_tokens()
     }
 
     fn checks_tokens(&self) -> bool {
@@ -389,7 +367,7 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member],
     }
     let leader = api.read("/v1/status/leader", &[]).map_err(|error| format!("Error querying the leader: {error}"))?;
     let leader = leader.as_str().and_then(|address| address.rsplit_once(':')).map_or("", |(host, _)| host);
-    let mut order: Vec<&Member> = members.iter().filter(|one| one.status == ALIVE).collect();
+    let mut order: Vec<&Member> = members.iter().filter(|one| one.is_alive()).collect();
     // Servers first, and the leader as the last of them, so that there is only one election.
     order.sort_by_key(|one| (!one.is_server(), one.addr == leader.trim_matches(['[', ']']), one.name.clone()));
     copy_and(context, "restart these agents one after the other", order.iter().map(|one| one.name.as_str()));

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{
     super::{api::Api, show::text},
-    ALIVE, Machine, Member, RETRY_INTERVAL, rights,
+    Machine, Member, RETRY_INTERVAL, rights,
 };
 use crate::cli::{
     members::printable,
@@ -39,7 +39,7 @@ pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Resul
             .find(&format!("/v1/kv/{WOULD_REFUSE}?recurse="))
             .map_err(|error| format!("Error reading the list of requests: {error}"))?;
         let keys = found.and_then(|keys| keys.as_array().cloned()).unwrap_or_default();
-        if Instant::now() >= deadline || members.iter().all(|one| one.status != ALIVE || is_listing(&keys, &one.name)) {
+        if Instant::now() >= deadline || members.iter().all(|one| !one.is_alive() || is_listing(&keys, &one.name)) {
             break keys;
         }
         std::thread::sleep(RETRY_INTERVAL);

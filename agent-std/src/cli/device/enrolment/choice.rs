@@ -254,7 +254,7 @@ impl Enrolment {
                 && board
                     .input
                     .advertised_socket()
-                    .is_some_and(|own| (other.addr, other.port) == ((*own.ip()).into(), own.port()))
+                    .is_some_and(|own| other.ip() == Some((*own.ip()).into()) && other.port == own.port())
             {
                 return Err(format!("advertise is the address of the member {}: choose another one", other.name));
             }

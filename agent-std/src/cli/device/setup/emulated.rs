@@ -105,7 +105,7 @@ impl Emulator {
         UdpSocket::bind((ip, 0)).map_err(|_| format!("Emulated boards need the address {ip} on this machine"))?;
         let boards = self.folder.parent().and_then(|boards| fs::read_dir(boards).ok()).into_iter().flatten().flatten();
         let mut taken: Vec<u16> = boards.filter_map(|board| Some(address_in(&board.path())?.port())).collect();
-        taken.extend(admin.members()?.iter().filter(|member| member.addr == ip).map(|member| member.port));
+        taken.extend(admin.members()?.iter().filter(|member| member.ip() == Some(ip.into())).map(|member| member.port));
         let is_free = |port: &u16| {
             !taken.contains(port) && UdpSocket::bind((ip, *port)).is_ok() && TcpListener::bind((ip, *port)).is_ok()
         };
