@@ -1,6 +1,8 @@
 //! The HTTP client of the command line. It makes one connection for each request, and has the environment variables and
 //! error texts of Consul (cli.md §1).
 
+mod management;
+
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -17,18 +19,33 @@ use clap::ArgMatches;
 use hyper::Method;
 use indicatif::ProgressBar;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::timeout;
 
-use super::{context::Context, flags, hints::FailedRequest, http_agent::HttpAgent, setup::server::Server};
+use super::{
+    context::Context, flags, hints::FailedRequest, http_agent::HttpAgent, member::Member, setup::server::Server,
+};
 
 /// A configured client.
+#[derive(Clone)]
 pub struct Client {
     remote: HttpAgent,
-    runtime: tokio::runtime::Runtime,
+    runtime: Arc<tokio::runtime::Runtime>,
     progress: ProgressBar,
-    /// The time limit of each request.
-    timeout: Option<Duration>,
+    timeout: Timeout,
     /// See [`Terminal::failed`](super::terminal::Terminal::failed).
     failed: Arc<Mutex<Option<FailedRequest>>>,
+}
+
+/// The time limit of each request.
+#[derive(Clone, Copy)]
+enum Timeout {
+    None,
+    /// The error is [`ClientError::Timeout`].
+    After(Duration),
+    /// [`management::TIMEOUT`], and the error is [`ClientError::Transport`]. Commands that manage a cluster explain their
+    /// failed requests themselves, so no hint follows.
+    Management,
 }
 
 /// An answer of any status.
@@ -148,9 +165,9 @@ impl Client {
             .map_err(|error| format!("cannot start: {error}"))?;
         Ok(Client {
             remote: HttpAgent { endpoint, token, basic_auth: context.env("CONSUL_HTTP_AUTH"), common },
-            runtime,
+            runtime: Arc::new(runtime),
             progress: ProgressBar::hidden(),
-            timeout: None,
+            timeout: Timeout::None,
             failed: context.terminal.failed.clone(),
         })
     }
@@ -164,7 +181,13 @@ impl Client {
     /// Limits the time of each request.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Client { timeout: Some(timeout), ..self }
+        Client { timeout: Timeout::After(timeout), ..self }
+    }
+
+    /// Returns a client for the same agent and token, as [`Client::connect`] creates it: with hints, and without a limit.
+    #[must_use]
+    pub fn without_timeout(&self) -> Self {
+        Client { timeout: Timeout::None, ..self.clone() }
     }
 
     /// Returns the same agent for a proxy, which keeps its connections open.
@@ -179,6 +202,44 @@ impl Client {
     /// There is no answer, its status is not 200, or its body has another structure.
     pub fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> Result<T, ClientError> {
         Ok(serde_json::from_slice(&self.expect_ok(Method::GET, path, query, Bytes::new())?)?)
+    }
+
+    /// Sends a GET request, and returns the answer with all its fields.
+    ///
+    /// # Errors
+    /// See [`Client::get`].
+    pub fn read(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, ClientError> {
+        self.get(path, query)
+    }
+
+    /// Sends a GET request for a list. Go encodes an empty one as null.
+    ///
+    /// # Errors
+    /// See [`Client::get`].
+    pub fn list<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> Result<Vec<T>, ClientError> {
+        self.get(path, query).map(Option::unwrap_or_default)
+    }
+
+    /// Returns the members of the agent's LAN pool.
+    ///
+    /// # Errors
+    /// The agent does not list them.
+    pub fn members(&self) -> Result<Vec<Member>, String> {
+        self.list("/v1/agent/members", &[]).map_err(|error| format!("Error retrieving members: {error}"))
+    }
+
+    /// Sends a GET request for an object that may not exist. Unlike [`Client::find`], an error has the body of the
+    /// answer, and no hint follows.
+    ///
+    /// # Errors
+    /// See [`Client::get`].
+    pub fn find_object(&self, path: &str) -> Result<Option<Value>, ClientError> {
+        let answer = self.exchange(Method::GET, path, &[], Bytes::new())?;
+        match answer.status {
+            200 => Ok(Some(serde_json::from_slice(&answer.body)?)),
+            404 => Ok(None),
+            _ => Err(unexpected(&answer)),
+        }
     }
 
     /// Sends a GET request for keys. Returns `None` if the status is 404.
@@ -210,6 +271,14 @@ impl Client {
         self.expect_ok(Method::PUT, path, query, body.into())
     }
 
+    /// Writes an object, and returns the decoded answer.
+    ///
+    /// # Errors
+    /// See [`Client::get`]. If there was no answer, the object may have been written.
+    pub fn put_object(&self, path: &str, object: &Value) -> Result<Value, ClientError> {
+        Ok(serde_json::from_slice(&self.put(path, &[], object.to_string())?)?)
+    }
+
     /// Sends a DELETE request and returns the body of the answer.
     ///
     /// # Errors
@@ -232,21 +301,60 @@ impl Client {
         self.expect_ok(method, path, query, body.into())
     }
 
-    fn expect_ok(&self, method: Method, path: &str, query: &[(&str, &str)], body: Bytes) -> Result<Bytes, ClientError> {
-        let answer = self.send(method, path, query, body)?;
-        if answer.status == 200 { Ok(answer.body) } else { Err(unexpected(&answer)) }
+    /// Sends a request with another token than usual, and returns the body of the answer. No hint follows an error,
+    /// because that would be about the usual token.
+    ///
+    /// # Errors
+    /// There is no answer, or its status is not 200.
+    pub fn ask_as(&self, secret: &str, method: Method, path: &str) -> Result<Bytes, ClientError> {
+        let mut other = self.clone();
+        other.remote.token = Some(secret.to_owned());
+        other.exchange(method, path, &[], Bytes::new()).and_then(body_of)
     }
 
-    fn send(&self, method: Method, path: &str, query: &[(&str, &str)], body: Bytes) -> Result<Response, ClientError> {
+    /// Returns the token with this secret. The request uses that token's own rights.
+    ///
+    /// # Errors
+    /// See [`Client::get`].
+    pub fn token_of(&self, secret: &str) -> Result<Value, ClientError> {
+        Ok(serde_json::from_slice(&self.ask_as(secret, Method::GET, "/v1/acl/token/self")?)?)
+    }
+
+    fn expect_ok(&self, method: Method, path: &str, query: &[(&str, &str)], body: Bytes) -> Result<Bytes, ClientError> {
+        self.send(method, path, query, body).and_then(body_of)
+    }
+
+    /// Sends a request, and waits for the answer until the time limit.
+    fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Bytes,
+    ) -> Result<Response, ClientError> {
         let sent = self.remote.send(method.clone(), path, query, body, &self.progress);
-        let sent = async {
-            let Some(limit) = self.timeout else { return sent.await };
-            tokio::time::timeout(limit, sent).await.unwrap_or_else(|_| Err(ClientError::Timeout(limit)))
-        };
-        let answer = self.runtime.block_on(sent).map(|response| {
-            let status = response.status().as_u16();
-            Response { status, body: response.into_body() }
-        });
+        let response = self.runtime.block_on(async {
+            match self.timeout {
+                Timeout::None => sent.await,
+                Timeout::After(limit) => timeout(limit, sent).await.map_err(|_| ClientError::Timeout(limit))?,
+                Timeout::Management => {
+                    timeout(management::TIMEOUT, sent).await.map_err(|_| ClientError::Transport {
+                        verb: method.to_string(),
+                        url: path.to_owned(),
+                        why: format!("no answer within {} s", management::TIMEOUT.as_secs()),
+                    })?
+                }
+            }
+        })?;
+        Ok(Response { status: response.status().as_u16(), body: response.into_body() })
+    }
+
+    /// Like [`Client::exchange`], and keeps a failed request for the hint after the command.
+    fn send(&self, method: Method, path: &str, query: &[(&str, &str)], body: Bytes) -> Result<Response, ClientError> {
+        let answer = self.exchange(method.clone(), path, query, body);
+        if matches!(self.timeout, Timeout::Management) {
+            return answer;
+        }
         let failed = match &answer {
             Ok(Response { status: status @ (401 | 403 | 500), body }) => {
                 Some((*status, String::from_utf8_lossy(body).into_owned()))
@@ -286,6 +394,15 @@ fn tls(setting: &impl Fn(&str, &str) -> Option<String>, skip_verify: bool) -> Re
         skip_verify,
     })
     .map(WebTls::for_agent)
+}
+
+/// Returns the text of a field in an answer. It is empty if the field is missing.
+pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}
+
+fn body_of(answer: Response) -> Result<Bytes, ClientError> {
+    if answer.status == 200 { Ok(answer.body) } else { Err(unexpected(&answer)) }
 }
 
 fn unexpected(answer: &Response) -> ClientError {

@@ -8,9 +8,10 @@ use agent_health::{
 };
 use serde::Deserialize;
 
-use super::{member::Member, 
+use super::{
     client::{Client, ClientError},
     context::Context,
+    member::Member,
 };
 
 /// What commands say if ACLs have hidden something.

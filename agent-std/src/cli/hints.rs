@@ -14,10 +14,11 @@ use agent_daemon::missing_leader::FoundServers;
 use clap::Command;
 use hyper::Method;
 
-use super::{member::Member, 
+use super::{
     Spec, commands,
     context::{Context, Failure},
     http_agent::HttpAgent,
+    member::Member,
     setup::server::Server,
 };
 

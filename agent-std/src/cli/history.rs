@@ -13,7 +13,7 @@ use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, too_many},
-    device::{admin::Admin, control::common_flags},
+    device::control::common_flags,
     flags,
     health::HIDDEN,
     local_time::{self, Direction},
@@ -93,8 +93,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 /// Creates the client for the history and silences. It uses the management token of `-cluster`, if that is given.
 pub(super) fn connect(context: &Context<'_>, matches: &ArgMatches) -> Result<Client, String> {
-    let admin = Admin::of_flags(context, matches)?;
-    Ok(admin.client.with_timeout(TIMEOUT))
+    let client = Client::for_cluster(context, matches)?;
+    Ok(client.with_timeout(TIMEOUT))
 }
 
 /// Explains an error of the routes for history and silences.

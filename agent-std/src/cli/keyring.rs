@@ -11,8 +11,8 @@ use super::{
     CommandKind, Spec,
     client::Client,
     context::{Context, Failure, Outcome},
-    member::Member,
     flags,
+    member::Member,
 };
 
 const PATH: &str = "/v1/operator/keyring";

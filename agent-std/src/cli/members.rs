@@ -8,12 +8,13 @@ use clap::ArgMatches;
 use regex::Regex;
 use serde::Deserialize;
 
-use super::{member::Member, 
+use super::{
     CommandKind, Spec,
     client::Client,
     connect::ca::warn_of_end,
     context::{Context, Failure, Outcome},
     flags,
+    member::Member,
     table::{columns, row},
     terminal::Terminal,
 };

@@ -7,11 +7,12 @@ use std::{collections::BTreeMap, thread, time::Duration};
 use agent_health::{Announced, Delivery};
 use clap::ArgMatches;
 
-use super::{member::Member, 
+use super::{
     CommandKind, Spec,
     client::{Client, ClientError},
     context::{Context, Outcome, none},
     flags,
+    member::Member,
     members::trouble_lines,
 };
 

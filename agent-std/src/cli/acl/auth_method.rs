@@ -4,14 +4,10 @@ use agent_base::{go_duration::parse_duration, go_json};
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
-use super::{
-    api::{Api, path},
-    given, group, leaf, namespace,
-    object_type::deleted,
-    print, show, shown,
-};
+use super::{given, group, leaf, namespace, object_type::deleted, path, print, show, shown};
 use crate::cli::{
     Spec,
+    client::{Client, text},
     context::{Context, Failure, Outcome},
     flags, kv,
 };
@@ -144,7 +140,7 @@ fn apply(context: &mut Context<'_>, matches: &ArgMatches, method: &mut Value) ->
             let value = kv::data(context, value).map_err(|error| format!("Error loading -{flag}: {error}"))?;
             method["Config"][field] = String::from_utf8_lossy(&value).into();
         }
-        if show::text(&method["Config"], field).is_empty() {
+        if text(&method["Config"], field).is_empty() {
             return Err(format!("Missing required '-{flag}' flag"));
         }
     }
@@ -157,16 +153,17 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let needed = |flag| given(matches, flag).ok_or_else(|| Failure::Usage(format!("Missing required '-{flag}' flag")));
     let mut method = json!({ "Type": needed("type")?, "Name": needed("name")? });
     apply(context, matches, &mut method)?;
-    let api = Api::connect(context, matches)?;
-    let method = api.put(ONE, &method).map_err(|error| format!("Failed to create new auth method: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    let method =
+        client.put_object(ONE, &method).map_err(|error| format!("Failed to create new auth method: {error}"))?;
     print(context, matches, &method, |meta| show::auth_method(&method, meta))
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
     let name = given(matches, "name").ok_or("Must specify the -name parameter")?;
-    let found = Api::connect(context, matches)?
-        .find(&path(ONE, name))
+    let found = Client::connect(context, matches)?
+        .find_object(&path(ONE, name))
         .map_err(|error| format!("Error reading auth method {name:?}: {error}"))?;
     let method = found.ok_or_else(|| format!("Auth method not found with name {name:?}"))?;
     print(context, matches, &method, |meta| show::auth_method(&method, meta))
@@ -176,25 +173,26 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or("Cannot update an auth method without specifying the -name parameter")?;
-    let api = Api::connect(context, matches)?;
-    let mut method = api
-        .find(&path(ONE, name))
+    let client = Client::connect(context, matches)?;
+    let mut method = client
+        .find_object(&path(ONE, name))
         .map_err(|error| format!("Error when retrieving current auth method: {error}"))?
         .ok_or_else(|| format!("Auth method not found with name {name:?}"))?;
     if flags::is_on(matches, "no-merge") {
         method = json!({ "Name": name, "Type": method["Type"] });
     }
     apply(context, matches, &mut method)?;
-    let method =
-        api.put(&path(ONE, name), &method).map_err(|error| format!("Error updating auth method {name:?}: {error}"))?;
+    let method = client
+        .put_object(&path(ONE, name), &method)
+        .map_err(|error| format!("Error updating auth method {name:?}: {error}"))?;
     print(context, matches, &method, |meta| show::auth_method(&method, meta))
 }
 
 fn delete(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     let name = given(matches, "name").ok_or("Must specify the -name parameter")?;
-    Api::connect(context, matches)?
-        .delete(&path(ONE, name))
+    Client::connect(context, matches)?
+        .delete(&path(ONE, name), &[])
         .map_err(|error| format!("Error deleting auth method {name:?}: {error}"))?;
     deleted(context, "auth method", name);
     Ok(())
@@ -202,8 +200,8 @@ fn delete(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let all = Api::connect(context, matches)?
-        .list("/v1/acl/auth-methods", &[])
+    let all = Client::connect(context, matches)?
+        .list::<Value>("/v1/acl/auth-methods", &[])
         .map_err(|error| format!("Failed to retrieve the auth method list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| {
         all.iter().map(|one| show::auth_method_entry(one, meta)).collect()

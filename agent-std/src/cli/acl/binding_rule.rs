@@ -3,9 +3,10 @@
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
-use super::{api::Api, given, group, leaf, links, namespace, object_type::RULE, print, show, shown};
+use super::{given, group, leaf, links, namespace, object_type::RULE, print, show, shown};
 use crate::cli::{
     Spec,
+    client::Client,
     context::{Context, Failure, Outcome},
     flags,
 };
@@ -132,46 +133,47 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let mut rule = json!({ "AuthMethod": needed(matches, "method")?, "BindType": "service" });
     needed(matches, "bind-name")?;
     apply(matches, &mut rule)?;
-    let rule = Api::connect(context, matches)?
-        .put(RULE.one, &rule)
+    let rule = Client::connect(context, matches)?
+        .put_object(RULE.one, &rule)
         .map_err(|error| format!("Failed to create new binding rule: {error}"))?;
     print(context, matches, &rule, |meta| show::rule(&rule, false, meta))
 }
 
-fn find(api: &Api, id: &str, doing: &str) -> Result<Value, String> {
-    let found = api.find(&RULE.path(id)).map_err(|error| format!("{doing}: {error}"))?;
+fn find(client: &Client, id: &str, doing: &str) -> Result<Value, String> {
+    let found = client.find_object(&RULE.path(id)).map_err(|error| format!("{doing}: {error}"))?;
     found.ok_or_else(|| format!("Binding rule not found with ID {id:?}"))
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let api = Api::connect(context, matches)?;
-    let id = RULE.chosen(&api, matches, "Must specify the -id parameter.")?;
-    let rule = find(&api, &id, &format!("Error reading binding rule {id:?}"))?;
+    let client = Client::connect(context, matches)?;
+    let id = RULE.chosen(&client, matches, "Must specify the -id parameter.")?;
+    let rule = find(&client, &id, &format!("Error reading binding rule {id:?}"))?;
     print(context, matches, &rule, |meta| show::rule(&rule, false, meta))
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
-    let api = Api::connect(context, matches)?;
-    let id = RULE.chosen(&api, matches, "Cannot update a binding rule without specifying the -id parameter")?;
-    let mut rule = find(&api, &id, "Error when retrieving current binding rule")?;
+    let client = Client::connect(context, matches)?;
+    let id = RULE.chosen(&client, matches, "Cannot update a binding rule without specifying the -id parameter")?;
+    let mut rule = find(&client, &id, "Error when retrieving current binding rule")?;
     if flags::is_on(matches, "no-merge") {
         needed(matches, "bind-name")?;
         rule = json!({ "ID": id, "AuthMethod": rule["AuthMethod"], "BindType": "service" });
     }
     apply(matches, &mut rule)?;
-    let rule =
-        api.put(&RULE.path(&id), &rule).map_err(|error| format!("Error updating binding rule {id:?}: {error}"))?;
+    let rule = client
+        .put_object(&RULE.path(&id), &rule)
+        .map_err(|error| format!("Error updating binding rule {id:?}: {error}"))?;
     print(context, matches, &rule, |meta| show::rule(&rule, false, meta))
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
     let method = given(matches, "method").map(|method| ("authmethod", method));
-    let all = Api::connect(context, matches)?
-        .list(RULE.all, method.as_slice())
+    let all = Client::connect(context, matches)?
+        .list::<Value>(RULE.all, method.as_slice())
         .map_err(|error| format!("Failed to retrieve the binding rule list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| all.iter().map(|one| show::rule(one, true, meta)).collect())
 }

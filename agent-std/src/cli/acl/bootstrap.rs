@@ -7,9 +7,10 @@ use agent_config::load::encoding;
 use clap::ArgMatches;
 use serde_json::json;
 
-use super::{api::Api, format, leaf, print, show};
+use super::{format, leaf, print, show};
 use crate::cli::{
     Spec,
+    client::Client,
     context::{Context, Outcome},
     flags, input,
 };
@@ -48,8 +49,8 @@ fn bootstrap(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         _ => return Err("This command takes at most one argument, after all flags: a file with the secret".into()),
     };
     let body = secret.as_ref().map_or_else(|| json!({}), |secret| json!({ "BootstrapSecret": secret }));
-    let token = Api::connect(context, matches)?
-        .put("/v1/acl/bootstrap", &body)
+    let token = Client::connect(context, matches)?
+        .put_object("/v1/acl/bootstrap", &body)
         .map_err(|error| format!("Failed ACL bootstrapping: {error}"))?;
     print(context, matches, &token, |meta| show::token(&token, false, meta))?;
     if secret.is_some_and(|secret| token["SecretID"] != secret) {
@@ -84,8 +85,8 @@ fn set_agent_token(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         "master" | "recovery" => "agent_master",
         _ => return Err("Unknown token type".into()),
     };
-    Api::connect(context, matches)?
-        .set(&format!("/v1/agent/token/{path}"), &json!({ "Token": secret }))
+    Client::connect(context, matches)?
+        .put(&format!("/v1/agent/token/{path}"), &[], json!({ "Token": secret }).to_string())
         .map_err(|error| format!("Failed to set ACL token {kind:?}: {error}"))?;
     context.say(&format!("ACL token {kind:?} set successfully"));
     Ok(())

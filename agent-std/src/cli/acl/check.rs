@@ -3,9 +3,10 @@
 use agent_rpc::acl::Question;
 use clap::ArgMatches;
 
-use super::{api::Api, format, given, object_type::TOKEN, print, show::text};
+use super::{format, given, object_type::TOKEN, print};
 use crate::cli::{
     CommandKind, Spec,
+    client::{Client, text},
     context::{Context, Failure, Outcome},
     flags,
 };
@@ -40,15 +41,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         }
     };
     Question::parse(resource, access, name).map_err(|error| error.to_string())?;
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let subject = match given(matches, "id") {
-        Some(begin) => Some(TOKEN.resolve(&api, begin).map_err(|why| format!("Error determining token ID: {why}"))?),
+        Some(begin) => Some(TOKEN.resolve(&client, begin).map_err(|why| format!("Error determining token ID: {why}"))?),
         None => None,
     };
     let mut query = vec![("resource", resource.as_str()), ("access", access), ("segment", name)];
     query.extend(subject.as_deref().map(|id| ("token", id)));
     let answer =
-        api.read("/v1/acl/check", &query).map_err(|error| format!("Error checking the permission: {error}"))?;
+        client.read("/v1/acl/check", &query).map_err(|error| format!("Error checking the permission: {error}"))?;
     let is_allowed = answer["Allow"] == true;
     print(context, matches, &answer, |_| {
         let verb = if is_allowed { "Allowed" } else { "Denied" };

@@ -3,12 +3,11 @@
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
-use super::{
-    api::Api,
-    object_type::{ObjectType, POLICY, ROLE},
-    show::text,
+use super::object_type::{ObjectType, POLICY, ROLE};
+use crate::cli::{
+    client::{Client, text},
+    flags,
 };
-use crate::cli::flags;
 
 /// The field with the templated policies.
 pub(super) const TEMPLATES: &str = "TemplatedPolicies";
@@ -106,10 +105,10 @@ fn templates(matches: &ArgMatches) -> Result<Vec<Value>, String> {
 impl Links {
     /// Reads the flags whose names begin with `prefix`, which is empty or `append-`. The agent is asked to complete
     /// shortened IDs.
-    pub(super) fn read(api: &Api, matches: &ArgMatches, prefix: &str) -> Result<Links, String> {
+    pub(super) fn read(client: &Client, matches: &ArgMatches, prefix: &str) -> Result<Links, String> {
         let given = |flag| values(matches, &format!("{prefix}{flag}"));
         let linked = |object_type: &ObjectType, by_id, by_name| -> Result<Vec<Value>, String> {
-            let ids = given(by_id).into_iter().map(|begin| match object_type.resolve(api, &begin) {
+            let ids = given(by_id).into_iter().map(|begin| match object_type.resolve(client, &begin) {
                 Ok(id) => Ok(json!({ "ID": id })),
                 Err(why) => Err(format!("Error resolving {} ID {begin}: {why}", object_type.word)),
             });

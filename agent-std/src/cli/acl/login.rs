@@ -4,11 +4,13 @@ use std::path::Path;
 
 use agent_base::{text::io_error_text, whole_file};
 use clap::ArgMatches;
+use hyper::Method;
 use serde_json::{Map, Value, json};
 
-use super::{api::Api, given, leaf, namespace, show::text};
+use super::{given, leaf, namespace};
 use crate::cli::{
     Spec,
+    client::{Client, text},
     context::{Context, Outcome},
     flags, input,
 };
@@ -61,15 +63,15 @@ fn login(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         let (key, value) = pair.split_once('=').ok_or_else(|| format!("Invalid -meta {pair:?}: write key=value"))?;
         meta.insert(key.to_owned(), value.into());
     }
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let failed = |error: &dyn std::fmt::Display| format!("Error logging in: {error}");
     let body = json!({ "AuthMethod": method, "BearerToken": bearer.trim(), "Meta": meta });
-    let answer = api.post("/v1/acl/login", &body).map_err(|error| failed(&error))?;
+    let answer = client.ask(Method::POST, "/v1/acl/login", &[], body.to_string()).map_err(|error| failed(&error))?;
     let token: Value = serde_json::from_slice(&answer).map_err(|error| failed(&error))?;
     let secret = text(&token, "SecretID");
     write(Path::new(sink), secret).map_err(|error| {
         // Without the file, the token cannot be used, but it may never expire.
-        let is_gone = api.logout_of(secret).is_ok();
+        let is_gone = client.ask_as(secret, Method::POST, "/v1/acl/logout").is_ok();
         let rest = if is_gone { "the new token was ended again" } else { "the new token lives on" };
         format!("Error writing the token to {sink}: {}; {rest}", io_error_text(&error)).into()
     })
@@ -85,7 +87,7 @@ fn write(sink: &Path, secret: &str) -> std::io::Result<()> {
 
 fn logout(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
-    let api = Api::connect(context, matches)?;
-    api.post("/v1/acl/logout", &Value::Null).map_err(|error| format!("Error destroying token: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    client.ask(Method::POST, "/v1/acl/logout", &[], "null").map_err(|error| format!("Error destroying token: {error}"))?;
     Ok(())
 }

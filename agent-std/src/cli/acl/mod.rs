@@ -16,13 +16,13 @@ pub(super) mod template;
 pub(super) mod token;
 pub(super) mod translate;
 
-mod api;
 mod links;
 mod object_type;
 mod show;
 #[cfg(test)]
 mod tests;
 
+use agent_base::url;
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize as _;
 use serde_json::Value;
@@ -66,6 +66,11 @@ fn format() -> Arg {
 /// Returns the flags `-format` and `-meta`.
 fn shown() -> [Arg; 2] {
     [format(), flags::switch("meta", "Show hash and Raft indices, too.")]
+}
+
+/// Returns `base/name`. The name may contain any characters.
+fn path(base: &str, name: &str) -> String {
+    format!("{base}/{}", url::escape_path(name).replace('/', "%2F"))
 }
 
 /// Returns the value of a flag, unless it is missing or empty.

@@ -2,14 +2,11 @@
 
 use agent_base::{error_kind::ErrorKind, product::Product};
 use clap::ArgMatches;
+use serde_json::Value;
 
-use super::{
-    api::{Api, path},
-    given,
-    show::text,
-};
+use super::{given, path};
 use crate::cli::{
-    client::ClientError,
+    client::{Client, ClientError, text},
     context::{Context, Outcome},
     flags,
 };
@@ -55,14 +52,14 @@ impl ObjectType {
     }
 
     /// Returns the full ID that starts with `begin`.
-    pub(super) fn resolve(&self, api: &Api, begin: &str) -> Result<String, String> {
+    pub(super) fn resolve(&self, client: &Client, begin: &str) -> Result<String, String> {
         if begin.len() == WHOLE {
             return Ok(begin.to_owned());
         }
         if self.id == TOKEN.id && begin == "anonymous" {
             return Ok(ANONYMOUS.to_owned());
         }
-        let all = api.list(self.all, &[]).map_err(|error| error.to_string())?;
+        let all = client.list::<Value>(self.all, &[]).map_err(|error| error.to_string())?;
         let mut found = all.iter().map(|one| text(one, self.id)).filter(|id| id.starts_with(begin));
         match (found.next(), found.next()) {
             (Some(id), None) => Ok(id.to_owned()),
@@ -72,19 +69,19 @@ impl ObjectType {
     }
 
     /// Returns the ID of the object with this name.
-    fn named(&self, api: &Api, name: &str) -> Result<String, String> {
-        let all = api.list(self.all, &[]).map_err(|error| error.to_string())?;
+    fn named(&self, client: &Client, name: &str) -> Result<String, String> {
+        let all = client.list::<Value>(self.all, &[]).map_err(|error| error.to_string())?;
         let found = all.iter().find(|one| text(one, "Name") == name);
         found.map(|one| text(one, self.id).to_owned()).ok_or_else(|| format!("No such {} with name {name}", self.short))
     }
 
     /// Returns the ID of the object that `-id` or else `-name` selects. If neither is given, the error is `missing`.
-    pub(super) fn chosen(&self, api: &Api, matches: &ArgMatches, missing: &str) -> Result<String, String> {
+    pub(super) fn chosen(&self, client: &Client, matches: &ArgMatches, missing: &str) -> Result<String, String> {
         flags::excludes(matches, "accessor-id", &["id"])?;
         let optional = |flag| matches.try_contains_id(flag).ok().and_then(|_| given(matches, flag));
         let id = match (given(matches, "id").or(optional("accessor-id")), optional("name")) {
-            (Some(begin), _) => self.resolve(api, begin),
-            (None, Some(name)) => self.named(api, name),
+            (Some(begin), _) => self.resolve(client, begin),
+            (None, Some(name)) => self.named(client, name),
             (None, None) => return Err(missing.to_owned()),
         };
         id.map_err(|why| format!("Error determining {} ID: {why}", self.word))
@@ -94,16 +91,16 @@ impl ObjectType {
     pub(super) fn delete(&self, context: &mut Context<'_>, matches: &ArgMatches, missing: &str) -> Outcome {
         flags::no_arguments(matches)?;
         flags::excludes(matches, "id", &["name"])?;
-        let api = Api::connect(context, matches)?;
-        let id = self.chosen(&api, matches, missing)?;
+        let client = Client::connect(context, matches)?;
+        let id = self.chosen(&client, matches, missing)?;
         // Servers confirm the deletion of anything, such as a token's secret in place of its ID.
-        let is_missing = match api.read(&self.path(&id), &[]) {
+        let is_missing = match client.read(&self.path(&id), &[]) {
             Err(ClientError::Status { status, body }) => {
                 status == 404 || ErrorKind::of(&body) == ErrorKind::UnknownToken
             }
             _ => false,
         };
-        api.delete(&self.path(&id)).map_err(|error| format!("Error deleting {} {id:?}: {error}", self.word))?;
+        client.delete(&self.path(&id), &[]).map_err(|error| format!("Error deleting {} {id:?}: {error}", self.word))?;
         if is_missing {
             let why = format!("there is no {} with this {}, so nothing was deleted", self.word, self.id);
             if context.product == Product::Lictor {

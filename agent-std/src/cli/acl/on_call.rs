@@ -4,12 +4,11 @@ use agent_base::{feature::Feature, text::one_line};
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
-use super::show::text;
 use crate::cli::{
     CommandKind, Spec,
-    client::ClientError,
+    client::{Client, ClientError, text},
     context::{Context, Outcome, single},
-    device::{admin::Admin, control::common_flags},
+    device::control::common_flags,
     flags,
 };
 
@@ -47,16 +46,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if name.trim().is_empty() {
         return Err("NAME is empty: say whose token it is".into());
     }
-    let admin = Admin::of_flags(context, matches)?;
-    for server in admin.members()?.iter().filter(|member| member.is_server() && !member.has_left()) {
+    let client = Client::for_cluster(context, matches)?;
+    for server in client.members()?.iter().filter(|member| member.is_server() && !member.has_left()) {
         Feature::ON_CALL.require(&server.name, server.peer()).map_err(|why| format!("No token was created: {why}"))?;
     }
-    let policy = policy(&admin).map_err(|error| format!("Error creating the policy {POLICY}: {error}"))?;
+    let policy = policy(&client).map_err(|error| format!("Error creating the policy {POLICY}: {error}"))?;
     if text(&policy, "Rules") != RULES {
         context.complain(&format!("Warning: somebody has changed the policy {POLICY}, and the token gets those rules"));
     }
     let token = json!({ "Description": format!("on call: {name}"), "Policies": [{ "ID": policy["ID"] }] });
-    let token = admin.put("/v1/acl/token", &token).map_err(|error| format!("Error creating the token: {error}"))?;
+    let token =
+        client.put_object("/v1/acl/token", &token).map_err(|error| format!("Error creating the token: {error}"))?;
     if wants_json {
         return flags::print_json(context, &token);
     }
@@ -71,13 +71,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 }
 
 /// Returns the policy, and creates it if it is missing.
-fn policy(admin: &Admin) -> Result<Value, ClientError> {
-    let all: Vec<Value> = admin.list("/v1/acl/policies", &[])?;
+fn policy(client: &Client) -> Result<Value, ClientError> {
+    let all: Vec<Value> = client.list("/v1/acl/policies", &[])?;
     match all.iter().find(|policy| text(policy, "Name") == POLICY) {
-        Some(known) => admin.get(&format!("/v1/acl/policy/{}", text(known, "ID"))),
+        Some(known) => client.read(&format!("/v1/acl/policy/{}", text(known, "ID")), &[]),
         None => {
             let description = "Reads health and history, silences alerts, identifies and restarts boards";
-            admin.put("/v1/acl/policy", &json!({ "Name": POLICY, "Description": description, "Rules": RULES }))
+            client.put_object("/v1/acl/policy", &json!({ "Name": POLICY, "Description": description, "Rules": RULES }))
         }
     }
 }

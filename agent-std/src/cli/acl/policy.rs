@@ -4,9 +4,10 @@ use agent_rpc::acl;
 use clap::{Arg, ArgMatches};
 use serde_json::{Map, Value, json};
 
-use super::{api::Api, given, group, leaf, namespace, object_type::POLICY, print, show, shown, translate};
+use super::{given, group, leaf, namespace, object_type::POLICY, print, show, shown, translate};
 use crate::cli::{
     Spec,
+    client::Client,
     context::{Context, Failure, Outcome},
     flags, kv,
 };
@@ -127,24 +128,25 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::needs(matches, "token-secret", "from-token")?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let mut policy = written(context, matches)?;
     policy.insert("Name".to_owned(), name.into());
     if let Some(source) = given(matches, "from-token") {
         let rules = match policy.contains_key("Rules") {
             true => Err("Cannot specify both -rules and -from-token".to_owned()),
-            false => translate::token_rules(context, &api, source, flags::is_on(matches, "token-secret"))
+            false => translate::token_rules(context, &client, source, flags::is_on(matches, "token-secret"))
                 .and_then(|rules| acl::translate(&rules).map_err(|error| error.to_string())),
         };
         policy.insert("Rules".to_owned(), rules.map_err(|why| format!("Error loading rules: {why}"))?.into());
     }
-    let policy =
-        api.put(POLICY.one, &policy.into()).map_err(|error| format!("Failed to create new policy: {error}"))?;
+    let policy = client
+        .put_object(POLICY.one, &policy.into())
+        .map_err(|error| format!("Failed to create new policy: {error}"))?;
     print(context, matches, &policy, |meta| show::policy(&policy, meta))
 }
 
-fn fetch(api: &Api, id: &str) -> Result<Value, String> {
-    api.read(&POLICY.path(id), &[]).map_err(|error| format!("Error reading policy {id:?}: {error}"))
+fn fetch(client: &Client, id: &str) -> Result<Value, String> {
+    client.read(&POLICY.path(id), &[]).map_err(|error| format!("Error reading policy {id:?}: {error}"))
 }
 
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -152,35 +154,38 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if given(matches, "id").is_some() {
         flags::warn_of_unused(context, matches, &["name"], "with -id");
     }
-    let api = Api::connect(context, matches)?;
-    let policy = fetch(&api, &POLICY.chosen(&api, matches, MISSING)?)?;
+    let client = Client::connect(context, matches)?;
+    let policy = fetch(&client, &POLICY.chosen(&client, matches, MISSING)?)?;
     print(context, matches, &policy, |meta| show::policy(&policy, meta))
 }
 
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
-    let api = Api::connect(context, matches)?;
-    let id = POLICY.chosen(&api, matches, MISSING)?;
+    let client = Client::connect(context, matches)?;
+    let id = POLICY.chosen(&client, matches, MISSING)?;
     let mut changes = written(context, matches)?;
     if let Some(name) = given(matches, "name") {
         changes.insert("Name".to_owned(), name.into());
     }
     let mut policy = match flags::is_on(matches, "no-merge") {
         true => json!({ "ID": id }),
-        false => fetch(&api, &id)?,
+        false => fetch(&client, &id)?,
     };
     if let Some(fields) = policy.as_object_mut() {
         fields.extend(changes);
     }
-    let policy =
-        api.put(&POLICY.path(&id), &policy).map_err(|error| format!("Error updating policy {id:?}: {error}"))?;
+    let policy = client
+        .put_object(&POLICY.path(&id), &policy)
+        .map_err(|error| format!("Error updating policy {id:?}: {error}"))?;
     print(context, matches, &policy, |meta| show::policy(&policy, meta))
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let api = Api::connect(context, matches)?;
-    let all = api.list(POLICY.all, &[]).map_err(|error| format!("Failed to retrieve the policy list: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    let all = client
+        .list::<Value>(POLICY.all, &[])
+        .map_err(|error| format!("Failed to retrieve the policy list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| all.iter().map(|one| show::policy_entry(one, meta)).collect())
 }

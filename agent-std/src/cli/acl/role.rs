@@ -4,15 +4,15 @@ use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
 use super::{
-    api::{Api, path},
     given, group, leaf,
     links::{self, Links},
     namespace,
     object_type::ROLE,
-    print, show, shown,
+    path, print, show, shown,
 };
 use crate::cli::{
     Spec,
+    client::Client,
     context::{Context, Failure, Outcome},
     flags,
 };
@@ -100,8 +100,8 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
     let name = given(matches, "name").ok_or_else(|| Failure::Usage("Missing require '-name' flag".to_owned()))?;
-    let api = Api::connect(context, matches)?;
-    let links = Links::read(&api, matches, "")?;
+    let client = Client::connect(context, matches)?;
+    let links = Links::read(&client, matches, "")?;
     // The role of a site grants nothing.
     if links.is_empty() && agent_base::site::of_role(name).is_none() {
         return Err("Cannot create a role without specifying -policy-name, -policy-id, -service-identity, or \
@@ -110,7 +110,7 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let mut role = json!({ "Name": name, "Description": flags::value(matches, "description").unwrap_or_default() });
     links.apply(&mut role, |_| false);
-    let role = api.put(ROLE.one, &role).map_err(|error| format!("Failed to create new role: {error}"))?;
+    let role = client.put_object(ROLE.one, &role).map_err(|error| format!("Failed to create new role: {error}"))?;
     print(context, matches, &role, |meta| show::role(&role, meta))
 }
 
@@ -119,16 +119,17 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if given(matches, "id").is_some() {
         flags::warn_of_unused(context, matches, &["name"], "with -id");
     }
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let (how, what, path) = match (given(matches, "id"), given(matches, "name")) {
         (Some(_), _) => {
-            let id = ROLE.chosen(&api, matches, "")?;
+            let id = ROLE.chosen(&client, matches, "")?;
             ("ID", id.clone(), ROLE.path(&id))
         }
         (None, Some(name)) => ("name", name.to_owned(), path("/v1/acl/role/name", name)),
         (None, None) => return Err("Must specify either the -id or -name parameters".into()),
     };
-    let role: Option<Value> = api.find(&path).map_err(|error| format!("Error reading role {what:?}: {error}"))?;
+    let role: Option<Value> =
+        client.find_object(&path).map_err(|error| format!("Error reading role {what:?}: {error}"))?;
     let role = role.ok_or_else(|| format!("Role not found with {how} {what:?}"))?;
     print(context, matches, &role, |meta| show::role(&role, meta))
 }
@@ -136,16 +137,16 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let Some(begin) = given(matches, "id") else {
         return Err("Cannot update a role without specifying the -id parameter".into());
     };
-    let id = ROLE.resolve(&api, begin).map_err(|why| format!("Error determining role ID: {why}"))?;
-    let links = Links::read(&api, matches, "")?;
+    let id = ROLE.resolve(&client, begin).map_err(|why| format!("Error determining role ID: {why}"))?;
+    let links = Links::read(&client, matches, "")?;
     let merges = !flags::is_on(matches, "no-merge");
     let mut role = match merges {
-        true => api
-            .find(&ROLE.path(&id))
+        true => client
+            .find_object(&ROLE.path(&id))
             .map_err(|error| format!("Error when retrieving current role: {error}"))?
             .ok_or_else(|| format!("Role not found with ID {id:?}"))?,
         false => json!({ "ID": id }),
@@ -157,14 +158,16 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let replaces = |field: &str| field == links::TEMPLATES && links::replaces_templates(matches);
     links.apply(&mut role, |field| merges && !replaces(field));
-    Links::read(&api, matches, "append-")?.apply(&mut role, |_| true);
-    let role = api.put(&ROLE.path(&id), &role).map_err(|error| format!("Error updating role {id:?}: {error}"))?;
+    Links::read(&client, matches, "append-")?.apply(&mut role, |_| true);
+    let role =
+        client.put_object(&ROLE.path(&id), &role).map_err(|error| format!("Error updating role {id:?}: {error}"))?;
     print(context, matches, &role, |meta| show::role(&role, meta))
 }
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let api = Api::connect(context, matches)?;
-    let all = api.list(ROLE.all, &[]).map_err(|error| format!("Failed to retrieve the role list: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    let all =
+        client.list::<Value>(ROLE.all, &[]).map_err(|error| format!("Failed to retrieve the role list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| all.iter().map(|one| show::role_entry(one, meta)).collect())
 }

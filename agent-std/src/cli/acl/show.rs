@@ -6,6 +6,8 @@ use agent_base::text::hex;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 
+use crate::cli::client::text;
+
 /// Lines of the form `Name:  value`.
 struct Sheet {
     text: String,
@@ -92,11 +94,6 @@ impl Sheet {
             format!("{} ({}Datacenters: {datacenters})", text(one, "TemplateName"), name.unwrap_or_default())
         });
     }
-}
-
-/// Returns a field as text, which is empty if the field is missing.
-pub(super) fn text<'a>(of: &'a Value, field: &str) -> &'a str {
-    of[field].as_str().unwrap_or_default()
 }
 
 fn datacenters(of: &Value) -> String {

@@ -1,15 +1,13 @@
 //! `acl templated-policy`: the built-in templates for the rules of tokens and roles.
 
 use clap::{Arg, ArgMatches};
+use hyper::Method;
 use serde_json::{Value, json};
 
-use super::{
-    api::{Api, path},
-    format, given, group, leaf, links, print,
-    show::text,
-};
+use super::{format, given, group, leaf, links, path, print};
 use crate::cli::{
     Spec,
+    client::{Client, text},
     context::{Context, Outcome},
     flags,
 };
@@ -65,7 +63,7 @@ fn name() -> Arg {
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let all = Api::connect(context, matches)?
+    let all = Client::connect(context, matches)?
         .read("/v1/acl/templated-policies", &[])
         .map_err(|error| format!("Failed to retrieve the templated policies list: {error}"))?;
     let names = all.as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
@@ -75,7 +73,7 @@ fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
     let name = given(matches, "name").ok_or(MISSING)?;
-    let template = Api::connect(context, matches)?
+    let template = Client::connect(context, matches)?
         .read(&path("/v1/acl/templated-policy/name", name), &[])
         .map_err(|error| format!("Error reading templated policy {name:?}: {error}"))?;
     print(context, matches, &template, |with_meta| {
@@ -92,8 +90,8 @@ fn preview(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     let name = given(matches, "name").ok_or(MISSING)?;
     let variables = links::variables(&flags::values(matches, "var"), "var", ':')?.unwrap_or_else(|| json!({}));
-    let policy = Api::connect(context, matches)?
-        .post(&path("/v1/acl/templated-policy/preview", name), &variables)
+    let policy = Client::connect(context, matches)?
+        .ask(Method::POST, &path("/v1/acl/templated-policy/preview", name), &[], variables.to_string())
         .map_err(|error| format!("Failed to generate the templated policy preview: {error}"))?;
     let policy: Value = serde_json::from_slice(&policy).map_err(|error| error.to_string())?;
     print(context, matches, &policy, |_| text(&policy, "Rules").to_owned())

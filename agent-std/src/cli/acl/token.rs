@@ -5,7 +5,6 @@ use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
 use super::{
-    api::Api,
     format, given, group, leaf,
     links::{self, Links},
     namespace,
@@ -14,6 +13,7 @@ use super::{
 };
 use crate::cli::{
     Spec,
+    client::{Client, text},
     context::{Context, Outcome},
     flags,
 };
@@ -161,26 +161,26 @@ fn create(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             token[field] = value.into();
         }
     }
-    let api = Api::connect(context, matches)?;
-    let links = Links::read(&api, matches, "")?;
+    let client = Client::connect(context, matches)?;
+    let links = Links::read(&client, matches, "")?;
     if links.is_empty() {
         return Err("Cannot create a token without specifying -policy-name, -policy-id, -role-name, -role-id, \
                     -service-identity, or -node-identity at least once"
             .into());
     }
     links.apply(&mut token, |_| false);
-    let token = api.put(TOKEN.one, &token).map_err(|error| format!("Failed to create new token: {error}"))?;
+    let token = client.put_object(TOKEN.one, &token).map_err(|error| format!("Failed to create new token: {error}"))?;
     print(context, matches, &token, |meta| show::token(&token, false, meta))
 }
 
 fn clone(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
-    let api = Api::connect(context, matches)?;
-    let id = TOKEN.chosen(&api, matches, "Cannot clone a token without specifying the -id parameter")?;
+    let client = Client::connect(context, matches)?;
+    let id = TOKEN.chosen(&client, matches, "Cannot clone a token without specifying the -id parameter")?;
     let body = json!({ "Description": flags::value(matches, "description").unwrap_or_default() });
-    let token = api
-        .put(&format!("{}/clone", TOKEN.path(&id)), &body)
+    let token = client
+        .put_object(&format!("{}/clone", TOKEN.path(&id)), &body)
         .map_err(|error| format!("Error cloning token: {error}"))?;
     print(context, matches, &token, |meta| show::token(&token, false, meta))
 }
@@ -189,12 +189,14 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
     flags::excludes(matches, "self", &["id", "accessor-id"])?;
     let query = flags::is_on(matches, "expanded").then_some(("expanded", "true"));
-    let api = Api::connect(context, matches)?;
+    let client = Client::connect(context, matches)?;
     let token: Value = if flags::is_on(matches, "self") {
-        api.read("/v1/acl/token/self", query.as_slice()).map_err(|error| format!("Error reading token: {error}"))?
+        client.read("/v1/acl/token/self", query.as_slice()).map_err(|error| format!("Error reading token: {error}"))?
     } else {
-        let id = TOKEN.chosen(&api, matches, MISSING)?;
-        api.read(&TOKEN.path(&id), query.as_slice()).map_err(|error| format!("Error reading token {id:?}: {error}"))?
+        let id = TOKEN.chosen(&client, matches, MISSING)?;
+        client
+            .read(&TOKEN.path(&id), query.as_slice())
+            .map_err(|error| format!("Error reading token {id:?}: {error}"))?
     };
     if query.is_some() && token["ExpandedPolicies"].is_null() {
         return Err("The agent is too old for -expanded".into());
@@ -205,12 +207,12 @@ fn read(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     flags::wants_json(matches)?;
-    let api = Api::connect(context, matches)?;
-    let id = TOKEN.chosen(&api, matches, "Cannot update a token without specifying the -id parameter")?;
+    let client = Client::connect(context, matches)?;
+    let id = TOKEN.chosen(&client, matches, "Cannot update a token without specifying the -id parameter")?;
     let mut token =
-        api.read(&TOKEN.path(&id), &[]).map_err(|error| format!("Error when retrieving current token: {error}"))?;
+        client.read(&TOKEN.path(&id), &[]).map_err(|error| format!("Error when retrieving current token: {error}"))?;
     if flags::is_on(matches, "upgrade-legacy") {
-        if show::text(&token, "Rules").is_empty() {
+        if text(&token, "Rules").is_empty() {
             return Err("Can't use -upgrade-legacy on a non-legacy token".into());
         }
         token["Rules"] = "".into();
@@ -218,7 +220,7 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if let Some(description) = flags::value(matches, "description") {
         token["Description"] = description.into();
     }
-    let (links, appended) = (Links::read(&api, matches, "")?, Links::read(&api, matches, "append-")?);
+    let (links, appended) = (Links::read(&client, matches, "")?, Links::read(&client, matches, "append-")?);
     // Consul 1.8.7 removes the kinds of links that no flag names, and versions with these flags keep them.
     let replaces_templates = links::replaces_templates(matches) || !links.lacks(links::TEMPLATES);
     let is_newer = flags::is_given(matches, "accessor-id") || !appended.is_empty() || replaces_templates;
@@ -235,7 +237,8 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     });
     appended.apply(&mut token, |_| true);
     let removed = links::removed_kinds(&before, &token);
-    let token = api.put(&TOKEN.path(&id), &token).map_err(|error| format!("Failed to update token {id}: {error}"))?;
+    let token =
+        client.put_object(&TOKEN.path(&id), &token).map_err(|error| format!("Failed to update token {id}: {error}"))?;
     for links in removed {
         context.complain(&format!(
             "Warning: removed the token's {links}. With -accessor-id instead of -id, they would stay."
@@ -249,8 +252,9 @@ fn update(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
 
 fn list(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::warn_of_arguments(context, matches);
-    let api = Api::connect(context, matches)?;
-    let all = api.list(TOKEN.all, &[]).map_err(|error| format!("Failed to retrieve the token list: {error}"))?;
+    let client = Client::connect(context, matches)?;
+    let all =
+        client.list::<Value>(TOKEN.all, &[]).map_err(|error| format!("Failed to retrieve the token list: {error}"))?;
     print(context, matches, &all.clone().into(), |meta| {
         all.iter().map(|one| show::token(one, true, meta)).collect::<Vec<_>>().join("\n")
     })

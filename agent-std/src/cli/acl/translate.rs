@@ -3,9 +3,10 @@
 use agent_rpc::acl;
 use clap::ArgMatches;
 
-use super::{api::Api, leaf, object_type::TOKEN, show};
+use super::{leaf, object_type::TOKEN};
 use crate::cli::{
     Spec,
+    client::{self, Client},
     context::{Context, Outcome},
     flags, kv,
 };
@@ -36,8 +37,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let by_secret = flags::is_on(matches, "token-secret");
     let rules = if by_secret || flags::is_on(matches, "token-accessor") {
-        let api = Api::connect(context, matches)?;
-        token_rules(context, &api, &source, by_secret)?
+        let client = Client::connect(context, matches)?;
+        token_rules(context, &client, &source, by_secret)?
     } else {
         text(context, &source).map_err(|why| format!("Error! {why}"))?
     };
@@ -54,19 +55,19 @@ fn text(context: &mut Context<'_>, source: &str) -> Result<String, String> {
 /// Returns the rules of a legacy token. `source` contains its secret or its accessor ID.
 pub(super) fn token_rules(
     context: &mut Context<'_>,
-    api: &Api,
+    client: &Client,
     source: &str,
     by_secret: bool,
 ) -> Result<String, String> {
     let name = text(context, source)?;
     let token = if by_secret {
-        api.token_of(name.trim())
+        client.token_of(name.trim())
     } else {
-        let id = TOKEN.resolve(api, name.trim()).map_err(|why| format!("Error determining token ID: {why}"))?;
-        api.read(&TOKEN.path(&id), &[])
+        let id = TOKEN.resolve(client, name.trim()).map_err(|why| format!("Error determining token ID: {why}"))?;
+        client.read(&TOKEN.path(&id), &[])
     };
     let token = token.map_err(|error| format!("Error reading token: {error}"))?;
-    match show::text(&token, "Rules") {
+    match client::text(&token, "Rules") {
         "" => Err("Token is not a legacy token with rules".to_owned()),
         rules => Ok(rules.to_owned()),
     }

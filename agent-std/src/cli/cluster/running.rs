@@ -8,13 +8,12 @@ use std::{
 use clap::ArgMatches;
 
 use super::folder::{Config, MANAGEMENT};
-use crate::cli::{member::Member, 
+use crate::cli::{
+    client::{Client, text},
     context::Context,
-    device::{
-        admin::{Admin, text},
-        cluster_settings::gossip_keys,
-    },
+    device::cluster_settings::gossip_keys,
     flags,
+    member::Member,
 };
 
 /// What the cluster says. A field is `None` if it has not answered.
@@ -40,7 +39,8 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
     if configs.is_empty() || !should_answer && variables.iter().all(|name| context.env(name).is_none()) {
         return running;
     }
-    let read = Admin::connect(context, matches, Some(folder)).and_then(|admin| read(&admin, configs, &mut running));
+    let read =
+        Client::for_folder(context, matches, Some(folder)).and_then(|client| read(&client, configs, &mut running));
     if let Err(why) = read
         && should_answer
     {
@@ -53,22 +53,23 @@ pub(super) fn query(context: &mut Context<'_>, matches: &ArgMatches, folder: &Pa
     running
 }
 
-fn read(admin: &Admin, configs: &[Config], running: &mut Running) -> Result<(), String> {
+fn read(client: &Client, configs: &[Config], running: &mut Running) -> Result<(), String> {
     let is_ours = |member: &Member| {
         configs.iter().any(|config| {
-            let is_same = config.name.eq_ignore_ascii_case(&member.name) && member.ip().is_some_and(|ip| config.address == Some(ip));
+            let is_same = config.name.eq_ignore_ascii_case(&member.name)
+                && member.ip().is_some_and(|ip| config.address == Some(ip));
             is_same && config.datacenter().is_some_and(|name| name.eq_ignore_ascii_case(member.tag("dc")))
         })
     };
-    if !admin.members()?.iter().any(is_ours) {
+    if !client.members()?.iter().any(is_ours) {
         return Err("The agent sees no machine of this directory: it belongs to another cluster".to_owned());
     }
     // Without a leader this fails, and the folder's history decides.
-    if let Ok(raft) = admin.get("/v1/operator/raft/configuration") {
+    if let Ok(raft) = client.read("/v1/operator/raft/configuration", &[]) {
         let voters = raft["Servers"].as_array().into_iter().flatten().filter(|server| server["Voter"] == true);
         let addresses = voters.filter_map(|server| text(server, "Address").parse::<SocketAddr>().ok());
         running.voters = Some(addresses.map(|address| address.ip()).collect()).filter(|all: &Vec<_>| !all.is_empty());
     }
-    running.gossip_key = gossip_keys(admin)?.lines().next().map(str::to_owned);
+    running.gossip_key = gossip_keys(client)?.lines().next().map(str::to_owned);
     Ok(())
 }

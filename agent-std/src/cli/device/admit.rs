@@ -4,12 +4,10 @@ use agent_core::wire::channel::ROLE;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 
-use super::{
-    admin::{Admin, text},
-    board_acls::{self, has_role, links, token_path},
-};
+use super::board_acls::{self, has_role, links, token_path};
 use crate::cli::{
     CommandKind, Spec,
+    client::{Client, text},
     context::{Context, Failure, Outcome},
     flags,
 };
@@ -42,18 +40,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if args.is_empty() {
         return Err(Failure::Usage("Missing ACCESSOR_ID argument".to_owned()));
     }
-    let admin = Admin::of_flags(context, matches)?;
-    let acls = board_acls::read(&admin).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
+    let client = Client::for_cluster(context, matches)?;
+    let acls = board_acls::read(&client).map_err(|error| board_acls::unreadable(&error, context.product.command()))?;
     let found =
         (1..).zip(&args).map(|(number, id)| find(&acls.tokens, id).map_err(|why| format!("Argument {number} {why}")));
     let accessors = found.collect::<Result<Vec<_>, _>>()?;
-    let role = board_acls::role(&admin)?;
+    let role = board_acls::role(&client)?;
     for accessor in accessors {
         let failed = |error| format!("Error updating the token {accessor}: {error}");
-        let mut token = admin.get(&token_path(accessor)).map_err(failed)?;
+        let mut token = client.read(&token_path(accessor), &[]).map_err(failed)?;
         if !has_role(&token) {
             token["Roles"] = links(&token, "Roles").cloned().chain([json!({ "ID": role })]).collect();
-            admin.put(&token_path(accessor), &token).map_err(failed)?;
+            client.put_object(&token_path(accessor), &token).map_err(failed)?;
         }
         context.say(&format!("Token {accessor} ({}) has the role {ROLE}", text(&token, "Description")));
     }

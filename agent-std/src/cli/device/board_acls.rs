@@ -10,11 +10,8 @@ pub use agent_health::board_acls::{
 };
 use serde_json::{Value, json};
 
-use super::{
-    admin::{Admin, text},
-    policy::{self, Rule},
-};
-use crate::cli::client::ClientError;
+use super::policy::{self, Rule};
+use crate::cli::client::{Client, ClientError, text};
 
 /// A step that reverts a change.
 pub enum Undo {
@@ -28,16 +25,16 @@ pub enum Undo {
 ///
 /// # Errors
 /// The status is 401 if ACLs are disabled, and 403 if the request's token may not read them.
-pub fn read(admin: &Admin) -> Result<BoardAcls, ClientError> {
-    Ok(BoardAcls::new(admin.list("/v1/acl/policies", &[])?, admin.list("/v1/acl/tokens", &[])?))
+pub fn read(client: &Client) -> Result<BoardAcls, ClientError> {
+    Ok(BoardAcls::new(client.list("/v1/acl/policies", &[])?, client.list("/v1/acl/tokens", &[])?))
 }
 
 /// Returns a board's tokens with their secrets, the newest first.
 ///
 /// # Errors
 /// One cannot be read.
-pub fn read_tokens(acls: &BoardAcls, admin: &Admin, board: &str) -> Result<Vec<Value>, String> {
-    let read = |listed: &Value| match admin.get(&token_path(text(listed, "AccessorID"))) {
+pub fn read_tokens(acls: &BoardAcls, client: &Client, board: &str) -> Result<Vec<Value>, String> {
+    let read = |listed: &Value| match client.read(&token_path(text(listed, "AccessorID")), &[]) {
         Ok(token) if is_uuid(text(&token, "SecretID")) => Ok(token),
         Ok(_) => Err(format!("the token of {board} cannot be read: that needs acl = \"write\"")),
         Err(error) => Err(format!("the token of {board} cannot be read: {error}")),
@@ -52,7 +49,7 @@ pub fn read_tokens(acls: &BoardAcls, admin: &Admin, board: &str) -> Result<Vec<V
 /// A request has failed. `undo` reverts what may have been written.
 pub(super) fn write_policy(
     acls: &BoardAcls,
-    admin: &Admin,
+    client: &Client,
     board: &str,
     rules: &[Rule],
     is_new: bool,
@@ -62,16 +59,16 @@ pub(super) fn write_policy(
         let policy = json!({
             "Name": policy_name(board), "Description": description(board), "Rules": policy::extend("", rules),
         });
-        let id = text(&admin.put("/v1/acl/policy", &policy)?, "ID").to_owned();
+        let id = text(&client.put_object("/v1/acl/policy", &policy)?, "ID").to_owned();
         undo.push(Undo::Delete(policy_path(&id)));
         return Ok(id);
     };
-    let before = admin.get(&policy_path(id))?;
+    let before = client.read(&policy_path(id), &[])?;
     let mut after = before.clone();
     after["Rules"] = policy::extend(if is_new { "" } else { text(&before, "Rules") }, rules).into();
     if after != before {
         undo.push(Undo::Restore(policy_path(id), before));
-        admin.put(&policy_path(id), &after)?;
+        client.put_object(&policy_path(id), &after)?;
     }
     Ok(id.to_owned())
 }
@@ -80,9 +77,9 @@ pub(super) fn write_policy(
 ///
 /// # Errors
 /// The policy cannot be read.
-pub(super) fn lacks_rules(acls: &BoardAcls, admin: &Admin, board: &str, rules: &[Rule]) -> Result<bool, ClientError> {
+pub(super) fn lacks_rules(acls: &BoardAcls, client: &Client, board: &str, rules: &[Rule]) -> Result<bool, ClientError> {
     let Some(id) = acls.policy(board) else { return Ok(true) };
-    let policy = admin.get(&policy_path(id))?;
+    let policy = client.read(&policy_path(id), &[])?;
     Ok(policy::extend(text(&policy, "Rules"), rules) != text(&policy, "Rules").trim())
 }
 
@@ -90,8 +87,8 @@ pub(super) fn lacks_rules(acls: &BoardAcls, admin: &Admin, board: &str, rules: &
 ///
 /// # Errors
 /// The roles cannot be read.
-pub fn all_sites(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
-    let roles: Vec<Value> = admin.list("/v1/acl/roles", &[])?;
+pub fn all_sites(client: &Client) -> Result<BTreeSet<String>, ClientError> {
+    let roles: Vec<Value> = client.list("/v1/acl/roles", &[])?;
     Ok(roles.iter().filter_map(|role| site::of_role(text(role, "Name"))).map(str::to_ascii_lowercase).collect())
 }
 
@@ -135,25 +132,25 @@ pub fn site_of(board: &str, tokens: &[Value]) -> Result<Option<String>, String> 
 ///
 /// # Errors
 /// The role can neither be read nor created.
-pub fn role(admin: &Admin) -> Result<String, String> {
-    role_without_rights(admin, ROLE, "Makes a token a key of the encrypted channel of boards")
+pub fn role(client: &Client) -> Result<String, String> {
+    role_without_rights(client, ROLE, "Makes a token a key of the encrypted channel of boards")
 }
 
 /// The same for the role that binds a token to a site.
 ///
 /// # Errors
 /// See [`role`].
-pub fn site_role(admin: &Admin, name: &str) -> Result<String, String> {
-    role_without_rights(admin, &site::role_name(name), &format!("Binds the token of a board to the site {name}"))
+pub fn site_role(client: &Client, name: &str) -> Result<String, String> {
+    role_without_rights(client, &site::role_name(name), &format!("Binds the token of a board to the site {name}"))
 }
 
-fn role_without_rights(admin: &Admin, name: &str, description: &str) -> Result<String, String> {
-    let read = || admin.get(&format!("/v1/acl/role/name/{name}"));
+fn role_without_rights(client: &Client, name: &str, description: &str) -> Result<String, String> {
+    let read = || client.read(&format!("/v1/acl/role/name/{name}"), &[]);
     let role = match read() {
         Err(ClientError::Status { status: 404, .. }) => {
             let role = json!({ "Name": name, "Description": description });
             // Another command may have created it in the meantime.
-            admin.put("/v1/acl/role", &role).or_else(|error| read().map_err(|_| error))
+            client.put_object("/v1/acl/role", &role).or_else(|error| read().map_err(|_| error))
         }
         found => found,
     };

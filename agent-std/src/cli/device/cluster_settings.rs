@@ -5,10 +5,10 @@ use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 use agent_base::feature::Feature;
 use serde::Deserialize;
 
-use super::admin::{Admin};
-use crate::cli::{member::Member, 
-    client::ClientError,
+use crate::cli::{
+    client::{Client, ClientError},
     cluster::folder::{self, CHANNEL_FILE, Machine},
+    member::Member,
 };
 
 /// A board's settings hold this many seeds, and as many gossip keys.
@@ -101,10 +101,10 @@ pub fn check_channel(members: &[Member]) -> Result<Option<String>, String> {
 ///
 /// # Errors
 /// The agent does not list them.
-pub fn gossip_keys(admin: &Admin) -> Result<String, String> {
+pub fn gossip_keys(client: &Client) -> Result<String, String> {
     // Among many boards, one is usually switched off, and must not fail the request.
     let query = [("local-only", "true"), ("partial", "true")];
-    let pools: Vec<Keyring> = admin
+    let pools: Vec<Keyring> = client
         .list("/v1/operator/keyring", &query)
         .map_err(|error: ClientError| format!("Error reading the gossip keys, which only a server lists: {error}"))?;
     let keys = pools.into_iter().find(|pool| !pool.wan).and_then(ordered);

@@ -17,7 +17,6 @@ use clap::ArgMatches;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
 use super::{
-    admin::{self, Admin},
     board_acls::{self, BoardAcls, is_unconfirmed},
     cluster_settings,
     files::Files,
@@ -29,7 +28,7 @@ use super::{
 };
 use crate::cli::{
     CommandKind, Spec,
-    client::ClientError,
+    client::{Client, ClientError, text},
     context::{Context, Failure, Outcome, single},
     flags,
     health::Snapshot,
@@ -113,20 +112,20 @@ impl Image {
     }
 
     /// Finds out which tokens the board `name` may have. A new name comes with a new token, and so does a rotation.
-    fn read_tokens(&mut self, admin: &Admin, acls: &BoardAcls, name: &str) -> Result<(), String> {
+    fn read_tokens(&mut self, client: &Client, acls: &BoardAcls, name: &str) -> Result<(), String> {
         let listed = acls.tokens_of(name);
         let is_rotating = listed.iter().any(|token| is_unconfirmed(token));
         if self.next_name.is_none() && listed.len() < 2 && !is_rotating {
             return Ok(());
         }
-        let tokens = match board_acls::read_tokens(acls, admin, name) {
+        let tokens = match board_acls::read_tokens(acls, client, name) {
             Err(why) if is_rotating => return Err(format!("Error in {}: {why}", self.path)),
             // If the right one is missing, a remote board refuses the order, and says so.
             tokens => tokens.unwrap_or_default(),
         };
         let own = self.tokens.remove(0);
         self.rotation = Rotation::of(&tokens, &own);
-        let secrets = tokens.iter().map(|token| admin::text(token, "SecretID"));
+        let secrets = tokens.iter().map(|token| text(token, "SecretID"));
         self.tokens = secrets.filter(|secret| *secret != own).map(str::to_owned).collect();
         let is_new = self.next_name.is_some() || self.rotation.is_some();
         self.tokens.insert(if is_new { self.tokens.len() } else { 0 }, own);
@@ -211,12 +210,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     };
     let key = key::read(key, &mut files)?;
     let text = files.text(gossip)?;
-    let admin = Admin::connect(context, matches, cluster.as_deref())?;
+    let client = Client::for_folder(context, matches, cluster.as_deref())?;
     let gossip = match gossip {
         Some(path) => gossip_key(&text).map_err(|why| format!("Error in {path}: {why}"))?,
-        None => {
-            gossip_key(&cluster_settings::gossip_keys(&admin)?).map_err(|why| format!("Error in the keyring: {why}"))?
-        }
+        None => gossip_key(&cluster_settings::gossip_keys(&client)?)
+            .map_err(|why| format!("Error in the keyring: {why}"))?,
     };
     let has_signer = |image: &Image| update_keys(&image.bytes).iter().any(|own| own == key.public_key().as_ref());
     if let Some(image) = images.values().find(|image| !has_signer(image) && !flags::is_on(matches, "replace-key")) {
@@ -228,11 +226,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         .into());
     }
     if images.values().any(|image| is_remote(&image.bytes)) {
-        remote::check_servers(&admin.members()?)?;
+        remote::check_servers(&client.members()?)?;
     }
     // Other clusters have no ACLs, or the token may only send settings.
-    match board_acls::read(&admin) {
-        Ok(acls) => images.iter_mut().try_for_each(|(name, image)| image.read_tokens(&admin, &acls, name))?,
+    match board_acls::read(&client) {
+        Ok(acls) => images.iter_mut().try_for_each(|(name, image)| image.read_tokens(&client, &acls, name))?,
         Err(ClientError::Status { status: 401 | 403, .. }) => {}
         Err(error) => {
             context.complain(&format!("Warning: no rotation of a token can end, because ACLs cannot be read: {error}"))
@@ -240,8 +238,10 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let mut job = Configure { images, key, gossip, nonces: ring::rand::SystemRandom::new() };
     let mut rollout = Rollout::new(plan.clone());
-    let outcome =
-        orders::with_cluster(&admin.client, Err("Interrupted before any order was given".into()), async |cluster| {
+    let outcome = orders::with_cluster(
+        &client,
+        Err("Interrupted before any order was given".into()),
+        async |cluster| {
             let snapshot = cluster.whole_snapshot().await?;
             job.check(context, matches, &snapshot, cluster.has_acls().await)?;
             stages::overruled(matches, &plan.limits, job.images.len()).iter().for_each(|line| context.complain(line));
@@ -251,13 +251,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             cluster.lock_or_fail(context, &job).await?;
             let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
             orders::report(context, &summary)
-        });
+        },
+    );
     // This also follows a failure or an interruption, for the boards that are done.
     let mut errors = Vec::new();
     for (name, Image { path, rotation, .. }) in job.images.iter().filter(|_| !flags::is_on(matches, "dry-run")) {
         match rotation {
             Some(rotation) if rollout.has_kept(name) => {
-                errors.extend(rotation.finish(context, &admin, cluster.as_deref(), name, path).err());
+                errors.extend(rotation.finish(context, &client, cluster.as_deref(), name, path).err());
             }
             Some(_) => context.complain(&format!("Warning: both tokens of {name} hold until this command succeeds")),
             None => {}
@@ -273,8 +274,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     // Gossip would list converted boards as failed for days.
     let is_converted = |name: &str| job.images.get(name).is_some_and(|image| image.is_remote);
     if !flags::is_on(matches, "dry-run") && job.images.values().any(|image| image.is_remote) {
-        for member in admin.members().iter().flatten().filter(|member| is_converted(&member.name)) {
-            if let Err(error) = nodes::prune(&admin, member) {
+        for member in client.members().iter().flatten().filter(|member| is_converted(&member.name)) {
+            if let Err(error) = nodes::prune(&client, member) {
                 let name = &member.name;
                 context.complain(&format!("Warning: {name} stays in `members` until `force-leave -prune`: {error}"));
             }

@@ -17,7 +17,6 @@ use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde_json::Value;
 
-use super::admin::Admin;
 use crate::cli::{
     CommandKind, Spec,
     client::{Client, ClientError},
@@ -88,8 +87,8 @@ pub(in crate::cli) fn common_flags(command: Command) -> Command {
 impl Target {
     pub fn of(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, Failure> {
         let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-        let admin = Admin::of_flags(context, matches)?;
-        Ok(Target { client: admin.client.with_timeout(REQUEST_TIMEOUT), name })
+        let client = Client::for_cluster(context, matches)?;
+        Ok(Target { client: client.with_timeout(REQUEST_TIMEOUT), name })
     }
 
     /// Sends a request, and returns the board's answer. It is repeated for as long as the agent says that it was dropped, and

@@ -19,7 +19,6 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
-    admin::{Admin, text},
     board_acls::{self, BoardAcls, Undo, token_path},
     cluster_settings::{self, Folder},
     nodes::Nodes,
@@ -29,7 +28,11 @@ use super::{
     revoked::{self, Revoked},
     site::Wanted,
 };
-use crate::cli::{context::Context, flags};
+use crate::cli::{
+    client::{Client, text},
+    context::Context,
+    flags,
+};
 
 /// What the user has said about names that are in use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +97,7 @@ impl Plan {
 
 /// The changes to a cluster for some boards.
 pub struct Enrolment {
-    admin: Admin,
+    client: Client,
     acls: BoardAcls,
     nodes: Nodes,
     folder: PathBuf,
@@ -120,30 +123,30 @@ impl Enrolment {
     ) -> Result<Self, String> {
         let existing = Existing::of_flags(matches)?;
         let firmware = Needs::of_flags(matches)?;
-        let admin = Admin::connect(context, matches, Some(path))?;
+        let client = Client::for_folder(context, matches, Some(path))?;
         let folder = Folder::read(path)?;
         for board in &mut *boards {
             adapt(board, &folder).map_err(|why| board.error(&why))?;
         }
         let unreadable = |error| board_acls::unreadable(&error, context.product.command());
-        let acls = board_acls::read(&admin).map_err(unreadable)?;
-        let sites = board_acls::all_sites(&admin).map_err(unreadable)?;
-        let nodes = Nodes::read(&admin)?;
+        let acls = board_acls::read(&client).map_err(unreadable)?;
+        let sites = board_acls::all_sites(&client).map_err(unreadable)?;
+        let nodes = Nodes::read(&client)?;
         let servers = folder.servers(&nodes.members)?;
         // A table has no column for this, so all boards agree.
         let is_remote = boards.iter().any(|board| board.input.remote);
         let seeds = if is_remote {
             remote::check_servers(&nodes.members)?;
-            remote::seeds(&admin, &servers)?
+            remote::seeds(&client, &servers)?
         } else {
             cluster_settings::seeds(&servers)
         };
         if let Some(warning) = cluster_settings::check_channel(&nodes.members)? {
             context.complain(&warning);
         }
-        let revoked = Revoked::read(&admin, path)?;
+        let revoked = Revoked::read(&client, path)?;
         let mut enrolment = Enrolment {
-            admin,
+            client,
             acls,
             nodes,
             folder: path.to_owned(),
@@ -156,7 +159,7 @@ impl Enrolment {
         for board in &mut *boards {
             let plan = enrolment.plan_one(context, board, existing).map_err(|why| board.error(&why))?;
             let was_known = plan.is_known();
-            if was_known && !is_remote && matches!(remote::status(&enrolment.admin, &plan.name), Ok(Some(_))) {
+            if was_known && !is_remote && matches!(remote::status(&enrolment.client, &plan.name), Ok(Some(_))) {
                 let name = &plan.name;
                 context
                     .complain(&format!("Warning: {name} is a remote board. Without -remote, it gets the gossip key"));
@@ -179,7 +182,7 @@ impl Enrolment {
                 }
             }
         }
-        let gossip_keys = if is_remote { String::new() } else { cluster_settings::gossip_keys(&enrolment.admin)? };
+        let gossip_keys = if is_remote { String::new() } else { cluster_settings::gossip_keys(&enrolment.client)? };
         for (board, plan) in boards.iter_mut().zip(&enrolment.plans) {
             (board.keys, board.token) = (gossip_keys.clone(), plan.secret.clone());
             board.input.require_channel = Some(true);
@@ -195,11 +198,11 @@ impl Enrolment {
     /// # Errors
     /// A request has failed. Call [`Enrolment::undo`].
     pub fn create(&mut self, images: &[Vec<u8>]) -> Result<(), String> {
-        let role = board_acls::role(&self.admin)?;
+        let role = board_acls::role(&self.client)?;
         let mut site_roles = BTreeMap::new();
         for site in self.plans.iter().filter_map(|plan| plan.site.as_ref()) {
             if !site_roles.contains_key(site) {
-                site_roles.insert(site.clone(), board_acls::site_role(&self.admin, site)?);
+                site_roles.insert(site.clone(), board_acls::site_role(&self.client, site)?);
             }
         }
         for (plan, image) in self.plans.iter().zip(images) {
@@ -207,7 +210,7 @@ impl Enrolment {
             let rules = policy::rules_of_image(name, image, &self.firmware)?;
             let policy = board_acls::write_policy(
                 &self.acls,
-                &self.admin,
+                &self.client,
                 name,
                 &rules,
                 plan.source == Source::New,
@@ -221,7 +224,7 @@ impl Enrolment {
                 if linked != *token {
                     let path = token_path(text(token, "AccessorID"));
                     self.undo.push(Undo::Restore(path.clone(), token.clone()));
-                    let written = self.admin.put(&path, &linked);
+                    let written = self.client.put_object(&path, &linked);
                     written.map_err(|error| format!("Error writing the token of {name}: {error}"))?;
                 }
             }
@@ -236,7 +239,7 @@ impl Enrolment {
                 _ => board_acls::description(name),
             };
             let token = json!({ "AccessorID": accessor, "SecretID": plan.secret, "Description": description });
-            let created = self.admin.put("/v1/acl/token", &board_acls::linked(&token, &policy, &roles));
+            let created = self.client.put_object("/v1/acl/token", &board_acls::linked(&token, &policy, &roles));
             created.map_err(|error| format!("Error creating the token of {name}: {error}"))?;
         }
         Ok(())
@@ -248,8 +251,8 @@ impl Enrolment {
     /// A request has failed, and the remaining steps were not tried.
     pub fn undo(self) -> Result<(), String> {
         let reverted = self.undo.iter().rev().try_for_each(|step| match step {
-            Undo::Delete(path) => self.admin.delete(path),
-            Undo::Restore(path, object) => self.admin.put(path, object).map(drop),
+            Undo::Delete(path) => self.client.delete(path, &[]).map(drop),
+            Undo::Restore(path, object) => self.client.put_object(path, object).map(drop),
         });
         reverted.map_err(|error| {
             format!("Some new tokens or policies may remain, so repeat the command with -keep-token: {error}")
@@ -287,16 +290,16 @@ impl Enrolment {
             let is_free =
                 self.nodes.is_new(name) || (*source == Source::New && replaces.is_none() && self.nodes.is_stray(name));
             if self.nodes.can_expect() && (is_gone || is_free) {
-                self.nodes.expect(&self.admin, name, meta.clone()).map_err(|error| {
+                self.nodes.expect(&self.client, name, meta.clone()).map_err(|error| {
                     format!(
                         "Error registering the node {name}: {error}. The new settings are valid. Repeat the command with a \
                          token that has node:write and operator:write"
                     )
                 })?;
             } else if is_gone {
-                self.nodes.remove(&self.admin, name)?;
+                self.nodes.remove(&self.client, name)?;
             } else if site.is_some() || kept.iter().flat_map(board_acls::sites).next().is_some() {
-                self.nodes.move_to(&self.admin, name, site.as_deref()).map_err(|error| {
+                self.nodes.move_to(&self.client, name, site.as_deref()).map_err(|error| {
                     format!("Error moving the node {name}: {error}. Its token has moved. Repeat the command")
                 })?;
             }
@@ -309,10 +312,10 @@ impl Enrolment {
 
     /// Deletes the old tokens of a board. Returns whether its node is free for another board.
     fn lock_out(&self, context: &mut Context<'_>, name: &str, tokens: &[Value]) -> Result<bool, String> {
-        let is_alive = self.nodes.is_alive(name) || remote::is_live(&self.admin, name).unwrap_or(true);
+        let is_alive = self.nodes.is_alive(name) || remote::is_live(&self.client, name).unwrap_or(true);
         for token in tokens {
             let accessor = text(token, "AccessorID");
-            revoked::revoke(context, &self.admin, Some(&self.folder), name, token).map_err(|error| {
+            revoked::revoke(context, &self.client, Some(&self.folder), name, token).map_err(|error| {
                 format!(
                     "Error deleting the old token of {name}: {error}. The new settings are valid. Repeat the command, or \
                      delete the token {accessor} yourself"

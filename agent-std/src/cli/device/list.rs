@@ -28,8 +28,9 @@ use crate::cli::{
     client::Client,
     context::{Context, Failure, Outcome, none},
     flags,
-    health::Snapshot, member::Member,
+    health::Snapshot,
     local_time,
+    member::Member,
     members::trouble_lines,
     table::{columns, row},
 };

@@ -3,14 +3,17 @@
 use agent_base::model::RaftConfigurationReply;
 use serde_json::Value;
 
-use super::{admin::Admin, board_acls::BoardAcls};
+use super::board_acls::BoardAcls;
+use crate::cli::client::Client;
 
 /// Returns the index at which the cluster was last restored from a snapshot. `None`: it never was, or does not say.
 ///
 /// # Errors
 /// The request has failed. It needs `operator:read`.
-pub fn restored_index(admin: &Admin) -> Result<Option<u64>, String> {
-    let reply = admin.client.get::<RaftConfigurationReply>("/v1/operator/raft/configuration", &[("restored", "true")]);
+pub fn restored_index(client: &Client) -> Result<Option<u64>, String> {
+    let reply = client
+        .without_timeout()
+        .get::<RaftConfigurationReply>("/v1/operator/raft/configuration", &[("restored", "true")]);
     reply
         .map(|reply| reply.restored_index)
         .map_err(|error| format!("it is unknown whether the cluster was restored: {error}"))
@@ -20,8 +23,8 @@ pub fn restored_index(admin: &Admin) -> Result<Option<u64>, String> {
 ///
 /// # Errors
 /// The text says why the token counts as deleted on purpose.
-pub fn check(admin: &Admin, acls: &BoardAcls, name: &str, tokens: &[Value]) -> Result<(), String> {
-    if restored_index(admin)?.is_none() {
+pub fn check(client: &Client, acls: &BoardAcls, name: &str, tokens: &[Value]) -> Result<(), String> {
+    if restored_index(client)?.is_none() {
         let why = "the cluster reports no restore from a snapshot, so the token was probably deleted on purpose, unless \
                    the agent or the leader is older than 0.3";
         return Err(why.to_owned());

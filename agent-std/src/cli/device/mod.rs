@@ -1,7 +1,6 @@
 //! `device`: manages boards with our firmware, from writing their flash to listing them, and devices that sleep.
 
 pub(super) mod add;
-pub(super) mod admin;
 pub(super) mod admit;
 pub(super) mod ask;
 pub(super) mod board_acls;
@@ -13,7 +12,7 @@ pub(super) mod credentials;
 mod defmt;
 mod enrolment;
 mod esp_image;
-mod files;
+pub(super) mod files;
 mod firmware;
 pub(super) mod flash;
 mod fleet;

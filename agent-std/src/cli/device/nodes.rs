@@ -16,8 +16,10 @@ use agent_health::{
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::admin::{Admin, text};
-use crate::cli::{member::Member, client::{Client, ClientError}};
+use crate::cli::{
+    client::{Client, ClientError, text},
+    member::Member,
+};
 
 /// The names that are in use in a datacenter. Like the servers, it ignores case.
 pub struct Nodes {
@@ -32,25 +34,26 @@ impl Nodes {
     ///
     /// # Errors
     /// One of them cannot be read.
-    pub fn read(admin: &Admin) -> Result<Self, String> {
-        let catalog = admin.list("/v1/catalog/nodes", &[]);
+    pub fn read(client: &Client) -> Result<Self, String> {
+        let catalog = client.list("/v1/catalog/nodes", &[]);
         let catalog = catalog.map_err(|error| format!("Error reading the catalog: {error}"))?;
-        let records = match admin.list(&format!("/v1/kv/{KEYS}"), &[("keys", "")]) {
+        let records = match client.list(&format!("/v1/kv/{KEYS}"), &[("keys", "")]) {
             // A token that only manages ACLs may not list keys.
             Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
             keys => keys.map_err(|error| format!("Error reading {KEYS}: {error}"))?,
         };
-        Ok(Nodes { members: admin.members()?, catalog, records })
+        Ok(Nodes { members: client.members()?, catalog, records })
     }
 
     /// Returns what the catalog has under this name.
     ///
     /// # Errors
     /// The node cannot be read.
-    pub fn registered_kind(&self, admin: &Admin, name: &str) -> Result<Option<NodeKind>, String> {
+    pub fn registered_kind(&self, client: &Client, name: &str) -> Result<Option<NodeKind>, String> {
         let Some(node) = self.node(name) else { return Ok(None) };
-        let found = admin.client.get(&format!("/v1/catalog/node/{}", escape_path(text(node, "Node"))), &[]);
-        let kind = found.and_then(|found: Option<_>| found.map(|found| kind_of(&admin.client, found)).transpose());
+        let found = client.without_timeout().get(&format!("/v1/catalog/node/{}", escape_path(text(node, "Node"))), &[]);
+        let kind =
+            found.and_then(|found: Option<_>| found.map(|found| kind_of(&client.without_timeout(), found)).transpose());
         kind.map_err(|error| format!("Error reading the node {name}: {error}"))
     }
 
@@ -76,8 +79,8 @@ impl Nodes {
     ///
     /// # Errors
     /// The node cannot be read.
-    pub fn owner(&self, admin: &Admin, name: &str, has_token: bool) -> Result<Option<NodeKind>, String> {
-        Ok(match self.registered_kind(admin, name)? {
+    pub fn owner(&self, client: &Client, name: &str, has_token: bool) -> Result<Option<NodeKind>, String> {
+        Ok(match self.registered_kind(client, name)? {
             Some(NodeKind::Member) if has_token => Some(NodeKind::Board),
             registered => self.kind(name, registered),
         })
@@ -98,7 +101,7 @@ impl Nodes {
     ///
     /// # Errors
     /// A request has failed.
-    pub fn expect(&self, admin: &Admin, name: &str, mut meta: Map<String>) -> Result<(), ClientError> {
+    pub fn expect(&self, client: &Client, name: &str, mut meta: Map<String>) -> Result<(), ClientError> {
         let known = self.node(name);
         // The leader writes the address when a board joins.
         let address = known.map_or("", |node| text(node, "Address"));
@@ -107,15 +110,15 @@ impl Nodes {
         meta.extend(known.and_then(|node| Some((BOARD.to_owned(), node["Meta"][BOARD].as_str()?.to_owned()))));
         // A node can only be registered without an address if it is new.
         if known.is_some_and(|node| address.is_empty() && node["Meta"] != json!(meta)) {
-            admin.put("/v1/catalog/deregister", &json!({ "Node": name }))?;
+            client.put_object("/v1/catalog/deregister", &json!({ "Node": name }))?;
         }
         let node = json!({
             "Node": name, "Address": address, "SkipNodeUpdate": address.is_empty(), "NodeMeta": meta,
             "Check": awaited.check(),
         });
-        admin.put("/v1/catalog/register", &node)?;
-        take(admin, &Step::forget_id(name))?;
-        self.member(name).map_or(Ok(()), |member| prune(admin, member))
+        client.put_object("/v1/catalog/register", &node)?;
+        take(client, &Step::forget_id(name))?;
+        self.member(name).map_or(Ok(()), |member| prune(client, member))
     }
 
     /// Gives the node of a board another site, or none. The leader only does that when the board registers or sends a heartbeat,
@@ -123,17 +126,18 @@ impl Nodes {
     ///
     /// # Errors
     /// A request has failed, or the node has changed at that moment.
-    pub fn move_to(&self, admin: &Admin, name: &str, wanted: Option<&str>) -> Result<(), ClientError> {
+    pub fn move_to(&self, client: &Client, name: &str, wanted: Option<&str>) -> Result<(), ClientError> {
         if self.node(name).is_none() || self.meta(name, site::META) == wanted {
             return Ok(());
         }
         // With a table of boards, the list of nodes is old by now.
-        let found: Option<NodeServices> = admin.client.get(&format!("/v1/catalog/node/{}", escape_path(name)), &[])?;
+        let found: Option<NodeServices> =
+            client.without_timeout().get(&format!("/v1/catalog/node/{}", escape_path(name)), &[])?;
         let Some(mut node) = found.and_then(|found| found.node) else { return Ok(()) };
         let meta = node.meta.get_or_insert_default();
         meta.remove(site::META);
         meta.extend(wanted.map(|wanted| (site::META.to_owned(), wanted.to_owned())));
-        admin.put("/v1/txn", &json!([{"Node": {"Verb": "cas", "Node": node}}])).map(drop)
+        client.put_object("/v1/txn", &json!([{"Node": {"Verb": "cas", "Node": node}}])).map(drop)
     }
 
     /// Whether no board with this name is known to have joined.
@@ -158,8 +162,8 @@ impl Nodes {
     ///
     /// # Errors
     /// A request has failed. The node may be gone from the member list.
-    pub fn remove(&self, admin: &Admin, name: &str) -> Result<(), String> {
-        carry_out(admin, &self.found(name).node_steps())
+    pub fn remove(&self, client: &Client, name: &str) -> Result<(), String> {
+        carry_out(client, &self.found(name).node_steps())
     }
 
     /// Returns what has this name.
@@ -208,13 +212,13 @@ fn kind_of(client: &Client, found: NodeServices) -> Result<NodeKind, ClientError
 ///
 /// # Errors
 /// One has failed. The text says which.
-pub fn carry_out<'a>(admin: &Admin, steps: impl IntoIterator<Item = &'a Step>) -> Result<(), String> {
-    steps.into_iter().try_for_each(|step| take(admin, step).map_err(|error| format!("Error {}: {error}", step.doing)))
+pub fn carry_out<'a>(client: &Client, steps: impl IntoIterator<Item = &'a Step>) -> Result<(), String> {
+    steps.into_iter().try_for_each(|step| take(client, step).map_err(|error| format!("Error {}: {error}", step.doing)))
 }
 
-fn take(admin: &Admin, step: &Step) -> Result<(), ClientError> {
+fn take(client: &Client, step: &Step) -> Result<(), ClientError> {
     let method = if step.method == "DELETE" { Method::DELETE } else { Method::PUT };
-    match admin.send(method, &step.path, step.query, step.body.clone().into()) {
+    match client.ask(method, &step.path, step.query, step.body.clone()) {
         Err(ClientError::Status { status: 403, .. }) if step.may_be_denied => Ok(()),
         answer => answer.map(drop),
     }
@@ -224,8 +228,8 @@ fn take(admin: &Admin, step: &Step) -> Result<(), ClientError> {
 ///
 /// # Errors
 /// The request has failed.
-pub fn prune(admin: &Admin, member: &Member) -> Result<(), ClientError> {
-    take(admin, &Step::prune(&member.name))
+pub fn prune(client: &Client, member: &Member) -> Result<(), ClientError> {
+    take(client, &Step::prune(&member.name))
 }
 
 #[cfg(test)]

@@ -9,8 +9,10 @@ use agent_base::{
 use agent_embedded::provision::{Ports, Settings};
 use agent_health::remote::RemoteRecord;
 
-use super::admin::{Admin};
-use crate::cli::{member::Member, client::ClientError};
+use crate::cli::{
+    client::{Client, ClientError},
+    member::Member,
+};
 
 /// Bytes of the longest host name that firmware looks up.
 const MAX_HOST: usize = 64;
@@ -66,8 +68,8 @@ pub fn check_servers(members: &[Member]) -> Result<(), String> {
 ///
 /// # Errors
 /// That agent is no server, or does not show its settings.
-pub fn seeds(admin: &Admin, servers: &[&Member]) -> Result<Vec<String>, String> {
-    let own = admin.get("/v1/agent/self").map_err(|error| format!("Error reading board_addresses: {error}"))?;
+pub fn seeds(client: &Client, servers: &[&Member]) -> Result<Vec<String>, String> {
+    let own = client.read("/v1/agent/self", &[]).map_err(|error| format!("Error reading board_addresses: {error}"))?;
     if own["Config"]["Server"] != true {
         return Err("Only servers know board_addresses: run this on one, or select one with -http-addr".to_owned());
     }
@@ -84,15 +86,15 @@ pub fn seeds(admin: &Admin, servers: &[&Member]) -> Result<Vec<String>, String> 
 ///
 /// # Errors
 /// See [`status`].
-pub fn is_live(admin: &Admin, name: &str) -> Result<bool, ClientError> {
-    Ok(status(admin, name)?.is_some_and(|status| status != CRITICAL))
+pub fn is_live(client: &Client, name: &str) -> Result<bool, ClientError> {
+    Ok(status(client, name)?.is_some_and(|status| status != CRITICAL))
 }
 
 /// Returns the status of the node `name`, if it is a remote board.
 ///
 /// # Errors
 /// Its checks cannot be read.
-pub fn status(admin: &Admin, name: &str) -> Result<Option<String>, ClientError> {
-    let checks: Vec<HealthCheck> = admin.list(&format!("/v1/health/node/{}", escape_path(name)), &[])?;
+pub fn status(client: &Client, name: &str) -> Result<Option<String>, ClientError> {
+    let checks: Vec<HealthCheck> = client.list(&format!("/v1/health/node/{}", escape_path(name)), &[])?;
     Ok(checks.into_iter().find(|check| RemoteRecord::of(check).is_some()).map(|check| check.status))
 }

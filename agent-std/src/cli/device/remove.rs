@@ -9,14 +9,13 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
-    admin::{Admin, text},
     board_acls,
     nodes::{Nodes, carry_out},
     revoked, setup, sleeping,
 };
 use crate::cli::{
     CommandKind, Spec,
-    client::{Client, ClientError},
+    client::{Client, ClientError, text},
     context::{Context, Outcome, single},
     flags,
     setup::server::Server,
@@ -50,8 +49,8 @@ pub(crate) const SPEC: Spec = Spec {
 
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
-    let admin = Admin::of_flags(context, matches)?;
-    let removed = if is_name(&name) { remove_device(&admin.client, &name)? } else { None };
+    let client = Client::for_cluster(context, matches)?;
+    let removed = if is_name(&name) { remove_device(&client.without_timeout(), &name)? } else { None };
     if let Some(device) = removed {
         context.say(&format!("Removed device: {name}"));
         if let Some(broker) = device.broker {
@@ -67,17 +66,17 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             ));
         }
         // Servers of 0.2 let a board give its node the metadata of a device. That must not save its token.
-        if !board_acls::read(&admin).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
+        if !board_acls::read(&client).is_ok_and(|acls| !acls.tokens_of(&name).is_empty()) {
             return Ok(());
         }
     }
-    let mut nodes = Nodes::read(&admin)?;
+    let mut nodes = Nodes::read(&client)?;
     // The member list is that of the agent's own datacenter.
     if let Some(datacenter) = flags::value(matches, "datacenter").filter(|name| !name.is_empty()) {
         nodes.members.retain(|member| member.tag("dc").eq_ignore_ascii_case(datacenter));
     }
     let cluster = cluster_with_files(context, matches);
-    remove_board(context, &admin, &nodes, &name, cluster.as_deref())
+    remove_board(context, &client, &nodes, &name, cluster.as_deref())
 }
 
 /// Returns the directory in which `device setup` keeps the files of the boards that this command can remove.
@@ -90,15 +89,15 @@ fn cluster_with_files(context: &Context<'_>, matches: &ArgMatches) -> Option<Pat
 
 fn remove_board(
     context: &mut Context<'_>,
-    admin: &Admin,
+    client: &Client,
     nodes: &Nodes,
     name: &str,
     cluster: Option<&Path>,
 ) -> Outcome {
-    let registered = nodes.registered_kind(admin, name)?;
+    let registered = nodes.registered_kind(client, name)?;
     let is_board = nodes.kind(name, registered) == Some(NodeKind::Board);
     let missing = || format!("There is no device {name}");
-    let acls = match board_acls::read(admin) {
+    let acls = match board_acls::read(client) {
         Ok(acls) => Some(acls),
         Err(ClientError::Status { status: 401, .. }) => None,
         Err(ClientError::Status { status: 403, .. }) if !is_board => {
@@ -110,13 +109,13 @@ fn remove_board(
         Removal::new(nodes.found(name), is_board, registered, acls.as_ref()).ok_or_else(missing)?;
     let is_emulated = cluster.map_or(Ok(false), |cluster| setup::switch_off(cluster, name))?;
     if let Some(acls) = &acls {
-        for token in board_acls::read_tokens(acls, admin, name).map_err(|why| format!("Error: {why}"))? {
-            revoked::record(context, admin, cluster, name, text(&token, "SecretID"));
+        for token in board_acls::read_tokens(acls, client, name).map_err(|why| format!("Error: {why}"))? {
+            revoked::record(context, client, cluster, name, text(&token, "SecretID"));
         }
     }
-    carry_out(admin, tokens.iter().chain(&node))?;
+    carry_out(client, tokens.iter().chain(&node))?;
     cluster.map_or(Ok(()), |cluster| setup::forget(cluster, name))?;
-    carry_out(admin, &policy)?;
+    carry_out(client, &policy)?;
     context
         .say(&format!("Removed board: {name}{}", if outcome.token_deleted { ", and deleted its token" } else { "" }));
     if outcome.token_not_found {

@@ -16,7 +16,6 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 
 use super::{
-    admin::{Admin, text},
     board_acls::{self, BoardAcls, token_path},
     cluster_settings::Folder,
     files::{self, Files},
@@ -29,6 +28,7 @@ use super::{
 };
 use crate::cli::{
     CommandKind, Spec,
+    client::{Client, text},
     context::{Context, Failure, Outcome},
     flags,
 };
@@ -98,7 +98,7 @@ enum Done {
 }
 
 struct Restore {
-    admin: Admin,
+    client: Client,
     folder: PathBuf,
     datacenter: String,
     acls: BoardAcls,
@@ -191,18 +191,18 @@ impl Restore {
     fn new(context: &Context<'_>, matches: &ArgMatches, folder: PathBuf) -> Result<Self, Failure> {
         let site = Wanted::of_flags(matches)?;
         let firmware = Needs::of_flags(matches)?;
-        let admin = Admin::connect(context, matches, Some(&folder))?;
+        let client = Client::for_folder(context, matches, Some(&folder))?;
         let unreadable = |error| board_acls::unreadable(&error, context.product.command());
-        let acls = board_acls::read(&admin).map_err(unreadable)?;
-        let nodes = Nodes::read(&admin)?;
+        let acls = board_acls::read(&client).map_err(unreadable)?;
+        let nodes = Nodes::read(&client)?;
         let cluster = Folder::read(&folder)?;
         cluster.servers(&nodes.members)?;
         Ok(Restore {
             acls,
             nodes,
             datacenter: cluster.datacenter,
-            revoked: Revoked::read(&admin, &folder)?,
-            admin,
+            revoked: Revoked::read(&client, &folder)?,
+            client,
             folder,
             firmware,
             site,
@@ -219,7 +219,7 @@ impl Restore {
         if let Some(other) = images.iter().find(|other| other.secret != *secret || other.site != image.site) {
             return Err(format!("{} is another image of {name}. Pass only the one that the board has", other.path));
         }
-        let tokens = board_acls::read_tokens(&self.acls, &self.admin, name)?;
+        let tokens = board_acls::read_tokens(&self.acls, &self.client, name)?;
         let own = tokens.iter().find(|token| token["SecretID"] == *secret);
         let predecessor = self.predecessor(image)?;
         let is_predecessor = |token: &Value| token["SecretID"].as_str() == predecessor.as_deref();
@@ -250,10 +250,10 @@ impl Restore {
                 self.write(image, &rules, &wanted, site.as_deref())?;
             }
             if self.revoked.has(secret) {
-                revoked::forget(&self.admin, &self.folder, secret)?;
+                revoked::forget(&self.client, &self.folder, secret)?;
             }
             for token in &stale {
-                let deleted = revoked::revoke(context, &self.admin, None, name, token);
+                let deleted = revoked::revoke(context, &self.client, None, name, token);
                 deleted.map_err(|error| format!("the old token of {name} cannot be deleted: {error}"))?;
             }
         }
@@ -294,18 +294,18 @@ impl Restore {
             return Ok(false);
         }
         if !self.is_forced {
-            let restored = lost::restored_index(&self.admin)?;
+            let restored = lost::restored_index(&self.client)?;
             if restored.is_none_or(|restored| token["CreateIndex"].as_u64() < Some(restored)) {
                 return Ok(false);
             }
         }
-        board_acls::lacks_rules(&self.acls, &self.admin, name, rules)
+        board_acls::lacks_rules(&self.acls, &self.client, name, rules)
             .map_err(|error| format!("the policy of {name} cannot be read: {error}"))
     }
 
     /// Checks that a token may be created for this name.
     fn check_name(&self, name: &str, tokens: &[Value], has_other_token: bool) -> Result<(), String> {
-        let kind = self.nodes.owner(&self.admin, name, !tokens.is_empty())?;
+        let kind = self.nodes.owner(&self.client, name, !tokens.is_empty())?;
         if kind.is_some_and(|kind| kind.is_machine() || kind.is_device()) {
             return Err(format!("{name} is now the name of a machine or of a sleeping device"));
         }
@@ -318,7 +318,7 @@ impl Restore {
                  this image"
             ));
         }
-        lost::check(&self.admin, &self.acls, name, tokens).map_err(|why| {
+        lost::check(&self.client, &self.acls, name, tokens).map_err(|why| {
             format!("the token of {name} is unknown, but {why}. To admit it again, pass -force and this image")
         })
     }
@@ -363,22 +363,22 @@ impl Restore {
     fn write(&self, image: &Image, rules: &[Rule], tokens: &[Value], site: Option<&str>) -> Result<(), String> {
         let name = &image.name;
         if site.is_some() {
-            let moved = self.nodes.move_to(&self.admin, name, site);
+            let moved = self.nodes.move_to(&self.client, name, site);
             moved.map_err(|error| format!("the node {name} cannot be moved to its site: {error}"))?;
         }
-        let mut roles = vec![board_acls::role(&self.admin)?];
-        roles.extend(site.map(|site| board_acls::site_role(&self.admin, site)).transpose()?);
-        let policy = board_acls::write_policy(&self.acls, &self.admin, name, rules, false, &mut Vec::new());
+        let mut roles = vec![board_acls::role(&self.client)?];
+        roles.extend(site.map(|site| board_acls::site_role(&self.client, site)).transpose()?);
+        let policy = board_acls::write_policy(&self.acls, &self.client, name, rules, false, &mut Vec::new());
         let policy = policy.map_err(|error| format!("the policy of {name} cannot be written: {error}"))?;
         if self.nodes.can_expect() && self.nodes.is_new(name) {
             let mut meta = image.meta.clone();
             meta.extend(site.map(|site| (META.to_owned(), site.to_owned())));
-            let expected = self.nodes.expect(&self.admin, name, meta);
+            let expected = self.nodes.expect(&self.client, name, meta);
             expected.map_err(|error| format!("the node {name} cannot be registered: {error}"))?;
         }
         for token in tokens {
             let path = token["AccessorID"].as_str().map_or("/v1/acl/token".to_owned(), token_path);
-            let written = self.admin.put(&path, &board_acls::linked(token, &policy, &roles));
+            let written = self.client.put_object(&path, &board_acls::linked(token, &policy, &roles));
             written.map_err(|error| format!("the token of {name} cannot be written: {error}"))?;
         }
         Ok(())
@@ -386,7 +386,7 @@ impl Restore {
 
     /// Names the boards whose revoked tokens are valid again. The restore may have been meant to undo their removal.
     fn valid_again(&self, command: &str) -> Vec<String> {
-        let problem = |name: &String| match board_acls::read_tokens(&self.acls, &self.admin, name) {
+        let problem = |name: &String| match board_acls::read_tokens(&self.acls, &self.client, name) {
             Ok(tokens) => tokens.iter().any(|token| self.revoked.has(text(token, "SecretID"))).then(|| {
                 format!(
                     "A deleted token of {name} is valid again. If the board was replaced or has a new token, pass its \

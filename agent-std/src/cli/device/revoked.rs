@@ -21,11 +21,11 @@ use agent_health::remote::{REVOKED_KEYS, revoked_key};
 use hyper::Method;
 use serde_json::Value;
 
-use super::{
-    admin::{Admin, text},
-    board_acls::token_path,
+use super::board_acls::token_path;
+use crate::cli::{
+    client::{Client, ClientError, text},
+    context::Context,
 };
-use crate::cli::{client::ClientError, context::Context};
 
 /// The file in the cluster directory.
 const FILE: &str = "revoked-boards";
@@ -42,8 +42,8 @@ impl Revoked {
     ///
     /// # Errors
     /// One of them cannot be read.
-    pub fn read(admin: &Admin, folder: &Path) -> Result<Self, String> {
-        let keys: Vec<String> = match admin.list(&format!("/v1/kv/{REVOKED_KEYS}"), &[("keys", "")]) {
+    pub fn read(client: &Client, folder: &Path) -> Result<Self, String> {
+        let keys: Vec<String> = match client.list(&format!("/v1/kv/{REVOKED_KEYS}"), &[("keys", "")]) {
             // A token that only manages ACLs may not list keys.
             Err(ClientError::Status { status: 403 | 404, .. }) => Vec::new(),
             keys => keys.map_err(|error| format!("Error reading {REVOKED_KEYS}: {error}"))?,
@@ -76,18 +76,18 @@ pub fn key_id(secret: &str) -> String {
 /// The token may still be valid.
 pub fn revoke(
     context: &mut Context<'_>,
-    admin: &Admin,
+    client: &Client,
     folder: Option<&Path>,
     board: &str,
     token: &Value,
 ) -> Result<(), ClientError> {
-    record(context, admin, folder, board, text(token, "SecretID"));
-    admin.delete(&token_path(text(token, "AccessorID")))
+    record(context, client, folder, board, text(token, "SecretID"));
+    client.delete(&token_path(text(token, "AccessorID")), &[]).map(drop)
 }
 
 /// Records a token that is about to be deleted. A record that cannot be written must not save the token, so that is only a
 /// warning.
-pub fn record(context: &mut Context<'_>, admin: &Admin, folder: Option<&Path>, board: &str, secret: &str) {
+pub fn record(context: &mut Context<'_>, client: &Client, folder: Option<&Path>, board: &str, secret: &str) {
     let key = revoked_key(&Keys::of(secret).id());
     let mut warn = |place: &str, why: String| {
         context.complain(&format!(
@@ -100,7 +100,7 @@ pub fn record(context: &mut Context<'_>, admin: &Admin, folder: Option<&Path>, b
     {
         warn(&path.display().to_string(), io_error_text(&error));
     }
-    if let Err(error) = admin.send(Method::PUT, &format!("/v1/kv/{key}"), &[], board.to_owned().into()) {
+    if let Err(error) = client.ask(Method::PUT, &format!("/v1/kv/{key}"), &[], board.to_owned()) {
         warn(&key, error.to_string());
     }
 }
@@ -109,9 +109,9 @@ pub fn record(context: &mut Context<'_>, admin: &Admin, folder: Option<&Path>, b
 ///
 /// # Errors
 /// One of them may remain.
-pub fn forget(admin: &Admin, folder: &Path, secret: &str) -> Result<(), String> {
+pub fn forget(client: &Client, folder: &Path, secret: &str) -> Result<(), String> {
     let key = revoked_key(&Keys::of(secret).id());
-    admin.delete(&format!("/v1/kv/{key}")).map_err(|error| format!("Error deleting {key}: {error}"))?;
+    client.delete(&format!("/v1/kv/{key}"), &[]).map_err(|error| format!("Error deleting {key}: {error}"))?;
     let (before, id) = (read_file(folder)?, key_id(secret));
     let after: String = before.split_inclusive('\n').filter(|line| !line.starts_with(&id)).collect();
     if after == before {

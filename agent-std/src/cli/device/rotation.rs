@@ -6,11 +6,13 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::{
-    admin::{Admin, text},
     board_acls::{self, is_unconfirmed, token_path},
     files, revoked,
 };
-use crate::cli::context::Context;
+use crate::cli::{
+    client::{Client, text},
+    context::Context,
+};
 
 /// The tokens of a board that is about to get a new one.
 pub struct Rotation {
@@ -33,22 +35,22 @@ impl Rotation {
     pub fn finish(
         &self,
         context: &mut Context<'_>,
-        admin: &Admin,
+        client: &Client,
         folder: Option<&Path>,
         board: &str,
         image: &str,
     ) -> Result<(), String> {
         let failed = |error| format!("Error ending the rotation of {board}'s token: {error}. Repeat the command");
         for token in &self.old {
-            revoked::revoke(context, admin, folder, board, token).map_err(failed)?;
+            revoked::revoke(context, client, folder, board, token).map_err(failed)?;
             context.say(&format!("Deleted the old token of {board}"));
         }
         // The copy only exists if the new image has taken the place of the old one.
         let _ = std::fs::remove_file(files::predecessor_path(image, text(&self.new, "SecretID")));
         // Its site may have changed during the rollout.
         let path = token_path(text(&self.new, "AccessorID"));
-        let mut token = admin.get(&path).map_err(failed)?;
+        let mut token = client.read(&path, &[]).map_err(failed)?;
         token["Description"] = board_acls::description(board).into();
-        admin.put(&path, &token).map(drop).map_err(failed)
+        client.put_object(&path, &token).map(drop).map_err(failed)
     }
 }

@@ -12,7 +12,7 @@ use agent_embedded::provision::{NodeMeta, Settings};
 use clap::{Arg, ArgMatches};
 
 use super::table;
-use crate::cli::{member::Member, context::Failure, flags};
+use crate::cli::{context::Failure, flags, member::Member};
 
 /// Precedes the site in an image, to tell it from a label with the same key. The leader replaces the value. This is a stored
 /// format.

@@ -16,7 +16,6 @@ use clap::ArgMatches;
 use tokio::time::sleep;
 
 use super::{
-    admin::Admin,
     files::Files,
     fleet,
     orders::{self, Cluster, Job, NoLock},
@@ -26,7 +25,7 @@ use super::{
 };
 use crate::cli::{
     CommandKind, Spec,
-    client::ClientError,
+    client::{Client, ClientError},
     context::{Context, Failure, Outcome, single},
     flags,
     health::Snapshot,
@@ -206,7 +205,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let bytes = path.as_ref().map(|path| Files::new(context.input).up_to(path, MOST)).transpose()?;
     let release = bytes.as_deref().map(Release::read).transpose();
     let release = release.map_err(|why| format!("Error in {}: {why}", path.unwrap_or_default()))?;
-    let client = Admin::of_flags(context, matches)?.client;
+    let client = Client::for_cluster(context, matches)?;
     let interrupted = if follows { Ok(()) } else { Err("Interrupted before any order was given".into()) };
     orders::with_cluster(&client, interrupted, async |cluster| {
         let snapshot = cluster.whole_snapshot().await?;

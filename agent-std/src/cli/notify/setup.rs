@@ -160,8 +160,7 @@ fn text_of(settings: &Map<String, Value>) -> String {
 /// Installs the file, and sends the test message.
 fn apply(context: &Context<'_>, server: &mut Server) -> Result<(), String> {
     control::reload(context, server, FILE)?;
-    super::send_test(&server.connect(context, &server.management_token())?.client.with_timeout(super::TIMEOUT))
-        .map(drop)
+    super::send_test(&server.connect(context, &server.management_token())?.with_timeout(super::TIMEOUT)).map(drop)
 }
 
 fn revert(context: &Context<'_>, server: &mut Server, path: &Path, before: Option<&[u8]>) -> Result<(), String> {

@@ -41,15 +41,15 @@ pub(super) fn enable(context: &mut Context<'_>, server: &mut Server) -> Result<&
 }
 
 fn create_token(context: &Context<'_>, server: &Server, secret: &str) -> Result<(), String> {
-    let admin = server.connect(context, &server.management_token())?;
-    let policies: Vec<Value> = admin.list("/v1/acl/policies", &[]).map_err(|error| error.to_string())?;
+    let client = server.connect(context, &server.management_token())?;
+    let policies: Vec<Value> = client.list("/v1/acl/policies", &[]).map_err(|error| error.to_string())?;
     if policies.iter().all(|policy| policy["Name"] != NAME) {
         let rules = format!("snapshot = \"read\"\nservice \"{NAME}\" {{ policy = \"write\" }}\n");
         let policy = json!({ "Name": NAME, "Description": "Saves snapshots", "Rules": rules });
-        admin.put("/v1/acl/policy", &policy).map_err(|error| error.to_string())?;
+        client.put_object("/v1/acl/policy", &policy).map_err(|error| error.to_string())?;
     }
     let token = json!({ "SecretID": secret, "Description": "backups", "Policies": [{ "Name": NAME }] });
-    admin.put("/v1/acl/token", &token).map(drop).map_err(|error| error.to_string())
+    client.put_object("/v1/acl/token", &token).map(drop).map_err(|error| error.to_string())
 }
 
 fn with_timer(server: &Server, secret: &str) -> Result<(), String> {

@@ -67,8 +67,8 @@ pub(in crate::cli) fn reload(context: &Context<'_>, server: &mut Server, file: &
         // This lets the agent read new files, but does not wait for it.
         systemctl(&["reload", "lictor"])?;
     }
-    let admin = server.connect(context, &server.management_token())?;
-    let reloaded = admin.send(Method::PUT, "/v1/agent/reload", &[], Bytes::new());
+    let client = server.connect(context, &server.management_token())?;
+    let reloaded = client.ask(Method::PUT, "/v1/agent/reload", &[], Bytes::new());
     reloaded.map(drop).map_err(|error| format!("Error reloading the server: {error}"))
 }
 

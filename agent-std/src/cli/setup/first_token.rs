@@ -42,10 +42,10 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
         was_started = control::start(context, server)?;
     }
     if server.master_dir().join(FILE).exists() {
-        let admin = server.connect(context, &server.management_token())?;
+        let client = server.connect(context, &server.management_token())?;
         let deadline = Instant::now() + TIMEOUT;
         // If the token never works, `acl enable` says why.
-        while admin.get("/v1/acl/token/self").is_err() && Instant::now() < deadline {
+        while client.read("/v1/acl/token/self", &[]).is_err() && Instant::now() < deadline {
             thread::sleep(POLL_INTERVAL);
         }
         delete_file(server)?;
@@ -58,10 +58,10 @@ pub(super) fn start(context: &mut Context<'_>, server: &mut Server) -> Result<bo
 /// # Errors
 /// The file cannot be read.
 pub(super) fn is_unknown(context: &Context<'_>, server: &Server, token: &Path) -> Result<bool, String> {
-    let admin = server.connect(context, token)?;
+    let client = server.connect(context, token)?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match admin.get("/v1/acl/token/self") {
+        match client.read("/v1/acl/token/self", &[]) {
             Err(ClientError::Status { status: 403, .. }) => return Ok(true),
             // There is no leader yet.
             Err(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),

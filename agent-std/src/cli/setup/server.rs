@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use super::home::Home;
 use crate::cli::{
+    client::Client,
     cluster::{
         folder::{self, MANAGEMENT},
         silently,
     },
     context::Context,
-    device::admin::Admin,
     flags,
     input::credentials,
 };
@@ -160,7 +160,7 @@ impl Server {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn connect(&self, context: &Context<'_>, token: &Path) -> Result<Admin, String> {
+    pub fn connect(&self, context: &Context<'_>, token: &Path) -> Result<Client, String> {
         let line = [
             "setup".to_owned(),
             format!("--http-addr={}", self.http_address()),
@@ -168,7 +168,7 @@ impl Server {
         ];
         let matches = flags::http(Command::new("setup")).try_get_matches_from(line);
         let matches = matches.map_err(|error| error.to_string())?;
-        silently(context, &|_| None, |plain| Admin::connect(plain, &matches, None))
+        silently(context, &|_| None, |plain| Client::for_folder(plain, &matches, None))
     }
 
     /// Returns the words with which the user starts a command that changes the server.

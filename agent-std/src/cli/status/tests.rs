@@ -8,8 +8,12 @@ fn shown(has_leader: bool, problems: Value, hidden: Option<bool>, trouble: &str)
         "ProblemCount": problems.as_array().unwrap().len(), "Problems": problems,
     });
     hidden.into_iter().for_each(|hidden| overview["Hidden"] = hidden.into());
-    let member =
-        |name: &str, server, trouble: &str| ServerRow { name: name.into(), alive: true, server, trouble: trouble.into() };
+    let member = |name: &str, server, trouble: &str| ServerRow {
+        name: name.into(),
+        alive: true,
+        server,
+        trouble: trouble.into(),
+    };
     let found = json!([{ "Name": "s1", "Address": "10.0.0.1" }, { "Name": "s2", "Address": "10.0.0.2" }]);
     let shown = Shown {
         leader: &Leader { leader: has_leader, since: 1_766_433_600_000, servers: 3, failed: vec!["s3".into()] },

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::Member;
 use crate::cli::{
-    acl::{api::Api, object_type::POLICY, show::text},
+    acl::object_type::POLICY,
+    client::{Client, text},
     device::board_acls::policy_name,
     members::printable,
 };
@@ -18,12 +19,15 @@ pub(super) fn kind_of(row: &Value) -> NodeKind {
 }
 
 /// Removes the members that have registered as boards, or that `device provision -cluster` has made a policy for.
-pub(super) fn leave_out(api: &Api, members: &mut Vec<Member>) -> Result<(), String> {
+pub(super) fn leave_out(client: &Client, members: &mut Vec<Member>) -> Result<(), String> {
     if members.iter().all(Member::checks_tokens) {
         return Ok(());
     }
-    let nodes = api.list("/v1/catalog/nodes", &[]).map_err(|error| format!("Error reading the catalog: {error}"))?;
-    let policies = api.list(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
+    let nodes = client
+        .list::<Value>("/v1/catalog/nodes", &[])
+        .map_err(|error| format!("Error reading the catalog: {error}"))?;
+    let policies =
+        client.list::<Value>(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
     members.retain(|member| {
         let policy = policy_name(&member.name);
         match nodes.iter().find(|node| text(node, "Node") == member.name).map(kind_of) {
@@ -38,9 +42,12 @@ pub(super) fn leave_out(api: &Api, members: &mut Vec<Member>) -> Result<(), Stri
 
 /// Names the boards that have no token of `device provision -cluster`. They call the servers directly, so no agent lists
 /// their requests.
-pub(super) fn refusals(api: &Api) -> Result<Option<String>, String> {
-    let nodes = api.list("/v1/catalog/nodes", &[]).map_err(|error| format!("Error reading the catalog: {error}"))?;
-    let policies = api.list(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
+pub(super) fn refusals(client: &Client) -> Result<Option<String>, String> {
+    let nodes = client
+        .list::<Value>("/v1/catalog/nodes", &[])
+        .map_err(|error| format!("Error reading the catalog: {error}"))?;
+    let policies =
+        client.list::<Value>(POLICY.all, &[]).map_err(|error| format!("Error reading the policies: {error}"))?;
     let boards = nodes.iter().filter(|node| kind_of(node) == NodeKind::Board).map(|node| text(node, "Node"));
     let names: Vec<&str> =
         boards.filter(|name| policies.iter().all(|known| text(known, "Name") != policy_name(name))).collect();

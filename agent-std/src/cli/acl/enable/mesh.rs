@@ -8,11 +8,8 @@ use serde_json::Value;
 
 use super::Machine;
 use crate::cli::{
-    acl::{
-        api::{Api, path},
-        show::text,
-    },
-    client::ClientError,
+    acl::path,
+    client::{Client, ClientError, text},
 };
 
 /// Says who gets the keys of services with the tokens of this command.
@@ -23,18 +20,18 @@ pub(super) const KEYS: &str = "\
     from the policy programs-NODE. The same holds for the token of a gateway and the services of its devices.\n";
 
 /// Whether the servers have the service mesh.
-pub(super) fn is_on(api: &Api) -> bool {
-    api.read("/v1/connect/ca/configuration", &[]).is_ok()
+pub(super) fn is_on(client: &Client) -> bool {
+    client.read("/v1/connect/ca/configuration", &[]).is_ok()
 }
 
 /// Returns which calls will be refused, with the commands that allow them. `command` is the name of this program.
-pub(super) fn refusals(api: &Api, machines: &[Machine], command: &str) -> Result<String, String> {
+pub(super) fn refusals(client: &Client, machines: &[Machine], command: &str) -> Result<String, String> {
     let failed = |error: ClientError| format!("Error reading the calls of the service mesh: {error}");
     let by_setting = IntentionVerdict::by_default(Some(true), None).reason;
     let mut commands = String::new();
-    for (source, destination) in upstreams(api, machines).map_err(failed)? {
+    for (source, destination) in upstreams(client, machines).map_err(failed)? {
         let question = [("source", source.as_str()), ("destination", &destination), ("explain", "1")];
-        let verdict = api.read("/v1/connect/intentions/check", &question).map_err(failed)?;
+        let verdict = client.read("/v1/connect/intentions/check", &question).map_err(failed)?;
         let reason = text(&verdict, "Reason");
         if verdict["Allowed"] == true && !reason.starts_with(IntentionVerdict::MATCHED) && reason != by_setting {
             commands +=
@@ -53,14 +50,14 @@ pub(super) fn refusals(api: &Api, machines: &[Machine], command: &str) -> Result
 }
 
 /// Returns the source and the destination of each upstream of a registered proxy.
-fn upstreams(api: &Api, machines: &[Machine]) -> Result<BTreeSet<(String, String)>, ClientError> {
+fn upstreams(client: &Client, machines: &[Machine]) -> Result<BTreeSet<(String, String)>, ClientError> {
     let mut calls = BTreeSet::new();
     for machine in machines.iter().filter(|machine| machine.is_here) {
-        let node = api.read(&path("/v1/catalog/node", &machine.name), &[])?;
+        let node = client.read(&path("/v1/catalog/node", &machine.name), &[])?;
         for proxy in node["Services"].as_object().into_iter().flatten().map(|(_, service)| &service["Proxy"]) {
             for upstream in proxy["Upstreams"].as_array().into_iter().flatten() {
                 let source = text(proxy, "DestinationServiceName").to_owned();
-                calls.extend(destination(api, upstream)?.map(|destination| (source, destination)));
+                calls.extend(destination(client, upstream)?.map(|destination| (source, destination)));
             }
         }
     }
@@ -68,12 +65,12 @@ fn upstreams(api: &Api, machines: &[Machine]) -> Result<BTreeSet<(String, String
 }
 
 /// Returns the service that an upstream calls, or `None` if its prepared query does not exist.
-fn destination(api: &Api, upstream: &Value) -> Result<Option<String>, ClientError> {
+fn destination(client: &Client, upstream: &Value) -> Result<Option<String>, ClientError> {
     let name = text(upstream, "DestinationName");
     if text(upstream, "DestinationType") != "prepared_query" {
         return Ok(Some(name.to_owned()));
     }
-    let explained = api.find(&format!("{}/explain", path("/v1/query", name)))?;
+    let explained = client.find_object(&format!("{}/explain", path("/v1/query", name)))?;
     Ok(explained.map(|explained| text(&explained["Query"]["Service"], "Service").to_owned()))
 }
 

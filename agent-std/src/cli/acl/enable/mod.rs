@@ -24,18 +24,20 @@ use std::{
 use agent_rpc::acl::WOULD_REFUSE;
 use clap::ArgMatches;
 use hyper::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{api::Api, given, object_type::ANONYMOUS, show::text};
-use crate::cli::{member::Member, 
+use super::{given, object_type::ANONYMOUS};
+use crate::cli::{
     CommandKind, Spec,
-    client::ClientError,
+    client::{Client, ClientError, text},
     cluster::{
         folder::{self, Acls, MANAGEMENT, Tokens},
         silently,
     },
     context::{Context, Outcome, none},
-    flags, missing_servers,
+    flags,
+    member::Member,
+    missing_servers,
     setup::{
         home::{check_agent, cluster_directory},
         server::Server,
@@ -104,30 +106,30 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let dir = given(matches, "dir").unwrap_or(folder::DEFAULT);
     check_agent(context, matches, dir)?;
     let folder = cluster_directory(context, dir);
-    let api = connect(context, matches, &folder)?;
-    wait_for_leader(context, &api, &folder)?;
-    let members = agents(&api, &folder)?;
-    place::check(&api, &folder, &members, has_own_token(context, matches))?;
+    let client = connect(context, matches, &folder)?;
+    wait_for_leader(context, &client, &folder)?;
+    let members = agents(&client, &folder)?;
+    place::check(&client, &folder, &members, has_own_token(context, matches))?;
     let waiting: Vec<&Member> = members.iter().filter(|one| one.is_server() && one.is_waiting()).collect();
     if !waiting.is_empty() {
-        return check_tokens(context, &api, &folder, &members, &waiting);
+        return check_tokens(context, &client, &folder, &members, &waiting);
     }
     manage(context, matches, &folder)?;
     // With the new token, all members are visible.
-    let api = connect(context, matches, &folder)?;
-    let mut members = agents(&api, &folder)?;
-    boards::leave_out(&api, &mut members)?;
-    let machines = machines(&api, &folder, &members)?;
-    let allows = allows_by_default(&api)?;
+    let client = connect(context, matches, &folder)?;
+    let mut members = agents(&client, &folder)?;
+    boards::leave_out(&client, &mut members)?;
+    let machines = machines(&client, &folder, &members)?;
+    let allows = allows_by_default(&client)?;
     if allows {
-        place::remember(&api, &folder)?;
+        place::remember(&client, &folder)?;
     }
     let mut new = Vec::new();
     for machine in &machines {
         let known = folder::acls(&folder, &machine.name)?;
         let tokens = known.as_ref().and_then(|acls| acls.tokens.clone());
         let secrets = tokens.clone().unwrap_or_else(Tokens::new);
-        rights::give(&api, machine, &secrets, allows, folder::is_gateway(&folder, &machine.name))?;
+        rights::give(&client, machine, &secrets, allows, folder::is_gateway(&folder, &machine.name))?;
         if tokens.is_none() {
             // Until the cluster denies by default, so must no agent.
             let acls = Acls { denies: !allows, tokens: Some(secrets) };
@@ -139,11 +141,15 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if !new.is_empty() || !waiting.is_empty() {
         return hand_out(context, &new, &waiting, allows);
     }
-    if allows { deny(context, &api, &folder, &members, &machines) } else { done(context, &api, &folder, &machines) }
+    if allows {
+        deny(context, &client, &folder, &members, &machines)
+    } else {
+        done(context, &client, &folder, &machines)
+    }
 }
 
 /// Returns the API with the management token of the folder.
-fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result<Api, String> {
+fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result<Client, String> {
     let file = folder.join(MANAGEMENT);
     let own = file.exists().then(|| folder::secret(&file, || Ok(String::new()))).transpose()?;
     let env = |name: &str| match (&own, name) {
@@ -152,14 +158,14 @@ fn connect(context: &Context<'_>, matches: &ArgMatches, folder: &Path) -> Result
         (_, "CONSUL_HTTP_ADDR") => context.env(name).or_else(|| Server::address_for(context, folder)),
         _ => (context.env)(name),
     };
-    silently(context, &env, |with_token| Api::connect(with_token, matches))
+    silently(context, &env, |with_token| Client::connect(with_token, matches))
 }
 
 /// Waits until the cluster has a leader, and meanwhile says which servers are missing.
-fn wait_for_leader(context: &mut Context<'_>, api: &Api, folder: &Path) -> Result<(), String> {
+fn wait_for_leader(context: &mut Context<'_>, client: &Client, folder: &Path) -> Result<(), String> {
     let (began, is_new, mut said) = (Instant::now(), !folder::machines(folder).is_empty(), None);
     loop {
-        match patiently(is_new, || match api.read("/v1/status/leader", &[]) {
+        match patiently(is_new, || match client.read("/v1/status/leader", &[]) {
             // A client has found no server yet.
             Err(ClientError::Status { status: 500, .. }) => Ok(false),
             leader => leader.map(|leader| leader != ""),
@@ -171,7 +177,8 @@ fn wait_for_leader(context: &mut Context<'_>, api: &Api, folder: &Path) -> Resul
         if began.elapsed() < QUIET_TIME {
             continue;
         }
-        let servers = api.read(missing_servers::PATH, &[]).ok().and_then(|answer| serde_json::from_value(answer).ok());
+        let servers =
+            client.read(missing_servers::PATH, &[]).ok().and_then(|answer| serde_json::from_value(answer).ok());
         let missing = servers.and_then(|servers| missing_servers::describe(&servers, folder));
         if began.elapsed() >= START_TIMEOUT {
             let why = missing.unwrap_or_else(|| "See the logs of the servers for the cause".to_owned());
@@ -185,9 +192,9 @@ fn wait_for_leader(context: &mut Context<'_>, api: &Api, folder: &Path) -> Resul
 }
 
 /// Returns the agents that the token may see.
-fn agents(api: &Api, folder: &Path) -> Result<Vec<Member>, String> {
+fn agents(client: &Client, folder: &Path) -> Result<Vec<Member>, String> {
     let is_new = !folder::machines(folder).is_empty();
-    let members = match patiently(is_new, || api.list("/v1/agent/members", &[])) {
+    let members = match patiently(is_new, || client.list::<Value>("/v1/agent/members", &[])) {
         // The tokens of a new cluster are not valid yet, so nobody may see its members.
         Err(ClientError::Status { status: 403, .. }) => Vec::new(),
         members => members.map_err(|error| format!("Error retrieving members: {error}"))?,
@@ -214,7 +221,7 @@ fn patiently<T>(is_new: bool, mut ask: impl FnMut() -> Result<T, ClientError>) -
 /// Step 1: the servers check tokens, and allow everything.
 fn check_tokens(
     context: &mut Context<'_>,
-    api: &Api,
+    client: &Client,
     folder: &Path,
     members: &[Member],
     waiting: &[&Member],
@@ -230,7 +237,7 @@ fn check_tokens(
             saved(context, &path);
         }
     }
-    place::remember(api, folder)?;
+    place::remember(client, folder)?;
     copy_and(context, "restart these servers one after the other", waiting.iter().map(|one| one.name.as_str()));
     if waiting.iter().any(|server| known.contains(&server.name)) {
         overridden(context, "enabled = false");
@@ -249,16 +256,17 @@ fn manage(context: &mut Context<'_>, matches: &ArgMatches, folder: &Path) -> Res
     let trial = file.with_extension("trial");
     folder::write(&trial, "")?;
     let _ = std::fs::remove_file(trial);
-    let api = Api::connect(context, matches)?;
-    let token = patiently(true, || api.put("/v1/acl/bootstrap", &json!({}))).map_err(|error| match error {
-        ClientError::Status { status: 403, .. } => {
-            "The cluster has a management token already: pass it with -token-file or -token".to_owned()
-        }
-        ClientError::Status { status: 401, .. } => {
-            "The agent here does not check tokens yet: run this command on a server".to_owned()
-        }
-        error => format!("Failed ACL bootstrapping: {error}"),
-    })?;
+    let client = Client::connect(context, matches)?;
+    let token =
+        patiently(true, || client.put_object("/v1/acl/bootstrap", &json!({}))).map_err(|error| match error {
+            ClientError::Status { status: 403, .. } => {
+                "The cluster has a management token already: pass it with -token-file or -token".to_owned()
+            }
+            ClientError::Status { status: 401, .. } => {
+                "The agent here does not check tokens yet: run this command on a server".to_owned()
+            }
+            error => format!("Failed ACL bootstrapping: {error}"),
+        })?;
     folder::secret(&file, || Ok(text(&token, "SecretID").to_owned()))?;
     saved(context, &file);
     Ok(())
@@ -271,15 +279,15 @@ fn has_own_token(context: &Context<'_>, matches: &ArgMatches) -> bool {
 
 /// Returns all machines: the members, the agents that only the catalog still knows because they are off, and those in the
 /// folder that have not started yet.
-fn machines(api: &Api, folder: &Path, members: &[Member]) -> Result<Vec<Machine>, String> {
+fn machines(client: &Client, folder: &Path, members: &[Member]) -> Result<Vec<Machine>, String> {
     let here = |name: &str| members.iter().find(|member| member.name == name);
     let mut all: Vec<Machine> = members
         .iter()
         .map(|member| Machine { name: member.name.clone(), is_server: member.is_server(), is_here: true })
         .collect();
     let failed = |error: ClientError| format!("Error reading the catalog: {error}");
-    let servers = api.list("/v1/catalog/service/consul", &[]).map_err(failed)?;
-    for node in api.list("/v1/catalog/nodes", &[]).map_err(failed)? {
+    let servers = client.list::<Value>("/v1/catalog/service/consul", &[]).map_err(failed)?;
+    for node in client.list::<Value>("/v1/catalog/nodes", &[]).map_err(failed)? {
         let name = text(&node, "Node");
         if boards::kind_of(&node).is_machine() && here(name).is_none() {
             let is_server = servers.iter().any(|server| text(server, "Node") == name);
@@ -295,9 +303,9 @@ fn machines(api: &Api, folder: &Path, members: &[Member]) -> Result<Vec<Machine>
 }
 
 /// Whether the cluster allows what no rule mentions.
-fn allows_by_default(api: &Api) -> Result<bool, String> {
+fn allows_by_default(client: &Client) -> Result<bool, String> {
     // The leader answers this. Other servers may already have another default policy.
-    match api.with(ANONYMOUS_SECRET, Method::GET, &format!("/v1/kv/{WOULD_REFUSE}")) {
+    match client.ask_as(ANONYMOUS_SECRET, Method::GET, &format!("/v1/kv/{WOULD_REFUSE}")) {
         Ok(_) | Err(ClientError::Status { status: 404, .. }) => {}
         Err(ClientError::Status { status: 403, .. }) => return Ok(false),
         Err(error) => return Err(format!("Error reading a key: {error}")),
@@ -305,7 +313,7 @@ fn allows_by_default(api: &Api) -> Result<bool, String> {
     // Perhaps a rule for requests without a token has allowed it. Then another kind of object tells.
     for resource in ["key", "event", "session", "query"] {
         let question = [("resource", resource), ("access", "read"), ("segment", WOULD_REFUSE), ("token", ANONYMOUS)];
-        let answer = api
+        let answer = client
             .read("/v1/acl/check", &question)
             .map_err(|error| format!("Error reading the default policy: {error}"))?;
         if text(&answer, "Policy") == "default" {
@@ -343,17 +351,23 @@ fn hand_out(context: &mut Context<'_>, new: &[&Machine], waiting: &[&Member], al
 }
 
 /// Step 3: what no rule allows is refused.
-fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member], machines: &[Machine]) -> Outcome {
+fn deny(
+    context: &mut Context<'_>,
+    client: &Client,
+    folder: &Path,
+    members: &[Member],
+    machines: &[Machine],
+) -> Outcome {
     context.say("Step 3 of 3: what no rule allows is refused.\n");
-    context.say(&refusals::list(api, members, machines)?);
-    if let Some(boards) = boards::refusals(api)? {
+    context.say(&refusals::list(client, members, machines)?);
+    if let Some(boards) = boards::refusals(client)? {
         context.say(&boards);
     }
-    if let Some(gateways) = rights::gateway_refusals(api, folder)? {
+    if let Some(gateways) = rights::gateway_refusals(client, folder)? {
         context.say(&gateways);
     }
-    if mesh::is_on(api) {
-        context.say(&mesh::refusals(api, machines, context.product.command())?);
+    if mesh::is_on(client) {
+        context.say(&mesh::refusals(client, machines, context.product.command())?);
         context.say(mesh::KEYS);
     }
     let mut is_repeated = true;
@@ -365,7 +379,8 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member],
             is_repeated = false;
         }
     }
-    let leader = api.read("/v1/status/leader", &[]).map_err(|error| format!("Error querying the leader: {error}"))?;
+    let leader =
+        client.read("/v1/status/leader", &[]).map_err(|error| format!("Error querying the leader: {error}"))?;
     let leader = leader.as_str().and_then(|address| address.rsplit_once(':')).map_or("", |(host, _)| host);
     let mut order: Vec<&Member> = members.iter().filter(|one| one.is_alive()).collect();
     // Servers first, and the leader as the last of them, so that there is only one election.
@@ -378,10 +393,10 @@ fn deny(context: &mut Context<'_>, api: &Api, folder: &Path, members: &[Member],
     Ok(())
 }
 
-fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine]) -> Outcome {
-    rights::end_transition(api)?;
-    refusals::forget(api)?;
-    let missing = missing(api, machines);
+fn done(context: &mut Context<'_>, client: &Client, folder: &Path, machines: &[Machine]) -> Outcome {
+    rights::end_transition(client)?;
+    refusals::forget(client)?;
+    let missing = missing(client, machines);
     let (management, command) = (folder.join(MANAGEMENT), context.product.command());
     context.say(&match machines.len() {
         1 => "ACLs are on, and 1 agent has its tokens.".to_owned(),
@@ -391,7 +406,7 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
         let names = missing.join(", ");
         context.say(&format!("These have not joined yet, and cannot register services until they do: {names}"));
     }
-    if let Some(address) = web_ui(api) {
+    if let Some(address) = web_ui(client) {
         context.say(&format!("\nThe web UI is at {address}. Log in there with the management token."));
     }
     if management.exists() && Server::address_for(context, folder).is_none() {
@@ -405,20 +420,20 @@ fn done(context: &mut Context<'_>, api: &Api, folder: &Path, machines: &[Machine
 }
 
 /// Waits a moment for the machines that have not joined yet. Returns the names of those that are still missing.
-fn missing<'a>(api: &Api, machines: &'a [Machine]) -> Vec<&'a str> {
+fn missing<'a>(client: &Client, machines: &'a [Machine]) -> Vec<&'a str> {
     let deadline = Instant::now() + JOIN_TIMEOUT;
     let mut missing: Vec<&str> = machines.iter().filter(|one| !one.is_here).map(|one| one.name.as_str()).collect();
     while !missing.is_empty() && Instant::now() < deadline {
         std::thread::sleep(RETRY_INTERVAL);
-        let members = api.list("/v1/agent/members", &[]).unwrap_or_default();
+        let members = client.list::<Value>("/v1/agent/members", &[]).unwrap_or_default();
         missing.retain(|name| members.iter().all(|member| text(member, "Name") != *name));
     }
     missing
 }
 
 /// Returns the address of the agent's web UI, if it is on.
-fn web_ui(api: &Api) -> Option<String> {
-    let agent = api.read("/v1/agent/self", &[]).ok()?;
+fn web_ui(client: &Client) -> Option<String> {
+    let agent = client.read("/v1/agent/self", &[]).ok()?;
     let settings = &agent["DebugConfig"];
     let address = settings["HTTPAddrs"][0].as_str()?.strip_prefix("tcp://")?;
     let ui = &settings["UIConfig"];

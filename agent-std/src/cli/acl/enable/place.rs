@@ -6,11 +6,11 @@ use std::{fs, net::SocketAddr, path::Path};
 use agent_rpc::acl::{WOULD_REFUSE, own_tokens::digest};
 use bytes::Bytes;
 use hyper::Method;
+use serde_json::Value;
 
 use super::{ANONYMOUS_SECRET, Member};
 use crate::cli::{
-    acl::api::Api,
-    client::ClientError,
+    client::{Client, ClientError},
     cluster::folder::{self, GOSSIP_KEY, MANAGEMENT},
     members::printable,
 };
@@ -27,8 +27,8 @@ struct AgentToken {
 ///
 /// # Errors
 /// This is the wrong place. The text says where to run the command.
-pub(super) fn check(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> Result<(), String> {
-    let Some(why) = objection(api, folder, members, has_token)? else { return Ok(()) };
+pub(super) fn check(client: &Client, folder: &Path, members: &[Member], has_token: bool) -> Result<(), String> {
+    let Some(why) = objection(client, folder, members, has_token)? else { return Ok(()) };
     Err(format!(
         "{why}\n\n\
          Nothing was changed. Run this command where `cluster create` or the first `acl enable` wrote the cluster \
@@ -40,16 +40,17 @@ pub(super) fn check(api: &Api, folder: &Path, members: &[Member], has_token: boo
 ///
 /// # Errors
 /// The key cannot be written.
-pub(super) fn remember(api: &Api, folder: &Path) -> Result<(), String> {
+pub(super) fn remember(client: &Client, folder: &Path) -> Result<(), String> {
     let path = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
-    let written = api.set(&format!("/v1/kv/{WOULD_REFUSE}"), &path.display().to_string().into());
-    written.map_err(|error| format!("Error writing the key {WOULD_REFUSE}: {error}"))
+    let path = Value::from(path.display().to_string());
+    let written = client.put(&format!("/v1/kv/{WOULD_REFUSE}"), &[], path.to_string());
+    written.map(drop).map_err(|error| format!("Error writing the key {WOULD_REFUSE}: {error}"))
 }
 
-fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> Result<Option<String>, String> {
+fn objection(client: &Client, folder: &Path, members: &[Member], has_token: bool) -> Result<Option<String>, String> {
     let (shown, management) = (folder.display(), folder.join(MANAGEMENT));
     if management.exists() {
-        match api.token_of(&folder::secret(&management, || Ok(String::new()))?) {
+        match client.token_of(&folder::secret(&management, || Ok(String::new()))?) {
             Ok(_) => return Ok(None),
             Err(ClientError::Status { status: 403, .. }) if !has_token => {
                 return Ok(Some(format!(
@@ -71,17 +72,19 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
     for name in &names {
         secrets.extend(folder::acls(folder, name)?.and_then(|acls| acls.tokens).map(|tokens| tokens.agent));
     }
-    if secrets.iter().any(|secret| agent_token(api, secret).matches || api.token_of(secret).is_ok()) {
+    if secrets.iter().any(|secret| agent_token(client, secret).matches || client.token_of(secret).is_ok()) {
         return Ok(None);
     }
     let another = Some(format!("{shown} belongs to another cluster than this agent."));
-    let agent_has_token = agent_token(api, "").has_token;
+    let agent_has_token = agent_token(client, "").has_token;
     if !secrets.is_empty() && agent_has_token {
         return Ok(another);
     }
     // Older agents, and those without a token, are recognised by the servers' addresses or by the members' names.
     if !configs.is_empty() {
-        let peers = api.list("/v1/status/peers", &[]).map_err(|error| format!("Error reading the servers: {error}"))?;
+        let peers = client
+            .list::<Value>("/v1/status/peers", &[])
+            .map_err(|error| format!("Error reading the servers: {error}"))?;
         let mut peers = peers.iter().filter_map(|peer| peer.as_str()?.parse::<SocketAddr>().ok());
         let is_ours = peers.any(|peer| configs.iter().any(|config| config.address == Some(peer.ip())));
         return Ok(another.filter(|_| !is_ours));
@@ -91,7 +94,7 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
     }
     // An empty folder says that the user wants to begin here.
     let is_wanted = !names.is_empty() || fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
-    match api.with(ANONYMOUS_SECRET, Method::GET, &format!("/v1/kv/{WOULD_REFUSE}?raw=")) {
+    match client.ask_as(ANONYMOUS_SECRET, Method::GET, &format!("/v1/kv/{WOULD_REFUSE}?raw=")) {
         Ok(path) if !is_wanted => Ok(Some(format!(
             "`acl enable` was started with the directory {}. If that is lost, create the empty directory {shown}.",
             path_in(&path)
@@ -109,8 +112,8 @@ fn objection(api: &Api, folder: &Path, members: &[Member], has_token: bool) -> R
 }
 
 /// Older agents do not answer this, and count as having no token.
-fn agent_token(api: &Api, secret: &str) -> AgentToken {
-    let answer = api.read("/v1/internal/ui/list/agent-token", &[("digest", &digest(secret))]);
+fn agent_token(client: &Client, secret: &str) -> AgentToken {
+    let answer = client.read("/v1/internal/ui/list/agent-token", &[("digest", &digest(secret))]);
     answer.ok().and_then(|answer| serde_json::from_value(answer).ok()).unwrap_or_default()
 }
 

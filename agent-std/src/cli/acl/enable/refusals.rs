@@ -11,11 +11,9 @@ use agent_rpc::acl::{Question, RuleAuthorizer, Rules, TokenRules, WOULD_REFUSE};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 
-use super::{
-    super::{api::Api, show::text},
-    Machine, Member, RETRY_INTERVAL, rights,
-};
+use super::{Machine, Member, RETRY_INTERVAL, rights};
 use crate::cli::{
+    client::{Client, text},
     members::printable,
     table::{columns, row},
 };
@@ -31,12 +29,12 @@ pub(super) fn prefix(node: &str) -> String {
 }
 
 /// Returns a table of these requests, with an explanation, and names the agents whose requests may be missing.
-pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Result<String, String> {
+pub(super) fn list(client: &Client, members: &[Member], machines: &[Machine]) -> Result<String, String> {
     let deadline = Instant::now() + LISTING_TIMEOUT;
     let is_listing = |keys: &[Value], node: &str| keys.iter().any(|key| text(key, "Key") == prefix(node));
     let keys = loop {
-        let found = api
-            .find(&format!("/v1/kv/{WOULD_REFUSE}?recurse="))
+        let found = client
+            .find_object(&format!("/v1/kv/{WOULD_REFUSE}?recurse="))
             .map_err(|error| format!("Error reading the list of requests: {error}"))?;
         let keys = found.and_then(|keys| keys.as_array().cloned()).unwrap_or_default();
         if Instant::now() >= deadline || members.iter().all(|one| !one.is_alive() || is_listing(&keys, &one.name)) {
@@ -47,7 +45,7 @@ pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Resul
     let entries: Vec<Value> = keys.iter().filter_map(entry).collect();
     let (mut refused, mut allowed) = (Vec::new(), Vec::new());
     for of_node in entries.chunk_by(|a, b| a["Node"] == b["Node"]) {
-        let may = default_token(api, text(&of_node[0], "Node"))?;
+        let may = default_token(client, text(&of_node[0], "Node"))?;
         for entry in of_node {
             let is_allowed = question(entry).is_some_and(|question| question.ask(&may));
             if is_allowed { &mut allowed } else { &mut refused }.push(entry);
@@ -89,8 +87,8 @@ pub(super) fn list(api: &Api, members: &[Member], machines: &[Machine]) -> Resul
 }
 
 /// Deletes the list, which has served its purpose.
-pub(super) fn forget(api: &Api) -> Result<(), String> {
-    let deleted = api.delete(&format!("/v1/kv/{WOULD_REFUSE}?recurse="));
+pub(super) fn forget(client: &Client) -> Result<(), String> {
+    let deleted = client.delete(&format!("/v1/kv/{WOULD_REFUSE}?recurse="), &[]).map(drop);
     deleted.map_err(|error| format!("Error deleting the list of requests: {error}"))
 }
 
@@ -105,8 +103,8 @@ fn question(entry: &Value) -> Option<Question<'_>> {
 }
 
 /// Returns what programs without a token may do on a machine after step 3.
-fn default_token(api: &Api, node: &str) -> Result<RuleAuthorizer, String> {
-    let rules = Rules::parse(&rights::rules_of_programs(api, node)?, 0).unwrap_or_default();
+fn default_token(client: &Client, node: &str) -> Result<RuleAuthorizer, String> {
+    let rules = Rules::parse(&rights::rules_of_programs(client, node)?, 0).unwrap_or_default();
     Ok(RuleAuthorizer::new(&TokenRules { policies: vec![Arc::new(rules)], ..<_>::default() }, "", AclDefault::Deny))
 }
 

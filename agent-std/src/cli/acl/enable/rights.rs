@@ -11,11 +11,10 @@ use serde_json::{Value, json};
 use super::{Machine, refusals};
 use crate::cli::{
     acl::{
-        api::{Api, path},
         object_type::{POLICY, TOKEN},
-        show::text,
+        path,
     },
-    client::ClientError,
+    client::{Client, ClientError, text},
     cluster::folder::{self, Tokens},
     members::printable,
 };
@@ -24,7 +23,7 @@ use crate::cli::{
 /// refuse nothing until it does not, and programs without a token keep the services and checks that they have
 /// registered there.
 pub(super) fn give(
-    api: &Api,
+    client: &Client,
     machine: &Machine,
     secrets: &Tokens,
     allows: bool,
@@ -32,11 +31,12 @@ pub(super) fn give(
 ) -> Result<(), String> {
     let name = &machine.name;
     let mut programs = vec![rule("node_prefix", "", "read"), rule("service_prefix", "", "read")];
-    let (services, has_node_checks) = if allows && machine.is_here { registered(api, name)? } else { <_>::default() };
+    let (services, has_node_checks) =
+        if allows && machine.is_here { registered(client, name)? } else { <_>::default() };
     programs.extend(services.iter().flat_map(|service| writes(service)).collect::<BTreeSet<_>>());
     programs.extend(has_node_checks.then(|| rule("node", name, "write")));
     if allows {
-        put_policy(api, TRANSITION_POLICY, "Keeps `acl enable` from refusing before step 3", transition(&services))?;
+        put_policy(client, TRANSITION_POLICY, "Keeps `acl enable` from refusing before step 3", transition(&services))?;
     }
     let mut agent = vec![
         rule("node", name, "write"),
@@ -51,7 +51,7 @@ pub(super) fn give(
         agent.extend([rule("node_prefix", "", "write"), rule("key_prefix", LOCKS, "read")]);
     }
     if programs.iter().any(|known| *known == rule("service", GATEWAY, "write")) {
-        let more = gateway(api, name)?;
+        let more = gateway(client, name)?;
         agent.retain(|rule| !more.iter().any(|other| subject(other) == subject(rule)));
         agent.extend(more);
     }
@@ -60,20 +60,21 @@ pub(super) fn give(
         ("programs", programs, &secrets.default, "programs without a token"),
     ] {
         let policy = format!("{kind}-{}", policy_name(name));
-        put_policy(api, &policy, &format!("{name}: {what}"), rules)?;
+        put_policy(client, &policy, &format!("{name}: {what}"), rules)?;
         if is_gateway && kind == "agent" {
             // Before the token exists: an agent only repeats a refused registration after a minute or two.
-            give_gateway(api, name)?;
+            give_gateway(client, name)?;
         }
         let transition = json!({ "Name": TRANSITION_POLICY });
-        match api.token_of(secret) {
+        match client.token_of(secret) {
             Ok(mut token) => {
                 // An earlier release has made the token, or the cluster has gone back to allowing by default.
                 let mut policies = token["Policies"].as_array().cloned().unwrap_or_default();
                 if allows && policies.iter().all(|policy| text(policy, "Name") != TRANSITION_POLICY) {
                     policies.push(transition);
                     token["Policies"] = policies.into();
-                    api.put(&TOKEN.path(text(&token, "AccessorID")), &token)
+                    client
+                        .put_object(&TOKEN.path(text(&token, "AccessorID")), &token)
                         .map_err(|error| format!("Failed to update a token of {name}: {error}"))?;
                 }
             }
@@ -82,7 +83,9 @@ pub(super) fn give(
                     [json!({ "Name": policy })].into_iter().chain(allows.then_some(transition)).collect();
                 let token =
                     json!({ "SecretID": secret, "Description": format!("{name}: {what}"), "Policies": policies });
-                api.put(TOKEN.one, &token).map_err(|error| format!("Failed to create a token for {name}: {error}"))?;
+                client
+                    .put_object(TOKEN.one, &token)
+                    .map_err(|error| format!("Failed to create a token for {name}: {error}"))?;
             }
             Err(error) => return Err(format!("Error reading a token of {name}: {error}")),
         }
@@ -91,20 +94,20 @@ pub(super) fn give(
 }
 
 /// Deletes the [`TRANSITION_POLICY`]. Consul's agents and older ones apply it even if they deny by default.
-pub(super) fn end_transition(api: &Api) -> Result<(), String> {
+pub(super) fn end_transition(client: &Client) -> Result<(), String> {
     let failed = |error: ClientError| format!("Failed to delete the policy {TRANSITION_POLICY}: {error}");
-    match policy_path(api, TRANSITION_POLICY).map_err(failed)? {
-        Some(path) => api.delete(&path).map_err(failed),
+    match policy_path(client, TRANSITION_POLICY).map_err(failed)? {
+        Some(path) => client.delete(&path, &[]).map(drop).map_err(failed),
         None => Ok(()),
     }
 }
 
 /// Returns the rules for programs without a token on a machine. They are empty if it has no such policy.
-pub(super) fn rules_of_programs(api: &Api, node: &str) -> Result<String, String> {
+pub(super) fn rules_of_programs(client: &Client, node: &str) -> Result<String, String> {
     let name = format!("programs-{}", policy_name(node));
     let failed = |error: ClientError| format!("Error reading the policy {name}: {error}");
-    let Some(path) = policy_path(api, &name).map_err(failed)? else { return Ok(String::new()) };
-    Ok(text(&api.read(&path, &[]).map_err(failed)?, "Rules").to_owned())
+    let Some(path) = policy_path(client, &name).map_err(failed)? else { return Ok(String::new()) };
+    Ok(text(&client.read(&path, &[]).map_err(failed)?, "Rules").to_owned())
 }
 
 /// Returns the rules that allow what the rules for reading would forbid. A rule for a service also makes its intentions
@@ -120,15 +123,15 @@ fn transition(services: &BTreeSet<String>) -> Vec<String> {
 }
 
 /// Lets the agent of a machine be a gateway for all devices, whose names and services are not known yet.
-fn give_gateway(api: &Api, name: &str) -> Result<(), String> {
-    let rules = [gateway(api, name)?, vec![rule("service_prefix", "", "write")]].concat();
-    put_policy(api, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
+fn give_gateway(client: &Client, name: &str) -> Result<(), String> {
+    let rules = [gateway(client, name)?, vec![rule("service_prefix", "", "write")]].concat();
+    put_policy(client, &format!("agent-{}", policy_name(name)), &format!("{name}: the agent itself"), rules)
 }
 
 /// Names the gateways that only get the rights for the services that their devices have now.
-pub(super) fn gateway_refusals(api: &Api, folder: &Path) -> Result<Option<String>, String> {
-    let gateways = api
-        .list(&path("/v1/catalog/service", GATEWAY), &[])
+pub(super) fn gateway_refusals(client: &Client, folder: &Path) -> Result<Option<String>, String> {
+    let gateways = client
+        .list::<Value>(&path("/v1/catalog/service", GATEWAY), &[])
         .map_err(|error| format!("Error reading the gateways: {error}"))?;
     let names: Vec<&str> =
         gateways.iter().map(|gateway| text(gateway, "Node")).filter(|name| !folder::is_gateway(folder, name)).collect();
@@ -142,7 +145,7 @@ pub(super) fn gateway_refusals(api: &Api, folder: &Path) -> Result<Option<String
 }
 
 /// Returns the rules for the devices of a gateway. They are those of `device policy -gateway` without a prefix.
-fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
+fn gateway(client: &Client, name: &str) -> Result<Vec<String>, String> {
     let mut rules = vec![
         rule("service", GATEWAY, "write"),
         rule("node_prefix", "", "write"),
@@ -153,7 +156,7 @@ fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
     for kind in [UDP, MQTT] {
         let of_devices = [("node-meta", format!("{DEVICE}:{kind}"))];
         let query = of_devices.each_ref().map(|(key, value)| (*key, value.as_str()));
-        let services = api
+        let services = client
             .read("/v1/catalog/services", &query)
             .map_err(|error| format!("Error reading the services of devices: {error}"))?;
         rules.extend(services.as_object().into_iter().flatten().flat_map(|(service, _)| writes(service)));
@@ -165,11 +168,11 @@ fn gateway(api: &Api, name: &str) -> Result<Vec<String>, String> {
 }
 
 /// Returns the services that a machine's programs must be able to write, and whether they have checks of the node.
-fn registered(api: &Api, name: &str) -> Result<(BTreeSet<String>, bool), String> {
-    let checks = api
-        .list(&path("/v1/health/node", name), &[])
+fn registered(client: &Client, name: &str) -> Result<(BTreeSet<String>, bool), String> {
+    let checks = client
+        .list::<Value>(&path("/v1/health/node", name), &[])
         .map_err(|error| format!("Error reading the checks of {name}: {error}"))?;
-    let node = api
+    let node = client
         .read(&path("/v1/catalog/node", name), &[])
         .map_err(|error| format!("Error reading the services of {name}: {error}"))?;
     let services = node["Services"].as_object().into_iter().flatten();
@@ -184,22 +187,22 @@ fn registered(api: &Api, name: &str) -> Result<(BTreeSet<String>, bool), String>
     ))
 }
 
-fn policy_path(api: &Api, name: &str) -> Result<Option<String>, ClientError> {
-    let all = api.list(POLICY.all, &[])?;
+fn policy_path(client: &Client, name: &str) -> Result<Option<String>, ClientError> {
+    let all = client.list::<Value>(POLICY.all, &[])?;
     Ok(all.iter().find(|one| text(one, "Name") == name).map(|known| POLICY.path(text(known, "ID"))))
 }
 
 /// Creates a policy, or adds the rules that it lacks. Rules are never removed: a service may just be restarting.
-fn put_policy(api: &Api, name: &str, description: &str, rules: Vec<String>) -> Result<(), String> {
+fn put_policy(client: &Client, name: &str, description: &str, rules: Vec<String>) -> Result<(), String> {
     let failed = |error: ClientError| format!("Failed to write the policy {name}: {error}");
-    let Some(path) = policy_path(api, name).map_err(failed)? else {
+    let Some(path) = policy_path(client, name).map_err(failed)? else {
         let policy = json!({ "Name": name, "Description": description, "Rules": rules.join("\n") });
-        return api.put(POLICY.one, &policy).map(drop).map_err(failed);
+        return client.put_object(POLICY.one, &policy).map(drop).map_err(failed);
     };
-    let mut policy: Value = api.read(&path, &[]).map_err(failed)?;
+    let mut policy: Value = client.read(&path, &[]).map_err(failed)?;
     let Some(more) = merged(text(&policy, "Rules"), rules) else { return Ok(()) };
     policy["Rules"] = more.into();
-    api.put(&path, &policy).map(drop).map_err(failed)
+    client.put_object(&path, &policy).map(drop).map_err(failed)
 }
 
 /// Adds the rules that a policy lacks. Returns `None` if it has them all.

@@ -10,9 +10,9 @@ use serde_json::Value;
 
 use super::{Enrolment, Existing, Plan, Source};
 use crate::cli::{
+    client::text,
     context::Context,
     device::{
-        admin::text,
         board_acls, files, lost,
         provision::{Board, Previous, channel_token},
         remote,
@@ -39,7 +39,7 @@ impl Enrolment {
         }
         let image = previous.as_deref().and_then(|image| Settings::decode(image).ok());
         let own_image = image.clone().filter(|image| image.node_name.eq_ignore_ascii_case(&name));
-        let tokens = board_acls::read_tokens(&self.acls, &self.admin, &name)?;
+        let tokens = board_acls::read_tokens(&self.acls, &self.client, &name)?;
         let secret = previous.as_deref().and_then(channel_token);
         let has = |tokens: &[Value]| tokens.iter().any(|token| token["SecretID"].as_str() == secret);
         let is_revoked = secret.is_some_and(|secret| self.revoked.has(secret));
@@ -88,7 +88,7 @@ impl Enrolment {
         if matches!(existing, Existing::Replace | Existing::ReplaceLive) || tokens.iter().any(is_current) {
             return self.choose_token(name, tokens, None, existing);
         }
-        lost::check(&self.admin, &self.acls, name, tokens).map_err(|why| {
+        lost::check(&self.client, &self.acls, name, tokens).map_err(|why| {
             format!(
                 "the image in -out has the only copy of a token of {name}, which the cluster does not know: {why}. For a new \
                  token, delete the image or pass -replace. To admit the old one again, pass the image to `device restore -force`"
@@ -113,7 +113,7 @@ impl Enrolment {
 
     /// Returns what has this name. `tokens` are those of a board with it.
     fn check_owner(&self, name: &str, tokens: &[Value]) -> Result<Option<NodeKind>, String> {
-        match self.nodes.owner(&self.admin, name, !tokens.is_empty())? {
+        match self.nodes.owner(&self.client, name, !tokens.is_empty())? {
             Some(kind) if kind.is_machine() => Err(format!("{name} is the name of a machine: choose another one")),
             Some(kind) if kind.is_device() => {
                 Err(format!("{name} is the name of a sleeping device: choose another one"))
@@ -142,7 +142,7 @@ impl Enrolment {
 
     /// Refuses to lock out a remote board that runs, because only a visit would bring it back.
     fn check_not_live(&self, name: &str) -> Result<(), String> {
-        match remote::is_live(&self.admin, name) {
+        match remote::is_live(&self.client, name) {
             Ok(false) => Ok(()),
             Ok(true) => Err(format!(
                 "{name} is a remote board that still sends heartbeats, and -replace would lock it out until it is flashed. \

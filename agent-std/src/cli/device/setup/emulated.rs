@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::{IMAGE, NEW_IMAGE, model::Model};
 use crate::cli::{
     background::Background,
+    client::{Client, text},
     cluster::folder,
     context::{Context, Outcome},
     device::{
-        admin::{Admin, text},
         firmware,
         flash::{self, Places, Tool},
         qemu::{Emulated, Forward, Machine},
@@ -91,11 +91,11 @@ impl Emulator {
     ///
     /// # Errors
     /// The agent runs on another machine, or does not answer.
-    pub fn free_address(&self, admin: &Admin) -> Result<SocketAddrV4, String> {
+    pub fn free_address(&self, client: &Client) -> Result<SocketAddrV4, String> {
         if let Some(own) = address_in(&self.folder) {
             return Ok(own);
         }
-        let agent = admin.get("/v1/agent/self").map_err(|error| format!("Error querying the agent: {error}"))?;
+        let agent = client.read("/v1/agent/self", &[]).map_err(|error| format!("Error querying the agent: {error}"))?;
         let ip = match text(&agent["Member"], "Addr").parse() {
             // To the board, 127.0.0.1 would be itself.
             Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)) => Ipv4Addr::new(127, 0, 0, 2),
@@ -105,7 +105,8 @@ impl Emulator {
         UdpSocket::bind((ip, 0)).map_err(|_| format!("Emulated boards need the address {ip} on this machine"))?;
         let boards = self.folder.parent().and_then(|boards| fs::read_dir(boards).ok()).into_iter().flatten().flatten();
         let mut taken: Vec<u16> = boards.filter_map(|board| Some(address_in(&board.path())?.port())).collect();
-        taken.extend(admin.members()?.iter().filter(|member| member.ip() == Some(ip.into())).map(|member| member.port));
+        taken
+            .extend(client.members()?.iter().filter(|member| member.ip() == Some(ip.into())).map(|member| member.port));
         let is_free = |port: &u16| {
             !taken.contains(port) && UdpSocket::bind((ip, *port)).is_ok() && TcpListener::bind((ip, *port)).is_ok()
         };

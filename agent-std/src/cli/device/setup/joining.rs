@@ -16,9 +16,8 @@ use serde_json::Value;
 
 use super::emulated::Emulator;
 use crate::cli::{
-    client::ClientError,
+    client::{Client, ClientError, text},
     context::Context,
-    device::admin::{Admin, text},
     interrupt::Interrupt,
 };
 
@@ -36,9 +35,9 @@ struct Seen {
 }
 
 impl Seen {
-    fn read(admin: &Admin, name: &str) -> Result<Self, ClientError> {
-        let entry = admin.get(&format!("/v1/catalog/node/{name}"))?;
-        Ok(Seen { entry, checks: admin.list(&format!("/v1/health/node/{name}"), &[])? })
+    fn read(client: &Client, name: &str) -> Result<Self, ClientError> {
+        let entry = client.read(&format!("/v1/catalog/node/{name}"), &[])?;
+        Ok(Seen { entry, checks: client.list(&format!("/v1/health/node/{name}"), &[])? })
     }
 
     fn meta(&self, key: &str) -> &str {
@@ -84,7 +83,7 @@ impl Seen {
 
 /// Waits for one board.
 pub(super) struct Waiter<'a> {
-    admin: &'a Admin,
+    client: &'a Client,
     name: &'a str,
     timeout: Duration,
     interrupt: &'a Interrupt,
@@ -98,11 +97,11 @@ impl<'a> Waiter<'a> {
     ///
     /// # Errors
     /// The catalog cannot be read.
-    pub fn new(admin: &'a Admin, name: &'a str, timeout: Duration, interrupt: &'a Interrupt) -> Result<Self, String> {
-        let before = Seen::read(admin, name).map_err(|error| format!("Error reading the catalog: {error}"))?;
+    pub fn new(client: &'a Client, name: &'a str, timeout: Duration, interrupt: &'a Interrupt) -> Result<Self, String> {
+        let before = Seen::read(client, name).map_err(|error| format!("Error reading the catalog: {error}"))?;
         let old_start =
             Some(before.meta(START_KEY).to_owned()).filter(|start| !start.is_empty() && before.has_joined());
-        Ok(Waiter { admin, name, timeout, interrupt, old_start })
+        Ok(Waiter { client, name, timeout, interrupt, old_start })
     }
 
     /// For a board that does not restart, or that has a new node.
@@ -128,7 +127,7 @@ impl<'a> Waiter<'a> {
             if let Some(emulator) = emulator.filter(|emulator| !emulator.is_running()) {
                 return Err(format!("The emulator of {name} has ended:\n\n{}\n", emulator.last_lines()));
             }
-            let seen = Seen::read(self.admin, name);
+            let seen = Seen::read(self.client, name);
             if seen.as_ref().is_ok_and(|seen| !seen.has_joined()) {
                 // It was off, and may count from 1 again.
                 self.old_start = None;
@@ -149,7 +148,7 @@ impl<'a> Waiter<'a> {
 
     fn report(&self, seen: &Seen) -> String {
         let (name, address) = (self.name, one_line(text(&seen.entry["Node"], "Address")));
-        let agent = self.admin.get("/v1/agent/self").unwrap_or_default();
+        let agent = self.client.read("/v1/agent/self", &[]).unwrap_or_default();
         let domain = agent["DebugConfig"]["DNSDomain"].as_str().unwrap_or("consul").trim_end_matches('.');
         let mut lines = vec![format!("{name} has joined. Its DNS name is {name}.node.{domain} ({address}).")];
         lines

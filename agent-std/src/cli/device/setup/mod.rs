@@ -20,9 +20,10 @@ use agent_base::text::io_error_text;
 use clap::{ArgMatches, Command};
 
 use self::{emulated::Emulator, hardware::Hardware, joining::Waiter, model::Model};
-use super::{admin::Admin, ask, control, files, flash::Tool, provision, remove, revoked::Revoked};
+use super::{ask, control, files, flash::Tool, provision, remove, revoked::Revoked};
 use crate::cli::{
     CommandKind, Spec,
+    client::Client,
     cluster::folder,
     context::{Context, Outcome},
     flags,
@@ -121,7 +122,7 @@ const NEW_IMAGE: &str = "new-settings.img";
 struct Job<'a> {
     matches: &'a ArgMatches,
     cluster: PathBuf,
-    admin: Admin,
+    client: Client,
     timeout: Duration,
 }
 
@@ -188,15 +189,15 @@ impl<'a> Job<'a> {
                 context.product.command()
             ));
         }
-        let admin = Admin::connect(context, matches, Some(&cluster))?;
-        if let Err(error) = admin.get("/v1/status/leader") {
+        let client = Client::for_folder(context, matches, Some(&cluster))?;
+        if let Err(error) = client.read("/v1/status/leader", &[]) {
             let own = Server::of_user(context).filter(|server| server.home.cluster() == cluster && !server.answers());
             return Err(match own {
                 Some(server) => format!("The server is not running: start it with `{} setup`", server.command(context)),
                 None => format!("Error querying the agent: {error}"),
             });
         }
-        Ok(Job { matches, cluster, admin, timeout })
+        Ok(Job { matches, cluster, client, timeout })
     }
 
     /// Provisions and flashes one board, and waits for it.
@@ -216,10 +217,10 @@ impl<'a> Job<'a> {
         let is_same_board = flags::is_on(self.matches, "keep-token") || (image.exists() && emulator.is(model));
         let ports = model.is_emulated().then(|| emulator.lock_ports()).transpose()?;
         if model.is_emulated() {
-            args.push(format!("-advertise={}", emulator.free_address(&self.admin)?));
+            args.push(format!("-advertise={}", emulator.free_address(&self.client)?));
         }
         args.push(format!("-out={}", image.display()));
-        let mut waiter = Waiter::new(&self.admin, name, self.timeout, interrupt)?;
+        let mut waiter = Waiter::new(&self.client, name, self.timeout, interrupt)?;
         let previous = self.previous_image(&folder)?;
         Home::create(&folder)?;
         let flash = |context: &mut Context<'_>| hardware.flash(context, self.matches, model, &image, interrupt);
@@ -254,14 +255,14 @@ impl<'a> Job<'a> {
     /// Returns the image in a board's directory, unless it has no token or a revoked one.
     fn previous_image(&self, folder: &Path) -> Result<Option<Vec<u8>>, String> {
         let Some(image) = files::previous(&folder.join(IMAGE).display().to_string()) else { return Ok(None) };
-        let revoked = Revoked::read(&self.admin, &self.cluster)?;
+        let revoked = Revoked::read(&self.client, &self.cluster)?;
         Ok(provision::channel_token(&image).is_some_and(|secret| !revoked.has(secret)).then_some(image))
     }
 
     /// Starts an emulated board again, unless it runs.
     fn power_on(&self, context: &mut Context<'_>, name: &str, interrupt: &Interrupt) -> Result<(), String> {
         let emulator = Emulator::new(&self.cluster, name);
-        let mut waiter = Waiter::new(&self.admin, name, self.timeout, interrupt)?;
+        let mut waiter = Waiter::new(&self.client, name, self.timeout, interrupt)?;
         if emulator.is_running() {
             waiter.accept_present_start();
         } else {

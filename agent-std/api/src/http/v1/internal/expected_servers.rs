@@ -43,8 +43,7 @@ pub(super) async fn list(api: &Api, ask: &ApiRequest) -> Result {
 
 /// Compares the members with raft's servers, if these are known, and with `bootstrap_expect` and `retry_join`.
 fn compare(members: &[Member], peers: Option<&[String]>, bootstrap_expect: usize, seeds: &[String]) -> ExpectedServers {
-    let mut servers: Vec<&Member> =
-        members.iter().filter(|member| member.is_server()).collect();
+    let mut servers: Vec<&Member> = members.iter().filter(|member| member.is_server()).collect();
     servers.sort_by_key(|server| &server.name);
     let name = |member: &Member| ServerName { name: member.name.clone(), address: member.addr.clone() };
     // Any holder of the gossip key can join with the tags of a server.

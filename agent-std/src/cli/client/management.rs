@@ -1,0 +1,51 @@
+//! The client of commands that manage a cluster. It may use the management token of a cluster folder.
+
+use std::{path::Path, time::Duration};
+
+use clap::ArgMatches;
+
+use super::{Client, Timeout};
+use crate::cli::{
+    cluster::{folder::MANAGEMENT, silently},
+    context::Context,
+    device::files::Files,
+    flags,
+    setup::server::Server,
+};
+
+/// Timeout of a request. The slowest one lists the gossip keys: in a pool of 10,000 members, it waits 16 s for answers.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Client {
+    /// Creates a client with [`Timeout::Management`]. As in `acl enable`, a token from the flags comes first, then the
+    /// management token in `folder`, and then the environment.
+    ///
+    /// # Errors
+    /// `folder` is missing, a token file cannot be read, or a flag is invalid.
+    pub fn for_folder(context: &Context<'_>, matches: &ArgMatches, folder: Option<&Path>) -> Result<Self, String> {
+        if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
+            return Err(format!(
+                "-cluster={}: there is no such directory. `cluster create` writes it",
+                folder.display()
+            ));
+        }
+        let file = folder.map(|folder| folder.join(MANAGEMENT)).filter(|file| file.exists());
+        let own = Files::new(&mut std::io::empty()).text(file.map(|file| file.display().to_string()).as_deref())?;
+        let env = |name: &str| match name {
+            "CONSUL_HTTP_TOKEN" if !own.is_empty() => Some(own.clone()),
+            "CONSUL_HTTP_TOKEN_FILE" if !own.is_empty() => None,
+            "CONSUL_HTTP_ADDR" => context.env(name).or_else(|| Server::address_for(context, folder?)),
+            _ => (context.env)(name),
+        };
+        let client = silently(context, &env, |with_token| Client::connect(with_token, matches))?;
+        Ok(Client { timeout: Timeout::Management, ..client })
+    }
+
+    /// Creates the client of a command with the flag `-cluster`.
+    ///
+    /// # Errors
+    /// See [`Client::for_folder`].
+    pub fn for_cluster(context: &Context<'_>, matches: &ArgMatches) -> Result<Self, String> {
+        Client::for_folder(context, matches, flags::cluster(context, matches)?.as_deref())
+    }
+}
