@@ -3,9 +3,11 @@
 use std::{
     collections::HashMap,
     hash::{BuildHasher as _, Hash, RandomState},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::{Duration, Instant},
 };
+
+use agent_base::sync::lock;
 
 /// Time between two searches for answers that are too old.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +44,7 @@ impl<Q, A: Clone> Recent<Q, A> {
     }
 
     fn stored(&self) -> MutexGuard<'_, Stored<Q, A>> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.stored)
     }
 
     /// Returns the answer of the question with this hashed part for which `is_same` returns true.

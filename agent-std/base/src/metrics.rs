@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -15,6 +15,7 @@ use super::{
     number::{Counter, Timing},
     rpc_method::RpcMethod,
 };
+use crate::sync::lock;
 
 pub mod by_service;
 
@@ -211,7 +212,7 @@ static FAILED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 
 /// Records that a member of a gossip pool joined, failed or left.
 pub fn member_changed(change: MemberChange, name: &str) {
-    let mut failed = FAILED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut failed = lock(&FAILED);
     match change {
         MemberChange::Joined => {
             Count::MemberJoined.one();

@@ -4,9 +4,7 @@
 //! [`Announcer`]. If the tags do not fit, the least important announcements lose their details, such as the names of refused
 //! services. Only if that is not enough are whole ones left out, and never before a less important one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use agent_base::{log_seldom, member::MemberInfo};
+use agent_base::{log_seldom, member::MemberInfo, sync::lock};
 use agent_core::{
     agent::{Command, CommandError},
     pool::MemberChange,
@@ -101,10 +99,6 @@ impl Publisher {
         }
         Ok(())
     }
-}
-
-fn lock(publisher: &Arc<Mutex<Publisher>>) -> MutexGuard<'_, Publisher> {
-    publisher.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

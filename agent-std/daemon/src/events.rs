@@ -1,9 +1,9 @@
 //! Stores user events, which the API shows.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use agent_api::http::local::UserEvent;
-use agent_base::{long_work, model::ByteString, msgpack};
+use agent_base::{long_work, model::ByteString, msgpack, sync::lock};
 use agent_config::Settings;
 use agent_core::agent::Agent;
 use tokio::sync::broadcast::error::RecvError;
@@ -71,7 +71,7 @@ pub(super) async fn listen(handle: Handle<AgentKind>, shared: Arc<Shared>, confi
                 if !concerns(&message, &config.node_name, &handle).await {
                     continue;
                 }
-                let mut events = shared.events.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut events = lock(&shared.events);
                 if events.len() == EVENTS {
                     events.pop_front();
                 }

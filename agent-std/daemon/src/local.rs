@@ -6,7 +6,7 @@ mod reload;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use agent_base::{
         QueryOptions,
     },
     msgpack,
+    sync::lock,
 };
 use agent_config::{
     Settings,
@@ -371,9 +372,7 @@ impl LocalAgent for Local {
     }
 
     fn events(&self) -> BoxFuture<'_, Vec<UserEvent>> {
-        Box::pin(
-            async move { self.shared.events.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect() },
-        )
+        Box::pin(async move { lock(&self.shared.events).iter().cloned().collect() })
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

@@ -7,11 +7,14 @@ mod proof;
 use std::{
     collections::{BTreeMap, HashSet},
     net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, RwLock},
     time::Instant,
 };
 
-use agent_base::member::MemberInfo;
+use agent_base::{
+    member::MemberInfo,
+    sync::{read_lock, write_lock},
+};
 use agent_core::pool::{MemberChange, MemberStatus};
 use agent_health::{Denied, Finding, ProblemKind};
 use agent_rpc::ServerInfo;
@@ -53,7 +56,7 @@ impl Members {
 
     /// Returns a finding for each lasting claim about a server that has no proof.
     pub fn unproved(&self) -> Vec<Finding> {
-        self.unproved.read().unwrap_or_else(PoisonError::into_inner).clone()
+        read_lock(&self.unproved).clone()
     }
 
     /// Returns a finding for each member that the leader keeps from the node that it claims, if ACLs are on.
@@ -80,13 +83,13 @@ impl Members {
     fn end_troubles(&self, member: &MemberInfo) {
         let id = member.tag("id").filter(|_| member.status != MemberStatus::Alive);
         let is_twin = |name: &str| id.is_some() && self.get(name).is_some_and(|other| other.tag("id") == id);
-        let mut ended = self.troubles.read().unwrap_or_else(PoisonError::into_inner).members();
+        let mut ended = read_lock(&self.troubles).members();
         ended.retain(|name| *name == member.name || is_twin(name));
-        ended.iter().for_each(|name| self.troubles.write().unwrap_or_else(PoisonError::into_inner).end(name));
+        ended.iter().for_each(|name| write_lock(&self.troubles).end(name));
     }
 
     fn set_unproved(&self, findings: Vec<Finding>) {
-        *self.unproved.write().unwrap_or_else(PoisonError::into_inner) = findings;
+        *write_lock(&self.unproved) = findings;
     }
 
     /// Returns the live servers of `datacenter`.
@@ -110,7 +113,7 @@ impl Members {
     /// Whether a voter has the ID, name and address of this member, or this agent knows no voters. Any holder of the gossip
     /// key can join with the tags of a server.
     pub fn may_be_voter(&self, member: &MemberInfo) -> bool {
-        let voters = self.voters.read().unwrap_or_else(PoisonError::into_inner);
+        let voters = read_lock(&self.voters);
         let is_it = |voter: &raft::Server| {
             voter.name == member.name
                 && Some(voter.address) == rpc_address(member)
@@ -122,7 +125,7 @@ impl Members {
     /// Takes the voters from raft's configuration.
     pub fn set_voters(&self, servers: &raft::Servers) {
         let voters = servers.iter().filter(|server| server.suffrage == raft::Suffrage::Voter).cloned().collect();
-        *self.voters.write().unwrap_or_else(PoisonError::into_inner) = voters;
+        *write_lock(&self.voters) = voters;
     }
 
     /// Returns the findings of all members.
@@ -132,7 +135,7 @@ impl Members {
 
     /// Returns what this agent has seen of a member, and what the member announces while it is alive.
     pub fn findings_of(&self, member: &MemberInfo) -> Vec<Finding> {
-        let seen = self.troubles.read().unwrap_or_else(PoisonError::into_inner).of(Instant::now(), &member.name);
+        let seen = read_lock(&self.troubles).of(Instant::now(), &member.name);
         let seen = (!seen.is_empty()).then(|| Finding::new(ProblemKind::Gossip, &member.name, seen));
         let announced = member.tags.iter().filter(|_| member.status == MemberStatus::Alive);
         let announced = Finding::announced(
@@ -159,7 +162,7 @@ impl Members {
     }
 
     fn read(&self) -> std::sync::RwLockReadGuard<'_, BTreeMap<String, MemberInfo>> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        read_lock(&self.table)
     }
 
     /// Whether the table has this member as alive, with the same address.
@@ -180,7 +183,7 @@ impl Members {
     }
 
     fn change(&self, change: MemberChange, member: MemberInfo) {
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = write_lock(&self.table);
         if change == MemberChange::Reaped {
             table.remove(&member.name);
         } else {
@@ -292,7 +295,7 @@ pub async fn follow(
                 log::info!(target: names.agent, "New leader elected: payload={leader}");
             }
             Ok(Notice::Trouble { member, text }) => {
-                let mut troubles = members.troubles.write().unwrap_or_else(PoisonError::into_inner);
+                let mut troubles = write_lock(&members.troubles);
                 troubles.begin(Instant::now(), member, text, &own_name);
             }
             Ok(Notice::User { .. } | Notice::Local | Notice::Keys) => {}

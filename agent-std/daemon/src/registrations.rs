@@ -6,12 +6,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter,
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use agent_api::http::local::LocalError;
-use agent_base::msgpack;
+use agent_base::{msgpack, sync::lock};
 use agent_config::{
     DeviceGateway, Settings,
     definition::{Check, CheckKind, Obstacle, Service},
@@ -380,7 +380,7 @@ impl Local {
     /// Removes the previous jobs of checks after the core has accepted the new ones. If the core has refused them,
     /// removes the new jobs, because the core continues to ask for the previous ones.
     fn settle_jobs(&self, jobs: Vec<(String, u32)>, accepted: bool) {
-        let mut keys = self.shared.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = lock(&self.shared.keys);
         for (id, key) in jobs {
             let useless = match (accepted, key) {
                 (false, _) => Some(key),

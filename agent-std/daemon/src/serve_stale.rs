@@ -9,11 +9,12 @@ use std::{
     mem,
     net::IpAddr,
     ops::ControlFlow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 
 use agent_api::dns::{CurrentToken, Failed, HostAddress, LookUp, Row, RpcSource, Source};
+use agent_base::sync::lock;
 use agent_core::dns::{Address, Instance, Kind, Lookup, serve_stale};
 use agent_rpc::authorizer::{Resolver, Resource};
 use tokio::time::timeout;
@@ -61,7 +62,7 @@ struct CachedAnswer {
 
 impl Answers {
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, CachedAnswer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns the last answer of a server, unless it is too old.

@@ -2,7 +2,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -12,6 +12,7 @@ use agent_base::{
     metrics::Count,
     model::{QueryMeta, SnapshotRequest},
     rpc_method::RpcMethod,
+    sync::lock,
 };
 use agent_config::Rate;
 use bytes::Bytes;
@@ -61,7 +62,7 @@ impl Client {
 
     /// Returns an error if the rate limit does not allow another call now.
     fn admit(&self) -> Result<(), RpcError> {
-        let bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let bucket = lock(&self.bucket);
         let admitted = bucket.as_ref().is_none_or(Bucket::take);
         if admitted {
             return Ok(());
@@ -74,7 +75,7 @@ impl Client {
     /// all servers.
     fn server(&self) -> Option<SocketAddr> {
         let known = self.known.borrow();
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = lock(&self.order);
         order.retain(|address| known.iter().any(|server| server.address == *address));
         for server in known.iter() {
             if !order.contains(&server.address) {
@@ -86,17 +87,17 @@ impl Client {
     }
 
     fn failed(&self, address: SocketAddr) {
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = lock(&self.order);
         if order.first() == Some(&address) {
             order.rotate_left(1);
-            *self.rotated.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *lock(&self.rotated) = Some(Instant::now());
         }
     }
 
     /// Shuffles the servers, so that the load is spread evenly again after changes, and selects the first one that
     /// answers. Call this every two to three minutes.
     pub async fn rebalance(&self) {
-        self.order.lock().unwrap_or_else(PoisonError::into_inner).shuffle(&mut rand::rng());
+        lock(&self.order).shuffle(&mut rand::rng());
         let count = self.known.borrow().len();
         for _ in 0..count {
             let Some(address) = self.server() else { return };
@@ -219,7 +220,7 @@ impl Client {
 
 impl Caller for Arc<Client> {
     fn set_limit(&self, rate: Option<Rate>) {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = lock(&self.bucket);
         // An unchanged limit keeps its bucket. Otherwise every reload would allow a new burst.
         if bucket.as_ref().map(Bucket::rate) != rate {
             *bucket = rate.map(Bucket::new);
@@ -228,8 +229,8 @@ impl Caller for Arc<Client> {
 
     fn report_slow(&self, since: Instant) {
         // Many calls wait for the same server. If each of them moved one, that server could be the first again.
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut rotated = self.rotated.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = lock(&self.order);
+        let mut rotated = lock(&self.rotated);
         if !order.is_empty() && rotated.is_none_or(|rotated| rotated <= since) {
             order.rotate_left(1);
             *rotated = Some(Instant::now());

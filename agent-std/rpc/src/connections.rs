@@ -4,8 +4,10 @@ use std::{
     collections::HashMap,
     hash::Hash,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
+
+use agent_base::sync::lock;
 
 /// Counts open connections by source, which is usually an address.
 #[derive(Clone, Debug)]
@@ -28,7 +30,7 @@ impl<K: Copy + Eq + Hash> Clients<K> {
     /// Counts one more connection from `source`. Returns `None` if it already has `limit` connections.
     #[must_use]
     pub fn admit(&self, source: K, limit: usize) -> Option<CountedConnection<K>> {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.0);
         let count = counts.entry(source).or_default();
         if *count >= limit {
             return None;
@@ -40,7 +42,7 @@ impl<K: Copy + Eq + Hash> Clients<K> {
 
 impl<K: Eq + Hash> Drop for CountedConnection<K> {
     fn drop(&mut self) {
-        let mut counts = self.clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.clients.0);
         if let Some(count) = counts.get_mut(&self.source) {
             *count -= 1;
             if *count == 0 {

@@ -4,11 +4,11 @@ use std::{
     collections::HashMap,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
-use agent_base::{connect::keep_alive, dial, error_kind::ErrorKind, msgpack, number::AtomicU64};
+use agent_base::{connect::keep_alive, dial, error_kind::ErrorKind, msgpack, number::AtomicU64, sync::lock};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     net::TcpStream,
@@ -192,11 +192,11 @@ impl Pool {
     }
 
     fn servers(&self) -> std::sync::MutexGuard<'_, HashMap<SocketAddr, Arc<tokio::sync::Mutex<Connection>>>> {
-        self.shared.servers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.servers)
     }
 
     fn idle(&self) -> std::sync::MutexGuard<'_, HashMap<SocketAddr, Idle>> {
-        self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.idle)
     }
 
     fn take_idle(&self, address: SocketAddr) -> Option<(Session, Exchange<Stream>)> {

@@ -1,7 +1,8 @@
 //! The rate limit for calls of a client agent (`limits.rpc_rate`, `limits.rpc_max_burst`).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use agent_base::sync::lock;
 use agent_config::Rate;
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ impl Bucket {
 
     /// Takes a token. Returns `false` if there is none.
     pub fn take(&self) -> bool {
-        let mut level = self.level.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut level = lock(&self.level);
         let now = Instant::now();
         let (left, since) = *level;
         let filled = left + now.duration_since(since).as_secs_f64() * self.rate.per_second;

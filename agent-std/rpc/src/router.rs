@@ -3,10 +3,13 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
-use agent_base::model::{Coordinate, DatacenterCoordinates, NodeCoordinate};
+use agent_base::{
+    model::{Coordinate, DatacenterCoordinates, NodeCoordinate},
+    sync::lock,
+};
 
 use super::RpcError;
 
@@ -141,7 +144,7 @@ impl Router {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 }
 

@@ -9,12 +9,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use agent_base::{
     model::{BoardLog, BoardReply},
     name_case::fold,
+    sync::lock,
 };
 use agent_core::wire::rpc::control::{DONE, LOGS, RESTART, pack};
 use serde::Deserialize;
@@ -197,10 +198,6 @@ impl Drop for WakeUps<'_> {
             connections.remove(&self.node);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -7,10 +7,11 @@ use std::{
     hash::Hash,
     net::IpAddr,
     num::NonZeroU32,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
+use agent_base::sync::lock;
 use tokio::time::{Instant, sleep_until};
 
 /// After a pause, as many calls are accepted at once as are allowed in this time.
@@ -45,7 +46,7 @@ impl<K: Eq + Hash> PerClientLimiter<K> {
 
     fn due_of(&self, address: K) -> Due {
         let now = Instant::now();
-        let mut all = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.due);
         if all.len() == all.capacity() && !all.contains_key(&address) {
             // Before the table grows, remove the addresses whose next call is already due. They are treated like
             // unknown addresses.

@@ -1,8 +1,8 @@
 //! The one source of findings for `status`, the web UI, silences, alerts and the history.
 
-use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::model::GoTime;
+use agent_base::{model::GoTime, sync::lock};
 use agent_health::{Finding, ProblemKind, updates::WantedReleases};
 use agent_store::state::{Nodes, State};
 
@@ -39,7 +39,7 @@ impl Shared {
         let mut found = (self.config.findings)();
         let state = self.config.store.state();
         found.extend(crate::history::restarting(&state, unix_millis));
-        found.extend(self.lagging.lock().unwrap_or_else(PoisonError::into_inner).find(&state));
+        found.extend(lock(&self.lagging).find(&state));
         found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
         found.extend(self.late_boards(&state));
         found

@@ -17,9 +17,9 @@ mod services;
 mod tests;
 mod time_file;
 
-use std::{path::PathBuf, sync::PoisonError, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
-use agent_base::{clock, long_work::GivingWay, model::Recorded};
+use agent_base::{clock, long_work::GivingWay, model::Recorded, sync::lock};
 use agent_store::state::State;
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +68,7 @@ impl Server {
     /// By how many seconds this server's clock is ahead of those of the other servers. `None` if it is right, or if nobody
     /// can tell.
     pub fn clock_error(&self) -> Option<i64> {
-        *self.shared.clock_error.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.shared.clock_error)
     }
 
     /// The stored time until which the history in `state` is complete.
@@ -91,7 +91,7 @@ impl Server {
 
 impl Shared {
     pub(crate) fn recorded(&self) -> Recorded {
-        *self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.recorded)
     }
 
     /// See [`Server::recorded_until`].
@@ -106,13 +106,13 @@ impl Shared {
     }
 
     fn set_recorded(&self, recorded: Recorded) {
-        *self.recorded.lock().unwrap_or_else(PoisonError::into_inner) = recorded;
+        *lock(&self.recorded) = recorded;
     }
 
     /// Takes `recorded` if it is news.
     fn note_recorded(&self, recorded: Recorded) {
         let term = self.view().term;
-        let mut known = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.recorded);
         // After the loss of its Raft directory, a server may remember a later term of the former cluster.
         if recorded > *known || (known.term > term && recorded.term == term) {
             *known = recorded;

@@ -19,7 +19,7 @@ pub(crate) use conflict::with_new_address;
 use std::{
     collections::HashSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -35,6 +35,7 @@ use agent_base::{
         PASSING, RegisterRequest, SERF_HEALTH, UNREACHABLE, WARNING, Weights,
     },
     name_case,
+    sync::lock,
 };
 use agent_core::pool::MemberStatus;
 use agent_health::{Awaited, Denied, registration};
@@ -218,25 +219,25 @@ impl Leader {
     }
 
     fn flaps(&self) -> MutexGuard<'_, flap::Flaps> {
-        self.flaps.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.flaps)
     }
 
     fn refused(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.refused.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.refused)
     }
 
     fn unregistered(&self) -> MutexGuard<'_, unregistered::Unregistered> {
-        self.unregistered.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unregistered)
     }
 
     fn conflicts(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.conflicts.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.conflicts)
     }
 
     /// Whether gossip has had time to find all live members. It knows none of them after a start, and may know only
     /// some of them after it was cut off. Without this wait, live members would lose their services and locks.
     fn is_settled(&self) -> bool {
-        let cut_off = *self.cut_off.lock().unwrap_or_else(PoisonError::into_inner);
+        let cut_off = *lock(&self.cut_off);
         cut_off.unwrap_or(self.began).elapsed() >= RECONCILE_INTERVAL
     }
 
@@ -245,7 +246,7 @@ impl Leader {
     fn notice_cut(&self, servers: &[raft::Server], members: &[MemberInfo]) -> bool {
         let is_cut_off = is_cut_off(servers, members);
         if is_cut_off {
-            *self.cut_off.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *lock(&self.cut_off) = Some(Instant::now());
         }
         is_cut_off
     }

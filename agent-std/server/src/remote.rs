@@ -15,13 +15,14 @@ mod simulation;
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
 use agent_base::{
     model::{CRITICAL, SERF_HEALTH},
     name_case::fold,
+    sync::lock,
 };
 use agent_core::wire::channel::KEY_ID;
 use agent_health::{
@@ -153,10 +154,6 @@ async fn follow_late(server: &Server) {
             *lock(&remote.news) = News { late: named(checks), forgotten: named(forgotten), refused };
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RemoteBoards {

@@ -6,7 +6,7 @@ mod outcome;
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use agent_base::{
         AutopilotConfig, CoordinateRequest, KeyringRequest, KeyringResponse, QueryMeta, Recorded, ServerHealthReply,
         SnapshotRequest,
     },
+    sync::{lock, write_lock},
 };
 use agent_config::{Mesh, secret::Secret};
 use agent_rpc::{
@@ -182,7 +183,7 @@ impl Server {
     /// Sets the token that is used to copy policies, roles and tokens from the primary datacenter.
     pub fn set_replication_token(&self, token: Secret) {
         if let Some(acls) = self.acls() {
-            *acls.replication_token.write().unwrap_or_else(PoisonError::into_inner) = token;
+            *write_lock(&acls.replication_token) = token;
         }
     }
 
@@ -219,13 +220,13 @@ impl Server {
 
     /// Stores the health of the servers.
     pub fn set_server_health(&self, health: ServerHealthReply) {
-        *self.shared.health.lock().unwrap_or_else(PoisonError::into_inner) = health;
+        *lock(&self.shared.health) = health;
     }
 
     /// Sets whether `name` differs only in upper and lower case from the name of another member that owns the node. If
     /// so, the member `name` may not change the node.
     pub fn set_name_conflict(&self, name: &str, has_name_conflict: bool) {
-        let mut name_conflicts = self.shared.name_conflicts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut name_conflicts = lock(&self.shared.name_conflicts);
         if has_name_conflict {
             name_conflicts.insert(name.to_owned());
         } else {
@@ -273,7 +274,7 @@ impl Server {
 
     /// Removes and returns at most `limit` of the collected coordinates.
     pub fn take_coordinates(&self, limit: usize) -> Vec<CoordinateRequest> {
-        let mut coordinates = self.shared.coordinates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut coordinates = lock(&self.shared.coordinates);
         let keys: Vec<_> = coordinates.keys().take(limit).cloned().collect();
         keys.iter().filter_map(|key| coordinates.remove(key)).collect()
     }

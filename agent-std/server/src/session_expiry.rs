@@ -2,13 +2,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use agent_base::{
     go_duration::parse_duration,
     metrics::Level,
     model::{Nanos, Session, SessionRequest},
+    sync::lock,
 };
 use agent_store::state::{State, command::Command};
 use tokio::{task::JoinSet, time::Instant};
@@ -26,7 +27,7 @@ pub struct SessionExpiry(Mutex<HashMap<String, Instant>>);
 
 impl SessionExpiry {
     fn all(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Restarts the TTL of a session, if it has one.

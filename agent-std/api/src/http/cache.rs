@@ -24,11 +24,11 @@ mod updater;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use agent_base::{long_work::GivingWay, msgpack};
+use agent_base::{long_work::GivingWay, msgpack, sync::lock};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::watch,
@@ -193,7 +193,7 @@ impl Cache {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 
     async fn followed(

@@ -24,14 +24,14 @@ use std::{
     io::{self, Write as _},
     pin::Pin,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::{Duration, SystemTime},
 };
 
-use agent_base::long_work;
+use agent_base::{long_work, sync::lock};
 use agent_rpc::{
     connections::CountedConnection,
     read_hook::{Hooked, ReadHook},
@@ -238,7 +238,7 @@ struct Waiting {
 
 impl ConnectionState {
     fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     /// Whether a request has begun and its headers are not complete yet.

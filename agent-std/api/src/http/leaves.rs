@@ -12,7 +12,7 @@
 use std::{
     collections::HashMap,
     ops::Range,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -21,6 +21,7 @@ use agent_base::{
     log_seldom,
     model::{CaRootsReply, CertificateRequest, DcRequest, GoTime, IssuedCertificate, QueryOptions},
     spiffe::SpiffeId,
+    sync::lock,
 };
 use agent_rpc::RpcError;
 use agent_store::authority::service_request;
@@ -137,7 +138,7 @@ pub(super) struct Leaves(Arc<Mutex<HashMap<Wanted, Entry>>>);
 
 impl Leaves {
     fn slot(&self, wanted: &Wanted) -> watch::Sender<Slot> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         if all.len() >= MAX_LEAVES && !all.contains_key(wanted) {
             let rank = |(slot, used): &Entry| (slot.borrow().leaf.is_some(), *used);
             // Requests that are refused leave no certificate, so they cannot push others out.

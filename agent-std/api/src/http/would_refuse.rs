@@ -9,14 +9,15 @@ mod needs;
 use std::{
     collections::{HashMap, HashSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
-use agent_base::model::{
-    ByteString, DirEntriesReply, DirEntry, KeyListRequest, KeyRequest, KeysReply, KvsRequest, QueryOptions,
+use agent_base::{
+    model::{ByteString, DirEntriesReply, DirEntry, KeyListRequest, KeyRequest, KeysReply, KvsRequest, QueryOptions},
+    sync::lock,
 };
 use agent_rpc::{
     acl::{Question, WOULD_REFUSE},
@@ -138,7 +139,7 @@ impl Noting {
 
 impl Found {
     fn programs(&self) -> MutexGuard<'_, Programs> {
-        self.programs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.programs)
     }
 
     /// Logs an entry if it is new. If there is no room for it, it becomes the entry that says so. Returns whether it is

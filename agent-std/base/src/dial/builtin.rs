@@ -11,7 +11,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     pin::{Pin, pin},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     task::Poll,
@@ -30,7 +30,7 @@ use self::{
     resolv_conf::Config,
 };
 use super::{Found, NO_SUCH_HOST, files, hosts, order, share_of};
-use crate::os::host_name;
+use crate::{os::host_name, sync::lock};
 
 /// How long IPv6 addresses may follow IPv4 addresses. Some servers and firewalls drop all queries for them.
 const WAIT_FOR_IPV6: Duration = Duration::from_millis(500);
@@ -174,6 +174,6 @@ impl<'a, E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'a, E
     }
 
     fn silent(&self) -> MutexGuard<'_, Vec<(SocketAddr, RecordType)>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.silent)
     }
 }

@@ -6,14 +6,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::ToSocketAddrs as _,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     thread,
 };
 
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use super::{Found, NO_SUCH_HOST, hosts};
-use crate::os::is_dns_failure;
+use crate::{os::is_dns_failure, sync::lock};
 
 /// Maximum number of lookups at once, for names that were found the last time, and again for all others.
 const MAX_RUNNING: usize = 32;
@@ -115,7 +115,7 @@ impl Lookups {
     }
 
     fn names(&self) -> MutexGuard<'_, Names> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.names)
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use log::{Level, LevelFilter};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::{LOGGER, Line};
+use crate::sync::lock;
 
 /// Number of lines that are stored for later followers.
 const KEPT: usize = 512;
@@ -86,7 +87,7 @@ impl Listeners {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// The highest level that a follower wants.

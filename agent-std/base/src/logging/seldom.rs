@@ -2,9 +2,11 @@
 
 use std::{
     fmt,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
+
+use crate::sync::lock;
 
 /// The shortest time between two lines.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -62,7 +64,7 @@ impl Seldom {
     }
 
     fn occurs_at(&self, now: Instant) -> Option<Times> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.0);
         state.times += 1;
         if state.written.is_some_and(|written| now.duration_since(written) < INTERVAL) {
             return None;

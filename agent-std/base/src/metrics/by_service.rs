@@ -4,12 +4,15 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc, RwLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
-use crate::number::Counter;
+use crate::{
+    number::Counter,
+    sync::{read_lock, write_lock},
+};
 
 /// Maximum number of counters. Further names, and long ones, are counted together, with empty labels.
 const MOST: usize = 4096;
@@ -103,8 +106,8 @@ impl SameRead {
 
 fn counter((name, help): (&'static str, &'static str), service: &str, tags: Option<&str>) -> Arc<Labelled> {
     let key = format!("{name}\0{service}\0{}", tags.unwrap_or_default());
-    let known = ALL.read().unwrap_or_else(PoisonError::into_inner).get(&key);
-    known.unwrap_or_else(|| ALL.write().unwrap_or_else(PoisonError::into_inner).enter(key, name, help, service, tags))
+    let known = read_lock(&ALL).get(&key);
+    known.unwrap_or_else(|| write_lock(&ALL).enter(key, name, help, service, tags))
 }
 
 impl Counters {
@@ -138,7 +141,7 @@ impl Counters {
 
 /// All counters that were used, always in the same order.
 pub fn all() -> Vec<Arc<Labelled>> {
-    ALL.read().unwrap_or_else(PoisonError::into_inner).list.clone()
+    read_lock(&ALL).list.clone()
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Checks in Docker containers. They run a program inside the container through Docker's socket, as `docker exec` does.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use agent_base::url::escape_path;
+use agent_base::{sync::lock, url::escape_path};
 use agent_config::definition::CheckKind;
 use agent_core::checks::Health;
 use bytes::Bytes;
@@ -97,7 +97,7 @@ impl Check {
     }
 
     fn running(&self) -> MutexGuard<'_, Option<String>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.running)
     }
 
     /// Returns the exit code of a program, or `None` while it is running. Docker forgets programs with their container.

@@ -9,11 +9,11 @@ use std::{
     collections::HashMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::Duration,
 };
 
-use agent_base::{text::hex, time::unix_millis, whole_file};
+use agent_base::{sync::lock, text::hex, time::unix_millis, whole_file};
 use agent_config::{
     Settings,
     definition::{Check, CheckKind},
@@ -73,7 +73,7 @@ impl LastResults {
             && boot == boot_id()
         {
             let saved = saved.into_iter().map(|saved| (saved.id.clone(), saved));
-            *self.before.lock().unwrap_or_else(PoisonError::into_inner) = saved.collect();
+            *lock(&self.before) = saved.collect();
         }
     }
 
@@ -82,11 +82,11 @@ impl LastResults {
     pub fn begin(&self, check: &Check) -> Option<LastResult> {
         let interval = interval(check)?;
         let definition = fingerprint(check);
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&self.running);
         if running.insert(check.id.clone(), (definition.clone(), interval)).is_some() {
             return None;
         }
-        let mut before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = lock(&self.before);
         let saved = before.get(&check.id).filter(|saved| saved.definition == definition).cloned();
         let result = saved.and_then(|saved| {
             let left = interval.checked_sub(age(saved.at)?).filter(|left| !left.is_zero())?;
@@ -100,21 +100,21 @@ impl LastResults {
 
     /// Whether a check with this ID runs with another definition, so that its result says nothing about `check`.
     pub fn is_changed(&self, check: &Check) -> bool {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = lock(&self.running);
         running.get(&check.id).is_some_and(|(definition, _)| *definition != fingerprint(check))
     }
 
     /// The IDs of the checks of which anything is known.
     pub fn ids(&self) -> Vec<String> {
-        let mut ids: Vec<String> = self.before.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect();
-        ids.extend(self.running.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned());
+        let mut ids: Vec<String> = lock(&self.before).keys().cloned().collect();
+        ids.extend(lock(&self.running).keys().cloned());
         ids
     }
 
     /// Forgets a check.
     pub fn forget(&self, id: &str) {
-        self.before.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+        lock(&self.before).remove(id);
+        lock(&self.running).remove(id);
     }
 
     /// Writes the current results for the next start.
@@ -139,8 +139,8 @@ impl LastResults {
 
     /// Returns the results to save at the time `now`, in milliseconds since 1970.
     fn at(&self, now: u64, all: Vec<(String, Health, String)>) -> Vec<Saved> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = lock(&self.running);
+        let before = lock(&self.before);
         let saved = all.into_iter().filter_map(|(id, health, output)| {
             let (definition, interval) = running.get(&id)?.clone();
             // After several restarts in a row, the check may not have run again yet.

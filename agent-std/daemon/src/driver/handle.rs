@@ -3,10 +3,10 @@
 use std::{
     collections::HashSet,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, atomic::Ordering},
 };
 
-use agent_base::number::AtomicU64;
+use agent_base::{number::AtomicU64, sync::lock};
 use agent_core::{
     agent::{CommandError, Outcome, Ticket},
     time,
@@ -108,7 +108,7 @@ impl<K: MachineKind> Handle<K> {
 
     /// Makes the loop add the senders of datagrams to this set, or stops that. Returns the previous set.
     pub(crate) fn note_senders(&self, set: Option<HashSet<SocketAddr>>) -> Option<HashSet<SocketAddr>> {
-        std::mem::replace(&mut self.senders.lock().unwrap_or_else(PoisonError::into_inner), set)
+        std::mem::replace(&mut lock(&self.senders), set)
     }
 
     /// Tells all subscribers of a change for which the machine has no event. Call it inside a job, so that it keeps its

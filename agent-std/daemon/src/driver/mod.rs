@@ -30,11 +30,11 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use agent_base::{bind, dial};
+use agent_base::{bind, dial, sync::lock};
 use agent_base::{log_seldom, metrics::Count, number::AtomicU64};
 use agent_core::{
     agent::{CheckId, Event, HostCheck, JoinError, Output, Port, Purpose, StreamId, StreamInput, Target, Ticket},
@@ -273,7 +273,7 @@ fn receive<M: Machine>(machine: &mut M, io: &mut Io, datagram: &mut [u8], out: &
         match io.udp.try_recv_from(datagram) {
             Ok((len, from)) => {
                 Count::GossipUdpReceived.add(len as u64);
-                if let Some(senders) = &mut *io.senders.lock().unwrap_or_else(PoisonError::into_inner) {
+                if let Some(senders) = &mut *lock(&io.senders) {
                     senders.insert(plain(from));
                 }
                 machine.handle_datagram(io.clock.now(), Port::Gossip, plain(from), &mut datagram[..len]);

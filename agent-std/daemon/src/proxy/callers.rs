@@ -2,11 +2,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
-use agent_base::{error_kind::ErrorKind, url::escape_query};
+use agent_base::{error_kind::ErrorKind, sync::lock, url::escape_query};
 use agent_rpc::tls::mesh::ServiceId;
 use hyper::Method;
 use serde::Deserialize;
@@ -218,7 +218,7 @@ impl Callers {
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Caller>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 }
 

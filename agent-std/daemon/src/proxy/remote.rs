@@ -1,8 +1,8 @@
 //! An agent in another process. A proxy asks it about every connection, so connections to it are used again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
-use agent_base::{BoxFuture, dial};
+use agent_base::{BoxFuture, dial, sync::lock};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Response, client::conn::http1, header};
@@ -76,7 +76,7 @@ impl RemoteAgent {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.idle)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use agent_api::http::local::LocalError;
+use agent_base::sync::lock;
 use agent_config::definition::sidecar_id;
 use agent_core::local as core_local;
 use tokio::sync::broadcast::error::RecvError;
@@ -59,7 +60,7 @@ async fn clean_all(
         handle.with(|agent, _| agent.local().services().map(|it| (EntryKind::Service, it.id().to_owned())).collect());
     let Ok(mut keys): Result<BTreeSet<Key>, _> = services.await else { return };
     let mut checks = shared.results.ids();
-    checks.extend(shared.keys.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned());
+    checks.extend(lock(&shared.keys).keys().cloned());
     keys.extend(checks.into_iter().map(|id| (EntryKind::Check, id)));
     keys.extend(persisted.keys().cloned());
     clean(handle, scripts, shared, keys, persisted).await;
@@ -91,7 +92,7 @@ async fn clean(
         match kind {
             EntryKind::Service => shared.announce(ServiceChange::One(id.clone())),
             EntryKind::Check => {
-                if let Some(job) = shared.keys.lock().unwrap_or_else(PoisonError::into_inner).remove(&id) {
+                if let Some(job) = lock(&shared.keys).remove(&id) {
                     scripts.remove(job);
                 }
                 shared.results.forget(&id);

@@ -10,7 +10,7 @@
 use std::{
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, RwLock},
     time::Duration,
 };
 
@@ -22,6 +22,7 @@ use agent_base::{
         AclBatchRequest, AclLink, AclPolicyBatchReply, AclRole, AclRolesReply, AclToken, AclTokenReadRequest,
         AclTokenReply, GoTime, QueryOptions,
     },
+    sync::{read_lock, write_lock},
 };
 use agent_config::{Acl, AclDefault, AclDown, Settings};
 use tokio::{
@@ -150,7 +151,7 @@ impl AgentTokens {
     async fn look_up(&self, secret: &str) -> TokenRights {
         let secret = if secret.is_empty() { ANONYMOUS } else { secret };
         let desk = &self.0;
-        let known = desk.known.read().unwrap_or_else(PoisonError::into_inner).get(secret).cloned();
+        let known = read_lock(&desk.known).get(secret).cloned();
         match known {
             Some(known) if Instant::now() < known.until => known.says,
             Some(known) if known.is_usable(&desk.settings) => {
@@ -161,7 +162,7 @@ impl AgentTokens {
             _ => {
                 let arrived = Instant::now();
                 let _turn = desk.turns[desk.hasher.hash_one(secret) as usize % TURNS].lock().await;
-                let known = desk.known.read().unwrap_or_else(PoisonError::into_inner).get(secret).cloned();
+                let known = read_lock(&desk.known).get(secret).cloned();
                 match known {
                     // Another request has looked up the token in the meantime.
                     Some(known) if Instant::now() < known.until || known.confirmed_at() > Some(arrived) => known.says,
@@ -256,7 +257,7 @@ impl TokenCache {
     /// their answer counts.
     fn extend(&self, secret: &str, last: CachedRights) -> TokenRights {
         let now = Instant::now();
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = write_lock(&self.known);
         match known.get_mut(secret) {
             Some(new) if now < new.until || new.confirmed_at() > last.confirmed_at() => new.says.clone(),
             Some(old) => {
@@ -275,7 +276,7 @@ impl TokenCache {
         asked: Instant,
         new: impl FnOnce(Option<&CachedRights>) -> CachedRights,
     ) -> TokenRights {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = write_lock(&self.known);
         let new = match known.get(secret) {
             Some(last) if last.confirmed_at() >= Some(asked) => return last.says.clone(),
             last => new(last),

@@ -4,9 +4,11 @@
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
+
+use agent_base::sync::lock;
 
 /// The time after which the same failure with the same peer is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,7 +38,7 @@ impl Failures {
     /// Records a failure. Returns whether it must be logged.
     pub fn add(&self, made: OpenedBy, with: IpAddr, why: &str) -> bool {
         let now = Instant::now();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         if let Some(known) = all.get_mut(&(made, with)).filter(|known| known.why == why) {
             known.seen = now;
             let is_due = now.duration_since(known.said) >= REPEAT_INTERVAL;
@@ -54,7 +56,7 @@ impl Failures {
 
     /// Returns the last failure with the peer `with`, if it did not occur before `since`.
     pub fn since(&self, made: OpenedBy, with: IpAddr, since: Instant) -> Option<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.0);
         all.get(&(made, with)).filter(|failure| failure.seen >= since).map(|failure| failure.why.clone())
     }
 }

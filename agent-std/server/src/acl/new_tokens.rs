@@ -5,11 +5,11 @@
 use std::{
     collections::HashMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use agent_base::{BoxFuture, model::GoTime};
+use agent_base::{BoxFuture, model::GoTime, sync::lock};
 use agent_rpc::{
     Caller, Pool, Reply, Rpc, RpcError,
     acl::{NOT_FOUND, agent::LookUp, has_ended},
@@ -44,7 +44,7 @@ pub(super) struct NewToken {
 impl NewTokens {
     /// Returns the leader's answer about a token that `state` does not have, while that answer is valid.
     pub(super) fn get(&self, state: &State, secret: &str) -> Option<NewToken> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.0);
         let is_valid = |token: &&NewToken| {
             token.stamp == state.acl_stamp() && Instant::now() < token.until && !has_ended(token.expires)
         };
@@ -52,7 +52,7 @@ impl NewTokens {
     }
 
     fn insert(&self, secret: &str, token: NewToken) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, known| Instant::now() < known.until);
         all.insert(secret.to_owned(), token);
     }

@@ -5,11 +5,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use agent_base::{BoxFuture, log_seldom};
+use agent_base::{BoxFuture, log_seldom, sync::lock};
 use agent_config::Rate;
 use agent_rpc::rate::Bucket;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -126,7 +126,7 @@ impl PublishedKeys {
     }
 
     fn provider(&self, source: &KeySource) -> Arc<Provider> {
-        let mut providers = self.providers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut providers = lock(&self.providers);
         if let Some(known) = providers.get(source) {
             return known.clone();
         }
@@ -146,7 +146,7 @@ impl PublishedKeys {
 
 impl Provider {
     fn known(&self) -> Option<KnownKeys> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.known).clone()
     }
 
     /// Fetches the keys, unless that has happened since `asked` or happens too often.
@@ -161,7 +161,7 @@ impl Provider {
         let ended = Instant::now();
         if let Err(why) = &result {
             log_seldom!(warn, "acl: the keys of {} cannot be fetched: {why}", self.source.host());
-            if let Some(known) = &mut *self.known.lock().unwrap_or_else(PoisonError::into_inner) {
+            if let Some(known) = &mut *lock(&self.known) {
                 known.until = known.until.max(ended + RETRY);
             }
         }
@@ -174,7 +174,7 @@ impl Provider {
             log_seldom!(warn, "acl: {} publishes no usable key, so all logins with it fail", self.source.host());
         }
         let known = KnownKeys { keys: keys.into(), until: Instant::now() + MAX_AGE };
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(known);
+        *lock(&self.known) = Some(known);
     }
 }
 

@@ -7,13 +7,14 @@
 use std::{
     collections::HashMap,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, atomic::Ordering},
+    sync::{Arc, Mutex, OnceLock, RwLock, atomic::Ordering},
     time::Duration,
 };
 
 use agent_base::{
     model::{AclLink, AclPolicy, AclReplicationStatus, AclRole, AclToken, GoTime},
     number::AtomicU64,
+    sync::{lock, read_lock, write_lock},
 };
 use agent_config::{Acl, AclDefault, AclDown, Settings, secret::Secret};
 use agent_rpc::{
@@ -156,7 +157,7 @@ impl ServerTokens {
 
     /// Whether the store has all tokens, as far as the leader knows. Outside the primary datacenter, it must have copied them.
     pub(crate) fn is_complete(&self) -> bool {
-        self.is_primary() || self.replication.lock().unwrap_or_else(PoisonError::into_inner).replicated_token_index > 0
+        self.is_primary() || lock(&self.replication).replicated_token_index > 0
     }
 
     /// Returns the judge for a token in the store. It is for requests that need the rules of the token.
@@ -217,7 +218,7 @@ impl ServerTokens {
     /// Returns what a token in the store allows, if the cache knows it and is up to date.
     fn remembered(&self, state: &State, secret: &str) -> Option<Arc<dyn Authorizer>> {
         let [index, made_of @ ..] = state.acl_stamp();
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = read_lock(&self.known);
         let remembered = known.tokens.get(secret).filter(|_| known.made_of == made_of)?;
         if remembered.seen.load(Ordering::Relaxed) != index {
             // A token has changed since then, but usually it is another one.
@@ -234,7 +235,7 @@ impl ServerTokens {
             return Err(RpcError::endpoint(NOT_FOUND));
         }
         let [index, made_of @ ..] = state.acl_stamp();
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = write_lock(&self.known);
         if known.made_of != made_of {
             *known = StoredRights { made_of, ..StoredRights::default() };
         }
@@ -261,7 +262,7 @@ impl ServerTokens {
     fn cached_rights(&self, secret: &str) -> Option<Arc<dyn Authorizer>> {
         self.judge_again(secret);
         {
-            let cached_tokens = self.cached_tokens.read().unwrap_or_else(PoisonError::into_inner);
+            let cached_tokens = read_lock(&self.cached_tokens);
             let cached = cached_tokens.get(secret).filter(|cached| !has_ended(cached.expires))?;
             if Instant::now() < cached.until {
                 return Some(Arc::clone(&cached.may));
@@ -271,7 +272,7 @@ impl ServerTokens {
         // and the others find the token in the cache until then. After that, requests wait for the primary datacenter.
         let overdue = self.overdue.get().filter(|_| self.settings.down_policy == AclDown::AsyncCache)?;
         // Look again, because the token may have been renewed or removed in the meantime.
-        let mut cached_tokens = self.cached_tokens.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_tokens = write_lock(&self.cached_tokens);
         let cached = cached_tokens.get_mut(secret).filter(|cached| !has_ended(cached.expires))?;
         let now = Instant::now();
         if now > cached.until + self.ttl() {
@@ -332,10 +333,10 @@ impl ServerTokens {
         let state = self.store.state();
         let [_, made_of @ ..] = state.acl_stamp();
         let is_old = |cached: &CachedToken| cached.made_of != made_of;
-        if !self.cached_tokens.read().unwrap_or_else(PoisonError::into_inner).get(secret).is_some_and(is_old) {
+        if !read_lock(&self.cached_tokens).get(secret).is_some_and(is_old) {
             return;
         }
-        let mut cached_tokens = self.cached_tokens.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_tokens = write_lock(&self.cached_tokens);
         if let Some(cached) = cached_tokens.get_mut(secret) {
             if let Some(source) = &cached.source {
                 cached.may = self.rights(&state, source).unwrap_or_else(|_| self.none(AclDefault::Deny));
@@ -351,7 +352,7 @@ impl ServerTokens {
     }
 
     fn cache(&self, secret: &str, cached: CachedToken) {
-        let mut cached_tokens = self.cached_tokens.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_tokens = write_lock(&self.cached_tokens);
         if cached_tokens.len() >= REMEMBERED {
             cached_tokens.retain(|_, cached| Instant::now() < cached.until);
             if cached_tokens.len() >= REMEMBERED {
@@ -363,14 +364,14 @@ impl ServerTokens {
 
     /// Removes a token that the primary datacenter does not know.
     pub fn forget(&self, secret: &str) {
-        self.cached_tokens.write().unwrap_or_else(PoisonError::into_inner).remove(secret);
+        write_lock(&self.cached_tokens).remove(secret);
     }
 
     /// Applies the down policy to a token for some time, because the primary datacenter does not answer. Returns
     /// `false` if the policy extends the last answer, but the token has expired since then.
     pub fn apply_down_policy(&self, secret: &str) -> bool {
         self.judge_again(secret);
-        let last = self.cached_tokens.read().unwrap_or_else(PoisonError::into_inner).get(secret).cloned();
+        let last = read_lock(&self.cached_tokens).get(secret).cloned();
         let until = Instant::now() + DOWN_POLICY_TTL;
         let anybody = |may| CachedToken::without_source(may, until);
         let by_default = |default| anybody(self.none(default));
@@ -427,7 +428,7 @@ impl Tokens for ServerTokens {
         let own = state.acl().token(secret).map(|token| token.accessor_id.clone());
         let own = own.or_else(|| Some(self.new_tokens.get(&state, secret)?.accessor));
         let cached_tokens = || {
-            let cached_tokens = self.cached_tokens.read().unwrap_or_else(PoisonError::into_inner);
+            let cached_tokens = read_lock(&self.cached_tokens);
             cached_tokens.get(secret).map(|cached| cached.accessor.clone())
         };
         own.or_else(cached_tokens).filter(|accessor| !accessor.is_empty())

@@ -3,7 +3,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -11,6 +11,7 @@ use agent_base::{
     log_seldom,
     model::{HealthCheck, PASSING, RegisterRequest, SERF_HEALTH, TxnCheckOp, TxnOp, WARNING},
     name_case::fold,
+    sync::lock,
 };
 use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, RECORD_SIZE, State, command::Command};
@@ -75,8 +76,4 @@ pub(crate) fn allows(state: &State, request: &RegisterRequest) -> Result<bool, R
     }
     let size = state.size_after(request.clone()).map_err(RpcError::Endpoint)?;
     Ok(size <= QUOTA || size <= state.node(&request.node).map_or(0, NodeEntry::expanded_size))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

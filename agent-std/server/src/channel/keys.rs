@@ -1,14 +1,11 @@
 //! Which tokens are keys of the channel, and how one is found by its key ID.
 
-use std::{
-    collections::HashMap,
-    net::IpAddr,
-    num::NonZeroU32,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, net::IpAddr, num::NonZeroU32, sync::Mutex, time::Duration};
 
-use agent_base::model::{AclToken, DcRequest, GoTime, TokenIndexReply};
+use agent_base::{
+    model::{AclToken, DcRequest, GoTime, TokenIndexReply},
+    sync::lock,
+};
 use agent_core::wire::channel::{KEY_ID, Keys, ROLE, Refusal};
 use agent_health::remote::revoked_key;
 use agent_rpc::{
@@ -74,7 +71,7 @@ impl BoardKeys {
 
     /// The secret of the token that has this key ID and is a key in `state`.
     fn secret(&self, state: &State, id: KeyId) -> Option<String> {
-        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = lock(&self.index);
         let valid = |index: &Index| index.secrets.get(&id).filter(|secret| key(state.acl(), secret).is_some()).cloned();
         // Only an unknown key rebuilds the index, and only once after each change of the ACLs.
         valid(&index).or_else(|| {

@@ -4,9 +4,10 @@
 use std::{
     collections::{HashMap, VecDeque},
     hash::Hash,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
+use agent_base::sync::lock;
 use tokio::sync::Notify;
 
 /// Connections by their owners. Cheap to clone.
@@ -37,7 +38,7 @@ impl<K: Copy + Eq + Hash> Slots<K> {
     /// Adds a connection, which has to end when `evicted` is notified. At a limit, this evicts the oldest connection of
     /// the same owner, or else of the owner with the most.
     pub fn take(&self, owner: K, evicted: &Arc<Notify>) -> Slot<K> {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = lock(&self.0);
         let own = table.owners.get_key_value(&owner).filter(|(_, all)| all.len() >= table.per_owner);
         let largest = || table.owners.iter().max_by_key(|(_, all)| (all.len(), std::cmp::Reverse(all[0].0)));
         if let Some((&loser, all)) = own.or_else(|| (table.free == 0).then(largest)?) {
@@ -67,7 +68,7 @@ impl<K: Eq + Hash> Table<K> {
 
 impl<K: Copy + Eq + Hash> Drop for Slot<K> {
     fn drop(&mut self) {
-        self.slots.0.lock().unwrap_or_else(PoisonError::into_inner).remove(self.owner, self.number);
+        lock(&self.slots.0).remove(self.owner, self.number);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The RPC service `Coordinate`.
 
-use std::sync::PoisonError;
+use agent_base::sync::lock;
 
 use super::*;
 
@@ -27,7 +27,7 @@ pub(super) async fn update(call: Call<'_>) -> CallResult {
             return Err(CallError::refused("there are no network segments: leave Segment empty").into());
         }
         call.require(&args.token, Access::Write, Resource::Node(&args.node))?;
-        let mut pending = call.shared.coordinates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = lock(&call.shared.coordinates);
         // Only accept coordinates of known nodes, so that others cannot fill the memory.
         if call.shared.config.store.state().node(&args.node).is_some() {
             pending.insert((args.node.to_lowercase(), args.segment.clone()), args.clone());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use agent_base::{
     model::{Empty, TimeReply},
     msgpack,
+    sync::lock,
     time::unix_millis,
 };
 use agent_rpc::Pool;
@@ -34,7 +35,7 @@ pub(super) async fn run(server: &Server) {
             }
         }
         let offsets: Vec<i64> = questions.join_all().await.into_iter().flatten().collect();
-        let mut known = server.shared.clock_error.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut known = lock(&server.shared.clock_error);
         // It is published in gossip, so it does not follow every second.
         *known = error(offsets).map(|new| known.filter(|old| (new - old).abs() <= TOLERANCE / 2).unwrap_or(new));
     }

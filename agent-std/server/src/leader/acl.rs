@@ -3,7 +3,7 @@
 
 mod copy;
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use agent_base::{
     model::{AclPolicy, AclToken, GoTime},

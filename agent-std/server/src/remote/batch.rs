@@ -1,11 +1,11 @@
 //! Sends the heartbeats of this server's boards to the leader, many in one call.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use agent_base::error_kind::ErrorKind;
+use agent_base::{error_kind::ErrorKind, sync::lock};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::oneshot,
@@ -28,7 +28,7 @@ pub(super) type Waiting = Mutex<Vec<Entry>>;
 pub(crate) async fn forward(server: &Server, heartbeat: Arc<Forwarded>) -> Result<Receipt, RpcError> {
     let (sender, receipt) = oneshot::channel();
     {
-        let mut waiting = server.shared.remote.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&server.shared.remote.waiting);
         if waiting.is_empty() {
             tokio::spawn(send_waiting(server.clone()));
         }
@@ -40,7 +40,7 @@ pub(crate) async fn forward(server: &Server, heartbeat: Arc<Forwarded>) -> Resul
 
 async fn send_waiting(server: Server) {
     sleep(LINGER).await;
-    let mut waiting = std::mem::take(&mut *server.shared.remote.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut waiting = std::mem::take(&mut *lock(&server.shared.remote.waiting));
     while !waiting.is_empty() {
         tokio::spawn(send(server.clone(), waiting.split_off(waiting.len().saturating_sub(BATCH))));
     }

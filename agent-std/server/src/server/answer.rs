@@ -1,11 +1,6 @@
 //! Answers calls here, or forwards them to the leader or to another datacenter.
 
-use std::{
-    borrow::Cow,
-    net::SocketAddr,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{borrow::Cow, net::SocketAddr, sync::Arc, time::Duration};
 
 use agent_base::{
     BoxFuture,
@@ -15,6 +10,7 @@ use agent_base::{
     model::{QueryOptions, ServerHealthReply},
     msgpack::{self, Boundary},
     rpc_method::RpcMethod,
+    sync::lock,
 };
 use agent_rpc::{
     Reply, RpcError,
@@ -40,12 +36,12 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 impl Shared {
     /// Returns the health of the servers, which only the leader knows.
     pub fn server_health(&self) -> ServerHealthReply {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.health).clone()
     }
 
     /// See [`Server::set_name_conflict`](super::Server::set_name_conflict).
     pub fn has_name_conflict(&self, name: &str) -> bool {
-        self.name_conflicts.lock().unwrap_or_else(PoisonError::into_inner).contains(name)
+        lock(&self.name_conflicts).contains(name)
     }
 
     pub fn view(&self) -> ConsensusView {

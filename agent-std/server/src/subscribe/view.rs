@@ -7,10 +7,13 @@
 use std::{
     collections::{HashMap, HashSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
-use agent_base::model::{CheckServiceNode, ServiceRequest};
+use agent_base::{
+    model::{CheckServiceNode, ServiceRequest},
+    sync::lock,
+};
 use agent_rpc::authorizer::Authorizer;
 use agent_store::state::{HasId as _, Interest, NodeEntry, ServiceRecord, Store};
 use imbl::OrdMap;
@@ -101,7 +104,7 @@ impl FollowedServices {
     /// Returns the service `name`, or those that accept connections of the mesh for it. All subscribers share it.
     pub fn get(&self, name: &str, connect: bool) -> Arc<Followed> {
         let key = (name.to_lowercase(), connect);
-        let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = lock(&self.0);
         if let Some(service) = services.get(&key).and_then(Weak::upgrade) {
             return service;
         }
@@ -121,7 +124,7 @@ impl Followed {
 
     /// Returns the instances as they are now.
     pub fn view(&self, store: &Store) -> View {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = lock(&self.latest);
         // Read the state while the view is locked. Otherwise, a subscriber could replace it by an older one.
         let state = store.state();
         let restored = state.restored_index();

@@ -88,6 +88,8 @@ fn write(sink: &Path, secret: &str) -> std::io::Result<()> {
 fn logout(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     flags::no_arguments(matches)?;
     let client = Client::connect(context, matches)?;
-    client.ask(Method::POST, "/v1/acl/logout", &[], "null").map_err(|error| format!("Error destroying token: {error}"))?;
+    client
+        .ask(Method::POST, "/v1/acl/logout", &[], "null")
+        .map_err(|error| format!("Error destroying token: {error}"))?;
     Ok(())
 }

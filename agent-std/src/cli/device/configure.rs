@@ -238,10 +238,8 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     }
     let mut job = Configure { images, key, gossip, nonces: ring::rand::SystemRandom::new() };
     let mut rollout = Rollout::new(plan.clone());
-    let outcome = orders::with_cluster(
-        &client,
-        Err("Interrupted before any order was given".into()),
-        async |cluster| {
+    let outcome =
+        orders::with_cluster(&client, Err("Interrupted before any order was given".into()), async |cluster| {
             let snapshot = cluster.whole_snapshot().await?;
             job.check(context, matches, &snapshot, cluster.has_acls().await)?;
             stages::overruled(matches, &plan.limits, job.images.len()).iter().for_each(|line| context.complain(line));
@@ -251,8 +249,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             cluster.lock_or_fail(context, &job).await?;
             let summary = cluster.roll_out(context, &mut job, &mut rollout).await?;
             orders::report(context, &summary)
-        },
-    );
+        });
     // This also follows a failure or an interruption, for the boards that are done.
     let mut errors = Vec::new();
     for (name, Image { path, rotation, .. }) in job.images.iter().filter(|_| !flags::is_on(matches, "dry-run")) {

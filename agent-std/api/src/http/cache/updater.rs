@@ -2,11 +2,11 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
-use agent_base::{backoff::Backoff, error_kind::ErrorKind, log_seldom, model::QueryMeta, msgpack};
+use agent_base::{backoff::Backoff, error_kind::ErrorKind, log_seldom, model::QueryMeta, msgpack, sync::lock};
 use agent_rpc::{Rpc, RpcError};
 use tokio::{
     sync::watch,
@@ -174,7 +174,7 @@ impl Updater {
 
     fn with_table(&self, change: impl FnOnce(&mut Table)) {
         if let Some(table) = self.table.upgrade() {
-            change(&mut table.lock().unwrap_or_else(PoisonError::into_inner));
+            change(&mut lock(&table));
         }
     }
 }

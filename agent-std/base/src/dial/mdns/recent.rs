@@ -1,15 +1,11 @@
 //! Remembers recent queries, so that callers share them, and a device that is off causes few (RFC 6762 §5.2).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
 use super::NO_ANSWER;
-use crate::{backoff::Backoff, dial::Found};
+use crate::{backoff::Backoff, dial::Found, sync::lock};
 
 /// We do not see announcements of new addresses, so this is the TTL for one-shot queries (RFC 6762 §6.7).
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -48,7 +44,7 @@ impl Recent {
         F: Future<Output = Found> + Send + 'static,
     {
         let name = host.trim_end_matches('.').to_ascii_lowercase();
-        let mut queries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queries = lock(&self.0);
         if let Some(query) = queries.get(&name).filter(|query| !query.has_expired(Duration::ZERO)) {
             return query.clone();
         }

@@ -6,12 +6,13 @@ use std::{
     fs::{self, DirBuilder},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use agent_base::{
     os::DirBuilderExt as _,
+    sync::lock,
     whole_file::{self, Draft},
 };
 use tokio::sync::oneshot;
@@ -60,7 +61,7 @@ impl Writer {
     /// Makes `changes` after all earlier ones, even if nobody waits for the result.
     pub fn request(&self, changes: Vec<Change>) -> oneshot::Receiver<Failures> {
         let (done, result) = oneshot::channel();
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = lock(&self.queue);
         queue.requests.push((changes, done));
         if !std::mem::replace(&mut queue.is_busy, true) {
             let writer = self.clone();
@@ -72,7 +73,7 @@ impl Writer {
     fn work(&self) {
         loop {
             let requests = {
-                let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut queue = lock(&self.queue);
                 queue.is_busy = !queue.requests.is_empty();
                 std::mem::take(&mut queue.requests)
             };
@@ -81,7 +82,7 @@ impl Writer {
             }
             // Only the last change of each file counts.
             let mut seen = HashSet::new();
-            let leftovers = std::mem::take(&mut self.queue.lock().unwrap_or_else(PoisonError::into_inner).leftovers);
+            let leftovers = std::mem::take(&mut lock(&self.queue).leftovers);
             let again: Vec<Change> =
                 leftovers.into_iter().map(|path| Change { path, bytes: None, is_durable: true }).collect();
             let all = again.iter().chain(requests.iter().flat_map(|(changes, _)| changes));
@@ -100,13 +101,13 @@ impl Writer {
     /// Removes these files with the next request, or after [`RETRY_INTERVAL`]. Otherwise a restart would bring back what
     /// was deregistered.
     fn retry(&self, leftovers: HashSet<PathBuf>) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = lock(&self.queue);
         queue.leftovers = leftovers;
         if !queue.leftovers.is_empty() && !std::mem::replace(&mut queue.is_retry_due, true) {
             let writer = self.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                writer.queue.lock().unwrap_or_else(PoisonError::into_inner).is_retry_due = false;
+                lock(&writer.queue).is_retry_due = false;
                 writer.request(Vec::new());
             });
         }

@@ -1,7 +1,6 @@
 //! The methods that agents use to find out what a token may do.
 
-use std::sync::PoisonError;
-
+use agent_base::sync::lock;
 use agent_rpc::acl::{NOT_FOUND, Question, has_ended};
 
 use super::*;
@@ -81,7 +80,7 @@ pub(super) async fn authorize(acls: AclCall<'_>) -> CallResult {
 pub(super) async fn replication(acls: AclCall<'_>) -> CallResult {
     let (call, args) = (acls.call, &acls.call.decode::<DcRequest>()?);
     let local = || async move {
-        let status = acls.tokens.replication.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let status = lock(&acls.tokens.replication).clone();
         Ok(Reply::new(status))
     };
     call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await

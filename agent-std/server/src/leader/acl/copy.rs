@@ -3,9 +3,12 @@
 
 use std::collections::HashMap;
 
-use agent_base::model::{
-    AclBatchRequest, AclLink, AclListRequest, AclPoliciesReply, AclPolicyBatchReply, AclRolesReply, AclTokenBatchReply,
-    AclTokenListRequest, AclTokensReply, ByteString, MAX_COMMAND, Nanos, QueryOptions,
+use agent_base::{
+    model::{
+        AclBatchRequest, AclLink, AclListRequest, AclPoliciesReply, AclPolicyBatchReply, AclRolesReply,
+        AclTokenBatchReply, AclTokenListRequest, AclTokensReply, ByteString, MAX_COMMAND, Nanos, QueryOptions,
+    },
+    sync::{lock, read_lock},
 };
 use agent_store::state::{Labelled, Named};
 use tokio::time::timeout;
@@ -70,7 +73,7 @@ pub(super) async fn run(server: &Server, acls: &ServerTokens) {
 
 impl Copier<'_> {
     fn note(&self, running: bool) {
-        let mut status = self.acls.replication.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = lock(&self.acls.replication);
         (status.enabled, status.running) = (true, running);
         status.source_datacenter.clone_from(&self.acls.primary);
         status.replication_type = if self.acls.settings.token_replication { "tokens" } else { "policies" }.into();
@@ -103,7 +106,7 @@ impl Copier<'_> {
     async fn step(&self, kind: ObjectKind, index: u64) -> Result<u64, ()> {
         let done = timeout(ANSWER_TIMEOUT, self.copy(kind, index)).await;
         let done = done.unwrap_or_else(|_| Err(RpcError::endpoint("no answer in time")));
-        let mut status = self.acls.replication.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = lock(&self.acls.replication);
         let copied_index = match kind {
             ObjectKind::Policies => &mut status.replicated_index,
             ObjectKind::Roles => &mut status.replicated_role_index,
@@ -123,7 +126,7 @@ impl Copier<'_> {
     }
 
     async fn copy(&self, kind: ObjectKind, index: u64) -> Result<u64, RpcError> {
-        let token = self.acls.replication_token.read().unwrap_or_else(PoisonError::into_inner).expose().to_owned();
+        let token = read_lock(&self.acls.replication_token).expose().to_owned();
         let options = QueryOptions {
             token,
             min_query_index: index,

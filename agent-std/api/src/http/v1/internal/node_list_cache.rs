@@ -3,11 +3,11 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
-use agent_base::model::NodeInfo;
+use agent_base::{model::NodeInfo, sync::lock};
 use tokio::time::Instant;
 
 use super::{Api, ApiRequest, HttpError, QueryMeta, consistency, dump, options};
@@ -40,7 +40,7 @@ pub(super) async fn nodes(api: &Api, ask: &ApiRequest) -> Result<Arc<Nodes>, Htt
         [api.datacenter(ask), asked.token.clone(), asked.filter.clone(), meta.join("\n"), consistency(ask).to_owned()];
     let last = &api.options.recent.0;
     let known = {
-        let last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = lock(last);
         // Requests that follow closely could pass the list on for ever, so that it outlives the rights of its token.
         let fits = |(known, read, _): &&(Question, Instant, _)| *known == question && read.elapsed() < CACHE_TTL;
         last.as_ref().filter(fits).and_then(|(.., nodes)| nodes.upgrade())
@@ -51,7 +51,7 @@ pub(super) async fn nodes(api: &Api, ask: &ApiRequest) -> Result<Arc<Nodes>, Htt
         return Ok(nodes);
     }
     let nodes = Arc::new(dump(api, ask).await?);
-    *last.lock().unwrap_or_else(PoisonError::into_inner) = Some((question, Instant::now(), Arc::downgrade(&nodes)));
+    *lock(last) = Some((question, Instant::now(), Arc::downgrade(&nodes)));
     let kept = Arc::clone(&nodes);
     tokio::spawn(async move {
         tokio::time::sleep(CACHE_TTL).await;
