@@ -1,12 +1,16 @@
 //! Builds the program for a release. It is static, with musl as its C library: a program that is linked with Debian's
 //! starts on no older system.
 
-use std::path::PathBuf;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use super::{Processor, musl, own_processor};
+use super::{Processor, copy, musl, own_processor};
 use crate::{
     packages::{self, Package},
-    shell::{Result, cargo, root, step},
+    shell::{Background, Result, cargo, root, step, with_priority},
     toolchain,
 };
 
@@ -44,8 +48,24 @@ pub const DECODER: &str = "lictor-defmt";
 /// # Errors
 /// As for [`build`].
 pub fn build_with_decoder(processor: Processor) -> Result<PathBuf> {
-    build(Program::Decoder, processor)?;
-    build(Program::Whole, processor)
+    // Both install what they need before either starts.
+    let whole = prepare(Program::Whole, processor)?;
+    let decoder = prepare(Program::Decoder, processor)?;
+    run_together(whole, &decoder)
+}
+
+/// Runs `decoder` with the processor time that `whole` leaves, since its link-time optimisation uses only one core. Waits
+/// for both, even if one fails.
+fn run_together(mut whole: Build, decoder: &Build) -> Result<PathBuf> {
+    // The log of a background step is written there.
+    let target = root().join("target");
+    fs::create_dir_all(&target).map_err(|error| format!("cannot make {}: {error}", target.display()))?;
+    let background = Background::start(DECODER, &mut with_priority(19, &decoder.command))?;
+    let built = step(&whole.title, &mut whole.command);
+    let built_decoder = background.finish();
+    built.and(built_decoder)?;
+    copy(&decoder.path, whole.path.parent().unwrap_or(Path::new("")))?;
+    Ok(whole.path)
 }
 
 /// Builds it for a processor, and returns its path.
@@ -53,6 +73,21 @@ pub fn build_with_decoder(processor: Processor) -> Result<PathBuf> {
 /// # Errors
 /// When it does not compile, or a tool is missing and cannot be installed.
 pub fn build(program: Program, processor: Processor) -> Result<PathBuf> {
+    let mut build = prepare(program, processor)?;
+    step(&build.title, &mut build.command)?;
+    Ok(build.path)
+}
+
+/// A run of cargo that has not started yet.
+struct Build {
+    title: String,
+    command: Command,
+    /// The program that it writes.
+    path: PathBuf,
+}
+
+/// Installs the tools for a build, and returns it.
+fn prepare(program: Program, processor: Processor) -> Result<Build> {
     let Processor { target, gcc, compiler, .. } = processor;
     match processor.debian == own_processor()?.debian {
         // On a machine with this processor, the compiler is in another package.
@@ -66,6 +101,12 @@ pub fn build(program: Program, processor: Processor) -> Result<PathBuf> {
     };
     let mut build = cargo(&["build", "--locked", "--package", package, "--bin", file, "--target", target]);
     build.args(["--profile", profile]).env_remove("RUSTFLAGS");
+    let mut folder = root().join("target");
+    if program == Program::Decoder {
+        // Cargo locks the folder for a whole build.
+        folder.push(DECODER);
+        build.arg("--target-dir").arg(&folder);
+    }
     let name = target.replace('-', "_");
     // `ring` and `mimalloc` are in C. They call nothing that differs between C libraries, unless the compiler adds its
     // own checks, as Ubuntu's does, or uses C23, for which glibc has functions of its own.
@@ -108,6 +149,37 @@ pub fn build(program: Program, processor: Processor) -> Result<PathBuf> {
     if !options.is_empty() {
         build.args(["--config", &format!("target.{target}.rustflags={options:?}")]);
     }
-    step(&format!("{file} for {}", processor.debian), &mut build)?;
-    Ok(root().join("target").join(target).join(profile).join(file))
+    let title = format!("{file} for {}", processor.debian);
+    Ok(Build { title, command: build, path: folder.join(target).join(profile).join(file) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A build that writes `path`, and then ends with `code`.
+    fn fake(path: PathBuf, code: u8) -> Build {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("touch \"$0\"; exit {code}")]).arg(&path);
+        Build { title: "the program".to_owned(), command, path }
+    }
+
+    #[test]
+    fn both_builds_end_and_the_decoder_is_put_beside_the_program() {
+        for (whole_code, decoder_code, wanted) in
+            [(0, 0, None), (3, 0, Some("the program: exit status: 3")), (0, 4, Some("lictor-defmt: exit status: 4"))]
+        {
+            let folder = tempfile::tempdir().unwrap();
+            let program = folder.path().join("whole/lictor");
+            let decoder = fake(folder.path().join("decoder").join(DECODER), decoder_code);
+            let result = run_together(fake(program.clone(), whole_code), &decoder);
+            assert!(decoder.path.exists());
+            assert_eq!(program.with_file_name(DECODER).exists(), wanted.is_none());
+            match wanted {
+                None => assert_eq!(result.unwrap(), program),
+                Some(text) => assert_eq!(result.unwrap_err().to_string().lines().next(), Some(text)),
+            }
+        }
+    }
 }
