@@ -54,7 +54,8 @@ pub struct PoolRegions<'m> {
     /// For decompressing (LZW) a datagram and for its plaintext, at least [`DATAGRAM_MIN`] bytes.
     pub datagram: &'m mut [u8],
     /// Records of the push/pull that is being read. They are used only after its end has been checked. When this is
-    /// half full, only servers and known members are accepted.
+    /// half full, only servers and known members are accepted. If the whole cluster fits into `members`, further
+    /// push/pulls soon fetch the others.
     pub stage: &'m mut [u8],
     /// Our own state for push/pulls, in two halves. Members that do not fit are left out. We ourselves are the last to
     /// be left out.

@@ -20,6 +20,8 @@ const LEAST_TENS: u32 = 3;
 /// Others declare a member failed after at least this time without an answer. With the timing of a LAN, the shortest
 /// suspicion takes four seconds, and it begins after a failed probe.
 const SHORTEST_OUTAGE: Duration = Duration::from_secs(4);
+/// The interval between push/pulls is divided by this while we catch up. That gives half a second on a LAN.
+const CATCH_UP: u32 = 64;
 
 /// When each kind of periodic work is due.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +29,8 @@ pub(super) struct Timers {
     /// The next gossip round. It takes place only if there are queued messages.
     gossip: Instant,
     pub push_pull: Instant,
+    /// The next push/pull is for [`Pool::catch_up`].
+    is_catching_up: bool,
     reap: Instant,
     reconnect: Instant,
     /// When a suspicion has to be looked at next, or [`Instant::END`].
@@ -43,6 +47,7 @@ impl Timers {
             gossip: now + rng.up_to(timing.gossip_interval),
             // A join includes a push/pull, so the next one is due an interval later.
             push_pull: now + timing.push_pull_interval + rng.up_to(timing.push_pull_interval),
+            is_catching_up: false,
             reap: now + timing.reap_interval,
             reconnect: now + timing.reconnect_interval,
             suspicion: Instant::END,
@@ -80,7 +85,9 @@ impl Pool<'_> {
             if !self.is_leaving() {
                 // Choose a server until a server knows us. Servers choose another server every other time: in a cluster
                 // with many devices, they would otherwise hardly ever exchange their complete tables.
-                let wanted = !self.join.met_server || (self.is_server() && self.rng.below(2) == 0);
+                // To catch up, we also choose a server, because only its table is sure to be complete.
+                let is_catching_up = core::mem::take(&mut self.periodic.is_catching_up);
+                let wanted = is_catching_up || !self.join.met_server || (self.is_server() && self.rng.below(2) == 0);
                 let server = self.config.consul_rules && wanted && self.members.servers() > 0;
                 if let Some(other) = self.random_alive(server).or_else(|| self.random_suspect()) {
                     let address = self.members.get(other).address();
@@ -96,6 +103,13 @@ impl Pool<'_> {
             self.periodic.reconnect = now + self.config.timing.reconnect_interval;
             self.reconnect(now);
         }
+    }
+
+    /// Starts a push/pull soon, to get the members that did not fit into the stage in the last one. A board's stage
+    /// takes only a few, and nobody gossips about members that have joined long ago.
+    pub(super) fn catch_up(&mut self, now: Instant) {
+        self.periodic.is_catching_up = true;
+        self.periodic.push_pull = now + self.config.timing.push_pull_interval / CATCH_UP;
     }
 
     /// Notes that a datagram has arrived. After a long silence, others may have declared us failed. We would not hear

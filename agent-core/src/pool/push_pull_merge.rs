@@ -34,8 +34,8 @@ pub(super) enum Source {
     Gossip,
     /// A member that joins through us. All members must hear of it, even if our own table has no room for it.
     Joiner,
-    /// A table with more members than ours can hold. Members that we do not know are no news to others: we only lack
-    /// the room.
+    /// A table with more members than ours or the stage can hold. Members that we do not know are no news to others: we
+    /// only lack the room.
     LargerTable,
 }
 
@@ -59,6 +59,8 @@ pub(super) struct Wanted {
     /// One of these other members is alive. A peer always lists itself as alive, so this is false only if we have
     /// connected to ourselves.
     live: bool,
+    /// A live member that we do not know was skipped for lack of room.
+    has_more: bool,
     /// The clocks of the other side, and what it says about us. They are not staged, because we need them even if
     /// records of other members fill the stage. If we did not refute that we are dead, the other side would believe it
     /// until the next push/pull.
@@ -105,6 +107,8 @@ pub(super) struct Merging {
     pass: usize,
     from: usize,
     source: Source,
+    /// Number of members in our table before the merge.
+    known: u16,
     exchange: Exchange,
     end: JoinEnd,
 }
@@ -164,7 +168,7 @@ impl Pool<'_> {
         // number closes only an eighth of the gap.
         let told = self.told_size;
         self.told_size = if said >= told { said } else { told - (told - said).div_ceil(8) };
-        let source = match (join && accepted, said > self.members.capacity()) {
+        let source = match (join && accepted, said > self.members.capacity() || self.reading.wanted.has_more) {
             (true, _) => Source::Joiner,
             (false, true) => Source::LargerTable,
             (false, false) => Source::Gossip,
@@ -174,7 +178,8 @@ impl Pool<'_> {
         // If we have dialled ourselves, the others in the state are from our own table. They may all have failed.
         let end = if live { JoinEnd::Merged } else { JoinEnd::OnlyUs };
         self.spoken_to = (exchange.role == Role::Join).then_some(exchange.peer);
-        self.merging = Some(Merging { next: now, pass: 0, from: 0, source, exchange, end });
+        let known = self.members.len() as u16;
+        self.merging = Some(Merging { next: now, pass: 0, from: 0, source, known, exchange, end });
         self.go_on_merging(now);
     }
 
@@ -203,11 +208,22 @@ impl Pool<'_> {
         self.source = Source::Gossip;
         if let Some(merging) = self.merging.as_mut().filter(|_| pass < PASSES.len()) {
             (merging.next, merging.pass, merging.from) = (now + PAUSE, pass, from);
-        } else if let Some(Merging { exchange, end, .. }) = self.merging.take() {
+        } else if let Some(Merging { known, exchange, end, .. }) = self.merging.take() {
             self.spoken_to = None;
             count(&mut self.stats.merged);
+            // Each repetition must have added a member, so that they end.
+            if self.members.len() > known.into() && self.has_room_for_the_rest() {
+                self.catch_up(now);
+            }
             self.on_merge_end(now, &exchange, end);
         }
+    }
+
+    /// Whether the state had more members than the stage could take, although our table can hold them all. Of a larger
+    /// cluster we only keep a sample, which is not worth reading its long state again.
+    fn has_room_for_the_rest(&self) -> bool {
+        let wanted = &self.reading.wanted;
+        wanted.has_more && wanted.nodes as usize <= self.members.capacity()
     }
 
     /// Adopts the clocks of the other side. They show the next time to be used, so the last one used is one less.
@@ -350,6 +366,7 @@ impl Wanted {
         copied: false,
         others: false,
         live: false,
+        has_more: false,
         clocks: Clocks { member: 0, event: 0, query: 0 },
         own: Own { is_wrong: false, state: NodeState::Alive, incarnation: 0, ltime: 0, left: false },
         lot: 0,
@@ -427,6 +444,7 @@ impl Wanted {
             self.lot = u32::MAX;
             SAMPLE
         } else {
+            self.has_more = true;
             return self.skip();
         };
         self.stage(stage, kind, &|w| node.emit(w));

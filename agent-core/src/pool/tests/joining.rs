@@ -168,6 +168,54 @@ fn members_that_a_small_table_has_no_room_for_are_not_gossiped() {
     assert!((0..12).all(|at| world.statuses(at).len() == 14));
 }
 
+/// Starts a board with room for `members`, and lets it join through the server. Returns its number.
+fn add_board(world: &mut World, members: usize) -> usize {
+    let at = world.pools.len();
+    let config = Box::leak(Box::new(config(at)));
+    world.pools.push(Pool::new(config, Memory::of_a_board(members), &[at as u8; 32], world.now).unwrap());
+    world.up.push(true);
+    world.pools[at].join(world.now, &address(0).to_string(), true).unwrap();
+    world.settle();
+    at
+}
+
+/// The gossip about earlier boards has ended, and the tables that they send are partial. Only the server can tell.
+#[test]
+fn a_board_learns_more_members_than_its_stage_holds_within_seconds() {
+    let mut world = joined(1, |_, _| {});
+    for count in 2..=32 {
+        add_board(&mut world, 32);
+        world.run(Duration::from_secs(5));
+        let known: Vec<usize> = (0..count).map(|at| world.statuses(at).len()).collect();
+        assert_eq!(known, vec![count; count]);
+    }
+}
+
+#[test]
+fn a_board_that_catches_up_does_not_gossip_old_members() {
+    let mut world = joined(20, |_, _| {});
+    let board = add_board(&mut world, 32);
+    assert!(world.statuses(board).len() < 21, "the stage must be too small");
+    assert_eq!(world.pools[board].queued(), 2, "its own record and intent alone");
+}
+
+#[test]
+fn a_board_stops_catching_up_when_it_knows_all_members() {
+    let mut world = joined(20, |_, _| {});
+    let board = add_board(&mut world, 32);
+    world.run(Duration::from_secs(5));
+    assert_eq!(world.statuses(board).len(), 21);
+    assert!(world.pools[board].periodic.push_pull > world.now + Duration::from_secs(20));
+}
+
+#[test]
+fn a_board_does_not_catch_up_with_a_cluster_that_exceeds_its_table() {
+    let mut world = joined(20, |_, _| {});
+    let board = add_board(&mut world, 16);
+    assert!(world.statuses(board).len() < 16, "the stage must be too small");
+    assert!(world.pools[board].periodic.push_pull > world.now + Duration::from_secs(20));
+}
+
 #[test]
 fn every_server_gets_new_events_within_three_rounds() {
     let mut world = joined(12, |at, config| {

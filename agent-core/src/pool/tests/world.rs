@@ -43,6 +43,14 @@ impl Memory {
         }))
     }
 
+    /// Shortens the stage and the image to those of the smallest board.
+    pub(super) fn of_a_board(members: usize) -> PoolRegions<'static> {
+        let mut regions = Memory::new(members).regions();
+        regions.stage = &mut regions.stage[..1024];
+        regions.image = &mut regions.image[..IMAGE_MIN];
+        regions
+    }
+
     pub(super) fn regions(&mut self) -> PoolRegions<'_> {
         let [text, outbox, mail, inflate, datagram, stage, image, deflate, event_text] = &mut self.bytes;
         PoolRegions {
