@@ -16,6 +16,7 @@ using Antmicro.Renode.Peripherals.IRQControllers;
 using Antmicro.Renode.Peripherals.Memory;
 using Antmicro.Renode.Peripherals.Network;
 using Antmicro.Renode.Peripherals.Timers;
+using Antmicro.Renode.Peripherals.UART;
 using Microsoft.Win32.SafeHandles;
 
 namespace Antmicro.Renode.Peripherals.Nucleo
@@ -149,6 +150,45 @@ namespace Antmicro.Renode.Peripherals.Nucleo
                 output.Write(Bus.ReadBytes(Field(Buffer) + Field(Read), (int)(end - Field(Read))));
                 Bus.WriteDoubleWord(block + Read, end % Field(Size));
             }
+        }
+    }
+
+    // The wires between a terminal and the serial port. Renode itself hands over everything that the terminal has got in one
+    // quantum, which on a busy machine is a whole line. The interrupts then follow each other without a gap, no task can
+    // run, and the firmware's buffer overflows.
+    public class SerialLine : IUART
+    {
+        // A start bit, eight data bits and a stop bit.
+        const uint BitsPerByte = 10;
+
+        readonly ConcurrentQueue<byte> waiting = new();
+        readonly LimitTimer clock;
+
+        public SerialLine(IMachine machine, IUART port, uint baudRate)
+        {
+            BaudRate = baudRate;
+            port.CharReceived += value => CharReceived?.Invoke(value);
+            clock = new LimitTimer(machine.ClockSource, baudRate, this, "bytes", BitsPerByte, eventEnabled: true);
+            // The timer runs only while bytes wait, because it would slow down the emulation.
+            clock.LimitReached += () =>
+            {
+                if(waiting.TryDequeue(out var value)) port.WriteChar(value);
+                else clock.Enabled = false;
+            };
+        }
+
+        public event Action<byte> CharReceived;
+
+        public uint BaudRate { get; }
+        public Bits StopBits => Bits.One;
+        public Parity ParityBit => Parity.None;
+
+        public void Reset() { }
+
+        public void WriteChar(byte value)
+        {
+            waiting.Enqueue(value);
+            clock.Enabled = true;
         }
     }
 
