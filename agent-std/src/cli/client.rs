@@ -184,10 +184,11 @@ impl Client {
         Client { timeout: Timeout::After(timeout), ..self }
     }
 
-    /// Returns a client for the same agent and token, as [`Client::connect`] creates it: with hints, and without a limit.
+    /// Returns a client for the same agent and token that has the limit of [`Timeout::Management`], but whose failed
+    /// requests get hints.
     #[must_use]
-    pub fn without_timeout(&self) -> Self {
-        Client { timeout: Timeout::None, ..self.clone() }
+    pub fn with_hints(&self) -> Self {
+        self.clone().with_timeout(management::TIMEOUT)
     }
 
     /// Returns the same agent for a proxy, which keeps its connections open.

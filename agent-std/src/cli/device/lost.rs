@@ -11,9 +11,8 @@ use crate::cli::client::Client;
 /// # Errors
 /// The request has failed. It needs `operator:read`.
 pub fn restored_index(client: &Client) -> Result<Option<u64>, String> {
-    let reply = client
-        .without_timeout()
-        .get::<RaftConfigurationReply>("/v1/operator/raft/configuration", &[("restored", "true")]);
+    let reply =
+        client.with_hints().get::<RaftConfigurationReply>("/v1/operator/raft/configuration", &[("restored", "true")]);
     reply
         .map(|reply| reply.restored_index)
         .map_err(|error| format!("it is unknown whether the cluster was restored: {error}"))

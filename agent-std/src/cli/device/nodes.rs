@@ -51,9 +51,9 @@ impl Nodes {
     /// The node cannot be read.
     pub fn registered_kind(&self, client: &Client, name: &str) -> Result<Option<NodeKind>, String> {
         let Some(node) = self.node(name) else { return Ok(None) };
-        let found = client.without_timeout().get(&format!("/v1/catalog/node/{}", escape_path(text(node, "Node"))), &[]);
+        let found = client.with_hints().get(&format!("/v1/catalog/node/{}", escape_path(text(node, "Node"))), &[]);
         let kind =
-            found.and_then(|found: Option<_>| found.map(|found| kind_of(&client.without_timeout(), found)).transpose());
+            found.and_then(|found: Option<_>| found.map(|found| kind_of(&client.with_hints(), found)).transpose());
         kind.map_err(|error| format!("Error reading the node {name}: {error}"))
     }
 
@@ -132,7 +132,7 @@ impl Nodes {
         }
         // With a table of boards, the list of nodes is old by now.
         let found: Option<NodeServices> =
-            client.without_timeout().get(&format!("/v1/catalog/node/{}", escape_path(name)), &[])?;
+            client.with_hints().get(&format!("/v1/catalog/node/{}", escape_path(name)), &[])?;
         let Some(mut node) = found.and_then(|found| found.node) else { return Ok(()) };
         let meta = node.meta.get_or_insert_default();
         meta.remove(site::META);

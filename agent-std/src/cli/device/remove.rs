@@ -50,7 +50,7 @@ pub(crate) const SPEC: Spec = Spec {
 fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let name = single(&flags::values(matches, "args"), "Missing NAME argument")?;
     let client = Client::for_cluster(context, matches)?;
-    let removed = if is_name(&name) { remove_device(&client.without_timeout(), &name)? } else { None };
+    let removed = if is_name(&name) { remove_device(&client.with_hints(), &name)? } else { None };
     if let Some(device) = removed {
         context.say(&format!("Removed device: {name}"));
         if let Some(broker) = device.broker {
