@@ -25,6 +25,7 @@
 //! sim           clusters of the core in virtual time
 //! site          the whole product with faults, and the truth about it
 //! stolen        what can be sent with the secrets of a board
+//! upgrade       replaces the servers of an earlier release under writes
 //! ```
 //!
 //! Agents run on 127.0.0.0/8, except on the machines of `hosts`. Every agent of a cluster has its own address, and all
@@ -60,6 +61,7 @@ pub mod serf;
 pub mod sim;
 pub mod site;
 pub mod stolen;
+pub mod upgrade;
 
 use std::time::Duration;
 

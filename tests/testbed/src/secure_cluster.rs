@@ -37,8 +37,9 @@ pub struct SecureCluster {
     pub clients: Vec<Server>,
     /// The secret of the management token. It is empty before [`SecureCluster::enable_acls`].
     pub token: String,
+    /// The absolute path of the program that runs commands and new clients.
+    pub program: PathBuf,
     folder: TempDir,
-    program: PathBuf,
 }
 
 /// A server or client that runs in its folder of `cluster create`.

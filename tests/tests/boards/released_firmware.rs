@@ -1,13 +1,7 @@
 //! What users have from the first release with OTA updates still works: its boards take updates, and its firmware compiles with
 //! today's libraries. The sources come from git.
 
-use std::{
-    fs,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-    process::Command,
-    time::Duration,
-};
+use std::{fs, os::unix::fs::symlink, path::PathBuf, process::Command, time::Duration};
 
 use agent_embedded::provision::{MoreSettings, Settings};
 use agent_tests::{
@@ -28,16 +22,9 @@ use serde_json::json;
 
 const RELEASE: &str = "d5220004";
 
-/// Runs the release's own `cargo xtask firmware build`.
-fn build(sources: &Path, board: &str) -> Result<()> {
-    released::cargo(sources, &["xtask", "firmware", "build", board])
-}
-
 fn update_old_board() -> Result<()> {
     pico::install()?;
-    let old = released::sources(RELEASE, RELEASE)?;
-    build(&old, pico::NAME)?;
-    let old = old.join("target/firmware").join(pico::NAME);
+    let old = released::firmware(&released::sources(RELEASE, RELEASE)?, pico::NAME)?;
     let network = ports::Network::free(2)?;
     let settings = json!({"encrypt": KEY, "gossip_lan": {"probe_interval": "3s", "probe_timeout": "2s"}});
     let mut server = Agent::start(network, 1, Program::Consul, Role::Server(1), &settings)?;
@@ -95,7 +82,7 @@ fn compile_old_firmware() -> Result<()> {
     fs::write(old.join(".cargo/config.toml"), "[alias]\nxtask = \"run --quiet --package xtask --\"\n")?;
     ["w5500-evb-pico", "pico-w", "lm3s6965evb", "nucleo-h743zi", "esp32-c3"]
         .into_iter()
-        .try_for_each(|board| build(&old, board))
+        .try_for_each(|board| released::firmware(&old, board).map(drop))
 }
 
 #[test]

@@ -1,0 +1,182 @@
+//! Upgrades the three servers of a secure cluster one at a time, as the manual says, while each of them gets writes.
+
+use std::{
+    collections::BTreeSet,
+    path::{self, Path, PathBuf},
+    process::Command,
+    sync::{Arc, Mutex, MutexGuard},
+    thread,
+    time::Duration,
+};
+
+use crate::{
+    Result,
+    cluster::START_TIMEOUT,
+    http::{list, text},
+    secure_cluster::{SecureCluster, Server},
+    subject::Program,
+    wait,
+};
+
+/// Limits the rate of writes, also while a server refuses connections.
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+/// So many more acknowledged writes show that a server takes them.
+const PROGRESS: usize = 20;
+
+/// A cluster during its upgrade.
+pub struct Upgrade {
+    /// Its commands stay those of the old release until the test replaces its `program`.
+    pub cluster: SecureCluster,
+    /// The `lictor` of the old release.
+    pub old: PathBuf,
+    /// Today's `lictor`.
+    pub new: PathBuf,
+    writers: Vec<Writer>,
+}
+
+/// Writes new keys through one server, until it is dropped.
+struct Writer {
+    name: String,
+    acknowledged: Arc<Mutex<Vec<String>>>,
+}
+
+impl Upgrade {
+    /// Saves a snapshot of a cluster that runs an old release, and starts the writes.
+    ///
+    /// # Errors
+    /// Today's program cannot be built, or the snapshot fails.
+    pub fn begin(cluster: SecureCluster) -> Result<Self> {
+        let new = path::absolute(Program::Lictor.program()?)?;
+        wait::until("a snapshot", START_TIMEOUT, || cluster.manage(&["snapshot", "save", "before-upgrade.snap"]))?;
+        let writers = cluster.servers.iter().map(|server| Writer::start(server, &cluster.token)).collect();
+        Ok(Upgrade { old: cluster.program.clone(), new, cluster, writers })
+    }
+
+    /// Returns the names of the servers that run `program`.
+    pub fn running(&self, program: &Path) -> Vec<String> {
+        let servers = self.cluster.servers.iter().filter(|server| server.program == program);
+        servers.map(|server| server.name.clone()).collect()
+    }
+
+    /// Waits until all servers are healthy voters, and returns the leader's name.
+    ///
+    /// # Errors
+    /// That takes longer than [`START_TIMEOUT`].
+    pub fn healthy_leader(&self) -> Result<String> {
+        wait::until("three healthy voters", START_TIMEOUT, || {
+            let health = self.cluster.get("/v1/operator/autopilot/health")?;
+            wait::check(health["Healthy"] == true && health["FailureTolerance"] == 1, || health.to_string())?;
+            let leader = list(&health["Servers"]).iter().find(|server| server["Leader"] == true).ok_or("no leader")?;
+            Ok(text(leader, "Name").to_owned())
+        })
+    }
+
+    /// Upgrades one more server, and waits until it is healthy. Unless `leader_last` is set, an old leader comes first.
+    ///
+    /// # Errors
+    /// All are upgraded, or a running server takes no writes.
+    pub fn next_server(&mut self, leader_last: bool) -> Result<()> {
+        self.take_writes()?;
+        let leader = self.healthy_leader()?;
+        let waiting = self.running(&self.old).into_iter();
+        let next = waiting.min_by_key(|name| (*name == leader) == leader_last).ok_or("all are upgraded")?;
+        self.restart(&next, &self.new.clone(), PROGRESS)
+    }
+
+    /// Stops the server `name` until each of the others has taken `missed` writes. Starts it with `program`, and waits until it
+    /// is healthy.
+    ///
+    /// # Errors
+    /// There is no such server, or a running one takes no writes.
+    pub fn restart(&mut self, name: &str, program: &Path, missed: usize) -> Result<()> {
+        let server = self.cluster.servers.iter_mut().find(|server| server.name == name).ok_or("no such server")?;
+        server.stop()?;
+        self.writers.iter().filter(|writer| writer.name != name).try_for_each(|writer| writer.writes(missed))?;
+        program.clone_into(&mut server.program);
+        server.start()?;
+        self.take_writes()?;
+        self.healthy_leader().map(drop)
+    }
+
+    /// Waits until `status -check` of `program` exits with `code` at every server, and `is_right` accepts its output.
+    ///
+    /// # Errors
+    /// That takes longer than [`START_TIMEOUT`] at one of them.
+    pub fn status(&self, program: &Path, code: i32, is_right: impl Fn(&Server, &str) -> bool) -> Result<()> {
+        self.cluster.servers.iter().try_for_each(|server| {
+            wait::until(&format!("the status at {}", server.name), START_TIMEOUT, || {
+                let mut command = Command::new(program);
+                command.env_clear().env("CONSUL_HTTP_TOKEN", &self.cluster.token);
+                let output =
+                    command.args(["status", "-check", &format!("-http-addr={}", server.http.address())]).output()?;
+                let shown = String::from_utf8_lossy(&output.stdout);
+                wait::check(output.status.code() == Some(code) && is_right(server, &shown), || format!("{output:?}"))
+            })
+        })
+    }
+
+    /// Checks that each server has all writes that were acknowledged so far, and still refuses one without a token. Returns
+    /// their number.
+    ///
+    /// # Errors
+    /// What a server lacks after [`START_TIMEOUT`].
+    pub fn has_all_writes(&self) -> Result<usize> {
+        self.take_writes()?;
+        let written: Vec<String> = self.writers.iter().flat_map(|writer| writer.keys().clone()).collect();
+        for server in &self.cluster.servers {
+            wait::until(&format!("all acknowledged writes on {}", server.name), START_TIMEOUT, || {
+                let stored = server.request("GET", "/v1/kv/upgrade/?keys&stale", &self.cluster.token, "")?;
+                let stored: BTreeSet<String> = serde_json::from_value(stored)?;
+                let lost: Vec<_> = written.iter().filter(|key| !stored.contains(*key)).collect();
+                wait::check(lost.is_empty(), || format!("missing: {lost:?}"))
+            })?;
+            let anonymous = server.http.send("PUT", "/v1/kv/anonymous", "", "x")?.status();
+            wait::check(anonymous == 403, || format!("a write without a token: {anonymous}"))?;
+        }
+        Ok(written.len())
+    }
+
+    fn take_writes(&self) -> Result<()> {
+        self.writers.iter().try_for_each(|writer| writer.writes(PROGRESS))
+    }
+}
+
+/// Returns the rest of the line of `shown` that begins with `prefix`, or nothing if there is none.
+pub fn rest_of_line<'a>(shown: &'a str, prefix: &str) -> &'a str {
+    shown.lines().find_map(|line| line.strip_prefix(prefix)).unwrap_or_default()
+}
+
+impl Writer {
+    fn start(server: &Server, token: &str) -> Self {
+        let acknowledged: Arc<Mutex<Vec<String>>> = Arc::default();
+        let keys = Arc::downgrade(&acknowledged);
+        let prefix = format!("upgrade/{}", server.name);
+        let http = server.http.clone();
+        let token = token.to_owned();
+        thread::spawn(move || {
+            for number in 0_u64.. {
+                let key = format!("{prefix}/{number}");
+                let answer = http.send("PUT", &format!("/v1/kv/{key}"), &token, "x");
+                let Some(keys) = keys.upgrade() else { return };
+                if answer.is_ok_and(|answer| answer.status() == 200) {
+                    keys.lock().expect("no holder panics").push(key);
+                }
+                thread::sleep(WRITE_INTERVAL);
+            }
+        });
+        Writer { name: server.name.clone(), acknowledged }
+    }
+
+    fn keys(&self) -> MutexGuard<'_, Vec<String>> {
+        self.acknowledged.lock().expect("no holder panics")
+    }
+
+    /// Waits until `more` further writes are acknowledged.
+    fn writes(&self, more: usize) -> Result<()> {
+        let goal = self.keys().len() + more;
+        wait::until(&format!("writes through {}", self.name), START_TIMEOUT, || {
+            let count = self.keys().len();
+            wait::check(count >= goal, || format!("{count} of {goal}"))
+        })
+    }
+}
