@@ -55,6 +55,8 @@ mod qemu_tls;
 mod readme;
 #[cfg(feature = "long")]
 mod released_firmware;
+#[cfg(feature = "long")]
+mod released_firmware_0_2;
 mod remote_networks;
 mod rollouts;
 #[cfg(feature = "long")]

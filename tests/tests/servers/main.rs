@@ -26,3 +26,5 @@ mod strangers;
 mod subscribe;
 #[cfg(feature = "long")]
 mod upgrade;
+#[cfg(feature = "long")]
+mod upgrade_0_2;

@@ -115,6 +115,7 @@ pub const MODULES: &[Module] = &[
     module("subscribe", Servers, 20),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
+    Module { name: "upgrade_0_2", area: Servers, seconds: 900, alone: false, long: true },
     module("dial", Peers, 15),
     module("lookups", Peers, 15),
     module("mdns", Peers, 20),
@@ -134,6 +135,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "pico_w", area: Boards, seconds: 900, alone: false, long: true },
     // They build firmware, also that of an earlier release, and update it in the emulator.
     Module { name: "released_firmware", area: Boards, seconds: 1200, alone: false, long: true },
+    Module { name: "released_firmware_0_2", area: Boards, seconds: 900, alone: false, long: true },
     Module { name: "secure_updates", area: Boards, seconds: 600, alone: false, long: true },
     Module { name: "hardware", area: Boards, seconds: 700, alone: false, long: true },
     Module { name: "nucleo", area: Boards, seconds: 600, alone: false, long: true },
