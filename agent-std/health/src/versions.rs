@@ -8,13 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::{Item, remote::RemoteRecord};
 
 /// The features that can only be used if all servers have them.
-const NEED_ALL_SERVERS: [Feature; 6] = [
+const NEED_ALL_SERVERS: [Feature; 7] = [
     Feature::REMOTE_BOARDS,
     Feature::HISTORY,
     Feature::BOARD_REQUESTS,
     Feature::NEWER_CONSUL,
     Feature::MESH,
     Feature::SITES,
+    Feature::ON_CALL,
 ];
 /// Maximum number of names for one version.
 const NAMES: usize = 5;
@@ -155,6 +156,7 @@ mod tests {
                 {"Feature": "the features of Consul after 1.8.7", "Needs": "Lictor 0.2.0", "Servers": ["s3"]},
                 {"Feature": "the service mesh", "Needs": "Lictor 0.2.0 with connect.enabled", "Servers": ["s3"]},
                 {"Feature": "sites", "Needs": "Lictor 0.3.0", "Servers": ["s1", "s2", "s3"]},
+                {"Feature": "the rule on_call", "Needs": "Lictor 0.3.0", "Servers": ["s1", "s2", "s3"]},
             ],
         });
         assert_eq!(json!(Versions::new(members)), expected);
