@@ -273,7 +273,8 @@ impl MessageRecord {
 
 /// Appends the postcard form of `value` to `out`.
 pub(super) fn emit<T: Serialize + ?Sized>(out: Vec<u8>, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, out).expect("memory takes any length, and the mirror types have no unsized sequences")
+    // `to_extend` would copy the body of an entry byte by byte.
+    postcard::to_io(value, out).expect("memory takes any length, and the mirror types have no unsized sequences")
 }
 
 /// Decodes a value that takes up all of `bytes`.
