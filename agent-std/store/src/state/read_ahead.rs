@@ -45,9 +45,9 @@ impl ReadAhead {
             *arriving = Arriving::new(id);
         }
         // If a piece is missing here, the archive is read as a whole in the end.
-        let fits = arriving.as_mut().filter(|arriving| (&*arriving.id, arriving.count) == (id, number));
-        if fits.is_none_or(|arriving| !arriving.add(piece)) {
-            *arriving = None;
+        match arriving.as_mut().filter(|arriving| (&*arriving.id, arriving.count) == (id, number)) {
+            Some(arriving) => arriving.add(piece),
+            None => *arriving = None,
         }
     }
 
@@ -80,10 +80,10 @@ impl Arriving {
         Some(Arriving { id: id.to_owned(), count: 0, pieces, read, state })
     }
 
-    /// Returns false if the thread has ended.
-    fn add(&mut self, piece: Bytes) -> bool {
+    fn add(&mut self, piece: Bytes) {
         self.count += 1;
-        self.pieces.send(piece).is_ok()
+        // The thread may have its result already, because the state ends before the trailer of gzip.
+        let _ = self.pieces.send(piece);
     }
 }
 
@@ -111,5 +111,37 @@ impl Read for PieceReader {
         let count = self.piece.len().min(out.len());
         self.piece.copy_to_slice(&mut out[..count]);
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stored_gzip::StoredGzip;
+
+    fn packed() -> Bytes {
+        let mut out = StoredGzip::new(Vec::new()).unwrap();
+        State::default().write_snapshot(&mut out).unwrap();
+        out.finish().unwrap().into()
+    }
+
+    #[tokio::test]
+    async fn a_state_that_is_complete_before_the_last_piece_is_not_read_again() {
+        let ahead = ReadAhead::default();
+        let mut most = packed();
+        let trailer = most.split_off(most.len() - 8);
+        ahead.add("r", 0, most);
+        // There is no second piece yet, so this waits for the end of the thread.
+        ahead.has_read("r", 2).await;
+        assert!(ahead.finish("r", 1, trailer).is_some());
+    }
+
+    #[test]
+    fn a_truncated_or_damaged_archive_gives_no_state() {
+        let ahead = ReadAhead::default();
+        let whole = packed();
+        assert!(ahead.finish("r", 0, whole.slice(..whole.len() / 2)).is_none());
+        ahead.add("r", 0, Bytes::from_static(b"this is no gzip"));
+        assert!(ahead.finish("r", 1, whole).is_none());
     }
 }
