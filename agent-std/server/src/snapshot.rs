@@ -227,7 +227,7 @@ impl Server {
         }
         let id = uuid();
         let piece = |(number, bytes): (usize, &[u8]), last| {
-            let octets = bytes.to_vec().into();
+            let octets = packed.slice_ref(bytes);
             RestorePiece { id: id.clone(), number: number as u64, last, octets }
         };
         // The last piece is short, and comes when the others are read. So it stops the servers only for a moment.

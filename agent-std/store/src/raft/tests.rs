@@ -15,6 +15,7 @@ use std::{
 };
 
 use agent_base::{connect::tcp_connector, model::MAX_COMMAND};
+use bytes::Bytes;
 use tokio::{io::AsyncReadExt, net::TcpListener, time::timeout};
 
 use super::{
@@ -33,7 +34,7 @@ struct Map {
 }
 
 impl StateMachine for Map {
-    fn apply(&mut self, index: u64, _unix_millis: u64, command: &[u8]) -> Result<CommandAnswer, UnknownCommand> {
+    fn apply(&mut self, index: u64, _unix_millis: u64, command: &Bytes) -> Result<CommandAnswer, UnknownCommand> {
         let text = String::from_utf8_lossy(command);
         if let Some((name, value)) = text.split_once('=') {
             self.values.insert(name.into(), value.into());

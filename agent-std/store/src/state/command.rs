@@ -12,6 +12,7 @@ use agent_base::{
     },
     msgpack,
 };
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
@@ -168,6 +169,13 @@ impl Command {
             (VERSION, AUTHORITIES) => Command::Authorities(body_of(body)?),
             (version, kind) => return Err(CommandError::Unknown { version, kind }),
         })
+    }
+
+    /// Like [`Command::decode`], but the piece of an archive stays a part of `bytes`.
+    pub(super) fn decode_shared(bytes: &Bytes) -> Result<Self, CommandError> {
+        let [VERSION, RESTORE, body @ ..] = &bytes[..] else { return Self::decode(bytes) };
+        let RestorePiece::<&[u8]> { id, number, last, octets } = msgpack::from_slice(body)?;
+        Ok(Command::Restore(RestorePiece { id, number, last, octets: bytes.slice_ref(octets) }))
     }
 }
 

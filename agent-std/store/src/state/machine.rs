@@ -6,6 +6,7 @@ use std::{
 };
 
 use agent_base::metrics::Time;
+use bytes::Bytes;
 use tokio::runtime::Handle;
 
 use super::{Concerned, State, Store, command::metric};
@@ -26,7 +27,7 @@ impl Machine {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, index: u64, unix_millis: u64, command: &[u8]) -> Result<CommandAnswer, UnknownCommand> {
+    fn apply(&mut self, index: u64, unix_millis: u64, command: &Bytes) -> Result<CommandAnswer, UnknownCommand> {
         let _measured = (Time::RaftFsmApply.start(), metric(command).map(Time::start));
         let done = self.store.carry_out(index, unix_millis, command);
         let (outcome, concerned) = done.map_err(|error| UnknownCommand(error.to_string()))?;

@@ -52,6 +52,7 @@ use agent_base::{
     model::{DirEntry, TxnOp, TxnReply},
 };
 pub use authority::AuthorityChange;
+use bytes::Bytes;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
 pub use journal::{CatalogStep, NodeVersion, Nodes};
@@ -111,8 +112,8 @@ impl Store {
     ///
     /// # Errors
     /// [`CommandError::Unknown`]. A damaged command is refused instead, because every server does the same with it.
-    fn carry_out(&self, index: u64, unix_millis: u64, command: &[u8]) -> Result<(Outcome, Concerned), CommandError> {
-        match Command::decode(command) {
+    fn carry_out(&self, index: u64, unix_millis: u64, command: &Bytes) -> Result<(Outcome, Concerned), CommandError> {
+        match Command::decode_shared(command) {
             Ok(decoded) => self.run(index, unix_millis, decoded, command.len()),
             Err(error @ CommandError::Unknown { .. }) => Err(error),
             Err(error) => Ok((Outcome::refused(format!("log entry {index}: {error}")), Concerned::default())),
@@ -122,7 +123,8 @@ impl Store {
     /// Applies a command that this program knows, and wakes the blocking reads.
     #[cfg(any(test, feature = "testing"))]
     pub fn apply(&self, index: u64, unix_millis: u64, command: &[u8]) -> Vec<u8> {
-        let (outcome, concerned) = self.carry_out(index, unix_millis, command).expect("a command that is known");
+        let command = Bytes::copy_from_slice(command);
+        let (outcome, concerned) = self.carry_out(index, unix_millis, &command).expect("a command that is known");
         concerned.wake();
         outcome.encode()
     }

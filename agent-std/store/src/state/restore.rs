@@ -2,13 +2,12 @@
 //! entry or none does.
 //!
 //! The leader sends a whole snapshot ([`State::write_snapshot`], compressed with gzip) in pieces that fit into one
-//! command each. The pieces are stored beside the tables, which do not change until the last piece has arrived. If a
-//! restore stops half way, the next one discards its pieces. Each server also reads the pieces while they arrive
-//! ([`ReadAhead`]), so that the last one does not stop it for long.
+//! command each. The pieces stay in the files of their log entries, and are listed beside the tables, which do not
+//! change until the last piece has arrived. If a restore stops half way, the next one discards its pieces. Each server
+//! also reads the pieces while they arrive ([`ReadAhead`]), so that the last one does not stop it for long.
 
 use std::{io::Read, sync::Arc};
 
-use agent_base::{model::ByteString, spool};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
@@ -24,7 +23,7 @@ use super::{
 /// One piece of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct RestorePiece {
+pub struct RestorePiece<B: Default = Bytes> {
     /// Id of the restore.
     pub id: String,
     /// Number of the piece, from 0.
@@ -32,7 +31,7 @@ pub struct RestorePiece {
     /// Whether this is the last piece.
     pub last: bool,
     /// Content of the piece.
-    pub octets: ByteString,
+    pub octets: B,
 }
 
 impl Change {
@@ -50,10 +49,9 @@ impl Change {
         if staged.pieces.len() as u64 != piece.number {
             return Ok(Err(Refusal::new("the restore was interrupted by another one; start it again")));
         }
-        let kept = spool::keep(&piece.octets.0);
-        staged.pieces.push(kept.clone());
+        staged.pieces.push(piece.octets.clone());
         if !piece.last {
-            ahead.add(&staged.id, piece.number, kept);
+            ahead.add(&staged.id, piece.number, piece.octets);
             self.state.staged = Some(Arc::new(staged));
             return Ok(Ok(false));
         }
@@ -61,7 +59,7 @@ impl Change {
             let reader = GzDecoder::new(Pieces { pieces: &staged.pieces, at: 0 });
             snapshot_format::read(&mut std::io::BufReader::new(reader))
         };
-        let mut state = match ahead.finish(&staged.id, piece.number, kept).map_or_else(whole, Ok) {
+        let mut state = match ahead.finish(&staged.id, piece.number, piece.octets).map_or_else(whole, Ok) {
             Ok(state) => state,
             Err(RestoreError::Unknown { version, kind }) => return Err(CommandError::Unknown { version, kind }),
             Err(error) => return Ok(Err(Refusal(format!("the archive cannot be restored: {error}")))),

@@ -16,9 +16,7 @@ use std::{
 };
 
 use agent_base::{
-    model::{
-        AutopilotConfig, ByteString, DirEntry, HealthCheck, Node, NodeCoordinate, NodeService, PreparedQuery, Session,
-    },
+    model::{AutopilotConfig, DirEntry, HealthCheck, Node, NodeCoordinate, NodeService, PreparedQuery, Session},
     msgpack, spool,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -146,8 +144,7 @@ impl State {
         self.intentions.iter().try_for_each(|intention| out.record(INTENTION, &**intention))?;
         let staged = self.staged.iter().flat_map(|staged| staged.pieces.iter().map(|bytes| (&staged.id, bytes)));
         for (number, (id, bytes)) in staged.enumerate() {
-            let bytes = ByteString(bytes.to_vec());
-            let piece = RestorePiece { id: id.clone(), number: number as u64, last: false, octets: bytes };
+            let piece = RestorePiece { id: id.clone(), number: number as u64, last: false, octets: bytes.clone() };
             out.record(STAGED, &piece)?;
         }
         let crc = out.crc.clone().finalize();
@@ -267,10 +264,10 @@ fn take(state: &mut State, kind: u8, body: &[u8]) -> Result<(), RestoreError> {
         INTENTION => state.load_intention(body_of(body)?),
         CA_CONFIGURATION => state.ca_configuration = Some(Arc::new(body_of(body)?)),
         STAGED => {
-            let piece: RestorePiece = body_of(body)?;
+            let piece: RestorePiece<&[u8]> = msgpack::from_slice(body)?;
             let staged = Arc::make_mut(state.staged.get_or_insert_default());
             staged.id = piece.id;
-            staged.pieces.push(spool::keep(&piece.octets.0));
+            staged.pieces.push(spool::keep(piece.octets));
         }
         kind => return Err(RestoreError::Unknown { version: VERSION, kind }),
     }

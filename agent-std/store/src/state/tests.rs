@@ -603,7 +603,7 @@ proptest! {
         let mut known = 0;
         for kind in 0..=u8::MAX {
             let command = [&[1, kind], &bytes[..]].concat();
-            known += u8::from(store.carry_out(1, 1, &command).is_ok());
+            known += u8::from(store.carry_out(1, 1, &Bytes::copy_from_slice(&command)).is_ok());
         }
         prop_assert!((9..255).contains(&known), "{known} kinds");
         let _ = store.restore(&mut &bytes[..]);
@@ -620,6 +620,6 @@ fn an_archive_of_a_later_version_is_an_unknown_command() {
     std::io::Write::write_all(&mut packed, &snapshot).unwrap();
     let bytes = packed.finish().unwrap().into();
     let piece = RestorePiece { id: "r".into(), number: 0, last: true, octets: bytes };
-    let done = Store::default().carry_out(1, 0, &Command::Restore(piece).encode().unwrap());
+    let done = Store::default().carry_out(1, 0, &Command::Restore(piece).encode().unwrap().into());
     assert!(matches!(done, Err(command::CommandError::Unknown { kind: 250, .. })));
 }

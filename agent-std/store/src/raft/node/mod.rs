@@ -25,6 +25,7 @@ use std::{
 };
 
 use agent_base::metrics::Time;
+use bytes::Bytes;
 use raft::{RawNode, StateRole, eraftpb::Message};
 use tokio::sync::oneshot;
 
@@ -41,12 +42,13 @@ use super::{
 pub trait StateMachine: Send + 'static {
     /// Carries out the command of entry `index`. The result may depend only on the arguments and the state, because it
     /// must be the same on all servers. `unix_millis` is the leader's clock at the time of the proposal. It goes
-    /// back if that clock does. Returns the answer for the proposer.
+    /// back if that clock does. Returns the answer for the proposer. A large `command` is a mapped file, so keeping a part
+    /// of it takes no memory.
     ///
     /// # Errors
     /// Only a later version of this program knows the command. The server stops, because its state would differ from
     /// that of the others.
-    fn apply(&mut self, index: u64, unix_millis: u64, command: &[u8]) -> Result<CommandAnswer, UnknownCommand>;
+    fn apply(&mut self, index: u64, unix_millis: u64, command: &Bytes) -> Result<CommandAnswer, UnknownCommand>;
     /// Called after all proposers have received their answers. Blocked readers can be woken now.
     fn announce(&mut self) {}
     /// Returns an immutable view of the state after the last `apply`. This must be cheap.

@@ -6,6 +6,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use bytes::Bytes;
+
 use crate::{
     raft::{
         node::{CommandAnswer, RestoreError, StateMachine, UnknownCommand},
@@ -61,11 +63,11 @@ impl Watched {
 }
 
 impl StateMachine for Watched {
-    fn apply(&mut self, index: u64, unix_millis: u64, command: &[u8]) -> Result<CommandAnswer, UnknownCommand> {
+    fn apply(&mut self, index: u64, unix_millis: u64, command: &Bytes) -> Result<CommandAnswer, UnknownCommand> {
         let answer = self.machine.apply(index, unix_millis, command)?.into_bytes();
         let mut reference = self.reference.lock();
         if let Some(known) = reference.get(&index) {
-            assert_eq!(known.command, command, "entry {index} is another command here");
+            assert_eq!(known.command, *command, "entry {index} is another command here");
             assert_eq!(known.unix_millis, unix_millis, "entry {index} has another time here");
             assert_eq!(known.answer, answer, "entry {index} is answered otherwise here");
         } else {

@@ -313,6 +313,20 @@ async fn a_restore_takes_effect_with_its_last_piece() {
 }
 
 #[test]
+fn a_piece_keeps_its_format_and_is_not_copied_out_of_its_command() {
+    let stored = b"\xde\x00\x03\xa2Id\xa1r\xa6Number\x02\xa6Octets\xa3abc";
+    let piece = RestorePiece { id: "r".into(), number: 2, last: false, octets: "abc".into() };
+    let command = bytes::Bytes::from(Command::Restore(piece.clone()).encode().unwrap());
+    assert_eq!(command[2..], stored[..]);
+    let Ok(Command::Restore(decoded)) = Command::decode_shared(&command) else { panic!("it is no piece") };
+    assert_eq!(decoded, piece);
+    assert!(command.as_ptr_range().contains(&decoded.octets.as_ptr()));
+    for end in 0..command.len() {
+        assert!(Command::decode_shared(&command.slice(..end)).is_err(), "cut at {end}");
+    }
+}
+
+#[test]
 fn a_restore_that_was_interrupted_or_is_damaged_changes_nothing() {
     let store = Store::default();
     set(&store, 1, "mine");
@@ -321,7 +335,9 @@ fn a_restore_that_was_interrupted_or_is_damaged_changes_nothing() {
     let other = RestorePiece { id: "other".into(), ..pieces[0].clone() };
     restore(&store, 3, other);
     assert!(restore(&store, 4, pieces[1].clone()).error.contains("interrupted"));
-    pieces[1].octets.0[20] ^= 0xff;
+    let mut damaged = pieces[1].octets.to_vec();
+    damaged[20] ^= 0xff;
+    pieces[1].octets = damaged.into();
     for (n, piece) in pieces.iter().enumerate() {
         let outcome = restore(&store, 5 + n as u64, piece.clone());
         assert_eq!(outcome.error.is_empty(), !piece.last, "{}", outcome.error);
