@@ -204,9 +204,9 @@ impl Server {
         }
         let signer = || self.store().state().authorities().first().map(|active| active.certificate.clone());
         let signed_before = signer();
-        // Until the last piece is there, the disk may hold each piece four times: in the log, in a temporary file of
-        // Raft, in one of the store, and in a Raft snapshot. Check the free space first, because a server that cannot
-        // write its log stops.
+        // The disk may hold each piece four times: in the log, in a temporary file of Raft, in a Raft snapshot during
+        // the restore, and in the one after it. Check the free space first, because a server that cannot write its log
+        // stops.
         let needed = ROOM + 4 * packed.len() as u64;
         let room =
             self.consensus().room().map_err(|error| refused(format!("the room on the disk is unknown: {error}")))?;

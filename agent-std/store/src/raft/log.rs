@@ -25,6 +25,7 @@ use super::{
     disk::{Disk, DiskFile, StorageError, read_all},
     disk_full::wait_for_room,
     frame::{Bad, FileHeader, FileKind, Frame, HEADER, MAX_BODY},
+    store::spool_if_large,
 };
 
 /// When a segment is larger than this, a new one is started. Old segments are only removed as a whole.
@@ -420,7 +421,8 @@ impl Reader {
             return Err(StorageError::corrupt(name, at, "an entry before it is missing"));
         }
         self.touch(entry.index);
-        self.loaded.entries.push(entry);
+        // The log may have a whole archive.
+        self.loaded.entries.push(spool_if_large(entry));
         Ok(())
     }
 

@@ -42,7 +42,7 @@ impl Store {
         entries: Vec<Entry>,
         snapshot: Option<Meta>,
     ) -> Self {
-        let entries = entries.into_iter().map(spool_if_large).collect();
+        let entries = entries.into();
         let mut store = Self { hard, conf, base, entries, fresh: 0, snapshot, wanted: Cell::new(false) };
         store.count_fresh();
         store
@@ -89,8 +89,13 @@ impl Store {
     }
 
     fn count_fresh(&mut self) {
+        self.fresh = self.fresh_entries().map(size).sum();
+    }
+
+    /// The entries after the newest snapshot, from the last one.
+    fn fresh_entries(&self) -> impl Iterator<Item = &Entry> {
         let newest = self.snapshot.as_ref().map_or(0, |meta| meta.index);
-        self.fresh = self.entries.iter().rev().take_while(|entry| entry.index > newest).map(size).sum();
+        self.entries.iter().rev().take_while(move |entry| entry.index > newest)
     }
 
     /// Returns the index before the entries to keep. These are the last `count` entries up to `index`, or fewer if they
@@ -144,6 +149,11 @@ impl Store {
         self.fresh
     }
 
+    /// Like [`Store::fresh_bytes`], without the entries that are stored in files. This looks at each entry.
+    pub(super) fn fresh_bytes_in_memory(&self) -> usize {
+        self.fresh_entries().filter(|entry| entry.data.len() <= LARGE).map(size).sum()
+    }
+
     #[cfg(test)]
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter()
@@ -151,7 +161,7 @@ impl Store {
 }
 
 /// Moves the body of an entry from memory to a file if it is large.
-fn spool_if_large(mut entry: Entry) -> Entry {
+pub(super) fn spool_if_large(mut entry: Entry) -> Entry {
     if entry.data.len() > LARGE {
         entry.data = spool::keep(&entry.data);
     }

@@ -43,6 +43,10 @@ impl StateMachine for Map {
         Ok(index.to_string().into_bytes().into())
     }
 
+    fn is_being_replaced(&self) -> bool {
+        self.values.get("restore").is_some_and(|value| value == "begun")
+    }
+
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         Box::new(View(self.values.clone()))
     }

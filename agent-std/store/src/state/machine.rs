@@ -3,6 +3,7 @@
 use std::{
     io::{self, Read, Write},
     sync::Arc,
+    time::Instant,
 };
 
 use agent_base::metrics::Time;
@@ -46,6 +47,10 @@ impl StateMachine for Machine {
             Ok(runtime) => drop(runtime.spawn(async { concerned.wake() })),
             Err(_) => concerned.wake(),
         }
+    }
+
+    fn is_being_replaced(&self) -> bool {
+        self.store.ahead.is_arriving(Instant::now())
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {

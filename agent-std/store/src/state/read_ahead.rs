@@ -6,7 +6,7 @@ use std::{
     io::{self, BufReader, Read},
     sync::{Mutex, MutexGuard, PoisonError, mpsc},
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::{Buf as _, Bytes};
@@ -27,6 +27,8 @@ struct Arriving {
     id: String,
     /// Number of pieces that have arrived.
     count: u64,
+    /// When the latest of them arrived.
+    latest: Instant,
     pieces: mpsc::Sender<Bytes>,
     /// Number of pieces that were read.
     read: watch::Receiver<u64>,
@@ -61,6 +63,11 @@ impl ReadAhead {
         state.join().ok()?.ok()
     }
 
+    /// Whether a restore has begun, and is neither complete nor abandoned.
+    pub fn is_arriving(&self, now: Instant) -> bool {
+        self.lock().as_ref().is_some_and(|arriving| now < arriving.latest + PATIENCE)
+    }
+
     /// Waits until the first `count` pieces of a restore are read, or will not be.
     pub async fn has_read(&self, id: &str, count: u64) {
         let read = self.lock().as_ref().filter(|arriving| arriving.id == id).map(|arriving| arriving.read.clone());
@@ -77,11 +84,12 @@ impl Arriving {
         let pieces_read = PieceReader { received, piece: Bytes::new(), begun: 0, read: say };
         let work = move || snapshot_format::read(&mut BufReader::new(GzDecoder::new(pieces_read)));
         let state = thread::Builder::new().name("restore".into()).spawn(work).ok()?;
-        Some(Arriving { id: id.to_owned(), count: 0, pieces, read, state })
+        Some(Arriving { id: id.to_owned(), count: 0, latest: Instant::now(), pieces, read, state })
     }
 
     fn add(&mut self, piece: Bytes) {
         self.count += 1;
+        self.latest = Instant::now();
         // The thread may have its result already, because the state ends before the trailer of gzip.
         let _ = self.pieces.send(piece);
     }
@@ -134,6 +142,18 @@ mod tests {
         // There is no second piece yet, so this waits for the end of the thread.
         ahead.has_read("r", 2).await;
         assert!(ahead.finish("r", 1, trailer).is_some());
+    }
+
+    #[test]
+    fn an_archive_arrives_until_it_is_complete_or_abandoned() {
+        let ahead = ReadAhead::default();
+        let began = Instant::now();
+        assert!(!ahead.is_arriving(began));
+        ahead.add("r", 0, packed());
+        assert!(ahead.is_arriving(began));
+        assert!(!ahead.is_arriving(Instant::now() + PATIENCE));
+        ahead.finish("r", 1, Bytes::new());
+        assert!(!ahead.is_arriving(began));
     }
 
     #[test]

@@ -51,6 +51,11 @@ pub trait StateMachine: Send + 'static {
     fn apply(&mut self, index: u64, unix_millis: u64, command: &Bytes) -> Result<CommandAnswer, UnknownCommand>;
     /// Called after all proposers have received their answers. Blocked readers can be woken now.
     fn announce(&mut self) {}
+    /// Whether large commands are arriving that will replace the whole state. A snapshot would be outdated at once, so
+    /// their size is no reason for one. This must end by itself if no more of them arrive.
+    fn is_being_replaced(&self) -> bool {
+        false
+    }
     /// Returns an immutable view of the state after the last `apply`. This must be cheap.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
     /// Replaces the state with that of a snapshot.

@@ -216,7 +216,9 @@ impl<S: StateMachine> Node<S> {
         let store = self.raw.store();
         let newest = store.newest_snapshot().map_or(0, |meta| meta.index);
         let since = self.applied.0.saturating_sub(newest);
-        let large = store.fresh_bytes() > self.config.snapshot_octets && since > 0;
+        let limit = self.config.snapshot_octets;
+        let may_wait = || self.machine.is_being_replaced() && store.fresh_bytes_in_memory() <= limit;
+        let large = store.fresh_bytes() > limit && since > 0 && !may_wait();
         if self.writing || self.servers.is_empty() || self.now < self.snapshot_after {
             return;
         }

@@ -264,6 +264,39 @@ fn the_log_in_memory_is_bounded_by_bytes_too() {
 }
 
 #[test]
+fn large_entries_cause_no_snapshot_while_they_replace_the_state() {
+    let disk = MemoryDisk::new(6);
+    let open = || {
+        let config = Config { snapshot_octets: 10_000, ..Config::new(server(1), 1, 1) };
+        Node::open(config, Arc::new(disk.clone()), Map::default()).expect("whole")
+    };
+    // Returns the index of the newest snapshot after the command.
+    let write = |node: &mut Node<Map>, command: &str| {
+        node.propose(command.as_bytes(), oneshot::channel().0);
+        process(node).expect("healthy");
+        node.status().last_snapshot_index
+    };
+    let piece = format!("piece={}", "v".repeat(700 << 10));
+    let mut node = open();
+    node.bootstrap(Servers::new([server(1)])).expect("healthy");
+    process(&mut node).expect("healthy");
+    let first = write(&mut node, "restore=begun");
+    assert_eq!(write(&mut node, &piece), first);
+
+    // After a crash, the log alone has the piece.
+    drop(node);
+    let mut node = open();
+    process(&mut node).expect("healthy");
+    assert_eq!(node.machine().values["piece"].len(), 700 << 10);
+    assert_eq!(node.status().last_snapshot_index, first);
+
+    let second = write(&mut node, &format!("other={}", "v".repeat(10_000)));
+    assert!(second > first, "entries in memory still count");
+    assert_eq!(write(&mut node, &piece), second);
+    assert!(write(&mut node, "restore=done") > second);
+}
+
+#[test]
 fn a_snapshot_that_does_not_fit_is_written_later() {
     let disk = MemoryDisk::new(8);
     let mut node = open(&disk).expect("empty");
