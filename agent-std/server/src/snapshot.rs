@@ -33,6 +33,7 @@ use agent_store::{
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
+use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::Semaphore,
@@ -53,6 +54,11 @@ const ROOM: u64 = 8 << 20;
 const END: usize = 8;
 /// Number of bytes of an archive in one command. A command can have up to 2 MiB.
 const PIECE: usize = 1 << 20;
+/// Largest number of pieces that are proposed and not yet applied. They share syncs and round trips.
+const MAX_WINDOW: usize = 8;
+/// If a piece takes longer, fewer are proposed together. Other writes and heartbeats wait behind them, and on a slow
+/// disk or network a full window would exceed Raft's timeouts.
+const SLOW_PIECE: Duration = Duration::from_millis(250);
 
 impl Server {
     /// Saves or restores a snapshot, on this server, on the leader, or in another datacenter. `archive` is empty unless
@@ -188,7 +194,7 @@ impl Server {
         let refused = |error: String| Unanswered::from(CallError::refused(error));
         let read = tokio::task::spawn_blocking(move || packed(&archive));
         let read = read.await.map_err(|error| refused(format!("failed to read snapshot: {error}")))?;
-        let Packed { meta, bytes: packed, idle, features, has_mesh } = read.map_err(refused)?;
+        let Packed { meta, bytes: mut packed, idle, features, has_mesh } = read.map_err(refused)?;
         for feature in features {
             let supported = support::feature(&self.shared.config, feature);
             supported.map_err(|why| refused(format!("failed to restore: {why}; nothing was changed")))?;
@@ -226,18 +232,18 @@ impl Server {
             );
         }
         let id = uuid();
-        let piece = |(number, bytes): (usize, &[u8]), last| {
-            let octets = packed.slice_ref(bytes);
-            RestorePiece { id: id.clone(), number: number as u64, last, octets }
-        };
+        let piece =
+            |number: usize, octets: Bytes, last| RestorePiece { id: id.clone(), number: number as u64, last, octets };
         // The last piece is short, and comes when the others are read. So it stops the servers only for a moment.
-        let (most, end) = packed.split_at(packed.len().saturating_sub(END));
-        for part in most.chunks(PIECE).enumerate() {
-            self.shared.propose(Command::Restore(piece(part, false))).await?;
-        }
-        let count = most.len().div_ceil(PIECE);
+        let end = packed.split_off(packed.len().saturating_sub(END));
+        let count = packed.len().div_ceil(PIECE);
+        let propose = |number: usize| {
+            let octets = packed.split_to(PIECE.min(packed.len()));
+            self.shared.propose(Command::Restore(piece(number, octets, false)))
+        };
+        overlap((0..count).map(propose)).await?;
         self.store().has_read(&id, count as u64).await;
-        self.complete(piece((count, end), true)).await?;
+        self.complete(piece(count, end, true)).await?;
         self.sessions().restart(&self.store().state());
         self.shared.restored.notify_one();
         if self.acls().is_none() && self.store().state().acl().tokens().next().is_some() {
@@ -269,6 +275,22 @@ impl Server {
             () = self.store().restored(&id) => Ok(()),
             () = lost => Err(CallError::refused(format!("{why}; look what is there before you restore again")).into()),
         }
+    }
+}
+
+/// Starts the proposals in their order, and several at a time while they are quick. After an error, no more are started.
+async fn overlap<T, E>(mut proposals: impl Iterator<Item = impl Future<Output = Result<T, E>>>) -> Result<(), E> {
+    let mut pending = FuturesOrdered::new();
+    let mut window = 1;
+    loop {
+        while pending.len() < window
+            && let Some(proposal) = proposals.next()
+        {
+            let began = Instant::now();
+            pending.push_back(async move { proposal.await.map(|_| began.elapsed()) });
+        }
+        let Some(took) = pending.next().await else { return Ok(()) };
+        window = if took? < SLOW_PIECE { MAX_WINDOW.min(window + 1) } else { window.div_ceil(2) };
     }
 }
 
@@ -347,5 +369,42 @@ pub(super) struct SnapshotSlots {
 impl Default for SnapshotSlots {
     fn default() -> Self {
         SnapshotSlots { senders: Semaphore::new(1), workers: Semaphore::new(1) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+
+    use super::*;
+
+    /// Runs 40 proposals that take `each`. Returns the result, their order, and the most that were pending at once.
+    async fn run(each: Duration, failing: Option<usize>) -> (Result<(), usize>, Vec<usize>, usize) {
+        let started = RefCell::new(Vec::new());
+        let pending = Cell::new(0);
+        let most = Cell::new(0);
+        let propose = async |number: usize| {
+            started.borrow_mut().push(number);
+            pending.set(pending.get() + 1);
+            most.set(most.get().max(pending.get()));
+            sleep(each).await;
+            pending.set(pending.get() - 1);
+            if failing == Some(number) { Err(number) } else { Ok(()) }
+        };
+        let result = overlap((0..40).map(&propose)).await;
+        (result, started.take(), most.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pieces_keep_their_order_and_only_overlap_while_they_are_quick() {
+        assert_eq!(run(SLOW_PIECE / 10, None).await, (Ok(()), (0..40).collect(), MAX_WINDOW));
+        assert_eq!(run(SLOW_PIECE * 2, None).await, (Ok(()), (0..40).collect(), 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_piece_that_fails_ends_the_restore() {
+        let (result, started, _) = run(SLOW_PIECE / 10, Some(20)).await;
+        assert_eq!(result, Err(20));
+        assert!(started.len() <= 20 + MAX_WINDOW, "{started:?}");
     }
 }
