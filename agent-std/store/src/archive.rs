@@ -11,12 +11,18 @@
 
 use std::io::{self, Read, Write};
 
-use agent_base::{archive_limits::MAX_STATE, spool::Spool, text::hex};
+use agent_base::{
+    archive_limits::{MAX_ARCHIVE, MAX_STATE},
+    spool::Spool,
+    text::hex,
+};
 use bytes::Bytes;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 // Without a processor's instructions for SHA-256, ring takes half the time of sha2.
 use ring::digest::{Context, SHA256, digest};
 use serde::{Deserialize, Serialize};
+
+use crate::stored_gzip::StoredGzip;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
@@ -26,6 +32,10 @@ const SUMS: &str = "SHA256SUMS";
 const CHUNK: usize = 64 << 10;
 /// 1 MiB: limit for `meta.json` and `SHA256SUMS`, which have a few hundred bytes each.
 const MAX_SMALL: u64 = 1 << 20;
+/// 128 KiB: size of a sample that shows whether compression pays. It is four times the window of gzip.
+const SAMPLE: usize = 128 << 10;
+/// 2 MiB: distance between the samples.
+const SAMPLE_STEP: usize = 2 << 20;
 
 /// The content of `meta.json`, which describes the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,11 +130,42 @@ pub fn write(
     text.push(b'\n');
     let sums = format!("{}  {META}\n{state_sum}  {STATE}\n", hex(digest(&SHA256, &text).as_ref()));
 
-    let mut tar = tar::Builder::new(GzEncoder::new(io::BufWriter::new(out), Compression::fast()));
-    tar.append(&header(META, text.len() as u64, unix_seconds)?, &text[..])?;
-    tar.append(&header(STATE, bytes, unix_seconds)?, &body[..])?;
-    tar.append(&header(SUMS, sums.len() as u64, unix_seconds)?, sums.as_bytes())?;
-    tar.into_inner()?.finish()?.flush()
+    let files = [(META, &text[..]), (STATE, &body[..]), (SUMS, sums.as_bytes())];
+    let out = io::BufWriter::with_capacity(4 * CHUNK, out);
+    let mut out = match is_worth_compressing(&body)? {
+        true => write_tar(&files, unix_seconds, GzEncoder::new(out, Compression::fast()))?.finish()?,
+        false => write_tar(&files, unix_seconds, StoredGzip::new(out)?)?.finish()?,
+    };
+    out.flush()
+}
+
+fn write_tar<W: Write>(files: &[(&str, &[u8])], unix_seconds: u64, out: W) -> io::Result<W> {
+    let mut tar = tar::Builder::new(io::BufWriter::with_capacity(CHUNK / 2, out));
+    for (name, bytes) in files {
+        tar.append(&header(name, bytes.len() as u64, unix_seconds)?, *bytes)?;
+    }
+    tar.into_inner()?.into_inner().map_err(io::IntoInnerError::into_error)
+}
+
+/// Whether gzip saves more than a twentieth of samples from all over `state`. flate2 also encodes bytes that it cannot
+/// shorten, such as keys or archives as values, and then every restore has to decode them.
+fn is_worth_compressing(state: &[u8]) -> io::Result<bool> {
+    // A small state takes no time, and near the limit a twentieth may decide whether the archive fits.
+    if !(SAMPLE_STEP..MAX_ARCHIVE - SAMPLE_STEP).contains(&state.len()) {
+        return Ok(true);
+    }
+    let samples = state.chunks(SAMPLE_STEP).map(|part| &part[..part.len().min(SAMPLE)]);
+    let enough = samples.clone().map(<[u8]>::len).sum::<usize>() / 20;
+    let mut saved = 0;
+    for sample in samples {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        gzip.write_all(sample)?;
+        saved += sample.len().saturating_sub(gzip.finish()?.len());
+        if saved > enough {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Reads an archive. `state` decodes `state.bin` and need not read it to the end.
@@ -295,6 +336,7 @@ impl<R: Read> Read for SummedReader<R> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use rand::{SeedableRng as _, rngs::StdRng};
 
     use super::*;
 
@@ -335,6 +377,33 @@ mod tests {
             let (meta, back) = read(&archive(&state)[..], take).unwrap();
             assert_eq!((meta.index, meta.size, back), (20, bytes as i64, state));
         }
+    }
+
+    fn random(len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        StdRng::seed_from_u64(1).fill_bytes(&mut bytes);
+        bytes
+    }
+
+    #[test]
+    fn a_state_is_compressed_if_a_part_of_it_gains() {
+        let mut state = random(SAMPLE_STEP);
+        assert!(!is_worth_compressing(&state).unwrap());
+        state.resize(2 * SAMPLE_STEP, 7);
+        assert!(is_worth_compressing(&state).unwrap());
+    }
+
+    #[test]
+    fn an_archive_without_compression_is_read_back_and_checked() {
+        let state = random(SAMPLE_STEP);
+        let mut whole = archive(&state);
+        assert!(whole.windows(100).any(|part| *part == state[..100]), "it is compressed");
+        assert!(read(&whole[..], take).unwrap().1 == state);
+        for end in [whole.len() / 2, whole.len() - 1] {
+            assert!(read(&whole[..end], take).is_err(), "cut at {end}");
+        }
+        whole[10_000] ^= 1;
+        assert!(read(&whole[..], take).is_err());
     }
 
     #[test]
