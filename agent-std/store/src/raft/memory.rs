@@ -3,8 +3,10 @@
 use std::{
     collections::BTreeMap,
     io::{self, ErrorKind},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+
+use agent_base::sync::lock;
 
 use super::disk::{Disk, DiskFile};
 
@@ -20,13 +22,13 @@ struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
 impl Memory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<String, MemoryFile>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.files)
     }
 }
 
 impl MemoryFile {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

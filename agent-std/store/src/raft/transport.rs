@@ -20,13 +20,14 @@ use std::{
     future::Future,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, mpsc as std_mpsc},
+    sync::{Arc, Mutex, mpsc as std_mpsc},
     time::Duration,
 };
 
 use agent_base::{
     connect::{Connector, Stream},
     log_seldom,
+    sync::lock,
 };
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
@@ -142,14 +143,14 @@ impl Transport {
 
     /// Sets the addresses at which gossip sees the servers, by raft ID.
     pub(super) fn locate(&self, seen: BTreeMap<u64, SocketAddr>) {
-        let mut peers = self.inner.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.inner.peers);
         peers.seen = seen;
         peers.forget_moved();
     }
 
     /// Queues messages. This never blocks.
     pub(super) fn send(&self, messages: impl Iterator<Item = Message>, servers: &Servers) {
-        let mut peers = self.inner.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = lock(&self.inner.peers);
         if peers.servers != *servers {
             peers.servers = servers.clone();
             peers.strangers.retain(|id, _| servers.by_raft_id(*id).is_none());
@@ -192,7 +193,7 @@ impl Transport {
         self.spawn(async move {
             let result = send_snapshot(&inner, to, index, record, address).await;
             let pause = {
-                let mut peers = inner.peers.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut peers = lock(&inner.peers);
                 let last = peers.pauses.remove(&to);
                 // If a server has no space for the snapshot, we must not send it again and again.
                 let next = last.map_or(SNAPSHOT_PAUSE.0, |last| (2 * last).min(SNAPSHOT_PAUSE.1));
@@ -249,7 +250,7 @@ impl Transport {
 
 async fn connect(inner: &Inner, to: u64, address: SocketAddr) -> io::Result<Box<dyn Stream>> {
     let mut stream = timeout(STEP_TIMEOUT, (inner.connector)(address)).await??;
-    let recovery = inner.peers.lock().unwrap_or_else(PoisonError::into_inner).recovery();
+    let recovery = lock(&inner.peers).recovery();
     let hello = Wire::Hello(Hello { from: inner.own.clone(), to, recovery }).emit();
     write_frame(&mut stream, &hello).await?;
     Ok(stream)

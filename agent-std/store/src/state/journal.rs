@@ -3,8 +3,9 @@
 //! [`Nodes`] compares two states. The journal has each single change with its time, so the history also sees what begins and
 //! ends between two of its passes. It is only in the memory of the server that has asked for it.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
+use agent_base::sync::lock;
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{
@@ -104,6 +105,6 @@ impl Store {
 
     /// The writer holds this lock while it replaces the state.
     pub(super) fn journal(&self) -> MutexGuard<'_, Journal> {
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.journal)
     }
 }

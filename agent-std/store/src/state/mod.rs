@@ -44,12 +44,13 @@ mod transitions;
 mod txn;
 mod watch;
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 pub use acl::{AclChange, AclGone, AclTables, Labelled, Named, acl_topic};
 use agent_base::{
     long_work,
     model::{DirEntry, TxnOp, TxnReply},
+    sync::{lock, read_lock, write_lock},
 };
 pub use authority::AuthorityChange;
 use bytes::Bytes;
@@ -104,7 +105,7 @@ pub struct Store {
 impl Store {
     /// The current state.
     pub fn state(&self) -> Arc<State> {
-        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&read_lock(&self.state))
     }
 
     /// Applies the command of the log entry at `index`. `unix_millis` is the time at which the entry was made, by the
@@ -136,7 +137,7 @@ impl Store {
         command: Command,
         bytes: usize,
     ) -> Result<(Outcome, Concerned), CommandError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let state = self.state();
         let mut change = Change::new(&state, index + state.indexes.offset, unix_millis);
         let mut everything = false;
@@ -187,7 +188,7 @@ impl Store {
         let nodes = touched.iter().filter_map(|topic| if let Topic::Node(key) = topic { Some(key) } else { None });
         journal.add(&new, nodes, unix_millis, bytes);
         // The old state is freed after this line, when readers can go on.
-        let old = std::mem::replace(&mut *self.state.write().unwrap_or_else(PoisonError::into_inner), new);
+        let old = std::mem::replace(&mut *write_lock(&self.state), new);
         drop(journal);
         if everything || touched.len() > FREED_HERE || !change.deleted_trees.is_empty() {
             drop(state);
@@ -255,10 +256,10 @@ impl Store {
     /// # Errors
     /// Fails if the snapshot cannot be read, is damaged, or was written by a later version.
     pub fn restore(&self, from: &mut dyn std::io::Read) -> Result<(), RestoreError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let state = snapshot_format::read(from)?;
         self.end_journal();
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+        *write_lock(&self.state) = Arc::new(state);
         self.watches.all().wake();
         Ok(())
     }

@@ -4,11 +4,12 @@
 
 use std::{
     io::{self, BufReader, Read},
-    sync::{Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{Mutex, MutexGuard, mpsc},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
+use agent_base::sync::lock;
 use bytes::{Buf as _, Bytes};
 use flate2::read::GzDecoder;
 use tokio::sync::watch;
@@ -37,7 +38,7 @@ struct Arriving {
 
 impl ReadAhead {
     fn lock(&self) -> MutexGuard<'_, Option<Arriving>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Passes a piece on. The first one begins a new archive.

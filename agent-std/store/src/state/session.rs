@@ -2,11 +2,14 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use agent_base::model::{CRITICAL, DirEntry, Session};
+use agent_base::{
+    model::{CRITICAL, DirEntry, Session},
+    sync::lock,
+};
 use tokio::time::Instant;
 
 use super::{
@@ -26,7 +29,7 @@ pub(super) struct LockDelays(Mutex<HashMap<Name, Instant>>);
 
 impl LockDelays {
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub fn begin(&self, released: Vec<(Name, Duration)>) {

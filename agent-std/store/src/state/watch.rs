@@ -3,10 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::Poll,
 };
 
+use agent_base::sync::lock;
 use tokio::sync::{Notify, futures::OwnedNotified};
 
 /// Something that a write can change.
@@ -63,7 +64,7 @@ pub(super) struct Watches {
 
 impl Watches {
     fn waiting(&self) -> std::sync::MutexGuard<'_, BTreeMap<Interest, Arc<Notify>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     pub fn watch(&self, interests: Vec<Interest>) -> Watch<'_> {

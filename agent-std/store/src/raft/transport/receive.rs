@@ -3,10 +3,11 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use agent_base::sync::lock;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     sync::Semaphore,
@@ -101,7 +102,7 @@ async fn read_snapshot<T: AsyncRead + Unpin>(stream: &mut T, incoming: &mut Inco
 /// Whether a server can have this address. If not, the connection is closed at once, because [`admit`] would refuse it
 /// anyway.
 fn is_servers(inner: &Inner, ip: IpAddr) -> bool {
-    let peers = inner.peers.lock().unwrap_or_else(PoisonError::into_inner);
+    let peers = lock(&inner.peers);
     peers.servers.iter().any(|server| server.address.ip() == ip) || (inner.is_allowed)(ip)
 }
 
@@ -114,7 +115,7 @@ fn admit(inner: &Inner, hello: &Hello, peer: SocketAddr) -> Result<(), String> {
     if id == hello.to {
         return Err("it has the same node id as this server; give one of them another".into());
     }
-    let mut peers = inner.peers.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut peers = lock(&inner.peers);
     if let (Some(own), Some(theirs)) = (peers.recovery(), hello.recovery)
         && own != theirs
     {
