@@ -11,6 +11,7 @@
 //! | counters of reads by service name | 4,096 | 6 minutes |
 //! | certificates of services, on `client-1` | 4,096 | 12 minutes |
 //! | tombstones of keys | 15 minutes | 16 minutes |
+//! | the history of removed services | 4 MB | it is filled beforehand: the load would take more than an hour |
 //!
 //! `client-2` fills no cache, so it shows the smallest leaks. Raft's log shrinks at each snapshot, so the test compares
 //! peaks: that of the second half with that of the second quarter. A peak at the start could hide a leak.
@@ -85,6 +86,7 @@ fn soak(minutes: u64) -> Result<()> {
     let token = cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "soak"}]}"#)?;
     let intention = json!({"SourceName": "*", "DestinationName": "echo", "Action": "allow"});
     cluster.request("POST", "/v1/connect/intentions", &intention.to_string())?;
+    fill_history_of_removed_services(&cluster)?;
 
     let processes = cluster.servers.iter().chain(&cluster.clients).map(|agent| (&agent.name, agent.process.id()));
     let agents = (1..).zip(processes).map(|(host, (name, process))| {
@@ -135,6 +137,31 @@ fn soak(minutes: u64) -> Result<()> {
         workers.into_iter().try_for_each(|worker| worker.join().map_err(|_| "a worker has panicked")?).and(measured)
     })?;
     evaluate(&agents, &samples, run.length)
+}
+
+/// Registers and removes services until the history forgets the first one.
+fn fill_history_of_removed_services(cluster: &SecureCluster) -> Result<()> {
+    /// They have about twice as many services as the history keeps.
+    const NODES: usize = 300;
+    const SERVICES_PER_NODE: usize = 50;
+    let history = |node: usize| format!("/v1/health/history?service=retired-{node}-0");
+    for number in 0..NODES {
+        let node = format!("retired-{number}");
+        let mut operations = vec![json!({"Node": {"Verb": "set", "Node": {"Node": node, "Address": "127.0.0.1"}}})];
+        for position in 0..SERVICES_PER_NODE {
+            let service = json!({"ID": format!("{node}-{position}"), "Service": format!("{node}-{position}")});
+            operations.push(json!({"Service": {"Verb": "set", "Node": node, "Service": service}}));
+        }
+        cluster.request("PUT", "/v1/txn", &json!(operations).to_string())?;
+        cluster.request("PUT", "/v1/catalog/deregister", &json!({"Node": node}).to_string())?;
+        if number % 10 == 0 {
+            wait::until("the history of a removed service", STEP_TIMEOUT, || cluster.get(&history(number)))?;
+            if cluster.servers[0].http.send("GET", &history(0), &cluster.token, "")?.status() == 404 {
+                return Ok(());
+            }
+        }
+    }
+    Err(format!("the history has forgotten none of {} removed services", NODES * SERVICES_PER_NODE).into())
 }
 
 /// The time in which all workers run.
