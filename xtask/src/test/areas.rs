@@ -209,6 +209,18 @@ impl Module {
         MODULES.iter().find(|module| module.name == name)
     }
 
+    /// Seconds that it usually takes with `--long`, where some quick modules repeat much more or have ignored tests.
+    pub fn seconds_at_full_length(&self) -> u32 {
+        match self.name {
+            "answers" => 1800,
+            "site" | "stolen_board" => 1200,
+            "remote_networks" | "server_kill" | "strangers" => 900,
+            "fleet" | "hostile_load" | "qemu_secure" | "server_linear" | "sim_churn" => 500,
+            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_join" => 300,
+            _ => self.seconds,
+        }
+    }
+
     /// The Debian packages that it needs with `--long`, beyond those of its area.
     pub fn packages_at_full_length(&self) -> &'static [Package] {
         match self.name {

@@ -84,7 +84,7 @@ impl LongTest {
 
     fn usual_time(self) -> Duration {
         Duration::from_secs(u64::from(match self {
-            LongTest::Module(module) => module.seconds,
+            LongTest::Module(module) => module.seconds_at_full_length(),
             LongTest::Step(step) => step.seconds,
         }))
     }
