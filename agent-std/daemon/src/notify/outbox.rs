@@ -212,7 +212,10 @@ impl Outbox {
         self.backlog.reset.take_if(|due| *due == time);
         self.backlog.is_changed = true;
         // A new time gives them a new ID. The receiver would drop a message whose ID it knows.
-        let renewed = |alert: &Alert| Alert { changed: now.unix_millis, ..alert.clone() };
+        let renewed = |alert: &Alert| {
+            let changed = if alert.changed == now.unix_millis { now.unix_millis + 1 } else { now.unix_millis };
+            Alert { changed, ..alert.clone() }
+        };
         let open = self.tracker.open().filter(|alert| !alert.is_silenced);
         let open: BTreeMap<Key, &Alert> = open.map(|alert| (alert.key(), alert)).collect();
         let mut stale: BTreeMap<Key, Alert> = BTreeMap::new();

@@ -270,6 +270,18 @@ fn a_receiver_that_refuses_almost_everything_gets_new_alerts_and_no_flood() {
 }
 
 #[test]
+fn an_alert_that_begins_at_the_time_of_a_reset_is_open_after_it() {
+    for restored_after in AFTER.as_secs() - 5..AFTER.as_secs() + 5 {
+        let mut world = World::new(AlertFormat::Json, Store::default());
+        world.set("a.", Some(true), "");
+        world.run(restored_after);
+        world.store.restored = 1;
+        world.run(60);
+        assert!(world.receiver.open(0).contains("a."), "restored after {restored_after} s: {:?}", titles(&world));
+    }
+}
+
+#[test]
 fn retry_after_is_honoured() {
     let mut world = World::new(AlertFormat::Json, Store::default());
     world.receiver.mood = Mood::Busy;
