@@ -1,7 +1,7 @@
 //! Runs test programs at the same time, because they mostly wait.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::{self, File},
     os::unix::process::CommandExt as _,
     process::{Child, Command, ExitStatus, Stdio},
@@ -228,10 +228,17 @@ pub fn run(program: Program, setting: &Setting) -> Result<Ended> {
     }
 }
 
-/// The parts that these notes say were left out, each once. Their reasons may name this machine, and are dropped.
+/// The parts that these notes say were left out. Their reasons may name this machine, and are dropped. Steps within
+/// tests have no names, and are only counted.
 fn parts_of(notes: &str) -> Vec<String> {
-    let parts = notes.lines().map(|note| note.split_once(": ").map_or(note, |(part, _reason)| part));
-    parts.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
+    let (steps, others): (Vec<&str>, Vec<&str>) = notes.lines().partition(|note| note.starts_with("step "));
+    let part = |note: &str| note.split_once(": ").map_or(note, |(part, _reason)| part).to_owned();
+    let mut parts: Vec<String> = others.into_iter().map(part).collect();
+    parts.sort();
+    if !steps.is_empty() {
+        parts.push(format!("{} of its steps, which its run lists", steps.len()));
+    }
+    parts
 }
 
 /// Waits for the end of a program. After `limit`, ends it and everything that it has started, and returns `None`.
@@ -315,7 +322,7 @@ mod tests {
         assert_eq!(count(text), (15, 2));
         let notes = "test a: npm is not installed\nstep b: axe-core\n";
         assert_eq!(Results::of(text, notes), Results { passed: 15, failed: 1, skipped: 1 });
-        assert_eq!(parts_of(&notes.repeat(2)), ["step b", "test a"]);
+        assert_eq!(parts_of(notes), ["test a", "1 of its steps, which its run lists"]);
         assert_eq!(ignored("test a ... ok\ntest b::c ... ignored, long\n").collect::<Vec<_>>(), ["b::c"]);
     }
 

@@ -308,7 +308,7 @@ mod tests {
         let script = r#"#!/bin/sh
             case $2 in
                 *fails) exit 1 ;;
-                *skips) echo "step for macOS: no compiler in /home/me" >"$LICTOR_SKIPPED" ;;
+                *skips) echo "the program for macOS: no compiler in /home/me" >"$LICTOR_SKIPPED" ;;
                 *hangs) sleep 600 ;;
             esac"#;
         let folder = tempfile::tempdir().unwrap();
@@ -332,7 +332,7 @@ mod tests {
         let record = Record::read(&path).unwrap();
         assert_eq!(record.names().collect::<Vec<_>>(), ["stand_in_passes", "stand_in_skips"]);
         assert_eq!(record.standing("stand_in_passes", VERSION), Standing::Passed);
-        assert_eq!(record.standing("stand_in_skips", VERSION), Standing::Incomplete("step for macOS"));
+        assert_eq!(record.standing("stand_in_skips", VERSION), Standing::Incomplete("the program for macOS"));
     }
 
     #[test]
