@@ -65,6 +65,8 @@ impl RunningDemo {
     fn start(folder: &Path, log: &Path) -> Result<Self> {
         let log = File::create(log)?;
         let mut command = Command::new(PROGRAM);
+        // As `cargo xtask demo` does, which has built the firmware too.
+        command.env("LICTOR_FIRMWARE_IS_BUILT", "1");
         command.env("TMPDIR", folder).stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log);
         Ok(RunningDemo(command.process_group(0).spawn()?))
     }
