@@ -33,7 +33,7 @@ Usage: cargo xtask <task>
                    --long: run every check at full length, which takes hours, and record each pass in tests/long.txt
                    --due MINUTES: the same for this long, and only with those that have not passed on this version
                    --jobs N: run N long tests at a time, instead of one
-  due              list the long tests that have not passed on this version; fails if there are any
+  due              list the long tests that are due or incomplete on this version; fails if one is due
   advisories       compare all dependencies with RustSec's advisories, which it downloads
   hardware-test --board NAME
                    test a real board in a quarter of an hour, and print a report; `--help` lists the options

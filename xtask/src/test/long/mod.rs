@@ -259,12 +259,15 @@ impl Run {
                 Program::of_step(step.name, command)
             }
         };
-        match (programs::run(program, &self.setting)?, &self.record) {
-            (Ended::Passed { left_out }, Some(path)) => {
-                Record::update(path, |record| record.note_pass(test.name(), VERSION, &left_out))
-            }
-            (Ended::Passed { .. }, None) | (Ended::OutOfTime, _) => Ok(()),
-        }
+        let ended = programs::run(program, &self.setting);
+        let recorded = self.record.as_ref().map_or(Ok(()), |path| {
+            Record::update(path, |record| match &ended {
+                Ok(Ended::Passed { left_out }) => record.note_pass(test.name(), VERSION, left_out),
+                Ok(Ended::OutOfTime) => {}
+                Err(_) => record.note_failure(test.name(), VERSION),
+            })
+        });
+        shell::all_of(vec![ended.map(drop), recorded])
     }
 }
 
@@ -317,6 +320,8 @@ mod tests {
         let write = r#"printf %s "$1" >"$2" && chmod +x "$2""#;
         assert!(Command::new("sh").args(["-c", write, "sh", script]).arg(&xtask).status().unwrap().success());
         let path = folder.path().join("long.txt");
+        // A failure takes this pass back.
+        Record::update(&path, |record| record.note_pass("stand_in_fails", VERSION, &[])).unwrap();
         let run = |steps: &'static [Step], time| {
             let deadline = Some(Instant::now() + time);
             let setting = Setting { peers: PathBuf::new(), xtask: xtask.clone(), long: true, deadline };

@@ -114,6 +114,13 @@ impl Record {
         }
     }
 
+    /// Notes that the test `name` has failed on `version`. It is due again, even if it has passed before.
+    pub fn note_failure(&mut self, name: &str, version: &str) {
+        if self.standing(name, version) != Standing::Due {
+            self.0.remove(name);
+        }
+    }
+
     /// The tests that have a line.
     #[cfg(test)]
     pub fn names(&self) -> impl Iterator<Item = &str> {
@@ -160,6 +167,15 @@ mod tests {
         assert_eq!(record.standing("esphome", "0.3.0"), Standing::Passed);
         record.note_pass("esphome", "0.4.0", &parts);
         assert_eq!(record.standing("esphome", "0.4.0"), Standing::Incomplete("test a; step b"));
+    }
+
+    #[test]
+    fn a_failure_takes_back_only_a_pass_on_its_own_version() {
+        let mut record = Record::parse("acls passed 0.2.0\nsoak passed 0.3.0").unwrap();
+        record.note_failure("acls", "0.3.0");
+        record.note_failure("soak", "0.3.0");
+        assert_eq!(record.standing("acls", "0.2.0"), Standing::Passed);
+        assert_eq!(record.standing("soak", "0.3.0"), Standing::Due);
     }
 
     #[test]
