@@ -390,7 +390,7 @@ fn ntfy_gets_the_beginning_and_the_end() {
     let servers = servers(1, &json!({"url": ntfy.notify["url"], "format": "text", "after": "1s"}));
     for (count, status, title, priority, line) in [
         (1, "critical", "Lictor dc1: 1 problem", 4, format!("CRITICAL disk on db: {OUTPUT}\n")),
-        (2, "passing", "Lictor dc1: 1 problem ended", 3, "RESOLVED disk on db\n".to_owned()),
+        (2, "passing", "Lictor dc1: 1 problem ended", 3, "RESOLVED disk on db after ".to_owned()),
     ] {
         set(&servers[0], "db", status);
         until(title, || wait::check(servers[0].log().matches("alert delivered").count() == count, String::new));
