@@ -1,5 +1,7 @@
 //! `cargo xtask sim`: simulates many clusters in an optimised build, and prints one line per failing seed.
 
+use std::ffi::OsStr;
+
 use crate::shell::{Result, cargo, step};
 
 /// Number of seeds for `--raft` and `--rollouts` if none is given.
@@ -17,6 +19,14 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     if options.iter().any(|option| option == "--rollouts") {
         return seeds(&mut lexopt::Parser::from_args(options)).and_then(|(first, seeds)| rollouts(first, seeds));
     }
+    gossip(options)
+}
+
+/// Runs the simulator of gossip with these options.
+///
+/// # Errors
+/// When an option is wrong, or a seed has failed. Its number has been printed.
+pub fn gossip(options: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<()> {
     let mut command = cargo(&["run", "--profile", "sim", "--locked", "--package", "agent-tests", "--bin", "sim", "--"]);
     step("simulation", command.args(options))
 }

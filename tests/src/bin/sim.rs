@@ -21,7 +21,7 @@ Usage: cargo xtask sim [--seeds N] [--first SEED] [--nodes N]
   --seeds N      run N seeds (default 20)
   --first SEED   start with this seed (default 1); a failing seed is replayed with --first SEED --seeds 1
   --nodes N      members of each cluster (default 50)
-  --scenario NAME  run one of these at full length (`all`: every one), by default with one seed; --short: as every commit does
+  --scenario NAME  run one of these at full length (`all`: every one), by default with one seed; --short: shortened
 ";
 
 /// What to run.

@@ -6,5 +6,3 @@
 
 mod hostile_load;
 mod sim_churn;
-#[cfg(feature = "long")]
-mod sim_scenarios;

@@ -64,8 +64,6 @@ pub const MODULES: &[Module] = &[
     // It measures how fast agents answer, and how much memory they use, while others send hostile messages.
     Module { name: "hostile_load", area: Simulations, seconds: 40, alone: true, long: false },
     module("sim_churn", Simulations, 100),
-    // Even its short form needs minutes of processor time.
-    Module { name: "sim_scenarios", area: Simulations, seconds: 200, alone: false, long: true },
     module("acls", Servers, 20),
     module("alerts", Servers, 40),
     module("answers", Servers, 20),

@@ -108,6 +108,13 @@ pub const STEPS: &[Step] = &[
         seconds: 1200,
         run: || firmware::build_all().and_then(|_| firmware::measure_with_each_feature(false)),
     },
+    Step {
+        name: "sim_scenarios",
+        area: Area::Simulations,
+        about: "every scenario of the simulator of gossip, at full length",
+        seconds: 900,
+        run: || sim::gossip(["--scenario", "all"]),
+    },
 ];
 
 impl Step {
