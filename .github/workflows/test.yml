@@ -85,11 +85,13 @@ jobs:
       - name: cargo xtask test ${{ matrix.area }}
         env:
           AREA: ${{ matrix.area }}
-          LONG: ${{ inputs.long && '--long' || '' }}
-        run: .ci/run ${LONG:+"$LONG"} "$AREA"
+          LONG: ${{ inputs.long && 'yes' || '' }}
+        # One at a time, the long tests of boards would exceed the six hours that GitHub gives a job.
+        run: .ci/run ${LONG:+--long --jobs 2} "$AREA"
 
       - name: Upload the logs of a failed run
-        if: failure()
+        # A job that runs into its timeout is cancelled.
+        if: failure() || cancelled()
         uses: actions/upload-artifact@v7
         with:
           name: logs-${{ matrix.area }}

@@ -298,6 +298,16 @@ mod tests {
         assert!(named(&["saok"]).unwrap_err().to_string().contains("\"saok\" is neither"));
     }
 
+    /// `test.yml` runs two at a time. Of the six hours of a job, two are left for installing, building and slow machines.
+    #[test]
+    fn the_long_tests_of_each_area_fit_into_a_weekly_job() {
+        for area in Area::ALL {
+            let tests = LongTest::all().filter(|test| test.area() == area);
+            let total: Duration = tests.map(LongTest::usual_time).sum();
+            assert!(total / 2 <= Duration::from_hours(4), "split the job of {}: {total:?}", area.name());
+        }
+    }
+
     /// A script stands in for this program, which would run the steps.
     #[test]
     fn only_what_passes_in_time_is_recorded_as_passed() {
