@@ -91,7 +91,11 @@ impl Pool<'_> {
                 let server = self.config.consul_rules && wanted && self.members.servers() > 0;
                 if let Some(other) = self.random_alive(server).or_else(|| self.random_suspect()) {
                     let address = self.members.get(other).address();
-                    self.dial_exchange(now, address, Role::PushPull, false, None);
+                    // When a link returns, the pings that have waited for it can take all streams of a board, just
+                    // when it has to learn that it was declared failed.
+                    if !self.dial_exchange(now, address, Role::PushPull, false, None) {
+                        self.catch_up(now);
+                    }
                 }
             }
         }
@@ -105,8 +109,8 @@ impl Pool<'_> {
         }
     }
 
-    /// Starts a push/pull soon, to get the members that did not fit into the stage in the last one. A board's stage
-    /// takes only a few, and nobody gossips about members that have joined long ago.
+    /// Starts a push/pull soon, because the last one found no free stream, or had members that did not fit into the
+    /// stage. A board's stage takes only a few, and nobody gossips about members that have joined long ago.
     pub(super) fn catch_up(&mut self, now: Instant) {
         self.periodic.is_catching_up = true;
         self.periodic.push_pull = now + self.config.timing.push_pull_interval / CATCH_UP;

@@ -129,6 +129,18 @@ fn a_member_returns_soon_after_an_outage() {
     assert!(world.all_see(3, MemberStatus::Alive), "{:?}", world.statuses(0));
 }
 
+#[test]
+fn a_push_pull_that_finds_no_free_stream_is_repeated_soon() {
+    let mut world = joined(3, |_, _| {});
+    let now = world.now;
+    let pool = &mut world.pools[2];
+    while pool.dial_exchange(now, address(0), stream_slot::Role::Reconnect, true, None) {}
+    pool.periodic.push_pull = now;
+    pool.handle_timeout(now);
+    assert!(pool.periodic.push_pull > now);
+    assert!(pool.periodic.push_pull < now + SECOND);
+}
+
 /// If probes are as frequent as gossip rounds, pings and acks carry as much gossip, but mostly to the same members.
 #[test]
 fn a_query_reaches_all_where_probes_are_as_frequent_as_gossip() {
