@@ -447,7 +447,10 @@ impl Wanted {
             self.has_more = true;
             return self.skip();
         };
+        let before = self.staged;
         self.stage(stage, kind, &|w| node.emit(w));
+        // A small stage does not even take three servers.
+        self.has_more |= known.is_none() && self.staged == before;
     }
 
     /// Stages that `node` has left, or, with an `ltime`, the Lamport time of its status.

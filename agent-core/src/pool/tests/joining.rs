@@ -192,6 +192,18 @@ fn a_board_learns_more_members_than_its_stage_holds_within_seconds() {
 }
 
 #[test]
+fn a_board_learns_more_servers_than_its_stage_holds_within_seconds() {
+    let mut world = joined(5, |_, config| {
+        let padding: &str = Box::leak("x".repeat(300).into_boxed_str());
+        config.tags = Box::leak(Box::new([("role", "consul"), ("dc", "dc1"), ("padding", padding)]));
+    });
+    let board = add_board(&mut world, 32);
+    assert!(world.statuses(board).len() < 6, "the stage must be too small");
+    world.run(Duration::from_secs(5));
+    assert_eq!(world.statuses(board).len(), 6);
+}
+
+#[test]
 fn a_board_that_catches_up_does_not_gossip_old_members() {
     let mut world = joined(20, |_, _| {});
     let board = add_board(&mut world, 32);
