@@ -206,6 +206,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
         let _ = self.stream.shutdown().await;
     }
 
+    /// Discards what the peer sends until it closes its direction, for at most [`MESSAGE_IDLE_TIMEOUT`]. Closing a
+    /// socket with unread bytes, such as the last record of TLS, resets the connection and drops what is still unsent.
+    pub async fn linger(&mut self) {
+        // After an error or a timeout, there is nothing else to do than to close.
+        let _ = timeout(MESSAGE_IDLE_TIMEOUT, tokio::io::copy(&mut self.stream, &mut tokio::io::sink())).await;
+    }
+
     /// Makes a call and returns the bytes of the reply.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 //! The caller sends one map and, to restore, the archive. Then it closes its direction of the connection. The server
 //! answers with one map and, after a save, the archive.
 
-use std::net::SocketAddr;
+use std::{fmt::Display, net::SocketAddr};
 
 use agent_base::{
     archive_limits::MAX_ARCHIVE,
@@ -33,11 +33,11 @@ pub async fn call(
     archive: &[u8],
 ) -> Result<(QueryMeta, Bytes), RpcError> {
     let connect = |error: String| RpcError::Connect(error);
-    let broken = |error: std::io::Error| RpcError::Broken(error.to_string());
+    let failed = |error: std::io::Error| broken(request, error);
     let mut stream = pool.connect(datacenter, address, SNAPSHOT).await.map_err(|error| connect(error.to_string()))?;
     let mut head = Vec::new();
     msgpack::append(&mut head, request)?;
-    stream.write_all(&head).await.map_err(broken)?;
+    stream.write_all(&head).await.map_err(failed)?;
     // A server that refuses the request may close the connection before it has read everything. So read its answer even
     // if sending failed, because the answer says why.
     let sent = async {
@@ -48,13 +48,23 @@ pub async fn call(
     let mut exchange = Exchange::new(stream);
     let reply = match (exchange.value(MAX_REQUEST).await, sent) {
         (Ok(Some(reply)), _) => reply,
-        (_, Err(error)) | (Err(error), _) => return Err(broken(error)),
-        (Ok(None), Ok(())) => return Err(RpcError::Broken("EOF".into())),
+        (_, Err(error)) | (Err(error), _) => return Err(failed(error)),
+        (Ok(None), Ok(())) => return Err(broken(request, "EOF")),
     };
     let reply: SnapshotReply = msgpack::from_slice(&reply)?;
     if !reply.error.is_empty() {
         return Err(RpcError::Endpoint(reply.error));
     }
-    let archive = exchange.rest(MAX_ARCHIVE).await.map_err(broken)?;
+    let archive = exchange.rest(MAX_ARCHIVE).await.map_err(failed)?;
     Ok((reply.meta, archive))
+}
+
+/// The error for a request that was sent, and whose answer did not arrive.
+pub fn broken(request: &SnapshotRequest, why: impl Display) -> RpcError {
+    RpcError::Broken(match request.op {
+        SnapshotRequest::RESTORE => {
+            format!("{why}; it is unknown whether the archive was restored, so restore it again")
+        }
+        _ => why.to_string(),
+    })
 }

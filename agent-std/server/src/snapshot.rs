@@ -23,6 +23,7 @@ use agent_rpc::{
     authorizer::{Access, Resource},
     client::HOLD_TIMEOUT,
     exchange::{Exchange, MAX_REQUEST, MESSAGE_IDLE_TIMEOUT},
+    snapshot_call,
 };
 use agent_store::{
     archive::{self, Configuration, Meta},
@@ -88,9 +89,9 @@ impl Server {
             } else if let Some(leader) = view.leader {
                 let answer = tokio::select! {
                     biased;
-                    answer = agent_rpc::snapshot_call::call(&self.shared.config.pool, None, leader, &request, &archive) => answer,
+                    answer = snapshot_call::call(&self.shared.config.pool, None, leader, &request, &archive) => answer,
                     () = self.shared.lost(leader, &view) => {
-                        Err(RpcError::Broken("leadership lost while the call was under way".into()))
+                        Err(snapshot_call::broken(&request, "leadership lost while the call was under way"))
                     }
                 };
                 match answer {
@@ -114,11 +115,10 @@ impl Server {
         let (router, datacenter) = (&self.shared.config.router, &request.datacenter);
         let mut failure = RpcError::NoServers;
         for address in router.route(datacenter)? {
-            failure =
-                match agent_rpc::snapshot_call::call(self.pool(), Some(datacenter), address, &request, archive).await {
-                    Err(error @ RpcError::Connect(_)) => error,
-                    done => return done,
-                };
+            failure = match snapshot_call::call(self.pool(), Some(datacenter), address, &request, archive).await {
+                Err(error @ RpcError::Connect(_)) => error,
+                done => return done,
+            };
             router.failed(datacenter, address);
         }
         Err(failure)
@@ -355,6 +355,9 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(server: &Server, st
     exchange.send(&reply, &[]).await?;
     exchange.send_raw(&archive).await?;
     exchange.finish().await;
+    // The archive is a temporary file, which must not wait for the caller.
+    drop(archive);
+    exchange.linger().await;
     Ok(())
 }
 

@@ -77,3 +77,34 @@ async fn values_that_cannot_be_compressed_are_restored() {
     rpc.snapshot(SnapshotRequest { op: SnapshotRequest::RESTORE, ..save }, archive).await.unwrap();
     assert!(before.len() == 3 && all().await == Some(before));
 }
+
+/// A socket that is closed before the caller's last bytes are read resets the connection, which cuts off the archive.
+#[tokio::test]
+async fn a_save_ends_only_after_the_caller_has_closed_its_direction() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let bench = Bench::start().await;
+    let (mut caller, stream) = tokio::io::duplex(1024);
+    let server = bench.server.clone();
+    let served = tokio::spawn(async move { crate::snapshot::serve(&server, stream).await });
+    let save = SnapshotRequest { datacenter: "dc1".into(), ..SnapshotRequest::default() };
+    caller.write_all(&agent_base::msgpack::to_vec(&save).unwrap()).await.unwrap();
+    assert!(caller.read_to_end(&mut Vec::new()).await.unwrap() > 0);
+
+    caller.write_all(b"the end of TLS").await.expect("the server still reads");
+    caller.shutdown().await.unwrap();
+    timeout(Duration::from_secs(30), served).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_restore_without_an_answer_says_that_its_result_is_unknown() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.unwrap();
+    });
+    let restore = SnapshotRequest { op: SnapshotRequest::RESTORE, ..SnapshotRequest::default() };
+    let error = snapshot_call::call(&Pool::default(), None, address, &restore, b"archive").await.unwrap_err();
+    assert!(error.to_string().contains("it is unknown whether the archive was restored"), "{error}");
+}
