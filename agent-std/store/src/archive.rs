@@ -176,7 +176,7 @@ pub fn read<T>(
     from: impl Read,
     state: impl FnOnce(&mut dyn Read) -> Result<T, String>,
 ) -> Result<(Meta, T), ArchiveError> {
-    let mut tar = tar::Archive::new(io::BufReader::new(MultiGzDecoder::new(from)));
+    let mut tar = tar::Archive::new(io::BufReader::new(decompress(from)?));
     let (mut meta, mut made, mut sums) = (None, None, None);
     let mut state = Some(state);
     // Read raw entries, so that the extension headers of tar are refused like other unexpected files.
@@ -225,6 +225,19 @@ pub fn read<T>(
     Ok((meta, result.map_err(ArchiveError::State)?))
 }
 
+/// Reads the header of gzip. A file without one gets Consul's message.
+fn decompress<R: Read>(from: R) -> Result<MultiGzDecoder<R>, ArchiveError> {
+    let mut decoder = MultiGzDecoder::new(from);
+    if decoder.header().is_some() {
+        return Ok(decoder);
+    }
+    // The decoder keeps its error for the first read.
+    Err(match decoder.read(&mut [0]) {
+        Err(error) if error.kind() != io::ErrorKind::InvalidInput => gzip(&error),
+        _ => ArchiveError::Gzip("gzip: invalid header".into()),
+    })
+}
+
 /// Distinguishes gzip errors from tar errors. The tar library passes gzip errors on with their kind, and its own errors
 /// have the kind `Other`.
 fn broken(error: io::Error) -> ArchiveError {
@@ -237,7 +250,7 @@ fn broken(error: io::Error) -> ArchiveError {
 fn gzip(error: &io::Error) -> ArchiveError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => cut_off(),
-        io::ErrorKind::InvalidInput => ArchiveError::Gzip("gzip: invalid header".into()),
+        io::ErrorKind::InvalidInput => ArchiveError::Gzip(format!("the archive is damaged: {error}")),
         _ => ArchiveError::Gzip(error.to_string()),
     }
 }
@@ -416,6 +429,14 @@ mod tests {
         assert_eq!(error, "failed to decompress snapshot: unexpected EOF");
         let error = read(&b"what is this"[..], take).unwrap_err().to_string();
         assert_eq!(error, "failed to decompress snapshot: gzip: invalid header");
+    }
+
+    #[test]
+    fn damage_after_the_header_is_called_damage() {
+        let mut damaged = archive(b"some state");
+        *damaged.last_mut().unwrap() ^= 1;
+        let error = read(&damaged[..], take).unwrap_err().to_string();
+        assert!(error.starts_with("failed to decompress snapshot: the archive is damaged: "), "{error}");
     }
 
     #[test]
