@@ -60,6 +60,7 @@ impl Default for BoardKeys {
 struct Index {
     /// The [`State::acl_stamp`] for which it was built.
     stamp: Option<[u64; 4]>,
+    /// Also of tokens that are no keys now, except those of logins, which are many and come and go.
     secrets: HashMap<KeyId, String>,
 }
 
@@ -77,7 +78,8 @@ impl BoardKeys {
         valid(&index).or_else(|| {
             if index.stamp.replace(state.acl_stamp()) != Some(state.acl_stamp()) {
                 let known: HashMap<String, KeyId> = index.secrets.drain().map(|(id, secret)| (secret, id)).collect();
-                let secrets = state.acl().tokens().filter(|token| has_role(state.acl(), token));
+                let tokens = state.acl().tokens();
+                let secrets = tokens.filter(|token| token.auth_method.is_empty() || has_role(state.acl(), token));
                 let id_of = |secret: &String| known.get(secret).copied().unwrap_or_else(|| Keys::of(secret).id());
                 index.secrets = secrets.map(|token| (id_of(&token.secret_id), token.secret_id.clone())).collect();
             }
@@ -104,7 +106,9 @@ impl BoardKeys {
 
     /// Whether no token has this key ID, although nobody has deleted it on purpose.
     pub(crate) fn is_lost(&self, state: &State, id: KeyId) -> bool {
-        self.secret(state, id).is_none() && state.kv(&revoked_key(&id)).1.is_none()
+        // Looking for the secret brings the index up to date.
+        let exists = self.secret(state, id).is_some() || lock(&self.index).secrets.contains_key(&id);
+        !exists && state.kv(&revoked_key(&id)).1.is_none()
     }
 
     /// Waits until this server has all tokens that the leader has now. Returns `false` if the leader does not say which.

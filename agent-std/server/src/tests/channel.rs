@@ -279,6 +279,15 @@ async fn only_valid_tokens_with_the_role_are_keys() {
 }
 
 #[tokio::test]
+async fn a_token_that_lacks_the_role_is_not_counted_as_lost() {
+    let site = Site::start().await;
+    site.set("without role", false, None).await;
+    let count = |secret| site.server.count_refused(&site.server.store().state(), &[wire::Keys::of(secret).id()]);
+    assert_eq!(count("without role"), 0);
+    assert_eq!(count("unknown"), 1);
+}
+
+#[tokio::test]
 async fn the_channel_is_off_unless_it_can_work() {
     let acl = json!({"enabled": true});
     for settings in [json!({"lictor": {}}), json!({"acl": {}}), json!({"primary_datacenter": "dc0", "acl": acl})] {
