@@ -61,8 +61,8 @@ impl<T: Timers> Driver for Clock<T> {
     }
 }
 
-/// Adds up the ticks of a hardware counter that counts down from `WRAP` to 0 and then starts again. The counter must
-/// interrupt when it reaches 0, and its interrupt must call [`Countdown::end_round`].
+/// Adds up the ticks of a hardware counter that counts down from `WRAP` to 0 and then starts again. Each time that it has
+/// reached 0, [`Countdown::end_round`] must be called before it does so again, for example by its interrupt.
 pub struct Countdown<const WRAP: u32>(Mutex<Cell<Ticks>>);
 
 #[derive(Clone, Copy)]
