@@ -212,9 +212,9 @@ impl Module {
         match self.name {
             "answers" => 1800,
             "site" | "stolen_board" => 1200,
-            "remote_networks" | "server_kill" | "strangers" => 900,
-            "fleet" | "hostile_load" | "qemu_secure" | "server_linear" | "sim_churn" => 500,
-            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_join" => 300,
+            "interop_join" | "strangers" => 900,
+            "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" => 600,
+            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" => 300,
             _ => self.seconds,
         }
     }

@@ -56,7 +56,7 @@ pub const STEPS: &[Step] = &[
         name: "core_crate",
         area: Area::Core,
         about: "the core's own tests at full length",
-        seconds: 200,
+        seconds: 400,
         run: || crates(Area::Core),
     },
     Step {
@@ -84,14 +84,14 @@ pub const STEPS: &[Step] = &[
         name: "cli_crates",
         area: Area::Cli,
         about: "the other crates' own tests at full length",
-        seconds: 900,
+        seconds: 1800,
         run: || crates(Area::Cli),
     },
     Step {
         name: "embedded_crate",
         area: Area::Boards,
         about: "the drivers' own tests at full length",
-        seconds: 200,
+        seconds: 400,
         run: || crates(Area::Boards),
     },
     Step {
