@@ -7,7 +7,7 @@ use agent_embedded::{core::agent::START_KEY, report::CHECK};
 
 use crate::{Finding, ProblemKind, reported};
 
-/// So many unplanned restarts within [`WITHIN`] are a problem.
+/// So many unplanned restarts within `WITHIN` are a problem.
 pub const COUNT: usize = 3;
 /// A day, in milliseconds.
 const WITHIN: u64 = 24 * 3600 * 1000;

@@ -1,7 +1,7 @@
 //! The history of nodes and services, and the silences. The leader decides what to record, and writes it in batches.
 //!
 //! Older servers stop at an unknown kind of command or record. So the history travels as the field `History` of kinds that
-//! they know, and that have no effect without their other fields, see [`Carrier`]. Such a server forgets it, and after its
+//! they know, and that have no effect without their other fields, see `Carrier`. Such a server forgets it, and after its
 //! upgrade has the history from some later time on. That is safe because an [`Update`] does not depend on earlier ones.
 
 mod format_1;
