@@ -78,8 +78,10 @@ impl BoardKeys {
         valid(&index).or_else(|| {
             if index.stamp.replace(state.acl_stamp()) != Some(state.acl_stamp()) {
                 let known: HashMap<String, KeyId> = index.secrets.drain().map(|(id, secret)| (secret, id)).collect();
-                let tokens = state.acl().tokens();
-                let secrets = tokens.filter(|token| token.auth_method.is_empty() || has_role(state.acl(), token));
+                let (keys, others): (Vec<_>, Vec<_>) =
+                    state.acl().tokens().partition(|token| has_role(state.acl(), token));
+                // Secrets that differ only in their case have one ID. The last one stays, and that must be the key.
+                let secrets = others.into_iter().filter(|token| token.auth_method.is_empty()).chain(keys);
                 let id_of = |secret: &String| known.get(secret).copied().unwrap_or_else(|| Keys::of(secret).id());
                 index.secrets = secrets.map(|token| (id_of(&token.secret_id), token.secret_id.clone())).collect();
             }

@@ -288,6 +288,17 @@ async fn a_token_that_lacks_the_role_is_not_counted_as_lost() {
 }
 
 #[tokio::test]
+async fn a_token_without_the_role_hides_no_key_with_the_same_id() {
+    let site = Site::start().await;
+    for (key, twin) in [("FIRST", "first"), ("second", "SECOND")] {
+        site.set(key, true, None).await;
+        let twin = AclToken { accessor_id: format!("twin-of-{key}"), secret_id: twin.into(), ..<_>::default() };
+        site.server.propose_acls(AclChange { tokens: vec![twin], ..<_>::default() }).await.unwrap();
+        site.admitted(key).await;
+    }
+}
+
+#[tokio::test]
 async fn the_channel_is_off_unless_it_can_work() {
     let acl = json!({"enabled": true});
     for settings in [json!({"lictor": {}}), json!({"acl": {}}), json!({"primary_datacenter": "dc0", "acl": acl})] {
