@@ -63,7 +63,9 @@ pub async fn call(
 pub fn broken(request: &SnapshotRequest, why: impl Display) -> RpcError {
     RpcError::Broken(match request.op {
         SnapshotRequest::RESTORE => {
-            format!("{why}; it is unknown whether the archive was restored, so restore it again")
+            format!(
+                "{why}; it is unknown whether the archive was restored: look what is there before you restore again"
+            )
         }
         _ => why.to_string(),
     })
