@@ -210,6 +210,9 @@ impl Observations {
                 hosts.iter().filter(|host| tick.nodes[**host] != self.ticks[at.saturating_sub(1)].nodes[**host]);
             let is_certain = longest < 200 && calm_for > longest + UNKNOWN_BEFORE && changes.count() < 2;
             let is_calm_ahead = || self.ticks[at..].iter().take(300).all(|tick| !tick.is_disturbed);
+            // If a node recovers and then loses its healthy instance in the same tick, the service was up in between.
+            let earlier = &self.ticks[at.saturating_sub(1)].nodes;
+            is_lost &= !hosts.iter().any(|host| is_healthy(&earlier[*host]) && !is_down(&tick.nodes[*host]));
             let was = match before {
                 _ if nodes().any(|node| is_healthy(node) && !is_down(node)) => Was::Up,
                 _ if nodes().next().is_some()
