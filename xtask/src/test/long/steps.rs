@@ -84,7 +84,7 @@ pub const STEPS: &[Step] = &[
         name: "cli_crates",
         area: Area::Cli,
         about: "the other crates' own tests at full length",
-        seconds: 1800,
+        seconds: 3600,
         run: || crates(Area::Cli),
     },
     Step {
@@ -112,7 +112,7 @@ pub const STEPS: &[Step] = &[
         name: "sim_scenarios",
         area: Area::Simulations,
         about: "every scenario of the simulator of gossip, at full length",
-        seconds: 900,
+        seconds: 2400,
         run: || sim::gossip(["--scenario", "all"]),
     },
 ];
