@@ -70,7 +70,7 @@ impl Timers for Chip {
     fn ring(&self, _at: u64, wait: Option<u64>) {
         // The sum began with a round, so its low bits are the ticks of the current one.
         let round = critical_section::with(|cs| self.now(cs)) as u32 & WRAP;
-        // The middle of the next round leaves the interrupt 0.42 s to be late.
+        // Ring in the middle of the next round at the latest. No round is lost unless the interrupt is 0.42 s late.
         let latest = WRAP - round + WRAP / 2;
         CTL.write(0);
         ICR.write(TIMEOUT);

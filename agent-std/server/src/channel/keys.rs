@@ -60,7 +60,8 @@ impl Default for BoardKeys {
 struct Index {
     /// The [`State::acl_stamp`] for which it was built.
     stamp: Option<[u64; 4]>,
-    /// Also of tokens that are no keys now, except those of logins, which are many and come and go.
+    /// The secret for each key ID. Tokens without the role are included, so that they are not reported as lost,
+    /// unless they come from a login: those are many, and change often.
     secrets: HashMap<KeyId, String>,
 }
 
