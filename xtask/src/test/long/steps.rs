@@ -83,9 +83,16 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "cli_crates",
         area: Area::Cli,
-        about: "the other crates' own tests at full length",
-        seconds: 3600,
-        run: || crates(Area::Cli),
+        about: "the other crates' own tests, with new inputs for the property tests",
+        seconds: 300,
+        run: || crates_without(Area::Cli, &sim::SITE_TESTS),
+    },
+    Step {
+        name: "site_seeds",
+        area: Area::Cli,
+        about: "1,000 simulated sites, 300 receivers of alerts, and months of devices",
+        seconds: 1500,
+        run: sim::sites,
     },
     Step {
         name: "embedded_crate",
@@ -138,10 +145,18 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
 
 /// Runs the tests of the crates in `area`, with those that are otherwise ignored.
 fn crates(area: Area) -> Result<()> {
+    crates_without(area, &[])
+}
+
+/// As [`crates`], but without the tests whose names contain one of `left_out`, because other steps run them.
+fn crates_without(area: Area, left_out: &[&str]) -> Result<()> {
     let programs = build::build(&[area], &[], true)?;
     if programs.is_empty() {
         return Err(format!("cargo has built no tests for the area {}", area.name()).into());
     }
-    let run = |built: &build::Built| shell::step(&built.title, built.command()?.arg("--include-ignored"));
+    let run = |built: &build::Built| {
+        let skip = left_out.iter().flat_map(|name| ["--skip", name]);
+        shell::step(&built.title, built.command()?.arg("--include-ignored").args(skip))
+    };
     shell::all_of(programs.iter().map(run).collect())
 }
