@@ -200,6 +200,23 @@ pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Waits until no other task holds the lock `path`, and holds it until the result is dropped.
+///
+/// # Errors
+/// When the file or its folder cannot be created.
+pub fn lock_file(path: &Path) -> Result<File> {
+    let lock = || -> std::io::Result<File> {
+        std::fs::create_dir_all(path.parent().unwrap_or(path))?;
+        let file = File::create(path)?;
+        if file.try_lock().is_err() {
+            eprintln!("Waiting for another task, which holds {}", path.display());
+            file.lock()?;
+        }
+        Ok(file)
+    };
+    lock().map_err(|error| format!("cannot lock {}: {error}", path.display()).into())
+}
+
 /// A program that runs at the same time as the steps that follow.
 pub struct Background {
     title: &'static str,
@@ -286,6 +303,16 @@ mod tests {
         let run = |program| Background::start("a test of xtask", &mut Command::new(program)).unwrap().finish();
         assert!(run("true").is_ok());
         assert!(run("false").expect_err("false fails").to_string().contains("a test of xtask: exit status: 1"));
+    }
+
+    #[test]
+    fn a_file_is_locked_until_its_holder_is_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("new/lock");
+        let holder = lock_file(&path).unwrap();
+        assert!(File::open(&path).unwrap().try_lock().is_err());
+        drop(holder);
+        lock_file(&path).unwrap();
     }
 
     #[test]

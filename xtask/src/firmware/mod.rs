@@ -301,11 +301,7 @@ fn build(board: &Board, features: &str) -> Result<PathBuf> {
     let radio = if board.needs_radio { radio()? } else { None };
     let boot = board.boot.map(|features| boot_loader(board.target, features)).transpose()?;
 
-    let path = folder.join("lock");
-    let lock = fs::create_dir_all(&folder).and_then(|()| fs::File::create(&path));
-    let _until_copied = lock
-        .and_then(|file| file.lock().map(|()| file))
-        .map_err(|error| format!("cannot lock {}: {error}", path.display()))?;
+    let _until_copied = shell::lock_file(&folder.join("lock"))?;
     // The program only runs at the address for which it was linked.
     let has_second = boot.is_some() && [DEFAULT, FAULTY].contains(&features);
     let second = has_second.then(|| (elf.with_extension(SECOND), " for the second slot"));

@@ -205,11 +205,7 @@ fn build(processor: &Processor, (name, features): (&str, &str), files: &Path) ->
     let Processor { target, tools: (prefix, package), .. } = processor;
     packages::ensure(&[*package])?;
     // All variants pass through one file, so a second task must not build another one in between.
-    let lock = root().join(FOLDER).join("lock");
-    let locked = fs::create_dir_all(root().join(FOLDER)).and_then(|()| fs::File::create(&lock));
-    let _locked = locked
-        .and_then(|file| file.lock().map(|()| file))
-        .map_err(|error| format!("cannot lock {}: {error}", lock.display()))?;
+    let _locked = shell::lock_file(&root().join(FOLDER).join("lock"))?;
     let size_flags = if target == SMALLEST { Toolchain::find(target)?.link_for_size() } else { Vec::new() };
     let mut compile = cargo("rustc", target, features)?;
     step(&format!("lib{name}.a for {}", processor.name), compile.arg("--").args(&size_flags))?;

@@ -179,6 +179,8 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     }
     packages::ensure(&TOOLS)?;
     let folder = root().join(STAGING);
+    // A second run would delete the files of this one, or publish them half written.
+    let _only_run = shell::lock_file(&folder.with_extension("lock"))?;
     new_folder(&folder)?;
     if only_firmware {
         firmware::pack(&boards, &version, &folder)?;
