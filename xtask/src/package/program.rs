@@ -101,12 +101,18 @@ fn prepare(program: Program, processor: Processor) -> Result<Build> {
     };
     let mut build = cargo(&["build", "--locked", "--package", package, "--bin", file, "--target", target]);
     build.args(["--profile", profile]).env_remove("RUSTFLAGS");
+    let installed = toolchain::add_target(target);
     let mut folder = root().join("target");
+    if installed.is_err() && program != Program::Client {
+        // `RUSTC_BOOTSTRAP` changes the macros that all processors of a profile share. In one folder, this build and the
+        // others would compile everything again in turns.
+        folder.push("std-from-source");
+    }
     if program == Program::Decoder {
         // Cargo locks the folder for a whole build.
         folder.push(DECODER);
-        build.arg("--target-dir").arg(&folder);
     }
+    build.arg("--target-dir").arg(&folder);
     let name = target.replace('-', "_");
     // `ring` and `mimalloc` are in C. They call nothing that differs between C libraries, unless the compiler adds its
     // own checks, as Ubuntu's does, or uses C23, for which glibc has functions of its own.
@@ -114,7 +120,6 @@ fn prepare(program: Program, processor: Processor) -> Result<Build> {
     build.env(format!("CARGO_TARGET_{}_LINKER", name.to_uppercase()), format!("{gcc}-gcc"));
 
     let mut options = Vec::new();
-    let installed = toolchain::add_target(target);
     if installed.is_err() || program == Program::Client {
         // The standard library is built from source, like that of the boards.
         if !toolchain::has_source() {
