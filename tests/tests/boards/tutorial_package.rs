@@ -1,6 +1,6 @@
 //! Follows the first two pages of the manual with the Debian packages that users install.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use agent_tests::xtask;
 
@@ -13,10 +13,20 @@ fn pack(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
+/// Unpacking the archive of the firmware must touch neither the current folder, nor the checksums of the release in it.
+fn check_archive(folder: &str) {
+    let name = format!("lictor-{}-firmware", env!("CARGO_PKG_VERSION"));
+    let listed = Command::new("tar").arg("-tzf").arg(format!("{folder}/{name}.tar.gz")).output().unwrap();
+    let entries = String::from_utf8(listed.stdout).unwrap();
+    assert!(entries.contains(&format!("{name}/copyright")), "{entries}");
+    assert!(entries.lines().all(|entry| entry.starts_with(&format!("{name}/"))), "{entries}");
+}
+
 #[test]
 fn the_first_page_works_with_the_packages() {
     pack(&[]);
     let folder = pack(&["--firmware", "mps2-an386"]);
+    check_archive(&folder);
     // Each machine has its own layer over /usr, and an empty list of packages.
     let install = format!(
         "set -e; mkdir -p /run/layer/upper /run/layer/work /var/lib/dpkg

@@ -24,9 +24,13 @@ pub fn pack(boards: &[String], version: &str, folder: &Path) -> Result<()> {
     write(&documents.join("licences-of-dependencies"), &texts)?;
     gzip(&documents.join("licences-of-dependencies"))?;
 
-    let archive = folder.join(format!("lictor-{version}-firmware.tar"));
-    shell::step_quietly("archive of the firmware", tar(&archive, &files.join(PLACE)).arg("."))?;
-    shell::step_quietly("its licences", tar(&archive, &documents).arg("./licences-of-dependencies.gz"))?;
+    let name = format!("lictor-{version}-firmware");
+    let archive = folder.join(format!("{name}.tar"));
+    // The entry `./` would give its owner and mode to the folder in which root unpacks the archive.
+    let in_own_folder = format!("--transform=s,^\\.,{name},");
+    shell::step_quietly("archive of the firmware", tar(&archive, &files.join(PLACE)).args([&in_own_folder, "."]))?;
+    let texts = [&in_own_folder, "./copyright", "./licences-of-dependencies.gz"];
+    shell::step_quietly("its licences", tar(&archive, &documents).args(texts))?;
     gzip(&archive)?;
     deb::build(&files, "control-firmware", ("lictor-firmware", version, "all"), folder)?;
     remove_folder(&files)
