@@ -22,7 +22,6 @@ pub fn write_package(processor: Processor, files: &Path, version: &str, folder: 
         new_folder(&files.join(settings))?;
     }
     let texts = files.join("usr/share/doc/lictor");
-    copy(&root().join("packaging/deb/copyright"), &texts)?;
     copy(&root().join("CHANGELOG.md"), &texts)?;
     gzip(&texts.join("CHANGELOG.md"))?;
     fs::rename(texts.join("CHANGELOG.md.gz"), texts.join("changelog.gz"))

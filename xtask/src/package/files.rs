@@ -14,6 +14,11 @@ use crate::shell::{self, Result, root, step_quietly};
 /// of it.
 pub const UNITS: &str = "lib/systemd/system";
 
+/// The folder with [`LICENCES`].
+pub const DOCUMENTS: &str = "usr/share/doc/lictor";
+/// The files that every copy of the program must come with.
+pub const LICENCES: [&str; 2] = ["copyright", "licences-of-dependencies.gz"];
+
 /// The shells, and where each looks for completions.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/lictor"),
@@ -37,7 +42,8 @@ impl Common {
             let script = script.ok_or_else(|| format!("`{} completion {shell}` failed", program.display()))?;
             write(&files.join(path), &(script + "\n"))?;
         }
-        let licences = files.join("usr/share/doc/lictor/licences-of-dependencies");
+        copy(&root().join("packaging/deb/copyright"), &files.join(DOCUMENTS))?;
+        let licences = files.join(DOCUMENTS).join("licences-of-dependencies");
         let target = PROCESSORS[0].target;
         let (own, decoder) =
             (licences::texts(target)?, licences::texts_of(&root().join("Cargo.toml"), "agent-log", target)?);

@@ -1,11 +1,15 @@
-//! Container images: one archive with the program alone, in the format of the Open Container Initiative (OCI). `podman
-//! load` and `docker load` read it.
+//! Container images: one archive with the program and its licences, in the format of the Open Container Initiative
+//! (OCI). `podman load` and `docker load` read it.
 
 use std::{fs, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
-use super::{Processor, gzip, new_folder, tar, write};
+use super::{
+    Processor,
+    files::{DOCUMENTS, LICENCES},
+    gzip, new_folder, tar, write,
+};
 use crate::shell::{self, Result, step_quietly};
 
 /// The user of the program. Its data belongs to it.
@@ -24,6 +28,9 @@ pub fn write_image(processor: Processor, files: &Path, to: &Path, work: &Path) -
     let program = root.join("usr/bin");
     new_folder(&program)?;
     super::copy(&files.join("usr/bin/lictor"), &program)?;
+    for name in LICENCES {
+        super::copy(&files.join(DOCUMENTS).join(name), &root.join(DOCUMENTS))?;
+    }
     let layer = work.join("layer.tar");
     step_quietly("layer", tar(&layer, &root).args(["etc", "usr"]))?;
     let mut own = tar(&layer, &root);

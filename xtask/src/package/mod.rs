@@ -260,7 +260,7 @@ fn pack(processor: Processor, program: &Path, common: &files::Common, version: &
     let names = format!("--transform=s,^\\(usr/\\?\\)\\?,{name}/,");
     shell::step_quietly("archive", tar(&archive, &files).args([&names, "usr", "lib"]))?;
     thread::scope(|scope| {
-        // Its compression takes longer than both others. It adds to `files`, of which the image only reads the program.
+        // Its compression takes longer than both others. It adds to `files`, of which the image only reads older ones.
         let debian = scope.spawn(|| deb::write_package(processor, &files, version, folder));
         gzip(&archive)?;
         image::write_image(processor, &files, &folder.join(format!("{name}.oci.tar")), &work)?;
@@ -269,13 +269,17 @@ fn pack(processor: Processor, program: &Path, common: &files::Common, version: &
     remove_folder(&work)
 }
 
-/// Writes an archive that only has the client for small machines.
+/// Writes an archive that only has the client for small machines, and its licences.
 fn pack_client(processor: Processor, version: &str, folder: &Path) -> Result<()> {
     let work = folder.join("work");
     copy(&program::build(Program::Client, processor)?, &work)?;
     files::strip(&work.join("lictor"), processor)?;
+    let own = fs::read_to_string(root().join("LICENSE-MIT")).map_err(|error| format!("LICENSE-MIT: {error}"))?;
+    let texts = work.join("lictor-licences");
+    write(&texts, &format!("{own}\n{}", licences::texts(PROCESSORS[0].target)?))?;
+    gzip(&texts)?;
     let archive = folder.join(format!("lictor-client-{version}-linux-{}.tar", processor.debian));
-    shell::step_quietly("archive of the client", tar(&archive, &work).arg("lictor"))?;
+    shell::step_quietly("archive of the client", tar(&archive, &work).args(["lictor", "lictor-licences.gz"]))?;
     gzip(&archive)?;
     remove_folder(&work)
 }
