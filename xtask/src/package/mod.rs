@@ -333,7 +333,7 @@ fn list_dependencies(folder: &Path, version: &str) -> Result<()> {
     const NAME: &str = "lictor-dependencies";
     if shell::output(&mut cargo(&["cyclonedx", "--version"])).is_none() {
         // It only reads some files, so an optimised build takes longer than it ever saves.
-        step("cargo-cyclonedx, once", &mut cargo(&["install", "--locked", "--debug", "cargo-cyclonedx"]))?;
+        step("cargo-cyclonedx, once", &mut cargo(&["install", "--locked", "--debug", "cargo-cyclonedx@0.5.10"]))?;
     }
     let mut list = cargo(&["cyclonedx", "--manifest-path", "agent-std/Cargo.toml", "--format", "json"]);
     list.args(["--spec-version", "1.5", "--target", PROCESSORS[0].target, "--override-filename", NAME]);
