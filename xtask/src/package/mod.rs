@@ -260,7 +260,7 @@ fn pack(processor: Processor, program: &Path, common: &files::Common, version: &
     let names = format!("--transform=s,^\\(usr/\\?\\)\\?,{name}/,");
     shell::step_quietly("archive", tar(&archive, &files).args([&names, "usr", "lib"]))?;
     thread::scope(|scope| {
-        // Its compression takes longer than both others. It adds to `files`, of which the image only reads older ones.
+        // Its compression takes longer than both others. It only adds files to `files` that the image does not read.
         let debian = scope.spawn(|| deb::write_package(processor, &files, version, folder));
         gzip(&archive)?;
         image::write_image(processor, &files, &folder.join(format!("{name}.oci.tar")), &work)?;

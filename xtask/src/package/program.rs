@@ -104,8 +104,8 @@ fn prepare(program: Program, processor: Processor) -> Result<Build> {
     let installed = toolchain::add_target(target);
     let mut folder = root().join("target");
     if installed.is_err() && program != Program::Client {
-        // `RUSTC_BOOTSTRAP` changes the macros that all processors of a profile share. In one folder, this build and the
-        // others would compile everything again in turns.
+        // `RUSTC_BOOTSTRAP` rebuilds the procedural macros, which all targets in a folder share. So this build and those
+        // for other targets would keep invalidating each other.
         folder.push("std-from-source");
     }
     if program == Program::Decoder {
