@@ -42,7 +42,11 @@ fn tree(product: Product) -> Command {
 fn with_children(command: Command, path: &str) -> Command {
     let children =
         commands().iter().filter(|child| child.path.rsplit_once(' ').map_or("", |(parent, _)| parent) == path);
-    children.fold(command, |command, child| command.subcommand(with_children(child.command(), child.path)))
+    children.fold(command, |command, child| {
+        // The usage line names the arguments. Among the options, they would be an empty entry.
+        let own = child.command().mut_args(|arg| if arg.is_positional() { arg.hide(true) } else { arg });
+        command.subcommand(with_children(own, child.path))
+    })
 }
 
 fn completion(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -212,6 +216,8 @@ mod tests {
         let deep = directory.join("lictor-operator-raft-recover.1").exists();
         std::fs::remove_dir_all(&directory).unwrap();
         assert_eq!(ran.code, 0, "{}", ran.err);
-        assert!(page.unwrap().contains("detailed") && deep);
+        let page = page.unwrap();
+        assert!(page.contains("detailed") && deep);
+        assert!(!page.contains("args"), "{page}");
     }
 }
