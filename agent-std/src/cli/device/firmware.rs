@@ -26,6 +26,11 @@ const PICO_W_ADVICE: &str = ". Its radio needs files that are not free: boards/p
 /// The directory of the package `lictor-firmware`, below a prefix.
 const PACKAGED: &str = "share/lictor/firmware";
 
+/// Says how to install the prebuilt firmware, so that [`packaged`] finds it.
+pub fn how_to_install() -> String {
+    format!("install the package lictor-firmware, or the files of the firmware archive in /usr/local/{PACKAGED}")
+}
+
 /// Returns the directory of the package, if it is installed: beside this program, or in the usual places.
 pub fn packaged() -> Option<PathBuf> {
     let own = std::env::current_exe().ok().and_then(|program| Some(program.parent()?.parent()?.to_owned()));
@@ -40,10 +45,12 @@ pub fn packaged() -> Option<PathBuf> {
 /// There is no firmware; the text says what to give.
 pub fn find(given: Option<&str>, board: Option<&str>) -> Result<PathBuf, String> {
     let here = || Path::new(SUMS).is_file().then(|| PathBuf::from("."));
-    let given = given.map(PathBuf::from).or_else(here).or_else(packaged).ok_or(
-        "Missing FIRMWARE argument: an ELF file, or a directory with prebuilt firmware. Or install the package \
-         lictor-firmware",
-    )?;
+    let given = given.map(PathBuf::from).or_else(here).or_else(packaged).ok_or_else(|| {
+        format!(
+            "Missing FIRMWARE argument: an ELF file, or a directory with prebuilt firmware. Or {}",
+            how_to_install()
+        )
+    })?;
     if !given.is_dir() {
         return Ok(given);
     }

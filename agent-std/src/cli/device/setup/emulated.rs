@@ -134,6 +134,14 @@ impl Emulator {
     /// A file is missing, or QEMU is.
     pub fn start(&self, image: &Path) -> Result<(), String> {
         let record = self.record()?;
+        if record.firmware.try_exists().is_ok_and(|exists| !exists) {
+            return Err(format!(
+                "The board's firmware {} no longer exists. If it has moved, pass -keep-token -board={}, and -firmware \
+                 unless it is installed",
+                record.firmware.display(),
+                record.board
+            ));
+        }
         let (machine, places) = record.describe()?;
         let firmware = record.firmware.display().to_string();
         let emulated = Emulated { machine, firmware: &firmware, flash: Path::new(FLASH), places };

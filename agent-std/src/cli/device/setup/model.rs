@@ -53,9 +53,10 @@ impl Model {
             flags::refuse(matches, &["firmware"], why)?;
             return Ok(Model { board: board_name, tool, chip, firmware: None });
         }
-        let given = flags::value(matches, "firmware").map(PathBuf::from).or_else(firmware::packaged).ok_or(
-            "There is no firmware on this machine. Install the package lictor-firmware, or pass -firmware=PATH",
-        )?;
+        let given =
+            flags::value(matches, "firmware").map(PathBuf::from).or_else(firmware::packaged).ok_or_else(|| {
+                format!("There is no firmware on this machine. Pass -firmware=PATH, or {}", firmware::how_to_install())
+            })?;
         let path = firmware::find(Some(&given.display().to_string()), board)?;
         firmware::read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
         let firmware = Some(std::path::absolute(&path).unwrap_or(path));
