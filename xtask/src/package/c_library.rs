@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use super::{copy, gzip, licences, new_folder, remove_folder, tar, write};
+use super::{c_manual, copy, gzip, licences, new_folder, remove_folder, tar, write};
 use crate::{
     packages::{self, Package},
     shell::{self, Result, root, step, step_quietly},
@@ -17,15 +17,6 @@ use crate::{
 const CRATE: &str = "agent-embedded/c";
 /// The folder with everything that is built here.
 const FOLDER: &str = "target/c";
-/// The pages of the manual in the archive, and their names there. They link to each other.
-const PAGES: [(&str, &str); 6] = [
-    ("docs/c-library.md", "README.md"),
-    ("docs/esp-idf.md", "esp-idf.md"),
-    ("docs/esphome.md", "esphome.md"),
-    ("docs/pico-sdk.md", "pico-sdk.md"),
-    ("docs/reference/c-library.md", "reference/c-library.md"),
-    ("docs/reference/sdks.md", "reference/sdks.md"),
-];
 /// The component for ESP-IDF in the archive. Projects copy it, so it has its own headers, port and libraries.
 const COMPONENT: &str = "esp-idf/lictor";
 /// The processor of that component.
@@ -73,10 +64,7 @@ pub fn pack(version: &str, folder: &Path) -> Result<()> {
     for processor in &processors {
         VARIANTS.into_iter().try_for_each(|variant| build(processor, variant, &files))?;
     }
-    for (page, name) in PAGES {
-        let text = fs::read_to_string(root().join(page)).map_err(|error| format!("cannot read {page}: {error}"))?;
-        write(&files.join(name), &text)?;
-    }
+    c_manual::write_pages(&files)?;
     ["LICENSE-APACHE", "LICENSE-MIT"].iter().try_for_each(|file| copy(&root().join(file), &files))?;
     write(&files.join("THIRD-PARTY-LICENSES"), &licences::texts_of(&manifest(), "agent-c", &processors[0].target)?)?;
     let archive = folder.join(format!("{name}.tar"));

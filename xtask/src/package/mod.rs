@@ -3,6 +3,7 @@
 //! The files of all of them are the same. `files` collects them in a folder, as they lie on a machine.
 
 pub mod c_library;
+mod c_manual;
 mod deb;
 mod files;
 mod firmware;
