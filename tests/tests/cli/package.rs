@@ -95,8 +95,9 @@ impl Packages {
         fs::create_dir_all(&packages.0)?;
         fs::copy(&built, packages.debian())?;
         let processor = output(Command::new("dpkg").arg("--print-architecture"))?;
-        let image = format!("lictor-{}-linux-{}.oci.tar", env!("CARGO_PKG_VERSION"), processor.trim());
-        fs::copy(built.with_file_name(image), packages.image())?;
+        let name = format!("lictor-{}-linux-{}", env!("CARGO_PKG_VERSION"), processor.trim());
+        fs::copy(built.with_file_name(format!("{name}.oci.tar")), packages.image())?;
+        fs::copy(built.with_file_name(format!("{name}.tar.gz")), packages.archive())?;
         output(Command::new("dpkg-deb").arg("--extract").arg(&built).arg(packages.files()))?;
         Ok(packages)
     }
@@ -107,6 +108,10 @@ impl Packages {
 
     fn image(&self) -> PathBuf {
         self.0.join("lictor.oci.tar")
+    }
+
+    fn archive(&self) -> PathBuf {
+        self.0.join("lictor.tar.gz")
     }
 
     /// The content of the Debian package.
@@ -165,4 +170,21 @@ fn the_package_replaces_consul_and_each_leaves_the_others_files() {
     assert_eq!(system.has(ALL), [OURS, OUR_DATA, CONSULS]);
     system.run("apt-get remove -y lictor").unwrap();
     assert_eq!(system.has(ALL), [OURS, OUR_DATA, CONSULS]);
+}
+
+#[test]
+fn every_copy_of_the_program_has_its_licences() {
+    let (packages, folder) = (Packages::get(), tempfile::tempdir().unwrap());
+    // The largest file of an image is its layer.
+    let unpack = r#"mkdir archive image layer && tar -xf "$1" -C archive --strip-components=1 && tar -xf "$2" -C image &&
+        tar -xf "$(ls -S image/blobs/sha256/* | head -n 1)" -C layer"#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", unpack, "sh"]).args([packages.archive(), packages.image()]).current_dir(folder.path());
+    output(&mut shell).unwrap();
+    for prefix in [packages.files().join("usr"), folder.path().join("archive"), folder.path().join("layer/usr")] {
+        let documents = prefix.join("share/doc/lictor");
+        assert!(fs::read_to_string(documents.join("copyright")).unwrap().contains("MIT"), "{prefix:?}");
+        let others = output(Command::new("zcat").arg(documents.join("licences-of-dependencies.gz"))).unwrap();
+        assert!(others.contains("tokio") && others.contains("defmt"), "{prefix:?}");
+    }
 }
