@@ -1,6 +1,13 @@
 //! With the secrets of one board, nothing outside that board's node can be changed, except for what `SECURITY.md` lists.
 
-use std::{collections::BTreeMap, fs, net::IpAddr, process::Command, thread::sleep, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::IpAddr,
+    process::Command,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use agent_core::rand::Rng;
 use agent_embedded::provision::Settings;
@@ -493,4 +500,24 @@ fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+#[test]
+fn a_large_request_counts_as_many_calls() -> Result<()> {
+    let mut cluster = SecureCluster::create(1, &[], &json!({}))?;
+    cluster.enable_acls()?;
+    let (id, address) = ("55555555-5555-5555-5555-555555555555", cluster.network.address(24));
+    let token = Settings::decode(&cluster.provision(STOLEN, &[])?)?.token.to_owned();
+    let mut channel = Channel::open((cluster.network.address(1), cluster.network.ports.server).into(), &token)?;
+    channel.call(HEARTBEAT, &heartbeat(STOLEN, id, address, 900))??;
+    let check = json!({"CheckID": "door", "Status": "passing", "Notes": "x".repeat(15 << 10)});
+    let request =
+        json!({"Datacenter": "dc1", "Token": token, "Node": STOLEN, "ID": id, "Address": address, "Checks": [check]});
+    let start = Instant::now();
+    for _ in 0..4 {
+        channel.call("Catalog.Register", &request)??;
+    }
+    // They count as 64 calls. The first second's may come at once, and the others at 20 per second.
+    assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
+    cluster.shows_check(STOLEN, "door", "passing")
 }

@@ -40,6 +40,9 @@ use crate::{
 
 /// Maximum size of a board's request, in bytes. Its firmware has buffers of a few KiB.
 const MAX_REQUEST: usize = 16 << 10;
+/// For the rate limit of remote boards, a request counts as one call for each started part of so many bytes. The work for a
+/// request grows with its size, and all servers repeat that of a registration.
+const BYTES_PER_CALL: usize = 1 << 10;
 /// The msgpack value with which a board ends a held heartbeat.
 const NIL: [u8; 1] = [0xc0];
 
@@ -136,14 +139,24 @@ impl<'a> Connection<'a> {
         if let Some(caller) = self.rpc_caller {
             caller.wait_for_turn(self.server).await;
         }
-        if self.slot.is_some() {
-            self.keys.remote_calls.next(self.key).await;
-        }
+        self.wait_for_calls(1).await;
         let args = match self.exchange.value(MAX_REQUEST).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Some(Err(CallError::Fatal(error.to_string()))),
             args => args?.map(Ok),
         };
+        if let Some(Ok(args)) = &args {
+            self.wait_for_calls(args.len().div_ceil(BYTES_PER_CALL).saturating_sub(1)).await;
+        }
         Ok(args.map(|args| (head, args)))
+    }
+
+    /// Waits until a remote board has the right to `count` more calls. Others do not wait.
+    async fn wait_for_calls(&mut self, count: usize) {
+        if self.slot.is_some() {
+            for _ in 0..count {
+                self.keys.remote_calls.next(self.key).await;
+            }
+        }
     }
 
     async fn call(&mut self, method: &str, args: &[u8]) -> io::Result<Result<Reply, CallError>> {
