@@ -61,13 +61,24 @@ struct Observed {
     clients: Vec<Times>,
     /// The most anonymous memory of each server, in MiB. `None`: it has ended.
     peaks: Vec<Option<f64>>,
+    /// The Raft term at its end.
+    term: Option<u64>,
 }
 
-/// Measures the cluster without the board for half of `span`, and with it for `span`. Prints a table.
+/// The cluster before the board starts.
+struct Calm {
+    clients: Vec<Times>,
+    /// The anonymous memory of each server, in MiB.
+    memory: Vec<Option<f64>>,
+    term: Option<u64>,
+}
+
+/// Measures the cluster without the board for half of `span`, with its largest requests for `span`, and with small ones for
+/// half of it. Prints a table for each kind of request.
 ///
 /// # Errors
 ///
-/// When the cluster does not come up, a request fails without the board, or the board cannot register anything.
+/// When the cluster does not come up, a request fails without the board, the board cannot register anything, or a limit is missed.
 pub fn run(span: Duration) -> Result<()> {
     let port = Network::free(1)?.ports.server;
     let settings = json!({"log_level": "warn", "performance": {"raft_multiplier": 5}, "lictor": {"board_port": port}});
@@ -82,28 +93,44 @@ pub fn run(span: Duration) -> Result<()> {
     if let Some(error) = without.first_failure() {
         return Err(format!("a request has failed without the board: {error}").into());
     }
-    let (before, first_term) = (memory(&cluster), term(&cluster));
-    eprintln!("  {span:?} with the board");
+    let calm = Calm { clients: without.clients, memory: memory(&cluster), term: without.term };
+    let measure = |requests: &str, span: Duration| {
+        eprintln!("  {span:?} with the board's {requests}");
+        let with = observe(&cluster, span);
+        let is_met = print_table(&format!("one hostile board with {requests} for {span:?}"), &calm, &with);
+        println!("\n{}", board.summary(span));
+        if let Some(error) = with.first_failure() {
+            println!("A failed request: {error}\n");
+        }
+        is_met
+    };
     Board::start(&board);
-    let with = observe(&cluster, span);
-    let last_term = term(&cluster);
+    let large_are_met = measure("large requests", span);
+    board.send_small_requests();
+    let small_are_met = measure("small requests", span / 2);
     board.stop();
     wait::check(board.has_registered(), || "no registration of the board was accepted".to_owned())?;
+    wait::check(large_are_met && small_are_met, || "with the hostile board, a limit is missed".to_owned())
+}
 
-    let row = |what: &str, value: String, limit: f64, is_met: bool| {
+/// Returns whether all limits are met.
+fn print_table(title: &str, calm: &Calm, with: &Observed) -> bool {
+    let mut all_are_met = true;
+    let mut row = |what: &str, value: String, limit: f64, is_met: bool| {
         println!("| {what} | {value} | {limit} | {} |", if is_met { "yes" } else { "NO" });
+        all_are_met &= is_met;
     };
-    println!("| one hostile board for {span:?} | measured | limit | met |\n| --- | --- | --- | --- |");
-    for (number, (before, peak)) in (1..).zip(before.into_iter().zip(with.peaks.iter().copied())) {
-        let growth = before.zip(peak).map(|(before, peak)| peak - before);
+    println!("| {title} | measured | limit | met |\n| --- | --- | --- | --- |");
+    for (number, (before, peak)) in (1..).zip(calm.memory.iter().zip(&with.peaks)) {
+        let growth = before.zip(*peak).map(|(before, peak)| peak - before);
         let value = growth.map_or("it has ended".to_owned(), |growth| format!("{growth:.1}"));
         let is_met = growth.is_some_and(|growth| growth <= MAX_GROWTH);
         row(&format!("server-{number}: peak growth of anonymous memory (MiB)"), value, MAX_GROWTH, is_met);
     }
-    let elections = first_term.zip(last_term).map(|(first, last)| last - first);
+    let elections = calm.term.zip(with.term).map(|(first, last)| last - first);
     let value = elections.map_or("unknown: a server does not answer".to_owned(), |count| count.to_string());
     row("changes of leader (Raft terms)", value, 0.0, elections == Some(0));
-    for ((what, _), (without, with)) in CLIENTS.iter().zip(without.clients.iter().zip(&with.clients)) {
+    for ((what, _), (without, with)) in CLIENTS.iter().zip(calm.clients.iter().zip(&with.clients)) {
         let [before, after] = [without, with].map(Times::percentile_99);
         let value = format!("{:.2} ({after:.2} ms / {before:.2} ms)", after / before);
         row(&format!("{what}: 99th percentile, with / without"), value, MAX_SLOWDOWN, after <= before * MAX_SLOWDOWN);
@@ -111,11 +138,7 @@ pub fn run(span: Duration) -> Result<()> {
     let failures = with.clients.iter().map(|times| times.failures.len()).sum::<usize>();
     let requests = with.clients.iter().map(|times| times.all.len()).sum::<usize>();
     row(&format!("failed requests of other clients, of {requests}"), failures.to_string(), 0.0, failures == 0);
-    println!("\n{}", board.summary(span));
-    if let Some(error) = with.first_failure() {
-        println!("A failed request: {error}\n");
-    }
-    Ok(())
+    all_are_met
 }
 
 /// Returns the token of a new board.
@@ -171,7 +194,8 @@ fn observe(cluster: &SecureCluster, span: Duration) -> Observed {
                 *peak = peak.zip(now).map(|(peak, now)| peak.max(now));
             }
         }
-        Observed { clients: clients.map(|client| client.join().expect("a client does not panic")).into(), peaks }
+        let clients = clients.map(|client| client.join().expect("a client does not panic")).into();
+        Observed { clients, peaks, term: term(cluster) }
     })
 }
 

@@ -71,17 +71,18 @@ fn run() -> Result<()> {
     plan.boards = boards.unwrap_or(plan.boards);
     plan.hostile = seconds.map_or(plan.hostile, Duration::from_secs);
     let mut table = Table::default();
-    for (name, part) in PARTS {
+    let measured = PARTS.into_iter().try_for_each(|(name, part)| {
         // Heartbeats cannot be hurried, so a quick run has remote boards only on request.
         let is_usual = name != "remote" || plan.idle == Plan::FULL.idle;
         if wanted.is_empty() && is_usual || wanted.iter().any(|wanted| wanted == name) {
             eprintln!("measuring: {name}");
             part(&mut table, plan)?;
         }
-    }
-    // These two print tables of their own.
+        Ok(())
+    });
+    // These two print tables of their own. After an error, the table has the parts before it.
     if wanted.is_empty() || wanted.iter().any(|name| name != "remote" && name != "hostile") {
         println!("{table}");
     }
-    Ok(())
+    measured
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    mem::take,
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -50,6 +51,8 @@ pub struct Board {
     ports: Vec<SocketAddr>,
     token: String,
     is_over: AtomicBool,
+    /// Whether it only sends requests that count as a single call.
+    is_brief: AtomicBool,
     /// The registrations that make up its node.
     accepted: Mutex<Vec<Value>>,
     /// How many calls of each kind were answered, and how many were refused.
@@ -68,12 +71,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the arguments of a look-up of the board's service.
+fn look_up(tags: usize, limit: usize) -> Value {
+    let tags = Value::from_iter((0..tags).map(|tag| format!("{tag:x}")));
+    json!({"AllowStale": true, "Limit": limit, "Query": {"Service": {"Service": SERVICE, "Tags": tags}}})
+}
+
 impl Board {
     pub fn new(ports: Vec<SocketAddr>, token: String) -> Self {
         Board {
             ports,
             token,
             is_over: AtomicBool::default(),
+            is_brief: AtomicBool::default(),
             accepted: Mutex::default(),
             calls: Mutex::default(),
             largest: Mutex::default(),
@@ -99,6 +109,11 @@ impl Board {
         }
     }
 
+    /// From now on, it only sends small requests, of which the rate limit allows the most.
+    pub fn send_small_requests(&self) {
+        self.is_brief.store(true, Relaxed);
+    }
+
     /// Lets the threads end with their connections. Nobody waits for that, because one may still read a huge answer.
     pub fn stop(&self) {
         self.is_over.store(true, Relaxed);
@@ -108,9 +123,9 @@ impl Board {
         !lock(&self.accepted).is_empty()
     }
 
-    /// Says what the board has achieved.
+    /// Says what the board has achieved in the `span` since the last summary.
     pub fn summary(&self, span: Duration) -> String {
-        let (calls, accepted) = (lock(&self.calls), lock(&self.accepted));
+        let (calls, accepted) = (take(&mut *lock(&self.calls)), lock(&self.accepted));
         let rate = calls.values().flatten().sum::<usize>() as f64 / span.as_secs_f64();
         let kinds = calls.iter().map(|(kind, [answered, refused])| format!("{kind} {answered} and {refused}"));
         let instances = accepted.iter().filter(|request| request.get("Service").is_some()).count();
@@ -122,7 +137,7 @@ impl Board {
             Vec::from_iter(kinds).join("; "),
             items("/Service/Tags"),
             items("/Checks"),
-            lock(&self.largest),
+            take(&mut *lock(&self.largest)),
         )
     }
 
@@ -136,6 +151,7 @@ impl Board {
         self.heartbeat(channel, rng)?;
         loop {
             match &mut progress {
+                _ if self.is_brief.load(Relaxed) => self.disturb_briefly(channel, rng)?,
                 Some(progress) => self.grow(channel, rng, progress)?,
                 None => self.disturb(channel, rng)?,
             }
@@ -196,10 +212,6 @@ impl Board {
     /// Makes one expensive or forbidden call.
     fn disturb(&self, channel: &mut Channel, rng: &mut Rng) -> Result<()> {
         let own = json!({"Node": NAME, "AllowStale": rng.below(2) == 0});
-        let look_up = |tags: usize, limit: usize| {
-            let tags = Value::from_iter((0..tags).map(|tag| format!("{tag:x}")));
-            json!({"AllowStale": true, "Limit": limit, "Query": {"Service": {"Service": SERVICE, "Tags": tags}}})
-        };
         let with = |field: &str, value: Value| {
             let mut args = own.clone();
             args[field] = value;
@@ -219,6 +231,22 @@ impl Board {
                 Some(request) => ("changed registrations", "Catalog.Register", request),
                 None => ("reads of its checks", "Health.NodeChecks", own),
             },
+        };
+        self.call(channel, kind, method, args).map(drop)
+    }
+
+    /// Makes one small call that is accepted, and has a large answer or changes the large node.
+    fn disturb_briefly(&self, channel: &mut Channel, rng: &mut Rng) -> Result<()> {
+        let own = json!({"Node": NAME, "AllowStale": rng.below(2) == 0});
+        let (kind, method, args) = match rng.below(8) {
+            0 => return self.heartbeat(channel, rng),
+            1 => ("look-ups", "PreparedQuery.ExecuteRemote", look_up(1, 8)),
+            2 => ("reads of its checks", "Health.NodeChecks", own),
+            3 => ("reads of its services", "Catalog.NodeServiceList", own),
+            _ => {
+                let address = format!("127.0.0.{}", 1 + rng.below(9));
+                ("changes of its node", "Catalog.Register", json!({"Node": NAME, "ID": ID, "Address": address}))
+            }
         };
         self.call(channel, kind, method, args).map(drop)
     }
