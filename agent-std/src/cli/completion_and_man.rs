@@ -2,8 +2,12 @@
 //! usage texts. Shells can also ask the program itself, as they ask Consul's.
 
 use agent_base::product::Product;
-use clap::{ArgMatches, Command};
+use clap::{
+    ArgMatches, Command,
+    builder::{Resettable, StyledStr},
+};
 use clap_complete::Shell;
+use clap_mangen::Man;
 
 use super::{
     CommandKind, Spec, commands,
@@ -42,11 +46,7 @@ fn tree(product: Product) -> Command {
 fn with_children(command: Command, path: &str) -> Command {
     let children =
         commands().iter().filter(|child| child.path.rsplit_once(' ').map_or("", |(parent, _)| parent) == path);
-    children.fold(command, |command, child| {
-        // The usage line names the arguments. Among the options, they would be an empty entry.
-        let own = child.command().mut_args(|arg| if arg.is_positional() { arg.hide(true) } else { arg });
-        command.subcommand(with_children(own, child.path))
-    })
+    children.fold(command, |command, child| command.subcommand(with_children(child.command(), child.path)))
 }
 
 fn completion(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
@@ -148,10 +148,32 @@ fn candidates(product: Product, path: &[&str], begun: &str) -> Vec<String> {
 
 fn man(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let directory = single(&flags::values(matches, "args"), "Missing DIRECTORY argument")?;
+    let mut root = tree(context.product).disable_help_subcommand(true);
+    // This gives each command its full name.
+    root.build();
+    let footer = format!("{} {}", context.product.command(), context.product.version());
     std::fs::create_dir_all(&directory)
-        .and_then(|()| clap_mangen::generate_to(tree(context.product), &directory))
+        .and_then(|()| write_pages(&root, &footer, &directory))
         .map_err(|error| format!("Cannot write manual pages into {directory:?}: {error}"))?;
     Ok(())
+}
+
+/// Writes the page of `command`, and those of all commands below it.
+fn write_pages(command: &Command, footer: &str, directory: &str) -> std::io::Result<()> {
+    command.get_subcommands().try_for_each(|child| write_pages(child, footer, directory))?;
+    // The lines of a paragraph are joined, unless they are indented.
+    let about = command.get_long_about().map(|about| about.to_string().replace("\n$ ", "\n    $ "));
+    let page = command.clone().long_about(Resettable::from(about.map(StyledStr::from))).mut_args(|arg| {
+        if arg.is_positional() {
+            // The usage line names the arguments. Among the options, they would be an empty entry.
+            arg.hide(true)
+        } else {
+            // A switch takes `true` and `false` only after `=`.
+            let is_switch = arg.is_require_equals_set();
+            arg.hide_possible_values(is_switch)
+        }
+    });
+    Man::new(page).source(footer).generate_to(directory).map(drop)
 }
 
 #[cfg(test)]
@@ -213,11 +235,15 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("lictor-man-{}", std::process::id()));
         let ran = run_with(Product::Lictor, &["man", directory.to_str().unwrap()], &[], "");
         let page = std::fs::read_to_string(directory.join("lictor-members.1"));
+        let examples = std::fs::read_to_string(directory.join("lictor-device-setup.1"));
         let deep = directory.join("lictor-operator-raft-recover.1").exists();
         std::fs::remove_dir_all(&directory).unwrap();
         assert_eq!(ran.code, 0, "{}", ran.err);
         let page = page.unwrap();
         assert!(page.contains("detailed") && deep);
-        assert!(!page.contains("args"), "{page}");
+        assert!(!page.contains("args") && !page.contains("false"), "{page}");
+        assert!(page.contains("pretty"), "the values of other flags are listed: {page}");
+        assert!(page.contains(&format!("\"lictor {}\"", Product::Lictor.version())), "{page}");
+        assert!(examples.unwrap().matches("\n    $ lictor device setup").count() > 1);
     }
 }
