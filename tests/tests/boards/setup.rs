@@ -170,11 +170,14 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
 fn an_emulated_board_stays_the_same_when_its_firmware_moves() {
     on_a_machine(&[
         run("lictor setup && cp /usr/local/share/lictor/firmware/mps2-an386.elf $OWN/first.elf"),
-        run("lictor device setup -board=emulated -firmware=$OWN/first.elf oven && lictor device setup -stop oven"),
-        run("lictor catalog nodes | awk '/^oven/ { print $2 }' > id && test -s id && mv $OWN/first.elf $OWN/moved.elf"),
-        run("fails 'pass -keep-token -board=mps2-an386' lictor device setup oven"),
-        run("lictor device setup -keep-token -board=mps2-an386 -firmware=$OWN/moved.elf oven"),
-        run("lictor catalog nodes | grep \"^oven *$(cat id)\""),
+        run("lictor device setup -board=emulated -firmware=$OWN/first.elf -remote -node-meta=room:attic oven"),
+        run("lictor device setup -stop oven && mv $OWN/first.elf $OWN/moved.elf"),
+        run("cp $OWN/cluster/boards.d/oven/settings.img before.img"),
+        run("fails 'new place with -firmware' lictor device setup oven"),
+        run("fails 'Error in /etc/passwd' lictor device setup -firmware=/etc/passwd oven"),
+        run("lictor device setup -firmware=$OWN/moved.elf oven"),
+        run("cmp before.img $OWN/cluster/boards.d/oven/settings.img && ! lictor members | grep oven"),
+        run("lictor catalog nodes -node-meta=room:attic | grep oven"),
         run("lictor device setup -stop oven && lictor device setup oven"),
     ]);
 }

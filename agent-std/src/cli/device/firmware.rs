@@ -28,7 +28,9 @@ const PACKAGED: &str = "share/lictor/firmware";
 
 /// Says how to install the prebuilt firmware, so that [`packaged`] finds it.
 pub fn how_to_install() -> String {
-    format!("install the package lictor-firmware, or the files of the firmware archive in /usr/local/{PACKAGED}")
+    format!(
+        "install the package lictor-firmware, or all files of the firmware archive, with {SUMS}, directly in /usr/local/{PACKAGED}"
+    )
 }
 
 /// Returns the directory of the package, if it is installed: beside this program, or in the usual places.

@@ -76,6 +76,22 @@ impl Emulator {
         self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && Some(own.firmware) == model.firmware)
     }
 
+    /// Takes the firmware from `given`, a file or a directory, if the board's file no longer exists. Its settings and its
+    /// flash stay. Returns `false` if the file exists, or if `model` is another kind of board.
+    ///
+    /// # Errors
+    /// `given` has no firmware for this board, or the text names the file that cannot be written.
+    pub fn follow_firmware(&self, given: &str, model: Option<&Model>) -> Result<bool, String> {
+        let mut record = self.record()?;
+        if !record.has_lost_firmware() || model.is_some_and(|model| model.board.as_ref() != Some(&record.board)) {
+            return Ok(false);
+        }
+        let path = firmware::find(Some(given), Some(&record.board))?;
+        record.firmware = std::path::absolute(&path).unwrap_or(path);
+        record.describe()?;
+        self.save(&record).map(|()| true)
+    }
+
     /// Keeps other commands from choosing a port, until the result is dropped. They only hold it for a few requests.
     ///
     /// # Errors
@@ -125,7 +141,7 @@ impl Emulator {
         let (machine, places) = record.describe()?;
         let (firmware, flash) = (record.firmware.display().to_string(), self.folder.join(FLASH));
         Emulated { machine, firmware: &firmware, flash: &flash, places }.write(Some(&read(image)?), None)?;
-        folder::write(&self.record_path(), &serde_json::to_string_pretty(&record).map_err(|error| error.to_string())?)
+        self.save(&record)
     }
 
     /// Switches the board on. `image` has its settings.
@@ -134,12 +150,10 @@ impl Emulator {
     /// A file is missing, or QEMU is.
     pub fn start(&self, image: &Path) -> Result<(), String> {
         let record = self.record()?;
-        if record.firmware.try_exists().is_ok_and(|exists| !exists) {
+        if record.has_lost_firmware() {
+            let path = record.firmware.display();
             return Err(format!(
-                "The board's firmware {} no longer exists. If it has moved, pass -keep-token -board={}, and -firmware \
-                 unless it is installed",
-                record.firmware.display(),
-                record.board
+                "The board's firmware {path} no longer exists. Pass its new place with -firmware=PATH"
             ));
         }
         let (machine, places) = record.describe()?;
@@ -169,6 +183,10 @@ impl Emulator {
         self.folder.join("emulator.json")
     }
 
+    fn save(&self, record: &Record) -> Result<(), String> {
+        folder::write(&self.record_path(), &serde_json::to_string_pretty(record).map_err(|error| error.to_string())?)
+    }
+
     fn record(&self) -> Result<Record, String> {
         let name = self.record_path().display().to_string();
         serde_json::from_str(&credentials(&self.record_path(), &name)?)
@@ -177,6 +195,10 @@ impl Emulator {
 }
 
 impl Record {
+    fn has_lost_firmware(&self) -> bool {
+        self.firmware.try_exists().is_ok_and(|exists| !exists)
+    }
+
     fn describe(&self) -> Result<(&'static Machine, Places), String> {
         let Ok((Tool::Qemu(machine), _)) = flash::tool(Some(&self.board), None) else {
             return Err(format!("QEMU does not emulate the board {:?}", self.board));

@@ -150,6 +150,11 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         flags::refuse(matches, &SHARED, &why)?;
         flags::refuse(matches, &["chip", "partition", "address", "port", "wifi", "wifi-password-file"], &why)?;
         let emulator = Emulator::new(&job.cluster, name);
+        if let Some(given) = flags::value(matches, "firmware")
+            && emulator.follow_firmware(given, model.as_ref())?
+        {
+            continue;
+        }
         if model.as_ref().map_or(flags::is_given(matches, "firmware"), |model| !emulator.is(model)) {
             return Err(format!(
                 "{name} is an emulated board with other firmware. Choose another name, or pass -replace and -board"
