@@ -2,6 +2,7 @@
 //! grants no permissions (channel.md §4).
 
 mod calls;
+mod cost;
 mod heartbeat;
 mod keys;
 pub mod port;

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    Admitted, BoardKeys, LOG, heartbeat,
+    Admitted, BoardKeys, LOG, cost, heartbeat,
     keys::{self, KeyId},
     records::{CHUNK, Records},
     slots::Slot,
@@ -40,9 +40,6 @@ use crate::{
 
 /// Maximum size of a board's request, in bytes. Its firmware has buffers of a few KiB.
 const MAX_REQUEST: usize = 16 << 10;
-/// For the rate limit of remote boards, a request counts as one call for each started part of so many bytes. The work for a
-/// request grows with its size, and all servers repeat that of a registration.
-const BYTES_PER_CALL: usize = 1 << 10;
 /// The msgpack value with which a board ends a held heartbeat.
 const NIL: [u8; 1] = [0xc0];
 
@@ -135,7 +132,8 @@ impl<'a> Connection<'a> {
             head = self.exchange.value(MAX_REQUEST).await?;
         }
         let Some(head) = head.filter(|head| *head != NIL) else { return Ok(None) };
-        let head = msgpack::from_request(&head).map_err(io::Error::other)?;
+        let head_size = head.len();
+        let head: rpc_header::Request = msgpack::from_request(&head).map_err(io::Error::other)?;
         if let Some(caller) = self.rpc_caller {
             caller.wait_for_turn(self.server).await;
         }
@@ -145,9 +143,17 @@ impl<'a> Connection<'a> {
             args => args?.map(Ok),
         };
         if let Some(Ok(args)) = &args {
-            self.wait_for_calls(args.len().div_ceil(BYTES_PER_CALL).saturating_sub(1)).await;
+            let count = cost::in_calls(&head.service_method, head_size + args.len(), self.own_records());
+            self.wait_for_calls(count.saturating_sub(1)).await;
         }
         Ok(args.map(|args| (head, args)))
+    }
+
+    /// Returns the number of services and checks on the node of a remote board.
+    fn own_records(&self) -> usize {
+        let Some(last) = &self.last else { return 0 };
+        let state = self.server.store().state();
+        state.node(&last.heartbeat.node).map_or(0, |node| node.services.len() + node.checks.len())
     }
 
     /// Waits until a remote board has the right to `count` more calls. Others do not wait.
