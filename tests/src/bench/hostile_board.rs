@@ -1,4 +1,4 @@
-//! One remote board does its worst to three servers with TLS and ACLs, while other clients go on. Consul has nothing to compare.
+//! One remote board attacks three servers with TLS and ACLs, while other clients go on. Consul has nothing to compare.
 
 mod board;
 
@@ -21,7 +21,7 @@ use crate::{
     secure_cluster::SecureCluster,
     wait,
 };
-use board::Board;
+use board::{Attack, Board};
 
 /// The most that a server may grow, in MiB.
 const MAX_GROWTH: f64 = 50.0;
@@ -73,8 +73,8 @@ struct Calm {
     term: Option<u64>,
 }
 
-/// Measures the cluster without the board for half of `span`, with its largest requests for `span`, and with small ones for
-/// half of it. Prints a table for each kind of request.
+/// Measures the cluster without the board for half of `span`, with its largest requests for `span`, and with each other attack
+/// for a quarter of it. Prints a table for each attack.
 ///
 /// # Errors
 ///
@@ -105,12 +105,19 @@ pub fn run(span: Duration) -> Result<()> {
         is_met
     };
     Board::start(&board);
-    let large_are_met = measure("large requests", span);
-    board.send_small_requests();
-    let small_are_met = measure("small requests", span / 2);
-    board.stop();
+    let mut all_are_met = measure("large requests", span);
     wait::check(board.has_registered(), || "no registration of the board was accepted".to_owned())?;
-    wait::check(large_are_met && small_are_met, || "with the hostile board, a limit is missed".to_owned())
+    for (attack, name) in [
+        (Attack::Small, "small requests"),
+        // So few do not slow it down in the rate limit.
+        (Attack::Checks(board::MANY_CHECKS), "changes of few checks"),
+        (Attack::Checks(usize::MAX), "changes of the most checks"),
+    ] {
+        board.switch_to(attack)?;
+        all_are_met &= measure(name, span / 4);
+    }
+    board.stop();
+    wait::check(all_are_met, || "with the hostile board, a limit is missed".to_owned())
 }
 
 /// Returns whether all limits are met.

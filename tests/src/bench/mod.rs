@@ -59,7 +59,7 @@ pub struct Plan {
     pub members: u8,
     /// Number of remote boards.
     pub boards: usize,
-    /// How long a hostile board does its worst.
+    /// How long the main attack of a hostile board lasts.
     pub hostile: Duration,
 }
 

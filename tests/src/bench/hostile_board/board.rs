@@ -7,7 +7,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     thread::{self, sleep},
     time::Duration,
@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use crate::{
     Result,
     channel::{self, Channel, HEARTBEAT},
+    wait,
 };
 
 pub const NAME: &str = "pump";
@@ -30,6 +31,10 @@ const CHANNELS: usize = 4;
 const INTERVAL: usize = 900;
 /// Pause after a connection was refused.
 const RETRY: Duration = Duration::from_millis(50);
+/// The number of checks in a registration of about 1 KiB.
+pub const MANY_CHECKS: usize = 20;
+/// Maximum time in which the board replaces its node.
+const REBUILD_TIMEOUT: Duration = Duration::from_secs(120);
 /// It takes seconds for each long output of `a` and `b`.
 const FILTER: &str = r#"Output matches "(?:[ab]{1,100}a){60}[cd]""#;
 
@@ -47,12 +52,24 @@ enum Growth {
 /// Each way with the size that is tried first, which is more than a request can have.
 const GROWTHS: [(Growth, usize); 3] = [(Growth::Instance, 8192), (Growth::Output, 30_000), (Growth::Checks, 512)];
 
+/// What the board tries.
+#[derive(Clone, Copy)]
+pub enum Attack {
+    /// It grows its node, mostly with tags, and sends the largest requests.
+    Large,
+    /// It keeps that node, and only sends requests that count as a single call.
+    Small,
+    /// It replaces the node with one that has this many checks, or as many as are accepted, and changes their statuses.
+    Checks(usize),
+}
+
 pub struct Board {
     ports: Vec<SocketAddr>,
     token: String,
     is_over: AtomicBool,
-    /// Whether it only sends requests that count as a single call.
-    is_brief: AtomicBool,
+    attack: Mutex<Attack>,
+    /// The number of checks for [`Attack::Checks`]. It is 0 until all are registered.
+    checks: AtomicUsize,
     /// The registrations that make up its node.
     accepted: Mutex<Vec<Value>>,
     /// How many calls of each kind were answered, and how many were refused.
@@ -71,6 +88,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns a registration with this field, which leaves the node as it is.
+fn registration(field: &str, value: Value) -> Value {
+    json!({"Node": NAME, "ID": ID, "SkipNodeUpdate": true, field: value})
+}
+
+/// Returns a check for [`Attack::Checks`].
+fn small_check(id: usize, status: &str) -> Value {
+    json!({"CheckID": id.to_string(), "ServiceID": "s", "Status": status})
+}
+
 /// Returns the arguments of a look-up of the board's service.
 fn look_up(tags: usize, limit: usize) -> Value {
     let tags = Value::from_iter((0..tags).map(|tag| format!("{tag:x}")));
@@ -83,7 +110,8 @@ impl Board {
             ports,
             token,
             is_over: AtomicBool::default(),
-            is_brief: AtomicBool::default(),
+            attack: Mutex::new(Attack::Large),
+            checks: AtomicUsize::default(),
             accepted: Mutex::default(),
             calls: Mutex::default(),
             largest: Mutex::default(),
@@ -109,9 +137,16 @@ impl Board {
         }
     }
 
-    /// From now on, it only sends small requests, of which the rate limit allows the most.
-    pub fn send_small_requests(&self) {
-        self.is_brief.store(true, Relaxed);
+    /// Changes the attack, and waits until the node is ready for it.
+    pub fn switch_to(&self, attack: Attack) -> Result<()> {
+        *lock(&self.attack) = attack;
+        self.checks.store(0, Relaxed);
+        wait::until("the board's checks", REBUILD_TIMEOUT, || {
+            let is_ready = !matches!(attack, Attack::Checks(_)) || self.checks.load(Relaxed) > 0;
+            wait::check(is_ready, || "they are not registered".to_owned())
+        })?;
+        lock(&self.calls).clear();
+        Ok(())
     }
 
     /// Lets the threads end with their connections. Nobody waits for that, because one may still read a huge answer.
@@ -150,10 +185,16 @@ impl Board {
     ) -> Result<Infallible> {
         self.heartbeat(channel, rng)?;
         loop {
-            match &mut progress {
-                _ if self.is_brief.load(Relaxed) => self.disturb_briefly(channel, rng)?,
-                Some(progress) => self.grow(channel, rng, progress)?,
-                None => self.disturb(channel, rng)?,
+            // In this order, the 0 after a switch is never seen with the attack before it.
+            let checks = self.checks.load(Relaxed);
+            let attack = *lock(&self.attack);
+            match (attack, &mut progress, checks) {
+                (Attack::Large, Some(progress), _) => self.grow(channel, rng, progress)?,
+                (Attack::Large, None, _) => self.disturb(channel, rng)?,
+                (Attack::Small, ..) => self.disturb_briefly(channel, rng)?,
+                (Attack::Checks(most), Some(_), 0) => self.fill_with_checks(channel, most)?,
+                (Attack::Checks(_), None, 0) => sleep(RETRY),
+                (Attack::Checks(_), _, checks) => self.change_checks(channel, rng, checks)?,
             }
         }
     }
@@ -249,6 +290,43 @@ impl Board {
             }
         };
         self.call(channel, kind, method, args).map(drop)
+    }
+
+    /// Removes all that it has registered, and then registers one instance with up to `most` checks.
+    fn fill_with_checks(&self, channel: &mut Channel, most: usize) -> Result<()> {
+        let before = take(&mut *lock(&self.accepted));
+        for request in &before {
+            // The checks of a service go with it.
+            let args = match request.get("Service") {
+                Some(service) => json!({"Node": NAME, "ServiceID": service["ID"]}),
+                None => json!({"Node": NAME, "CheckID": request["Checks"][0]["CheckID"]}),
+            };
+            self.call(channel, "removals", "Catalog.Deregister", args)?;
+        }
+        let mut request = registration("Service", json!({"ID": "s", "Service": SERVICE, "Port": 80}));
+        while self.call(channel, "new registrations", "Catalog.Register", request.clone())? {
+            let mut accepted = lock(&self.accepted);
+            let first = accepted.len() * MANY_CHECKS;
+            accepted.push(request);
+            if first >= most {
+                break;
+            }
+            request =
+                registration("Checks", (first..first + MANY_CHECKS).map(|id| small_check(id, "passing")).collect());
+        }
+        self.checks.store(lock(&self.accepted).len().saturating_sub(1) * MANY_CHECKS, Relaxed);
+        Ok(())
+    }
+
+    /// Mostly gives some of its `checks` random statuses.
+    fn change_checks(&self, channel: &mut Channel, rng: &mut Rng, checks: usize) -> Result<()> {
+        if rng.below(4) == 0 {
+            return self.disturb_briefly(channel, rng);
+        }
+        let (first, count) = (rng.below(checks), [1, 2, MANY_CHECKS][rng.below(3)]);
+        let change = |id| small_check(id % checks, ["passing", "warning", "critical"][rng.below(3)]);
+        let request = registration("Checks", (first..first + count).map(change).collect());
+        self.call(channel, "changes of checks", "Catalog.Register", request).map(drop)
     }
 
     /// Returns an accepted registration with other values of the same size, which all servers must store.
