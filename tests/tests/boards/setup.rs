@@ -145,7 +145,8 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         run("fails 'Choose one of: emulated, esp32-c3' lictor device setup -board=esp32 lost"),
         run("fails 'only for boards with Wi-Fi' lictor device setup -board=emulated -wifi=home lost"),
         run("fails 'has no effect on oven' lictor device setup -node-meta=room:attic oven"),
-        run("fails 'with other firmware' lictor device setup -firmware=/usr/local/share/lictor/firmware oven"),
+        run("cp /usr/local/share/lictor/firmware/mps2-an386.elf $OWN/other.elf"),
+        run("fails 'with other firmware' lictor device setup -firmware=$OWN/other.elf oven"),
         // Its token lacks the firmware's service.
         run("fails 'lost was not added' lictor device setup -board=emulated -service=other -timeout=3s lost"),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
@@ -175,7 +176,11 @@ fn an_emulated_board_stays_the_same_when_its_firmware_moves() {
         run("cp $OWN/cluster/boards.d/oven/settings.img before.img"),
         run("fails 'new place with -firmware' lictor device setup oven"),
         run("fails 'Error in /etc/passwd' lictor device setup -firmware=/etc/passwd oven"),
-        run("lictor device setup -firmware=$OWN/moved.elf oven"),
+        // A wrong choice can be corrected, and the right one repeated.
+        run("cp $OWN/moved.elf $OWN/wrong.elf && lictor device setup -firmware=$OWN/wrong.elf oven"),
+        run("fails 'use -stop first' lictor device setup -firmware=$OWN/moved.elf oven"),
+        run("lictor device setup -stop oven && lictor device setup -firmware=$OWN/moved.elf oven"),
+        run("rm $OWN/wrong.elf && lictor device setup -firmware=$OWN/moved.elf oven"),
         run("cmp before.img $OWN/cluster/boards.d/oven/settings.img && ! lictor members | grep oven"),
         run("lictor catalog nodes -node-meta=room:attic | grep oven"),
         run("lictor device setup -stop oven && lictor device setup oven"),

@@ -76,18 +76,22 @@ impl Emulator {
         self.record().is_ok_and(|own| Some(&own.board) == model.board.as_ref() && Some(own.firmware) == model.firmware)
     }
 
-    /// Takes the firmware from `given`, a file or a directory, if the board's file no longer exists. Its settings and its
-    /// flash stay. Returns `false` if the file exists, or if `model` is another kind of board.
+    /// Gives the board the firmware in `given`, a file or a directory. Its settings and its flash stay. Returns `false` if
+    /// it runs with other firmware, or if `model` is another kind of board.
     ///
     /// # Errors
     /// `given` has no firmware for this board, or the text names the file that cannot be written.
-    pub fn follow_firmware(&self, given: &str, model: Option<&Model>) -> Result<bool, String> {
+    pub fn set_firmware(&self, given: &str, model: Option<&Model>) -> Result<bool, String> {
         let mut record = self.record()?;
-        if !record.has_lost_firmware() || model.is_some_and(|model| model.board.as_ref() != Some(&record.board)) {
+        if model.is_some_and(|model| model.board.as_ref() != Some(&record.board)) {
             return Ok(false);
         }
         let path = firmware::find(Some(given), Some(&record.board))?;
-        record.firmware = std::path::absolute(&path).unwrap_or(path);
+        let path = std::path::absolute(&path).unwrap_or(path);
+        if self.is_running() {
+            return Ok(path == record.firmware);
+        }
+        record.firmware = path;
         record.describe()?;
         self.save(&record).map(|()| true)
     }
@@ -150,7 +154,7 @@ impl Emulator {
     /// A file is missing, or QEMU is.
     pub fn start(&self, image: &Path) -> Result<(), String> {
         let record = self.record()?;
-        if record.has_lost_firmware() {
+        if record.firmware.try_exists().is_ok_and(|exists| !exists) {
             let path = record.firmware.display();
             return Err(format!(
                 "The board's firmware {path} no longer exists. Pass its new place with -firmware=PATH"
@@ -195,10 +199,6 @@ impl Emulator {
 }
 
 impl Record {
-    fn has_lost_firmware(&self) -> bool {
-        self.firmware.try_exists().is_ok_and(|exists| !exists)
-    }
-
     fn describe(&self) -> Result<(&'static Machine, Places), String> {
         let Ok((Tool::Qemu(machine), _)) = flash::tool(Some(&self.board), None) else {
             return Err(format!("QEMU does not emulate the board {:?}", self.board));

@@ -151,13 +151,14 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         flags::refuse(matches, &["chip", "partition", "address", "port", "wifi", "wifi-password-file"], &why)?;
         let emulator = Emulator::new(&job.cluster, name);
         if let Some(given) = flags::value(matches, "firmware")
-            && emulator.follow_firmware(given, model.as_ref())?
+            && emulator.set_firmware(given, model.as_ref())?
         {
             continue;
         }
         if model.as_ref().map_or(flags::is_given(matches, "firmware"), |model| !emulator.is(model)) {
             return Err(format!(
-                "{name} is an emulated board with other firmware. Choose another name, or pass -replace and -board"
+                "{name} is an emulated board with other firmware. To change that, use -stop first, and then -firmware. For \
+                 another kind of board, choose another name, or pass -replace and -board"
             )
             .into());
         }
@@ -271,7 +272,8 @@ impl<'a> Job<'a> {
         if emulator.is_running() {
             waiter.accept_present_start();
         } else {
-            emulator.start(&folder::board(&self.cluster, name).join(IMAGE))?;
+            let image = folder::board(&self.cluster, name).join(IMAGE);
+            emulator.start(&image).map_err(|why| format!("Error starting {name}: {why}"))?;
         }
         let advice = format!("If its token was deleted, pass -replace -board={}.", model::EMULATED);
         let report = waiter.wait(context, Some(&emulator), &advice)?;
