@@ -2,7 +2,6 @@
 //! grants no permissions (channel.md §4).
 
 mod calls;
-mod cost;
 mod heartbeat;
 mod keys;
 pub mod port;

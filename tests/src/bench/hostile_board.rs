@@ -109,7 +109,6 @@ pub fn run(span: Duration) -> Result<()> {
     wait::check(board.has_registered(), || "no registration of the board was accepted".to_owned())?;
     for (attack, name) in [
         (Attack::Small, "small requests"),
-        // So few do not slow it down in the rate limit.
         (Attack::Checks(board::MANY_CHECKS), "changes of few checks"),
         (Attack::Checks(usize::MAX), "changes of the most checks"),
     ] {

@@ -503,27 +503,20 @@ fn a_client_is_renamed_and_moves_with_its_own_token() -> Result<()> {
 }
 
 #[test]
-fn a_large_request_or_node_counts_as_many_calls() -> Result<()> {
+fn a_large_request_counts_as_many_calls() -> Result<()> {
     let mut cluster = SecureCluster::create(1, &[], &json!({}))?;
     cluster.enable_acls()?;
     let (id, address) = ("55555555-5555-5555-5555-555555555555", cluster.network.address(24));
     let token = Settings::decode(&cluster.provision(STOLEN, &[])?)?.token.to_owned();
     let mut channel = Channel::open((cluster.network.address(1), cluster.network.ports.server).into(), &token)?;
     channel.call(HEARTBEAT, &heartbeat(STOLEN, id, address, 900))??;
-    // Each request counts as at least 16 calls. Those of the first second may come at once, and the others at 20 per second.
-    let mut has_to_wait = |method: &str, request: Value| {
-        let start = Instant::now();
-        for _ in 0..4 {
-            channel.call(method, &request)??;
-        }
-        wait::check(start.elapsed() >= Duration::from_secs(2), || format!("{method}: {:?}", start.elapsed()))
-    };
-    let check = json!({"CheckID": "door", "Status": "passing", "Notes": "x".repeat(4 << 10)});
+    let check = json!({"CheckID": "door", "Status": "passing", "Notes": "x".repeat(15 << 10)});
     let request = json!({"Token": token, "Node": STOLEN, "ID": id, "Address": address, "Checks": [check]});
-    has_to_wait("Catalog.Register", request)?;
-    cluster.shows_check(STOLEN, "door", "passing")?;
-
-    let checks: Value = (0..480).map(|id| json!({"CheckID": id.to_string(), "Status": "passing"})).collect();
-    register(&cluster, &json!({"Node": STOLEN, "SkipNodeUpdate": true, "Checks": checks}))?;
-    has_to_wait("Status.Ping", json!({}))
+    let start = Instant::now();
+    for _ in 0..5 {
+        channel.call("Catalog.Register", &request)??;
+    }
+    // They count as 75 calls. Those of the first second may come at once, and the others at 20 per second.
+    assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
+    cluster.shows_check(STOLEN, "door", "passing")
 }

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    Admitted, BoardKeys, LOG, cost, heartbeat,
+    Admitted, BoardKeys, LOG, heartbeat,
     keys::{self, KeyId},
     records::{CHUNK, Records},
     slots::Slot,
@@ -40,6 +40,9 @@ use crate::{
 
 /// Maximum size of a board's request, in bytes. Its firmware has buffers of a few KiB.
 const MAX_REQUEST: usize = 16 << 10;
+/// In the rate limit of remote boards, a request counts as one call for each full part of so many bytes, and at least as one.
+/// So those of firmware count once, and that must stay so: a board that waits reports its failed checks late.
+const BYTES_PER_CALL: usize = 1 << 10;
 /// The msgpack value with which a board ends a held heartbeat.
 const NIL: [u8; 1] = [0xc0];
 
@@ -143,17 +146,9 @@ impl<'a> Connection<'a> {
             args => args?.map(Ok),
         };
         if let Some(Ok(args)) = &args {
-            let count = cost::in_calls(&head.service_method, head_size + args.len(), self.own_records());
-            self.wait_for_calls(count.saturating_sub(1)).await;
+            self.wait_for_calls(further_calls(head_size + args.len())).await;
         }
         Ok(args.map(|args| (head, args)))
-    }
-
-    /// Returns the number of services and checks on the node of a remote board.
-    fn own_records(&self) -> usize {
-        let Some(last) = &self.last else { return 0 };
-        let state = self.server.store().state();
-        state.node(&last.heartbeat.node).map_or(0, |node| node.services.len() + node.checks.len())
     }
 
     /// Waits until a remote board has the right to `count` more calls. Others do not wait.
@@ -220,9 +215,25 @@ impl<'a> Connection<'a> {
     }
 }
 
+/// Returns how many calls a request of `size` bytes counts as, beyond its first.
+fn further_calls(size: usize) -> usize {
+    (size / BYTES_PER_CALL).saturating_sub(1)
+}
+
 async fn before<T>(deadline: Option<Instant>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match deadline {
         Some(deadline) => timeout_at(deadline, work).await?,
         None => work.await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requests_beyond_the_buffer_of_firmware_count_more_than_once() {
+        // That buffer has 1,280 bytes by default.
+        assert_eq!([0, 300, 1280, 2047, 2048, MAX_REQUEST].map(further_calls), [0, 0, 0, 0, 1, 15]);
     }
 }
