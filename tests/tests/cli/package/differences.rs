@@ -24,6 +24,12 @@ fn with_own_resolver(scenario: impl FnOnce(Subject<'_>) -> Result<()>) -> Result
     scenario(Subject { program: &Packages::get().program(), resolver: "" })
 }
 
+/// Waits for the packages first. Building them can take longer than a network lives.
+fn switch() -> Result<Switch> {
+    Packages::get();
+    Switch::new()
+}
+
 fn start_server(host: &Host) -> Result<Process> {
     let mut command = host.command(Packages::get().program());
     command.args(SERVER).arg("-data-dir=/opt/data");
@@ -70,7 +76,7 @@ fn the_allocator_takes_memory_in_small_steps() -> Result<()> {
 #[test]
 fn values_of_all_sizes_survive_an_abort() -> Result<()> {
     let lengths = Vec::from_iter((1..=200).chain((8..19).flat_map(|bits| [(1 << bits) - 1, (1 << bits) + 33])));
-    let switch = Switch::new()?;
+    let switch = switch()?;
     let host = switch.host(ADDRESS)?;
     let mut server = start_server(&host)?;
     let write = |some: &[usize]| {
@@ -101,7 +107,7 @@ fn values_of_all_sizes_survive_an_abort() -> Result<()> {
 /// Optimized code has other stack frames, and musl other defaults for stacks.
 #[test]
 fn deep_nesting_overflows_no_stack() -> Result<()> {
-    let switch = Switch::new()?;
+    let switch = switch()?;
     let host = switch.host(ADDRESS)?;
     let mut server = start_server(&host)?;
     host.inside(|| {
@@ -117,7 +123,7 @@ fn deep_nesting_overflows_no_stack() -> Result<()> {
 /// The image has no libraries, hosts, `resolv.conf`, users, machine ID, CA certificates, time zones or shell.
 #[test]
 fn the_container_works_without_files_or_names_what_it_lacks() -> Result<()> {
-    let switch = Switch::new()?;
+    let switch = switch()?;
     let host = switch.host(ADDRESS)?;
     fs::copy(Packages::get().image(), host.opt.join("image.tar"))?;
     // Every container runtime adds `/proc` and some devices.
