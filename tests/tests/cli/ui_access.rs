@@ -35,6 +35,8 @@ fn the_keyboard_is_enough() {
 
     // Open a page, then its search, its table, and the page of a row.
     browser.press("gn").unwrap();
+    // The overview counts the nodes, too.
+    browser.wait("return document.querySelector('h1').textContent === 'Nodes'").unwrap();
     browser.sees(&["3 nodes"]).unwrap();
     browser.press("/n").unwrap();
     browser.wait("return document.activeElement.type === 'search' && document.activeElement.value === 'n'").unwrap();
