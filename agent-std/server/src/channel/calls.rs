@@ -41,7 +41,7 @@ use crate::{
 /// Maximum size of a board's request, in bytes. Its firmware has buffers of a few KiB.
 const MAX_REQUEST: usize = 16 << 10;
 /// In the rate limit of remote boards, a request counts as one call for each full part of so many bytes, and at least as one.
-/// So those of firmware count once, and that must stay so: a board that waits reports its failed checks late.
+/// The requests of firmware must count only once, because a board that has to wait reports its failed checks late.
 const BYTES_PER_CALL: usize = 1 << 10;
 /// The msgpack value with which a board ends a held heartbeat.
 const NIL: [u8; 1] = [0xc0];
