@@ -75,22 +75,27 @@ impl Pool<'_> {
         self.leave != Leave::No
     }
 
+    /// Whether a leave waits until one of its messages has been gossiped.
+    pub(super) fn is_spreading_leave(&self) -> bool {
+        matches!(self.leave, Leave::Intent | Leave::Dead)
+    }
+
     /// Continues a leave. Our intent must spread before our dead message does, or other members would take us for
-    /// failed.
+    /// failed. That includes members that we take for dead, as we do for a moment after an outage of our own link.
     pub(super) fn on_leave_time(&mut self, now: Instant) {
-        let alone = self.is_alone();
+        let is_unheard = self.is_spreading_leave() && !self.has_audience(now);
         if self.leave == Leave::Intent
-            && (alone || self.leaving.1 <= now || !self.queue.contains(Queue::Intent, MemberId::SELF))
+            && (is_unheard || self.leaving.1 <= now || !self.queue.contains(Queue::Intent, MemberId::SELF))
         {
             self.say_gone(self.members.get(MemberId::SELF).incarnation);
             self.leave = Leave::Dead;
             self.leaving.1 = now + BROADCAST_TIMEOUT;
         }
         if self.leave == Leave::Dead
-            && (alone || self.leaving.1 <= now || !self.queue.contains(Queue::Member, MemberId::SELF))
+            && (is_unheard || self.leaving.1 <= now || !self.queue.contains(Queue::Member, MemberId::SELF))
         {
             self.leave = Leave::Telling;
-            self.leaving.1 = if alone { now } else { now + self.config.timing.leave_propagate };
+            self.leaving.1 = if self.is_alone() { now } else { now + self.config.timing.leave_propagate };
             let told = self.random_alive(true).or_else(|| self.random_alive(false));
             let address = told.map(|id| self.members.get(id).address());
             if !address.is_some_and(|address| self.dial_exchange(now, address, Role::Leave, false, None)) {

@@ -60,8 +60,8 @@ impl Timers {
 impl Pool<'_> {
     pub(super) fn periodic_deadline(&self, next: &mut Next) {
         // Dead members also get gossip, so that they can refute. But if all other members are dead, do not wake up five
-        // times a second for them. They get gossip when there is another reason to wake up.
-        if !self.is_alone() && !self.queue.is_empty() {
+        // times a second for them. They get gossip when there is another reason to wake up, and during a leave.
+        if (!self.is_alone() || self.is_spreading_leave()) && !self.queue.is_empty() {
             next.at(self.periodic.gossip, Reason::Gossip);
         }
         if !self.is_alone() && !self.is_leaving() {
@@ -181,9 +181,13 @@ impl Pool<'_> {
         self.config.timing.push_pull_interval.saturating_mul(factor.min(most).into())
     }
 
+    /// Whether any other member gets our gossip.
+    pub(super) fn has_audience(&self, now: Instant) -> bool {
+        (1..self.members.high()).any(|id| gets_gossip(now, &self.config.timing, self.members.get(MemberId(id))))
+    }
+
     fn gossip(&mut self, now: Instant) {
         let mut chosen = Vec::new();
-        let to_the_dead = self.config.timing.gossip_to_the_dead;
         // If tables are partial, most members do not pass on news about members that they do not know. Servers know all
         // members. So devices with a full table tell a server in each round, and servers tell each other.
         let count = self.config.timing.gossip_nodes;
@@ -191,12 +195,8 @@ impl Pool<'_> {
         if to_server {
             chosen.extend(self.next_server());
         }
-        let listens = |_: MemberId, slot: &MemberSlot| match slot.state {
-            State::Alive | State::Suspect => true,
-            State::Dead => now.saturating_since(slot.changed) <= to_the_dead,
-            State::Left | State::Free => false,
-        };
-        for member in self.choose(count, chosen, &listens) {
+        let timing = &self.config.timing;
+        for member in self.choose(count, chosen, &|_, slot| gets_gossip(now, timing, slot)) {
             self.send(Packet::Gossip { member });
         }
     }
@@ -286,6 +286,15 @@ fn parse_go_duration(text: &str) -> Option<Duration> {
         whole = true;
     }
     (total > 0 && number.is_none() && whole).then(|| Duration::from_secs(total.into()))
+}
+
+/// Whether a member gets gossip. One that was declared dead a short time ago does, because that may be wrong.
+fn gets_gossip(now: Instant, timing: &Timing, slot: &MemberSlot) -> bool {
+    match slot.state {
+        State::Alive | State::Suspect => true,
+        State::Dead => now.saturating_since(slot.changed) <= timing.gossip_to_the_dead,
+        State::Left | State::Free => false,
+    }
 }
 
 #[cfg(test)]

@@ -261,8 +261,6 @@ fn other_chip(model: &'static Model) -> Result<()> {
         refutes(&trio)?
     }
     trio.board.note_stack()?;
-    // Rumours about its failure are still on their way, and must not be taken for a result of its leave.
-    wait::holds("its recovery", Duration::from_secs(3), || trio.server.sees(&trio.name, Status::Alive))?;
     leaves_on_the_button(&trio)?;
     for (agent, other) in [(&trio.server, &trio.client), (&trio.client, &trio.server)] {
         let failure = format!("EventMemberFailed: {} ", other.name);

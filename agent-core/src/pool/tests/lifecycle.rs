@@ -77,6 +77,34 @@ fn a_member_that_leaves_is_left_not_failed() {
     assert!(!world.log.iter().any(|(_, what)| what.starts_with("Failed")), "{:?}", world.log);
 }
 
+/// After an outage of its own link, a member takes all others for dead until they have refuted that.
+#[test]
+fn a_member_that_leaves_while_it_takes_the_others_for_dead_is_left_not_failed() {
+    let mut world = joined(3, encrypted);
+    for node in ["node-0", "node-1"] {
+        let incarnation = world.pools[2].member(node).unwrap().incarnation;
+        world.pools[2].on_dead(world.now, &gossip::Claim { node, incarnation, from: "node-2" });
+    }
+    world.pools[2].leave(world.now).unwrap();
+    world.run(Duration::from_secs(10));
+    assert!(world.log.contains(&(2, "finished Ok".into())));
+    assert!((0..2).all(|at| world.statuses(at)["node-2"] == MemberStatus::Left));
+    assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
+}
+
+#[test]
+fn a_member_whose_peers_are_dead_finishes_its_leave_in_time() {
+    for (dead_for, leave_time) in [(15, 10), (120, 1)] {
+        let mut world = joined(2, |_, _| {});
+        world.up[0] = false;
+        world.run(Duration::from_secs(dead_for));
+        assert_eq!(world.statuses(1)["node-0"], MemberStatus::Failed);
+        world.pools[1].leave(world.now).unwrap();
+        world.run(Duration::from_secs(leave_time));
+        assert!(world.log.contains(&(1, "finished Ok".into())), "{dead_for} s: {:?}", world.log);
+    }
+}
+
 /// If the table is full, as on a board, a new member takes the slot of one that has just failed.
 #[test]
 fn the_failure_of_a_member_is_not_reported_about_its_successor() {
