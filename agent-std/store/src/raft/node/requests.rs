@@ -130,9 +130,12 @@ impl<S: StateMachine> Node<S> {
         // We do not compare with the last entry, because during constant writing some entries have not even been sent
         // yet.
         let decided = self.raw.raft.raft_log.committed;
-        self.raw.raft.prs().get(server.raft_id()).is_some_and(|at| {
-            at.recent_active && at.state == ProgressState::Replicate && at.matched + CAUGHT_UP_ENTRIES >= decided
-        })
+        let Some(progress) = self.raw.raft.prs().get(server.raft_id()) else { return false };
+        let is_close = progress.state == ProgressState::Replicate && progress.matched + CAUGHT_UP_ENTRIES >= decided;
+        // After a snapshot or a lost connection, the library only returns to `Replicate` with the next entry, and an idle
+        // cluster writes none.
+        let has_all = progress.matched == self.raw.raft.raft_log.last_index();
+        progress.recent_active && (is_close || has_all)
     }
 
     /// Ends a joint configuration, in which two majorities must agree, as soon as possible. Any leader does this, even

@@ -123,6 +123,27 @@ fn a_start_marks_the_last_frame_as_complete() {
 }
 
 #[test]
+fn a_server_with_all_entries_gets_its_vote_after_a_lost_connection_without_another_write() {
+    let mut node = open(&written(0)).expect("healthy");
+    process(&mut node).expect("healthy");
+    node.add_server(Server { suffrage: Suffrage::NonVoter, ..server(2) }, oneshot::channel().0);
+    process(&mut node).expect("healthy");
+    let status = node.status();
+    let mut confirmation = Message::default();
+    confirmation.set_msg_type(MessageType::MsgAppendResponse);
+    confirmation.from = server(2).raft_id();
+    confirmation.to = server(1).raft_id();
+    confirmation.term = status.term;
+    confirmation.index = status.last_log_index;
+    node.step(confirmation);
+    node.on_unreachable(server(2).raft_id());
+
+    node.replace_servers(Vec::new(), vec![server(2)], oneshot::channel().0);
+    process(&mut node).expect("healthy");
+    assert_eq!(node.servers().voters(), 2);
+}
+
+#[test]
 fn a_missing_file_is_noticed() {
     let disk = written(21);
     for name in disk.names() {
