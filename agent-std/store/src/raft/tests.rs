@@ -24,7 +24,9 @@ use super::{
 };
 
 /// Long enough for any election or transfer of these tests on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The default of `raft_multiplier`. With 1, a leader steps down if a busy machine holds its followers up for a second.
+const MULTIPLIER: u32 = 5;
 
 /// A map of names to values. `name=value` sets a value. The answer to every command is its index.
 #[derive(Default)]
@@ -91,7 +93,7 @@ impl Running {
     fn start_with(number: u64, disk: Arc<dyn Disk>, listener: TcpListener, adjust: impl FnOnce(&mut Config)) -> Self {
         let address = listener.local_addr().expect("bound");
         let server = server(number, address);
-        let mut config = Config::new(server.clone(), 1, number);
+        let mut config = Config::new(server.clone(), MULTIPLIER, number);
         config.answer_timeout = TIMEOUT;
         adjust(&mut config);
         let machine = Map::default();
@@ -163,8 +165,11 @@ async fn cluster(directory: &Path, count: u64) -> Vec<Running> {
         servers.push(Running::start(number, directory).await);
     }
     let members: Vec<Server> = servers.iter().map(|running| running.server.clone()).collect();
+    // Only one server begins a cluster, as in the agent. Each that does stands for election at once, and a later election
+    // would depose the first leader.
+    servers[0].raft.bootstrap(members).await.expect("bootstraps");
     for running in &servers {
-        running.raft.bootstrap(members.clone()).await.expect("bootstraps");
+        running.wait_for("is in the cluster", |status| status.leader.is_some() && status.applied_index > 1).await;
     }
     servers
 }
