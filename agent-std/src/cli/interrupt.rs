@@ -29,7 +29,7 @@ impl Interrupt {
             noted.store(true, Ordering::Relaxed);
             eprintln!("Cleaning up. Ctrl-C again ends this at once.");
             // The second one does not wait for a server or a tool that hangs.
-            runtime.block_on(signals.stop());
+            runtime.block_on(signals.ctrl_c());
             std::process::exit(1);
         });
         Ok(Interrupt(flag))

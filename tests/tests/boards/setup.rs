@@ -18,6 +18,22 @@ if printed=$("$@" 2>&1); then echo "it has succeeded: $printed"; exit 1; fi
 echo "$printed"; echo "$printed" | grep -qF -- "$text"
 END
 chmod 755 /opt/wrappers/fails"#;
+/// Adds the board `lost` in the background, with a token that lacks the firmware's service, so that the command keeps
+/// waiting. `$job` is its process, and `says TEXT` waits until it has printed the text.
+const START_TO_ADD: &str = r#"set -e
+says() { timeout 40 sh -c 'until grep -qsF "$0" said; do sleep 0.1; done' "$1" || { cat said; false; }; }
+rm -f said
+lictor device setup -board=emulated -service=other lost >said 2>&1 &
+job=$!
+says 'Waiting until lost has joined'"#;
+/// Sends SIGTERM twice, as `timeout` does. The server is paused, so that the second one arrives during the cleanup.
+const TERMINATE_TWICE: &str = r#"kill -STOP $(cat $OWN/server.pid)
+kill $job
+says 'Cleaning up'
+kill $job
+kill -CONT $(cat $OWN/server.pid)
+if wait $job; then echo 'it has succeeded'; exit 1; fi
+says 'lost was not added'"#;
 /// The directory of the user's files.
 const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
 /// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
@@ -150,9 +166,9 @@ fn boards_are_added_and_a_failure_leaves_nothing_behind() {
         // Its token lacks the firmware's service.
         run("fails 'lost was not added' lictor device setup -board=emulated -service=other -timeout=3s lost"),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
-        run("! timeout 2 lictor device setup -board=emulated -service=other lost"),
+        run(format!("{START_TO_ADD}\n{TERMINATE_TWICE}").leak()),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
-        run("! timeout -s KILL 2 lictor device setup -board=emulated -service=other lost"),
+        run(format!("{START_TO_ADD}\nkill -KILL $job\n! wait $job").leak()),
         run("lictor device setup -board=emulated lost && lictor device remove lost"),
         ShowsInstead("server-1", NOTHING_IS_LEFT, ""),
         run("lictor device setup -board=emulated -keep-token -node-meta=room=attic pump"),

@@ -74,7 +74,7 @@ pub fn run(agent: RemoteAgent, source: Source) -> Result<(), String> {
         let request = Request { method: Method::PUT, ..Request::get(target) };
         tokio::select! {
             answer = api.ask(&request) => answer.map(drop).map_err(|why| format!("{id} is not deregistered: {why}")),
-            () = signals.stop() => Err(format!("{id} may still be registered")),
+            () = signals.ctrl_c() => Err(format!("{id} may still be registered")),
         }
     });
     // Look-ups of host names cannot be cancelled.

@@ -78,6 +78,12 @@ impl Signals {
             }
         }
     }
+
+    /// Waits for Ctrl-C, with which a user cuts the cleanup after [`Signals::stop`] short. A second SIGTERM does not mean
+    /// that: `timeout` sends it to the command, and then to the command's process group.
+    pub async fn ctrl_c(&mut self) {
+        while self.next().await != Signal::INT {}
+    }
 }
 
 /// Whether this process ignores a signal. If the system does not say so, the signal counts as not ignored.

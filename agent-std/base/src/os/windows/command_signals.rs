@@ -43,6 +43,10 @@ impl Signals {
     pub async fn stop(&mut self) {
         self.next().await;
     }
+
+    pub async fn ctrl_c(&mut self) {
+        self.interrupt.recv().await;
+    }
 }
 
 pub fn stops(_: Stop) -> bool {
