@@ -23,7 +23,7 @@ pub fn run(table: &mut Table, rounds: usize) -> Result<()> {
     for round in 0..rounds {
         for turn in 0..SIDES.len() {
             let side = SIDES[(round + turn) % SIDES.len()];
-            // The harness normally shortens elections. Here they are measured, so they keep their default length.
+            // The other benchmarks shorten elections. Here they are measured, so they keep their default length.
             let mut servers = servers(side, SERVERS, &json!({ "performance": {} }))?;
             let others: Vec<Client> =
                 servers[1..].iter().map(|other| Client::with_limit(other.http.address(), REQUEST_TIMEOUT)).collect();

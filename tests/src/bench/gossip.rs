@@ -38,7 +38,7 @@ fn side_alone(table: &mut Table, side: Program, members: u8, span: Duration, rou
     let seed = [network.address(1).to_string()];
     let start = |host, seeds| {
         let role = if host == 1 { Role::Server(1) } else { Role::Client(1) };
-        Agent::start(network, host, side, role, &settings(seeds))
+        super::start_agent(network, host, side, role, &settings(seeds))
     };
     let mut agents = vec![start(1, &[])?];
     agents[0].ready()?;

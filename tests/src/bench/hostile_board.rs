@@ -81,7 +81,7 @@ struct Calm {
 /// When the cluster does not come up, a request fails without the board, the board cannot register anything, or a limit is missed.
 pub fn run(span: Duration) -> Result<()> {
     let port = Network::free(1)?.ports.server;
-    let settings = json!({"log_level": "warn", "performance": {"raft_multiplier": 5}, "lictor": {"board_port": port}});
+    let settings = json!({"log_level": "warn", "lictor": {"board_port": port}});
     let mut cluster = SecureCluster::create(3, &[], &settings)?;
     cluster.enable_acls()?;
     let ports = (1..=3).map(|host| SocketAddr::new(cluster.network.address(host), port)).collect();

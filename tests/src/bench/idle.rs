@@ -35,7 +35,7 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
         let mut agents = Vec::new();
         for host in 1..=4 {
             let role = if host < 4 { Role::Server(3) } else { Role::Client(3) };
-            agents.push(Agent::start(network, host, side, role, &json!({ "log_level": "warn" }))?);
+            agents.push(super::start_agent(network, host, side, role, &json!({ "log_level": "warn" }))?);
         }
         for agent in &mut agents {
             agent.ready()?;

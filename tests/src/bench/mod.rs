@@ -88,6 +88,16 @@ impl Plan {
     };
 }
 
+/// Starts an agent. Unless `settings` have a block `performance`, it gets the Raft timing that Consul recommends for
+/// production, on both sides.
+fn start_agent(network: Network, host: u8, side: Program, role: Role, settings: &Value) -> Result<Agent> {
+    let mut settings = settings.clone();
+    if settings["performance"].is_null() {
+        settings["performance"]["raft_multiplier"] = 1.into();
+    }
+    Agent::start(network, host, side, role, &settings)
+}
+
 /// Starts a cluster of `count` servers that log little. The leader is the first.
 ///
 /// # Errors
@@ -97,7 +107,7 @@ fn servers(side: Program, count: u8, settings: &Value) -> Result<Vec<Agent>> {
     let network = Network::free(count)?;
     let mut settings = settings.clone();
     settings["log_level"] = "warn".into();
-    let start = |host| Agent::start(network, host, side, Role::Server(count), &settings);
+    let start = |host| start_agent(network, host, side, Role::Server(count), &settings);
     let mut servers = (1..=count).map(start).collect::<Result<Vec<_>>>()?;
     servers.iter_mut().try_for_each(Agent::ready)?;
     let leader = servers[0].http.get("/v1/status/leader")?;

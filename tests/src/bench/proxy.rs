@@ -81,7 +81,7 @@ impl Pair {
         };
         let network = Network::free(3)?;
         let roles = [(2, Role::Client(1)), (3, Role::Client(1)), (1, Role::Server(1))];
-        let start = |(host, role)| Agent::start(network, host, program, role, &settings);
+        let start = |(host, role)| super::start_agent(network, host, program, role, &settings);
         let mut agents = roles.into_iter().map(start).collect::<Result<Vec<_>>>()?;
         agents.iter_mut().try_for_each(Agent::ready)?;
         let web = Service::start(&agents[0], proxy, Plan { name: "web", upstreams: &["db"], ..Plan::default() })?;

@@ -81,9 +81,9 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
 fn start(side: Program) -> Result<(Agent, Agent)> {
     let network = Network::free(2)?;
     let settings = json!({ "log_level": "warn" });
-    let mut server = Agent::start(network, 1, side, Role::Server(1), &settings)?;
+    let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
     server.ready()?;
-    let mut client = Agent::start(network, 2, side, Role::Client(1), &settings)?;
+    let mut client = super::start_agent(network, 2, side, Role::Client(1), &settings)?;
     client.ready()?;
     fill(&server)?;
     wait::until("DNS of the client", SETTLE_TIMEOUT, || {

@@ -61,7 +61,7 @@ struct Fleet {
 pub fn run(boards: usize, span: Duration) -> Result<()> {
     allow_many_connections()?;
     let port = Network::free(1)?.ports.server;
-    let settings = json!({"log_level": "warn", "performance": {"raft_multiplier": 5}, "lictor": {"board_port": port}});
+    let settings = json!({"log_level": "warn", "lictor": {"board_port": port}});
     let mut cluster = SecureCluster::create(3, &[], &settings)?;
     cluster.enable_acls()?;
     let [_, empty] = usage(&cluster)?;

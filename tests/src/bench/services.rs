@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{SIDES, load, measured, proc::Usage, table::Table};
 use crate::{
     Result,
-    cluster::{Agent, Role, SETTLE_TIMEOUT},
+    cluster::{Role, SETTLE_TIMEOUT},
     ports::Network,
     wait,
 };
@@ -21,9 +21,9 @@ pub fn run(table: &mut Table, nodes: usize) -> Result<()> {
     let count = nodes / 5;
     for side in SIDES {
         let (network, settings) = (Network::free(2)?, json!({ "log_level": "warn" }));
-        let mut server = Agent::start(network, 1, side, Role::Server(1), &settings)?;
+        let mut server = super::start_agent(network, 1, side, Role::Server(1), &settings)?;
         server.ready()?;
-        let mut client = Agent::start(network, 2, side, Role::Client(1), &settings)?;
+        let mut client = super::start_agent(network, 2, side, Role::Client(1), &settings)?;
         client.ready()?;
         wait::until("the client's health", SETTLE_TIMEOUT, || {
             server.shows_check(&client.name, "serfHealth", "passing")

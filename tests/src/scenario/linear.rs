@@ -145,6 +145,8 @@ impl Cluster {
                 // Take snapshots so often that some are sent to servers that were away.
                 "raft_snapshot_threshold": 200,
                 "raft_trailing_logs": 50,
+                // The pauses and partitions must outlast an election timeout.
+                "performance": { "raft_multiplier": 1 },
             });
             let own = Own { clock: Some(Clock::new()?), name: None };
             servers.push(Agent::start_by(own, network, host, kind, Role::Server(SERVERS), &settings)?);

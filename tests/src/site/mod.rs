@@ -97,8 +97,7 @@ impl Site {
     /// A command fails, or something stays unhealthy.
     pub fn start(seed: u64) -> Result<Self> {
         let receiver = Receiver::start()?;
-        // A busy machine must not cause an election.
-        let settings = json!({"connect": {"enabled": true}, "performance": {"raft_multiplier": 3}});
+        let settings = json!({"connect": {"enabled": true}});
         let mut cluster = SecureCluster::create(3, &[], &settings)?;
         cluster.enable_acls()?;
         let ip = cluster.network.address(4);

@@ -22,7 +22,7 @@ use crate::{
     wait,
 };
 
-/// A fresh cluster elects its leader in 1 to 3 s. The limit is higher, because the machine may also be compiling.
+/// A fresh cluster elects its leader in 1 s, and one of Consul in 5 to 15 s. The limit is higher, because the machine may also be compiling.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Gossip and anti-entropy settle in less than 10 s on loopback.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -121,7 +121,6 @@ impl Agent {
             "data_dir": folder.path().join("data"),
             "disable_update_check": true,
             "log_level": "debug",
-            "performance": { "raft_multiplier": 1 },
             "ports": {
                 "http": ports.http, "dns": ports.dns, "server": ports.server,
                 "serf_lan": ports.serf_lan, "serf_wan": ports.serf_wan,
@@ -131,6 +130,11 @@ impl Agent {
         });
         if server {
             config["bootstrap_expect"] = servers.into();
+        }
+        // A single server has no leadership to lose on a busy machine, and Consul's waits for an election timeout
+        // before it leads. All others have Raft's default timing.
+        if kind == Program::Consul && role == Role::Server(1) {
+            config["performance"] = json!({ "raft_multiplier": 1 });
         }
         for (key, value) in settings.as_object().into_iter().flatten() {
             config[key] = value.clone();

@@ -152,7 +152,6 @@ impl SecureCluster {
             (self.path("cluster").join(&name), self.network.address(host), self.network.ports);
         let own = json!({
             "client_addr": address,
-            "performance": { "raft_multiplier": 1 },
             "ports": {
                 "http": ports.http, "dns": ports.dns, "server": ports.server,
                 "serf_lan": ports.serf_lan, "serf_wan": ports.serf_wan,

@@ -57,7 +57,7 @@ fn in_datacenter(method: &str) {
 
 fn cut_off_a_server(nat: &Nat, method: &str) -> Result<()> {
     let lictor = json!({"board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))]});
-    let mut cluster = SecureCluster::create(3, &[], &json!({"lictor": lictor, "performance": {"raft_multiplier": 3}}))?;
+    let mut cluster = SecureCluster::create(3, &[], &json!({"lictor": lictor}))?;
     cluster.enable_acls()?;
     let addresses = [1, 2, 3].map(|host| cluster.network.address(host));
     let _balancer = start_balancer(&cluster, method, addresses)?;

@@ -53,10 +53,7 @@ fn with_site(servers: u8, test: impl FnOnce(&mut Site<'_>) -> Result<()> + Send)
     let nat = Nat::new(1).unwrap();
     let run = || {
         let addresses: Vec<String> = (1..=servers).map(|host| format!("{}:{BOARD_PORT}", public(host))).collect();
-        // A busy machine must not cause an election.
-        let settings = json!({
-            "lictor": {"board_port": BOARD_PORT, "board_addresses": addresses}, "performance": {"raft_multiplier": 3},
-        });
+        let settings = json!({"lictor": {"board_port": BOARD_PORT, "board_addresses": addresses}});
         let mut cluster = SecureCluster::create(servers, &[], &settings)?;
         cluster.enable_acls()?;
         (1..=servers).try_for_each(|host| nat.forward(public(host), cluster.network.address(host)))?;

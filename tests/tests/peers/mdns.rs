@@ -39,7 +39,6 @@ impl Machine {
         let mut all = json!({
             "node_name": name, "bind_addr": host.address, "client_addr": host.address, "data_dir": "/opt/data",
             "disable_update_check": true, "retry_interval": "2s", "retry_interval_wan": "2s",
-            "performance": { "raft_multiplier": 1 },
         });
         all.as_object_mut().ok_or("a block")?.extend(settings.as_object().cloned().unwrap_or_default());
         fs::write(host.opt.join("agent.json"), all.to_string())?;

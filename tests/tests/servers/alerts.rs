@@ -315,7 +315,7 @@ fn a_restore_onto_an_empty_disk_leaves_no_alert_open() {
 #[ignore = "long"]
 fn two_hundred_members_that_fail_together_are_one_message() {
     let (receiver, network) = (Receiver::start().unwrap(), Network::free(203).unwrap());
-    let settings = json!({"lictor": {"notify": {"url": receiver.url("/")}}, "performance": {"raft_multiplier": 5}});
+    let settings = json!({"lictor": {"notify": {"url": receiver.url("/")}}});
     let start = |host, role, settings| Agent::start(network, host, Program::Lictor, role, settings).unwrap();
     let mut servers: Vec<Agent> = (1..=3).map(|host| start(host, Role::Server(3), &settings)).collect();
     servers.iter_mut().for_each(|server| server.ready().unwrap());

@@ -76,10 +76,7 @@ fn memory_follows_what_is_stored() {
 
 fn soak(minutes: u64) -> Result<()> {
     let settings = json!({"connect": {"enabled": true}, "lictor": {"proxies": true}});
-    // A busy machine must not cause an election.
-    let mut on_servers = settings.clone();
-    on_servers["performance"] = json!({"raft_multiplier": 5});
-    let mut cluster = SecureCluster::create(3, &[], &on_servers)?;
+    let mut cluster = SecureCluster::create(3, &[], &settings)?;
     cluster.enable_acls()?;
     cluster.add_clients(2, &[], &settings)?;
     cluster.request("PUT", "/v1/acl/policy", &json!({"Name": "soak", "Rules": RULES}).to_string())?;

@@ -70,8 +70,6 @@ impl Site {
         for server in &cluster.servers {
             fs::write(server.path("notify.json"), alerts.settings().to_string())?;
             server.set(&json!({"raft_snapshot_threshold": SNAPSHOT_ENTRIES, "raft_trailing_logs": 10}))?;
-            // A busy machine must not cause an election.
-            server.set(&json!({"performance": {"raft_multiplier": 3}}))?;
         }
         cluster.restart()?;
         let switch = Switch::new(3);
