@@ -28,7 +28,7 @@ cannot() { echo "$1" >&2; exit 2; }
 # debian NAME: installs a program from Debian's packages.
 debian() {
   command -v apt-get >/dev/null || cannot "apt-get, which downloads it, is not installed"
-  # apt-get ends with status 100 if it cannot download something. It has then printed the reason.
+  # peers.sh ends with status 100 if it cannot download something. It has then printed the reason.
   bash "$here/peers.sh" "$folder" "$1" >&2 || case $? in
     100) cannot "apt-get cannot download it" ;;
     *) exit 1 ;;

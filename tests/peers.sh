@@ -8,7 +8,9 @@
 #   rabbitmq   3.10.8  from bookworm, with Erlang, in FOLDER/rabbitmq
 # If NAME is pico-sdk, it installs only the sources of the Pico SDK 2.1.1 from trixie, in FOLDER/pico-sdk.
 # Usage: peers.sh FOLDER [NAME]. The other programs are in FOLDER/bin. Existing programs are kept.
-# Needs apt-get and dpkg-deb, and no root.
+# Needs apt-get and dpkg-deb, as Debian and Ubuntu have them, and no root.
+# If something cannot be downloaded, the script prints the reason and ends with status 100. For each of the three agents,
+# the reason is also in FOLDER/bin/NAME.missing, with which tests skip themselves.
 set -euo pipefail
 folder=${1:?usage: peers.sh FOLDER}
 mkdir -p "$folder/bin"
@@ -17,33 +19,68 @@ folder=$(cd "$folder" && pwd)
 exec 9>"$folder/lock"
 flock 9
 
-for tool in apt-get dpkg-deb; do
-  command -v "$tool" >/dev/null || {
-    echo "peers.sh: $tool is missing. This script takes the peers from Debian's packages; elsewhere put consul 1.8.7," >&2
-    echo "serf 0.9.4 and serf 0.10.1 into one folder as consul, serf and serf-0.10, and set LICTOR_PEERS to it." >&2
-    exit 1
-  }
-done
+unavailable=100
+# Debian moves a release from its mirrors to this place some time after its support has ended.
+archive=http://archive.debian.org/debian
+keyring=usr/share/keyrings/debian-archive-keyring.gpg
+# Without a network, apt-get gives up soon.
+apt=(apt-get -qq -oAcquire::Retries=1 -oAcquire::http::Timeout=30 -oAPT::Update::Error-Mode=any)
+[ "$(id -u)" != 0 ] || apt+=(-oAPT::Sandbox::User=root)
 
-# unpack SUITE PACKAGE…: unpacks packages of a Debian release to FOLDER/apt-SUITE/files. apt-get checks Debian's signature.
+# borrow PACKAGE STATE: unpacks a package of this machine's own distribution to STATE/PACKAGE.
+borrow() {
+  mkdir -p "$2/$1" && (cd "$2/$1" && "${apt[@]}" download "$1" && dpkg-deb -x ./*.deb .)
+}
+
+# mirror STATE: prints this machine's mirror of Debian. Ubuntu has none, but its debootstrap knows Debian's default.
+mirror() {
+  apt-get indextargets --format '$(SITE)' 'Created-By: Packages' 'Origin: Debian' | awk '!/security/ && !found++' | grep . ||
+    { borrow debootstrap "$1" >&2 && sed -n 's/^DEF_MIRROR="\(.*\)"$/\1/p' "$1/debootstrap/usr/sbin/debootstrap"; }
+}
+
+# download STATE SUITE PACKAGE…: downloads packages of a Debian release to STATE. apt-get checks Debian's signature.
+download() {
+  local state=$1 suite=$2 site
+  shift 2
+  mkdir -p "$state/lists/partial" "$state/cache/archives/partial" "$state/keys"
+  if [ -f "/$keyring" ]; then
+    cp "/$keyring" "$state/keys" || return
+  else
+    borrow debian-archive-keyring "$state" && cp "$state/debian-archive-keyring/$keyring" "$state/keys" || return
+  fi
+  local options=(-oDir::Etc::SourceList="$state/sources.list" -oDir::Etc::SourceParts=/dev/null
+                 -oDir::Etc::Trusted=/dev/null -oDir::Etc::TrustedParts="$state/keys"
+                 -oDir::State::Lists="$state/lists" -oDir::Cache="$state/cache")
+  for site in $(mirror "$state") "$archive"; do
+    echo "deb $site $suite main" >"$state/sources.list"
+    if "${apt[@]}" "${options[@]}" update && (cd "$state" && "${apt[@]}" "${options[@]}" download "$@"); then
+      return
+    fi
+  done
+  return 1
+}
+
+# unpack SUITE PACKAGE…: unpacks packages of a Debian release to FOLDER/apt-SUITE/files. If they cannot be downloaded,
+# it prints the reason, sets `why` to it, and returns the status `unavailable`.
 unpack() {
   local suite=$1 state=$folder/apt-$1 package
   shift
-  mkdir -p "$state/lists/partial" "$state/cache/archives/partial"
-  # Use the Debian mirror of this machine.
-  local mirror
-  mirror=$(apt-get indextargets --format '$(SITE)' 'Created-By: Packages' 'Origin: Debian' | grep -v security | head -n 1)
-  [ -n "$mirror" ] || { echo "peers.sh: no Debian mirror is known here; run apt-get update first" >&2; exit 1; }
-  printf 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n' "$mirror" "$suite" \
-    >"$state/sources.list"
-  local options=(-oDir::Etc::SourceList="$state/sources.list" -oDir::Etc::SourceParts=/dev/null
-                 -oDir::State::Lists="$state/lists" -oDir::Cache="$state/cache")
-  [ "$(id -u)" != 0 ] || options+=(-oAPT::Sandbox::User=root)
-  apt-get "${options[@]}" update -qq
-  (cd "$state" && rm -f ./*.deb && apt-get "${options[@]}" download -qq "$@")
-  for package in "$state"/*.deb; do
-    dpkg-deb -x "$package" "$state/files"
-  done
+  rm -rf "$state"
+  mkdir -p "$state"
+  if ! command -v apt-get >/dev/null || ! command -v dpkg-deb >/dev/null; then
+    why="$1 of Debian $suite cannot be downloaded without apt-get and dpkg-deb"
+  elif download "$state" "$suite" "$@" >"$state/log" 2>&1; then
+    for package in "$state"/*.deb; do
+      dpkg-deb -x "$package" "$state/files" || exit 1
+    done
+    return
+  else
+    cat "$state/log" >&2
+    why="$1 of Debian $suite cannot be downloaded from a mirror or the archive: $(sed -n '/^E: /{s///p;q}' "$state/log")"
+  fi
+  echo "peers.sh: $why" >&2
+  rm -rf "$state"
+  return $unavailable
 }
 
 # install NAME SUITE PACKAGE [SUM]: stores the program of a package as NAME. SUM is the program's checksum on amd64, for
@@ -51,24 +88,39 @@ unpack() {
 install() {
   local name=$1 suite=$2 package=$3 sum=${4:-} state=$folder/apt-$2
   [ -x "$folder/bin/$name" ] && return
-  unpack "$suite" "$package"
+  unpack "$suite" "$package" || return
   if [ -n "$sum" ] && [ "$(dpkg --print-architecture)" = amd64 ]; then
     echo "$sum  $state/files/usr/bin/$package" | sha256sum --check --status || {
       echo "peers.sh: the program $package of Debian $suite does not match its checksum" >&2
       exit 1
     }
   fi
-  [ "$name" != prometheus ] || mv "$state/files/usr/bin/promtool" "$folder/bin/"
+  [ "$name" != prometheus ] || mv "$state/files/usr/bin/promtool" "$folder/bin/" || exit 1
   # Keep only the program. Moving it means that it is there completely or not at all.
-  mv "$state/files/usr/bin/$package" "$folder/bin/$name"
+  mv "$state/files/usr/bin/$package" "$folder/bin/$name" || exit 1
   rm -rf "$state"
+}
+
+# agent NAME SUITE PACKAGE: installs one of the three agents, or notes why that is not possible.
+agent() {
+  rm -f "$folder/bin/$1.missing"
+  if ! install "$@"; then
+    echo "$why" >"$folder/bin/$1.missing"
+    status=$unavailable
+  fi
 }
 
 case ${2:-} in
   '')
-    install consul bullseye consul
-    install serf bookworm serf
-    install serf-0.10 trixie serf
+    status=0
+    agent consul bullseye consul
+    agent serf bookworm serf
+    agent serf-0.10 trixie serf
+    if [ $status != 0 ]; then
+      echo "peers.sh: if this machine has no package lists yet, run apt-get update. Or put Consul 1.8.7, Serf 0.9.4 and" >&2
+      echo "Serf 0.10.1 into one folder as consul, serf and serf-0.10, and set LICTOR_PEERS to it." >&2
+      exit $status
+    fi
     ;;
   prometheus)
     # The same package has promtool.

@@ -1,4 +1,4 @@
-# Runs each area of `cargo xtask test` as a job of its own.
+# Runs both tiers of `cargo xtask test`, with each area as a job of its own.
 name: Test
 
 on:

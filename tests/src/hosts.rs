@@ -17,12 +17,12 @@ use std::{
 };
 
 use rustix::{
-    process::{Pid, Signal, kill_process},
+    process::{Pid, Signal, geteuid, kill_process},
     thread::{LinkNameSpaceType, move_into_link_name_space},
 };
 use tempfile::TempDir;
 
-use crate::{Result, http::Client, process::Process, wait};
+use crate::{Result, http::Client, process::Process, skip, wait};
 
 /// Seconds after which a namespace ends, even if the test was killed.
 const LIFE: &str = "300";
@@ -160,6 +160,9 @@ pub(crate) fn inside<T: Send>(network: &File, work: impl FnOnce() -> Result<T> +
 
 /// Starts a process that runs `script` in new namespaces, and then does nothing but keep them open.
 pub(crate) fn hold(name: &str, kinds: &[&str], script: &str, folder: &Path) -> Result<Process> {
+    if !geteuid().is_root() {
+        skip::test("network namespaces need root");
+    }
     let (log, ready) = (folder.join(format!("{name}.log")), "furnished");
     let mut command = Command::new("unshare");
     command.args(kinds).args(["sh", "-c", &format!("{script} && echo {ready} && exec sleep {LIFE}")]);

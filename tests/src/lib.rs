@@ -29,8 +29,8 @@
 //! ```
 //!
 //! Agents run on 127.0.0.0/8, except on the machines of `hosts`. Every agent of a cluster has its own address, and all
-//! agents use the same ports. If a test needs a real peer, it installs the peer or fails. Only clients of the HTTP API
-//! may be missing, if their package registry cannot be reached. The test is then listed as skipped.
+//! agents use the same ports. If a real peer or a client of the HTTP API cannot be downloaded, its tests are listed as
+//! skipped.
 
 pub mod answers;
 pub mod bench;
@@ -67,8 +67,8 @@ use std::time::Duration;
 
 pub use agent_testbed::*;
 
-/// Stores what a test has measured, because the output of a passing test is not shown. `cargo xtask test` shows all
-/// figures at its end.
+/// Stores what a test has measured, because the output of a passing test is not shown. `cargo xtask test` writes all
+/// figures to its summary in `target/test-logs`.
 ///
 /// # Errors
 /// When the file cannot be written.
@@ -80,13 +80,22 @@ pub fn keep_figures(name: &str, lines: &str) -> Result<()> {
     Ok(std::fs::write(folder.join(name), lines)?)
 }
 
-/// How long a "nothing happens" test watches: `short` in CI, `long` where `LICTOR_LONG` is set
-/// (`cargo xtask test --long`).
-pub fn watch_time(short: Duration, long: Duration) -> Duration {
-    if std::env::var_os("LICTOR_LONG").is_some() { long } else { short }
+/// Whether tests run at full length, because `cargo xtask test --long` has set `LICTOR_LONG`. A call also tells xtask that
+/// the module has a longer form, so tests never read the variable themselves.
+pub fn is_long() -> bool {
+    let is_long = std::env::var_os("LICTOR_LONG").is_some();
+    if !is_long {
+        skip::full_length();
+    }
+    is_long
 }
 
-/// How often a test repeats: `short` in CI, `long` where `LICTOR_LONG` is set.
+/// How long a "nothing happens" test watches: `short` in CI, `long` at [full length](is_long).
+pub fn watch_time(short: Duration, long: Duration) -> Duration {
+    if is_long() { long } else { short }
+}
+
+/// How often a test repeats: `short` in CI, `long` at [full length](is_long).
 pub fn repetitions(short: u32, long: u32) -> u32 {
-    if std::env::var_os("LICTOR_LONG").is_some() { long } else { short }
+    if is_long() { long } else { short }
 }

@@ -227,7 +227,8 @@ impl Part {
     fn take_steps(&self, all: &[Part], machines: &mut BTreeMap<String, Machine>) -> Result<()> {
         let page = self.page;
         let mut items = self.items(all)?.into_iter();
-        for (words, step) in self.steps {
+        let mut previous = "the start".to_owned();
+        for (number, (words, step)) in (1..).zip(self.steps) {
             let item = if step.is_printed() { items.next() } else { None };
             let place = item.as_ref().map_or(page.to_owned(), |item| format!("{page}:{}", item.line));
             let text = item.map_or(String::new(), |item| item.text);
@@ -243,9 +244,12 @@ impl Part {
                 }
                 _ => String::new(),
             };
-            take(machines, &text, &output, *step).map_err(|error| format!("{place}: {text} {step:?}: {error}"))?;
+            let current = format!("step {number}, {text} {step:?}");
+            take(machines, &text, &output, *step)
+                .map_err(|error| format!("{place}: {current}, after {previous}: {error}"))?;
+            previous = current;
             if let Step::Skips(why) = step {
-                crate::skip::step(&format!("{place}: `{}`: {why}", text.lines().next().unwrap_or_default()));
+                crate::skip::in_manual(&format!("{place}: `{}`: {why}", text.lines().next().unwrap_or_default()));
             }
         }
         match items.next() {

@@ -70,8 +70,7 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         eprintln!("The first run compiles the agent, which takes several minutes. Later runs start at once.");
     }
     if !is_ota {
-        packages::ensure(&firmware::QEMU)?;
-        packages::ensure(&[packages::DIG])?;
+        packages::ensure(&[firmware::QEMU_ARM, packages::DIG])?;
     }
     let board: &[&str] = if is_ota { &["w5500-evb-pico", "--faulty"] } else { &[BOARD] };
     // This can run beside the next build: it has a target folder of its own, and its linker uses only one processor.

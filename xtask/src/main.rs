@@ -1,4 +1,4 @@
-//! Runs the project's tasks: `cargo xtask TASK`. `cargo xtask test` does everything that CI does.
+//! Runs the project's tasks: `cargo xtask TASK`. CI runs `cargo xtask test`, and then `cargo xtask test --rest`.
 //!
 //! Each task has its own file. Every task prints each command before it runs it. As root, it installs the packages that
 //! it needs; otherwise it prints the command that installs them, and fails.
@@ -27,10 +27,13 @@ use shell::Result;
 const USAGE: &str = "\
 Usage: cargo xtask <task>
 
+  test             run the unit tests, and prove the main job: three servers, emulated boards in DNS, an alert, a crash,
+                   and the real Consul
+  test --rest      run all other tests and lints of CI; some need root
   test [AREA…] [MODULE…] [--long | --due MINUTES] [--jobs N]
-                   run everything that CI does, or only some areas: lints, core, servers, cli, boards, peers, simulations
+                   run what both have for some areas: lints, core, servers, cli, boards, peers, simulations
                    MODULE: only this file of tests/tests/AREA, such as qemu_join
-                   --long: run every check at full length, which takes hours, and record each pass in tests/long.txt
+                   --long: run the long tests, which takes hours, and record each pass in tests/long.txt
                    --due MINUTES: the same for this long, and only with those that have not passed on this version
                    --jobs N: run N long tests at a time, instead of one
   due              list the long tests that are due or incomplete on this version; fails if one is due
@@ -90,6 +93,7 @@ fn run() -> Result<()> {
         "test" => test::run(&mut args),
         "due" => test::long::check(&mut args),
         test::long::steps::TASK => test::long::steps::run(&mut args),
+        test::supervisor::TASK => test::supervisor::run(&mut args),
         "advisories" => test::deny::advisories(&mut args),
         "hardware-test" => firmware::test_hardware(&mut args),
         "demo" => demo::run(&mut args),

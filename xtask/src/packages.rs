@@ -22,6 +22,8 @@ pub const CARGO: Package = Package { name: "cargo-web", provides: "/usr/bin/carg
 /// The standard library's source, from which `core` is built for a board.
 pub const RUST_SRC: Package = Package { name: "rust-web-src", provides: "/usr/lib/rustlib/src/rust/library/core" };
 
+/// The HTTP client of the manual and the demo.
+pub const CURL: Package = Package { name: "curl", provides: "curl" };
 /// BIND's DNS client.
 pub const DIG: Package = Package { name: "bind9-dnsutils", provides: "dig" };
 /// The browser that opens the web UI, and the driver that controls it.
@@ -108,7 +110,8 @@ const PATIENT: [&str; 2] = ["-o", "DPkg::Lock::Timeout=900"];
 
 impl Package {
     fn is_there(&self) -> bool {
-        if self.provides.starts_with('/') { Path::new(self.provides).exists() } else { find(self.provides).is_some() }
+        // Only root has this folder on its PATH. An absolute path replaces it.
+        Path::new("/usr/sbin").join(self.provides).exists() || find(self.provides).is_some()
     }
 }
 
@@ -118,14 +121,18 @@ impl Package {
 ///
 /// When some are missing and we are not root, or installing fails. The message contains the command that installs them.
 pub fn ensure(packages: &[Package]) -> Result<()> {
-    let missing: Vec<&str> =
+    let mut missing: Vec<&str> =
         packages.iter().filter(|package| !package.is_there()).map(|package| package.name).collect();
+    missing.sort_unstable();
+    missing.dedup();
     if missing.is_empty() {
         return Ok(());
     }
     let line = format!("apt-get install -y --no-install-recommends {}", missing.join(" "));
     if !is_root() || find("apt-get").is_none() {
-        return Err(format!("packages are missing; run (Debian 12's names):\n    sudo {line}").into());
+        return Err(
+            format!("packages are missing; on Debian or Ubuntu, run:\n    sudo apt-get update && sudo {line}").into()
+        );
     }
     eprintln!("\nPackages are installed. While another program does so too, this waits for it, for up to 15 minutes.");
     step("package lists", Command::new("apt-get").args(PATIENT).args(["update", "-qq"]))?;

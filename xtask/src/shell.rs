@@ -163,36 +163,39 @@ pub fn step_quietly(title: &str, command: &mut Command) -> Result<()> {
 /// The same command, but with a priority that is lower by `steps`. With 19 it uses the processor time that other
 /// programs leave.
 pub fn with_priority(steps: u8, command: &Command) -> Command {
-    let mut patient = Command::new("nice");
-    patient.args(["-n", &steps.to_string()]).arg(command.get_program()).args(command.get_args());
+    let mut nice = Command::new("nice");
+    nice.args(["-n", &steps.to_string()]);
+    below(nice, command)
+}
+
+/// Appends `command` to a `wrapper` that runs it, such as `nice`. The wrapper gets its environment and its folder.
+pub fn below(mut wrapper: Command, command: &Command) -> Command {
+    wrapper.arg(command.get_program()).args(command.get_args());
     for (key, value) in command.get_envs() {
         match value {
-            Some(value) => patient.env(key, value),
-            None => patient.env_remove(key),
+            Some(value) => wrapper.env(key, value),
+            None => wrapper.env_remove(key),
         };
     }
     if let Some(folder) = command.get_current_dir() {
-        patient.current_dir(folder);
+        wrapper.current_dir(folder);
     }
-    patient
+    wrapper
 }
 
 /// How long each step has taken, in the order in which they ended.
 static TIMES: Mutex<Vec<(String, Duration)>> = Mutex::new(Vec::new());
 
-/// Records how long a step has taken, for [`print_times`].
+/// Records how long a step has taken, for [`times`].
 pub fn took(title: &str, time: Duration) {
     lock(&TIMES).push((title.to_owned(), time));
 }
 
-/// Lists the steps and their times, the longest first. Many of them ran at the same time.
-pub fn print_times() {
-    let mut times = std::mem::take(&mut *lock(&TIMES));
+/// The steps and their times, the longest first. Many of them ran at the same time.
+pub fn times() -> Vec<(String, Duration)> {
+    let mut times = lock(&TIMES).clone();
     times.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
-    println!("\nseconds  step (many ran beside others)");
-    for (title, time) in times {
-        println!("{:>7.0}  {title}", time.as_secs_f32());
-    }
+    times
 }
 
 /// Locks `mutex`, even if a thread has panicked while it had the lock: that ends the task anyway.

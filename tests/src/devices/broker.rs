@@ -32,7 +32,9 @@ impl Broker {
         let made = Command::new("mosquitto_passwd")
             .args(["-c", "-b", &format!("{place}/users"), Self::USER, Self::PASSWORD])
             .status()
-            .map_err(|error| format!("mosquitto is missing: run `cargo xtask test`, which installs it: {error}"))?;
+            .map_err(|error| {
+                format!("mosquitto is missing: run `cargo xtask test --rest`, which installs it: {error}")
+            })?;
         wait::check(made.success(), || format!("mosquitto_passwd: {made}"))?;
         let settings = format!(
             "listener {port} {}\nuser root\nallow_anonymous false\npassword_file {place}/users\npersistence true\n\

@@ -147,7 +147,7 @@ impl Fleet {
 }
 
 /// The measured figures. The test runner shows the output of a test only when it fails, so the lines are also stored,
-/// and `cargo xtask test` prints them at its end.
+/// and `cargo xtask test` writes them to its summary.
 #[derive(Default)]
 struct Figures(String);
 

@@ -6,7 +6,7 @@ use std::{
     sync::OnceLock,
 };
 
-use crate::Result;
+use crate::{Result, skip};
 
 /// The path of `consul` (1.8.7), `serf` (0.9.4) or `serf-0.10` (0.10.1), installed if need be.
 ///
@@ -15,7 +15,11 @@ use crate::Result;
 ///
 /// # Errors
 ///
-/// When it is missing and cannot be installed: such a test fails, it is never skipped.
+/// When it is missing, and no reason is known.
+///
+/// # Panics
+///
+/// If `tests/peers.sh` has noted why it cannot be downloaded, the test is [skipped](skip::test).
 pub fn program(name: &str) -> Result<PathBuf> {
     static FOLDER: OnceLock<std::result::Result<PathBuf, String>> = OnceLock::new();
     let folder = match std::env::var_os("LICTOR_PEERS") {
@@ -23,7 +27,13 @@ pub fn program(name: &str) -> Result<PathBuf> {
         None => FOLDER.get_or_init(|| install().map_err(|error| error.to_string())).clone()?,
     };
     let program = folder.join(name);
-    if program.is_file() { Ok(program) } else { Err(format!("no real peer at {}", program.display()).into()) }
+    if program.is_file() {
+        return Ok(program);
+    }
+    match std::fs::read_to_string(folder.join(format!("{name}.missing"))) {
+        Ok(why) => skip::test(&why),
+        Err(_) => Err(format!("no real peer at {}", program.display()).into()),
+    }
 }
 
 /// The workspace's root folder.

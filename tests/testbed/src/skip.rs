@@ -5,19 +5,33 @@
 
 use std::{fs::OpenOptions, io::Write as _};
 
-/// Ends the test that calls it, because this machine lacks something that cannot be installed.
+/// Ends the test that calls it, because this machine lacks something that cannot be installed. If the calling thread
+/// does not have the name of its test, the test counts as failed.
 ///
 /// # Panics
 /// Always.
 pub fn test(why: &str) -> ! {
-    note("test", why);
+    if std::thread::current().name().is_some() {
+        note("test", why);
+    }
     panic!("this test cannot run here: {why}");
 }
 
-/// Notes that a test goes on without one of its steps.
+/// Notes that a test goes on without one of its steps, because this machine lacks something.
 pub fn step(what: &str) {
     println!("skipped: {what}");
     note("step", what);
+}
+
+/// Notes that a test goes on without a command or a file of the manual, as it does on every machine.
+pub fn in_manual(what: &str) {
+    println!("skipped: {what}");
+    note("manual", what);
+}
+
+/// Notes that a test does more with `--long`.
+pub fn full_length() {
+    note("long", "it runs in short form");
 }
 
 fn note(kind: &str, why: &str) {

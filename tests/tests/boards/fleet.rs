@@ -8,7 +8,7 @@ use agent_tests::scenario::fleet;
 /// real clients as well, so that there are more members than a board's table holds.
 #[test]
 fn no_board_of_many_is_ever_missed() {
-    let long = std::env::var_os("LICTOR_LONG").is_some();
+    let long = agent_tests::is_long();
     let (minutes, clients) = if long { (5, 23) } else { (1, 0) };
     let minutes =
         std::env::var("LICTOR_MINUTES").map_or(minutes, |minutes| minutes.parse().expect("a number of minutes"));

@@ -127,7 +127,7 @@ fn rejoin(count: u8) -> Result<()> {
 
 #[test]
 fn a_real_server_that_rejoins_through_a_board_learns_all_boards() {
-    rejoin(if std::env::var_os("LICTOR_LONG").is_some() { 24 } else { 6 }).unwrap();
+    rejoin(if agent_tests::is_long() { 24 } else { 6 }).unwrap();
 }
 
 #[test]

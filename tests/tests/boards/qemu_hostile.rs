@@ -99,7 +99,7 @@ fn questions() -> Vec<Vec<u8>> {
 
 #[test]
 fn hostile_datagrams_and_questions_are_survived() {
-    let long = std::env::var_os("LICTOR_LONG").is_some();
+    let long = agent_tests::is_long();
     let settings = Settings { node_name: BOARD, ..Settings::default() };
     let board = Alone::start(&page(&settings)).unwrap();
     board.board.wait_for("agent board-alone up", START_TIMEOUT);

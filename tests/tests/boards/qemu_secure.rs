@@ -197,7 +197,7 @@ fn reconnect(count: u8) -> Result<()> {
 /// With `LICTOR_LONG`, there are 24 boards.
 #[test]
 fn boards_reconnect_together_after_all_servers_have_restarted() {
-    reconnect(if std::env::var_os("LICTOR_LONG").is_some() { 24 } else { 2 }).unwrap();
+    reconnect(if agent_tests::is_long() { 24 } else { 2 }).unwrap();
 }
 
 fn keeps_dead_boards() -> Result<()> {

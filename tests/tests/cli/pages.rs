@@ -42,7 +42,10 @@ fn the_pages_work_as_printed() {
     };
     // They mostly wait.
     let wrong: Vec<String> = thread::scope(|scope| {
-        let parts: Vec<_> = all.iter().skip(1).map(|part| scope.spawn(move || follow(part))).collect();
+        // With the name of the test, a thread can skip it.
+        let named = || thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
+        let start = |part| named().spawn_scoped(scope, move || follow(part)).unwrap();
+        let parts: Vec<_> = all.iter().skip(1).map(start).collect();
         parts.into_iter().filter_map(|part| Some(part.join().unwrap().err()?.to_string())).collect()
     });
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

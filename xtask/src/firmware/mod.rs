@@ -29,7 +29,7 @@ Usage: cargo xtask firmware <action>
 
   build [BOARD]    build the firmware of BOARD (default lm3s6965evb) and print the ELF file's path; `--all`: of every board,
                    into a folder that `lictor device flash` takes, and print its path;
-                   `--tested`: of the boards that every test run starts;
+                   `--tested`: of the boards that the quick tests start;
                    `--smallest`: with log lines, and otherwise only the features that a product needs;
                    `--weighed`: the same without log lines, as `cargo xtask size` measures it;
                    `--tiny`: with room for 16 members, 2 services and 4 checks, which leaves more RAM;
@@ -40,17 +40,16 @@ Usage: cargo xtask firmware <action>
                    `--c`: the library for C, only for this machine, into a folder like its archive;
                    `--c-for PROCESSOR FOLDER`: the same for one processor of the archive, such as cortex-m0, into FOLDER;
                    `--boot`: the boot loader of boards with two slots, and the programs of its tests, into a folder
-  check            type-check the firmware of the boards that QEMU does not run, as every test run does
+  check            type-check the firmware of the boards that QEMU does not run, as CI does
   run [OPTIONS]    start one board under QEMU and show its log; `run --help` lists the options, `--board BOARD` is one
   size [--write]   the same as `cargo xtask size`
   packages         install what building and running need
 ";
 
+/// The emulator of the smallest board.
+pub const QEMU_ARM: Package = Package { name: "qemu-system-arm", provides: "qemu-system-arm" };
 /// The emulators.
-pub const QEMU: [Package; 2] = [
-    Package { name: "qemu-system-arm", provides: "qemu-system-arm" },
-    Package { name: "qemu-system-misc", provides: "qemu-system-riscv32" },
-];
+pub const QEMU: [Package; 2] = [QEMU_ARM, Package { name: "qemu-system-misc", provides: "qemu-system-riscv32" }];
 
 /// `cargo xtask test` sets this variable to the path of this program, which the tests run to get their firmware.
 /// `cargo run` would make them wait for other cargo processes.
@@ -188,7 +187,15 @@ pub fn install() -> Result<()> {
     BOARDS.iter().try_for_each(|board| Toolchain::find(board.target).map(drop))
 }
 
-/// Builds the firmware that every test run starts, so that no test has to wait for the compiler.
+/// Installs the compiler for the smallest board.
+///
+/// # Errors
+/// When it is missing and cannot be installed.
+pub fn install_smallest() -> Result<()> {
+    Toolchain::find(BOARDS[0].target).map(drop)
+}
+
+/// Builds the firmware that the quick tests start, so that no test has to wait for the compiler.
 fn build_tested() -> Result<()> {
     BOARDS.iter().filter(|board| board.runs()).try_for_each(|board| build(board, DEFAULT).map(drop))?;
     c_library::build_for_host()?;

@@ -49,9 +49,11 @@ pub struct Built {
 }
 
 impl Built {
-    /// Whether its tests start programs that [`build_started`] builds.
-    pub fn starts_programs(&self) -> bool {
-        self.module.map_or(HARNESS.contains(&self.title.as_str()), |module| !module.is_patient())
+    /// A program that is never run, with the tests of the module `title`, or else of a crate.
+    #[cfg(test)]
+    pub fn stand_in(title: &str) -> Built {
+        let (path, folder) = (PathBuf::new(), PathBuf::new());
+        Built { title: title.to_owned(), area: None, module: Module::find(title), path, folder }
     }
 
     /// The command that runs its tests.
@@ -85,7 +87,7 @@ pub fn workspace(words: &[&str], lints: bool) -> Command {
     command
 }
 
-/// Whether building the tests also lints them. Only the whole quick run does so: other runs leave crates out or
+/// Whether building the tests also lints them. Only a build of all areas does so: other runs leave crates out or
 /// measure times, and clippy's driver generates slower code than rustc.
 pub fn includes_lints(areas: &[Area]) -> bool {
     areas == Area::ALL
@@ -125,6 +127,10 @@ pub fn build(areas: &[Area], modules: &[&'static Module], long: bool) -> Result<
             _ => built.area.is_some() || has(Area::Core),
         };
         built.retain(wanted);
+        if has(Area::Lints) {
+            // They check the links of the docs, and the workflows.
+            built.extend(run("tests of xtask are built", cargo(&["test", "--locked", "--package", "xtask"]))?);
+        }
     }
     let (programs, mut built): (Vec<_>, Vec<_>) = built.into_iter().partition(|built| built.area.is_some());
     for &module in modules {

@@ -1,7 +1,7 @@
-//! Steps that only need the compiler: lints, documentation, licences, sets of features. They run beside the tests, with
-//! low priority.
+//! Steps that only need the compiler: lints, documentation, licences, sets of features. They have a low priority, so
+//! that the firmware is built first.
 
-use std::{process::Command, sync::OnceLock, thread};
+use std::process::Command;
 
 use super::{
     areas::Area,
@@ -28,31 +28,18 @@ pub fn format() -> Result<()> {
     shell::step("formatting of the library for C", library.arg(c_library::manifest()))
 }
 
-/// Runs the steps that a quick run has for `areas`, even if some fail. Those that use the workspace's target folder wait
-/// until `free` returns.
+/// Runs the steps of a quick run for `areas` that use the workspace's target folder, even if some fail.
 ///
 /// # Errors
 /// The steps that failed. Their output has been shown.
-pub fn run(areas: &[Area], firmware_built: &OnceLock<()>, free: impl FnOnce()) -> Result<()> {
+pub fn run(areas: &[Area]) -> Result<()> {
     let mut ends = Vec::new();
-    thread::scope(|scope| {
-        let check = || {
-            // With its low priority, it would hold the lock of their common folder for minutes.
-            firmware_built.wait();
-            firmware::check_untested(false)
-        };
-        let boards = areas.contains(&Area::Lints).then(|| scope.spawn(check));
-        free();
-        if areas.contains(&Area::Lints) {
-            ends.push(run_on_host(build::includes_lints(areas)));
-        }
-        if areas.contains(&Area::Core) {
-            ends.push(features(false));
-        }
-        let boards =
-            boards.map(|boards| boards.join().unwrap_or_else(|_| Err("the check of boards has panicked".into())));
-        ends.extend(boards);
-    });
+    if areas.contains(&Area::Lints) {
+        ends.push(run_on_host(build::includes_lints(areas)));
+    }
+    if areas.contains(&Area::Core) {
+        ends.push(features(false));
+    }
     shell::all_of(ends)
 }
 
@@ -63,8 +50,6 @@ fn run_on_host(is_whole_run: bool) -> Result<()> {
     let mut ends = Vec::new();
     if !is_whole_run {
         ends.push(quietly("lints", all(&["clippy", "--all-targets"]).args(LONG).args(["--", "-D", "warnings"])));
-        // They check the links of the docs and the workflow's matrix. A whole run has them among its test programs.
-        ends.push(quietly("tests of xtask", &mut cargo(&["test", "--locked", "--package", "xtask", "--quiet"])));
     }
     // With the flags of the tests, no crate is compiled again.
     ends.push(quietly("examples in the docs", &mut all(&["test", "--doc", "--quiet"])));
@@ -127,7 +112,7 @@ pub(super) fn install(tool: &str) -> Result<()> {
 /// Checks the types in the comments of the web UI's scripts, if npm is installed, which downloads the type checker.
 fn types() -> Result<()> {
     if shell::find("npm").is_none() {
-        skipped::impossible("the types of the web UI: npm is not installed".to_owned());
+        skipped::impossible("the types of the web UI", "npm is not installed");
         return Ok(());
     }
     let folder = shell::root().join("target/npm");

@@ -19,7 +19,7 @@ pub fn check() -> Result<()> {
     let mut found = Vec::new();
     for (system, target) in SYSTEMS {
         if let Err(error) = add_target(target) {
-            super::skipped::impossible(format!("the program for {system}: {error}"));
+            super::skipped::impossible(&format!("the program for {system}"), &error.to_string());
             continue;
         }
         found.push(system);

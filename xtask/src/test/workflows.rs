@@ -13,11 +13,11 @@ const FOLDER: &str = ".github/workflows";
 /// When a workflow has an error, or their directory cannot be read.
 pub fn check() -> Result<()> {
     if shell::find("actionlint").is_none() {
-        skipped::impossible(format!("the workflows in {FOLDER}: actionlint is not installed"));
+        skipped::impossible(&format!("the workflows in {FOLDER}"), "actionlint is not installed");
         return Ok(());
     }
     if shell::find("shellcheck").is_none() {
-        skipped::impossible(format!("the shell scripts in {FOLDER}: shellcheck is not installed"));
+        skipped::impossible(&format!("the shell scripts in {FOLDER}"), "shellcheck is not installed");
     }
     // Without arguments, actionlint only finds the files in a git clone.
     quietly("workflows", Command::new("actionlint").args(files()?).current_dir(shell::root()))

@@ -1,7 +1,7 @@
 //! `cargo xtask test --long` and `--due`: runs long tests, and records those that pass.
 //!
-//! A long test is a module of cross-crate tests at its full length, or one of the [`steps`]. Each runs in a process of
-//! its own, and is recorded as soon as it has passed, so that the whole can be run in pieces.
+//! A long test is a module of cross-crate tests that does more with `--long` than in CI, or one of the [`steps`]. Each
+//! runs in a process of its own, and is recorded as soon as it has passed, so that the whole can be run in pieces.
 
 mod queue;
 mod record;
@@ -23,10 +23,11 @@ use super::{
     Setting,
     areas::{Area, MODULES, Module},
     build::{self, Built},
+    plan,
     programs::{self, Ended, Program},
 };
 use crate::{
-    packages,
+    firmware, packages,
     shell::{self, Result, lock},
 };
 
@@ -46,7 +47,8 @@ pub enum LongTest {
 impl LongTest {
     /// All of them.
     pub fn all() -> impl Iterator<Item = LongTest> {
-        MODULES.iter().map(LongTest::Module).chain(STEPS.iter().map(LongTest::Step))
+        let modules = MODULES.iter().filter(|module| module.seconds_at_full_length().is_some());
+        modules.map(LongTest::Module).chain(STEPS.iter().map(LongTest::Step))
     }
 
     /// The long test of this name.
@@ -54,18 +56,26 @@ impl LongTest {
         LongTest::all().find(|test| test.name() == name)
     }
 
-    /// The long tests that these names stand for, each once. Without names, all.
+    /// The long tests that these names stand for, each once. Without names, all. A module without a longer form is
+    /// only among them if it is named itself.
     ///
     /// # Errors
-    /// When a name is neither that of an area nor that of a long test.
+    /// When a name is not that of an area, a module or a step.
     pub fn named(names: &[String]) -> Result<Vec<LongTest>> {
         for name in names {
-            if LongTest::find(name).is_none() {
+            if LongTest::find(name).is_none() && Module::find(name).is_none() {
                 Area::find(name)?;
             }
         }
-        let is_named = |test: &LongTest| names.iter().any(|name| name == test.name() || name == test.area().name());
-        Ok(LongTest::all().filter(|test| names.is_empty() || is_named(test)).collect())
+        let has = |name: &str| names.iter().any(|named| named == name);
+        let long = LongTest::all().filter(|test| names.is_empty() || has(test.name()) || has(test.area().name()));
+        let quick = MODULES.iter().filter(|module| has(module.name)).map(LongTest::Module);
+        Ok(long.chain(quick.filter(|test| !test.is_recorded())).collect())
+    }
+
+    /// Whether it needs a pass before a release. CI runs all that a module without a longer form has.
+    fn is_recorded(self) -> bool {
+        self.module().is_none_or(|module| module.seconds_at_full_length().is_some())
     }
 
     fn name(self) -> &'static str {
@@ -84,7 +94,7 @@ impl LongTest {
 
     fn usual_time(self) -> Duration {
         Duration::from_secs(u64::from(match self {
-            LongTest::Module(module) => module.seconds_at_full_length(),
+            LongTest::Module(module) => module.seconds_at_full_length().unwrap_or(module.seconds),
             LongTest::Step(step) => step.seconds,
         }))
     }
@@ -115,9 +125,7 @@ pub fn run_all(mut tests: Vec<LongTest>, jobs: usize) -> Result<()> {
         eprintln!("{variable} is set, so this run is not recorded in {}.", record::FILE);
     }
     tests.sort_by_key(|test| test.usual_time());
-    let has_boards = tests.iter().any(|test| test.area() == Area::Boards);
-    let ended = Run::prepare(&tests, None, variable.is_none().then(record::path))?.finish(tests, jobs);
-    if has_boards { ended.and(programs::print_figures()) } else { ended }
+    Run::prepare(&tests, None, variable.is_none().then(record::path))?.finish(tests, jobs)
 }
 
 /// Runs those of `tests` that are due, the shortest first, and then those of which a part could not run. Ends what
@@ -132,7 +140,7 @@ pub fn run_due(mut tests: Vec<LongTest>, jobs: usize, time: Duration) -> Result<
     }
     let record = Record::read(&record::path())?;
     let standing = |test: &LongTest| record.standing(test.name(), VERSION);
-    tests.retain(|test| standing(test) != Standing::Passed && test.usual_time() <= time);
+    tests.retain(|test| test.is_recorded() && standing(test) != Standing::Passed && test.usual_time() <= time);
     tests.sort_by_key(|test| (standing(test) != Standing::Due, test.usual_time()));
     let ended = match tests.is_empty() {
         true => Ok(()),
@@ -195,6 +203,8 @@ struct Run {
     programs: Vec<Built>,
     /// The file in which passes are recorded, if they are.
     record: Option<PathBuf>,
+    /// The commit that it tests.
+    commit: String,
     ends: Mutex<Vec<Result<()>>>,
 }
 
@@ -208,15 +218,19 @@ impl Run {
         let modules: Vec<&Module> = tests.iter().filter_map(|test| test.module()).collect();
         let areas: Vec<Area> = tests.iter().map(|test| test.area()).collect();
         let starts_agents = areas.iter().any(|area| ![Area::Lints, Area::Core].contains(area));
-        let setting = Setting { long: true, deadline, ..Setting::install(&areas, starts_agents)? };
-        for module in &modules {
-            packages::ensure(module.packages_at_full_length())?;
+        let commit = record::commit();
+        let mut needed = plan::packages_of(&areas, starts_agents);
+        needed.extend(modules.iter().flat_map(|module| module.packages_at_full_length()));
+        packages::ensure(&needed)?;
+        if areas.contains(&Area::Boards) || areas.contains(&Area::Lints) {
+            firmware::install()?;
         }
+        let setting = Setting { long: true, deadline, ..Setting::new(starts_agents)? };
         let programs = build::build(&[], &modules, true)?;
         if starts_agents {
             build::build_started()?;
         }
-        Ok(Run { setting, programs, record, ends: Mutex::default() })
+        Ok(Run { setting, programs, record, commit, ends: Mutex::default() })
     }
 
     /// Runs `tests` in their order. Those that need the processors for themselves come first.
@@ -260,9 +274,12 @@ impl Run {
             }
         };
         let ended = programs::run(program, &self.setting);
+        if !test.is_recorded() {
+            return ended.map(drop);
+        }
         let recorded = self.record.as_ref().map_or(Ok(()), |path| {
             Record::update(path, |record| match &ended {
-                Ok(Ended::Passed { left_out }) => record.note_pass(test.name(), VERSION, left_out),
+                Ok(Ended::Passed { left_out }) => record.note_pass(test.name(), VERSION, &self.commit, left_out),
                 Ok(Ended::OutOfTime) => {}
                 Err(_) => record.note_failure(test.name(), VERSION),
             })
@@ -292,8 +309,10 @@ mod tests {
         let named = |words: &[&str]| LongTest::named(&words.iter().map(|word| word.to_string()).collect::<Vec<_>>());
         assert_eq!(names(named(&["soak", "semver", "soak"]).unwrap()), ["soak", "semver"]);
         let servers = names(named(&["servers"]).unwrap());
-        assert!(["soak", "acls", "raft_seeds"].iter().all(|name| servers.contains(name)), "{servers:?}");
+        assert!(["soak", "alerts", "raft_seeds"].iter().all(|name| servers.contains(name)), "{servers:?}");
         assert!(!servers.contains(&"nucleo"));
+        assert!(!servers.contains(&"acls"), "it has no longer form");
+        assert_eq!(names(named(&["acls"]).unwrap()), ["acls"]);
         assert_eq!(names(named(&[]).unwrap()), names(LongTest::all()));
         assert!(named(&["saok"]).unwrap_err().to_string().contains("\"saok\" is neither"));
     }
@@ -319,10 +338,11 @@ mod tests {
             Step::stand_in("stand_in_hangs", 0),
         ];
         let script = r#"#!/bin/sh
+            [ "$1" = supervise ] && shift && exec "$@"
             case $2 in
                 *fails) exit 1 ;;
-                *skips) echo "the program for macOS: no compiler in /home/me" >"$LICTOR_SKIPPED" ;;
-                *hangs) sleep 600 ;;
+                *skips) echo "step for macOS: no compiler in /home/me" >"$LICTOR_SKIPPED" ;;
+                *hangs) read -r until_the_pipe_is_closed ;;
             esac"#;
         let folder = tempfile::tempdir().unwrap();
         let xtask = folder.path().join("xtask");
@@ -331,11 +351,12 @@ mod tests {
         assert!(Command::new("sh").args(["-c", write, "sh", script]).arg(&xtask).status().unwrap().success());
         let path = folder.path().join("long.txt");
         // A failure takes this pass back.
-        Record::update(&path, |record| record.note_pass("stand_in_fails", VERSION, &[])).unwrap();
+        Record::update(&path, |record| record.note_pass("stand_in_fails", VERSION, "older", &[])).unwrap();
         let run = |steps: &'static [Step], time| {
             let deadline = Some(Instant::now() + time);
             let setting = Setting { peers: PathBuf::new(), xtask: xtask.clone(), long: true, deadline };
-            let run = Run { setting, programs: Vec::new(), record: Some(path.clone()), ends: Mutex::default() };
+            let (record, commit) = (Some(path.clone()), "1234abcd".to_owned());
+            let run = Run { setting, programs: Vec::new(), record, commit, ends: Mutex::default() };
             run.finish(steps.iter().map(LongTest::Step).collect(), 2)
         };
 
@@ -346,8 +367,8 @@ mod tests {
 
         let record = Record::read(&path).unwrap();
         assert_eq!(record.names().collect::<Vec<_>>(), ["stand_in_passes", "stand_in_skips"]);
-        assert_eq!(record.standing("stand_in_passes", VERSION), Standing::Passed);
-        assert_eq!(record.standing("stand_in_skips", VERSION), Standing::Incomplete("the program for macOS"));
+        assert!(record.to_string().contains(&format!("\nstand_in_passes passed {VERSION}@1234abcd\n")));
+        assert_eq!(record.standing("stand_in_skips", VERSION), Standing::Incomplete("step for macOS"));
     }
 
     #[test]

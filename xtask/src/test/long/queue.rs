@@ -40,19 +40,19 @@ mod tests {
 
     #[test]
     fn a_test_that_needs_more_than_the_time_left_does_not_block_the_others() {
-        let mut queue = queue(&["soak", "acls"]);
+        let mut queue = queue(&["soak", "alerts"]);
         let time_left = Some(Duration::from_secs(600));
-        assert_eq!(queue.next(None, time_left).map(LongTest::name), Some("acls"));
+        assert_eq!(queue.next(None, time_left).map(LongTest::name), Some("alerts"));
         assert!(queue.next(None, time_left).is_none());
     }
 
     #[test]
     fn only_one_test_writes_packages_at_a_time() {
-        let mut queue = queue(&["package", "windows", "acls"]);
+        let mut queue = queue(&["package", "windows", "alerts"]);
         let package = queue.next(None, None);
-        let acls = queue.next(None, None);
-        assert_eq!(acls.map(LongTest::name), Some("acls"));
-        assert!(queue.next(acls, None).is_none());
+        let alerts = queue.next(None, None);
+        assert_eq!(alerts.map(LongTest::name), Some("alerts"));
+        assert!(queue.next(alerts, None).is_none());
         assert_eq!(queue.next(package, None).map(LongTest::name), Some("windows"));
     }
 }

@@ -1,29 +1,41 @@
-//! The file that records the version at which each long test last passed.
+//! The file that records the version and the commit at which each long test last passed. Lines of 0.3.0 have no commit.
 //!
 //! ```text
-//! soak passed 0.3.0
-//! systems incomplete 0.3.0 the program for macOS
+//! soak passed 0.4.0@1234abcd
+//! systems incomplete 0.4.0@1234abcd-dirty step the program for macOS
 //! ```
 
 use std::{
     collections::BTreeMap,
     fmt, fs, io,
     path::{Path, PathBuf},
+    process::Command,
 };
 
-use crate::shell::{Result, root};
+use crate::shell::{self, Result, root};
 
 /// The file, relative to the root folder.
 pub const FILE: &str = "tests/long.txt";
 
 const HEADING: &str = "\
-# The version at which each long test last passed. Only `cargo xtask test --long` and `--due` write this file.
+# The version and the commit at which each long test last passed. Only `cargo xtask test --long` and `--due` write this file.
+# \"-dirty\" means that the checkout had other changes.
 # \"incomplete\" means that nothing failed, but the parts at the end of the line could not run on that machine.
 ";
 
 /// The path of [`FILE`].
 pub fn path() -> PathBuf {
     root().join(FILE)
+}
+
+/// The commit that is checked out. It ends with `-dirty` if anything but [`FILE`] differs from it.
+pub fn commit() -> String {
+    let git = |args: &[&str]| shell::output(Command::new("git").args(args).current_dir(root()));
+    let Some(commit) = git(&["rev-parse", "--short=8", "HEAD"]) else { return "unknown".to_owned() };
+    match git(&["status", "--porcelain", "--", ".", &format!(":!{FILE}")]).as_deref() {
+        Some("") => commit,
+        _ => format!("{commit}-dirty"),
+    }
 }
 
 /// What is known about a long test on one version.
@@ -44,6 +56,7 @@ pub struct Record(BTreeMap<String, Line>);
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
     version: String,
+    commit: Option<String>,
     /// The parts that could not run.
     left_out: Option<String>,
 }
@@ -87,9 +100,17 @@ impl Record {
             let (name, version, left_out) = match text.splitn(4, ' ').collect::<Vec<_>>()[..] {
                 [name, "passed", version] => (name, version, None),
                 [name, "incomplete", version, parts] => (name, version, Some(parts.to_owned())),
-                _ => return Err(format!("line {number}: {text:?} is not `NAME passed VERSION`; delete it").into()),
+                _ => {
+                    return Err(
+                        format!("line {number}: {text:?} is not `NAME passed VERSION@COMMIT`; delete it").into()
+                    );
+                }
             };
-            if lines.insert(name.to_owned(), Line { version: version.to_owned(), left_out }).is_some() {
+            let (version, commit) = match version.split_once('@') {
+                Some((version, commit)) => (version, Some(commit.to_owned())),
+                None => (version, None),
+            };
+            if lines.insert(name.to_owned(), Line { version: version.to_owned(), commit, left_out }).is_some() {
                 return Err(format!("line {number}: {name} is listed twice; delete the older line").into());
             }
         }
@@ -106,11 +127,12 @@ impl Record {
     }
 
     /// Notes that the test `name` has ended without a failure, and without the parts `left_out`. A whole pass on the
-    /// same version stays, because another machine may lack more.
-    pub fn note_pass(&mut self, name: &str, version: &str, left_out: &[String]) {
-        if self.standing(name, version) != Standing::Passed {
+    /// same version is only replaced by another one, because another machine may lack more.
+    pub fn note_pass(&mut self, name: &str, version: &str, commit: &str, left_out: &[String]) {
+        if left_out.is_empty() || self.standing(name, version) != Standing::Passed {
             let left_out = (!left_out.is_empty()).then(|| left_out.join("; "));
-            self.0.insert(name.to_owned(), Line { version: version.to_owned(), left_out });
+            let line = Line { version: version.to_owned(), commit: Some(commit.to_owned()), left_out };
+            self.0.insert(name.to_owned(), line);
         }
     }
 
@@ -131,10 +153,11 @@ impl Record {
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(HEADING)?;
-        for (name, Line { version, left_out }) in &self.0 {
+        for (name, Line { version, commit, left_out }) in &self.0 {
+            let commit = commit.as_ref().map(|commit| format!("@{commit}")).unwrap_or_default();
             match left_out {
-                None => writeln!(f, "{name} passed {version}")?,
-                Some(parts) => writeln!(f, "{name} incomplete {version} {parts}")?,
+                None => writeln!(f, "{name} passed {version}{commit}")?,
+                Some(parts) => writeln!(f, "{name} incomplete {version}{commit} {parts}")?,
             }
         }
         Ok(())
@@ -160,13 +183,23 @@ mod tests {
     fn a_part_that_could_not_run_is_missing_until_it_passes() {
         let parts = ["test a".to_owned(), "step b".to_owned()];
         let mut record = Record::default();
-        record.note_pass("esphome", "0.3.0", &parts);
+        record.note_pass("esphome", "0.3.0", "1234abcd", &parts);
         assert_eq!(record.standing("esphome", "0.3.0"), Standing::Incomplete("test a; step b"));
-        record.note_pass("esphome", "0.3.0", &[]);
-        record.note_pass("esphome", "0.3.0", &parts);
+        record.note_pass("esphome", "0.3.0", "1234abcd", &[]);
+        record.note_pass("esphome", "0.3.0", "1234abcd", &parts);
         assert_eq!(record.standing("esphome", "0.3.0"), Standing::Passed);
-        record.note_pass("esphome", "0.4.0", &parts);
+        record.note_pass("esphome", "0.4.0", "1234abcd", &parts);
         assert_eq!(record.standing("esphome", "0.4.0"), Standing::Incomplete("test a; step b"));
+    }
+
+    #[test]
+    fn a_line_has_the_commit_of_the_last_whole_pass() {
+        let mut record = Record::parse("soak passed 0.4.0@aaaa").unwrap();
+        assert_eq!(record.standing("soak", "0.4.0"), Standing::Passed);
+        record.note_pass("soak", "0.4.0", "bbbb", &[]);
+        record.note_pass("soak", "0.4.0", "cccc", &["test a".to_owned()]);
+        assert!(record.to_string().ends_with("\nsoak passed 0.4.0@bbbb\n"), "{record}");
+        assert_eq!(Record::parse(&record.to_string()).unwrap(), record);
     }
 
     #[test]
@@ -192,7 +225,8 @@ mod tests {
         let path = &folder.path().join("long.txt");
         std::thread::scope(|scope| {
             for number in 0..16 {
-                let pass = move |record: &mut Record| record.note_pass(&format!("test_{number}"), "0.3.0", &[]);
+                let pass =
+                    move |record: &mut Record| record.note_pass(&format!("test_{number}"), "0.3.0", "1234abcd", &[]);
                 scope.spawn(move || Record::update(path, pass).unwrap());
             }
         });

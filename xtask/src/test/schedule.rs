@@ -1,0 +1,103 @@
+//! Decides which test programs of a quick run are running. The limits keep load from deciding a result: if clusters
+//! wait for the processors, live members are declared dead.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Mutex,
+        mpsc::{self, RecvTimeoutError},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use super::{
+    Setting,
+    build::Built,
+    programs::{self, Program},
+};
+use crate::shell::{self, Result, lock};
+
+/// How many programs run at the same time. A module runs [`programs::TESTS_AT_ONCE`] tests at a time, which mostly wait.
+const AT_ONCE: usize = 6;
+/// How many of these programs may be the tests of a crate, which mostly compute.
+const CRATES_AT_ONCE: usize = 2;
+/// Time between two lines that say how far the run is.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The programs that have not ended.
+struct Queue<'a> {
+    /// Crates come first, and then the modules, the longest first.
+    waiting: Vec<&'a Built>,
+    running: BTreeSet<&'a str>,
+}
+
+impl<'a> Queue<'a> {
+    fn new(mut waiting: Vec<&'a Built>) -> Self {
+        waiting.sort_by_key(|built| built.module.map(|module| std::cmp::Reverse(module.seconds)));
+        Queue { waiting, running: BTreeSet::new() }
+    }
+
+    /// Takes the next program for one of the [`AT_ONCE`] slots.
+    fn next(&mut self, slot: usize) -> Option<&'a Built> {
+        let index = self.waiting.iter().position(|built| slot < CRATES_AT_ONCE || built.module.is_some())?;
+        let built = self.waiting.remove(index);
+        self.running.insert(&built.title);
+        Some(built)
+    }
+}
+
+/// Runs all programs. Those that need the processors for themselves come last, one after the other.
+///
+/// # Errors
+/// The names of those that failed. What they printed has been shown.
+pub fn run(programs: &[Built], setting: &Setting) -> Result<()> {
+    let (alone, others) = programs.iter().partition(|built| built.module.is_some_and(|module| module.alone));
+    shell::all_of(vec![work_off(others, AT_ONCE, setting), work_off(alone, 1, setting)])
+}
+
+fn work_off(programs: Vec<&Built>, slots: usize, setting: &Setting) -> Result<()> {
+    let queue = &Mutex::new(Queue::new(programs));
+    let next = |slot| lock(queue).next(slot);
+    let total = lock(queue).waiting.len();
+    let (sender, receiver) = mpsc::channel();
+    let mut ends = Vec::new();
+    thread::scope(|scope| {
+        for (slot, sender) in vec![sender; slots].into_iter().enumerate() {
+            scope.spawn(move || {
+                while let Some(built) = next(slot) {
+                    let ended = Program::of_tests(built, setting).and_then(|program| programs::run(program, setting));
+                    lock(queue).running.remove(built.title.as_str());
+                    sender.send(ended.map(drop)).expect("the receiver waits for all senders");
+                }
+            });
+        }
+        let mut next_line = Instant::now() + PROGRESS_INTERVAL;
+        loop {
+            match receiver.recv_timeout(next_line.saturating_duration_since(Instant::now())) {
+                Ok(ended) => ends.push(ended),
+                Err(RecvTimeoutError::Timeout) => {
+                    let running = Vec::from_iter(lock(queue).running.iter().copied()).join(", ");
+                    eprintln!("    {} of {total} programs have ended. Running: {running}", ends.len());
+                    next_line = Instant::now() + PROGRESS_INTERVAL;
+                }
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+    });
+    shell::all_of(ends)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_some_slots_take_crates_and_long_modules_start_first() {
+        let programs = ["server_kill", "agent-core", "agent-store", "agent-api", "site"].map(Built::stand_in);
+        let mut queue = Queue::new(programs.iter().collect());
+        let started = Vec::from_iter((0..AT_ONCE).filter_map(|slot| Some(queue.next(slot)?.title.as_str())));
+        assert_eq!(started, ["agent-core", "agent-store", "site", "server_kill"]);
+        assert_eq!(queue.next(0).unwrap().title, "agent-api");
+    }
+}
