@@ -7,7 +7,7 @@ use raft::{
 };
 
 use super::{Node, StateMachine};
-use crate::raft::{snapshot::Received, store::library_snapshot};
+use crate::raft::{servers::Suffrage, snapshot::Received, store::library_snapshot};
 
 /// Maximum term in a message. Elections can never reach it. Without this limit, a message could bring our term to the
 /// end of its range.
@@ -91,6 +91,14 @@ impl<S: StateMachine> Node<S> {
     /// Tells the library that messages to another server were lost.
     pub(in crate::raft) fn on_unreachable(&mut self, to: u64) {
         self.raw.report_unreachable(to);
+        // A server must answer again before it gets a vote. For a voter, this mark also keeps the leader in office.
+        let is_voter = self.servers.by_raft_id(to).is_some_and(|server| server.suffrage == Suffrage::Voter);
+        if !is_voter
+            && !self.servers.is_joint()
+            && let Some(progress) = self.raw.raft.mut_prs().get_mut(to)
+        {
+            progress.recent_active = false;
+        }
     }
 
     /// Returns why the library cannot handle this message.

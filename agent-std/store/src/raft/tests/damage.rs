@@ -129,18 +129,25 @@ fn a_server_with_all_entries_gets_its_vote_after_a_lost_connection_without_anoth
     node.add_server(Server { suffrage: Suffrage::NonVoter, ..server(2) }, oneshot::channel().0);
     process(&mut node).expect("healthy");
     let status = node.status();
-    let mut confirmation = Message::default();
-    confirmation.set_msg_type(MessageType::MsgAppendResponse);
-    confirmation.from = server(2).raft_id();
-    confirmation.to = server(1).raft_id();
-    confirmation.term = status.term;
-    confirmation.index = status.last_log_index;
-    node.step(confirmation);
+    let answer = |kind| {
+        let mut message = Message::default();
+        message.set_msg_type(kind);
+        message.from = server(2).raft_id();
+        message.to = server(1).raft_id();
+        message.term = status.term;
+        message.index = status.last_log_index;
+        message
+    };
+    let voters_after_promotion = |node: &mut Node<Map>| {
+        node.replace_servers(Vec::new(), vec![server(2)], oneshot::channel().0);
+        process(node).expect("healthy");
+        node.servers().voters()
+    };
+    node.step(answer(MessageType::MsgAppendResponse));
     node.on_unreachable(server(2).raft_id());
-
-    node.replace_servers(Vec::new(), vec![server(2)], oneshot::channel().0);
-    process(&mut node).expect("healthy");
-    assert_eq!(node.servers().voters(), 2);
+    assert_eq!(voters_after_promotion(&mut node), 1, "it may be dead");
+    node.step(answer(MessageType::MsgHeartbeatResponse));
+    assert_eq!(voters_after_promotion(&mut node), 2);
 }
 
 #[test]
