@@ -94,7 +94,8 @@ pub(super) fn token(agent: &Agent, name: &str, rules: &str) -> Result<String> {
 /// When something is not as expected. The message says what.
 pub fn come_without_downtime(kind: Program) -> Result<()> {
     let network = Network::free(4)?;
-    let stays = json!({"leave_on_terminate": false});
+    // The test limits the time without a leader.
+    let stays = json!({"leave_on_terminate": false, "performance": {"raft_multiplier": 1}});
     let mut agents =
         (1..=3).map(|host| Agent::start(network, host, kind, Role::Server(3), &stays)).collect::<Result<Vec<_>>>()?;
     let service = json!({"leave_on_terminate": false, "services": [{"name": "web", "port": 80}]});

@@ -42,9 +42,10 @@ fn devices_stay_healthy_while_gateways_and_leaders_fail() {
     let network = Network::free(5).unwrap();
     // Clients do not use this port.
     let port = network.ports.serf_wan;
-    let mut servers: Vec<Agent> = (1..=3)
-        .map(|host| Agent::start(network, host, Program::Consul, Role::Server(3), &json!({})).unwrap())
-        .collect();
+    // An election must be over long before `WITHIN`.
+    let settings = json!({"performance": {"raft_multiplier": 1}});
+    let mut servers: Vec<Agent> =
+        (1..=3).map(|host| Agent::start(network, host, Program::Consul, Role::Server(3), &settings).unwrap()).collect();
     let mut gateways: Vec<Agent> = (4..=5)
         .map(|host| {
             let devices = json!({"address": network.address(host).to_string(), "port": port});

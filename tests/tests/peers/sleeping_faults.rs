@@ -233,7 +233,10 @@ impl World {
             let tokens = json!({"agent": agent, "master": MANAGER});
             json!({"acl": {"enabled": true, "default_policy": "deny", "tokens": tokens}})
         };
-        let server = |host| Agent::start(network, host, Program::Consul, Role::Server(3), &acl(MANAGER));
+        let mut settings = acl(MANAGER);
+        // An election must be over long before `WITHIN`.
+        settings["performance"] = json!({"raft_multiplier": 1});
+        let server = |host| Agent::start(network, host, Program::Consul, Role::Server(3), &settings);
         let mut servers: Vec<Agent> = (1..=3).map(server).collect::<Result<_>>()?;
         servers.iter_mut().try_for_each(Agent::ready)?;
         let broker =
