@@ -5,8 +5,9 @@ mod firmware;
 mod steps;
 
 use std::{
-    fs,
+    fs, iter,
     path::{Path, PathBuf},
+    sync::Mutex,
     thread,
     time::Duration,
 };
@@ -23,6 +24,8 @@ use agent_tests::{
 
 use self::steps::SECURE;
 
+/// How many parts are followed at the same time. Each has its own machines, and mostly waits.
+const PARTS_AT_ONCE: usize = 4;
 /// A new cluster must not take longer than this from nothing. It takes some three seconds on an idle machine.
 const SECURE_LIMIT: Duration = Duration::from_secs(30);
 /// The most commands that it may take, on all machines together.
@@ -40,13 +43,14 @@ fn the_pages_work_as_printed() {
         println!("{} {}: {:.1} s", part.page, part.heading, time.as_secs_f32());
         Ok(())
     };
-    // They mostly wait.
+    let waiting = Mutex::new(all.iter().skip(1));
+    let next = || waiting.lock().unwrap().next();
+    let work_off = || Vec::from_iter(iter::from_fn(next).filter_map(|part| Some(follow(part).err()?.to_string())));
     let wrong: Vec<String> = thread::scope(|scope| {
         // With the name of the test, a thread can skip it.
         let named = || thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
-        let start = |part| named().spawn_scoped(scope, move || follow(part)).unwrap();
-        let parts: Vec<_> = all.iter().skip(1).map(start).collect();
-        parts.into_iter().filter_map(|part| Some(part.join().unwrap().err()?.to_string())).collect()
+        let workers = [(); PARTS_AT_ONCE].map(|()| named().spawn_scoped(scope, work_off).unwrap());
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
