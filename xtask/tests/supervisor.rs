@@ -4,6 +4,7 @@
 
 use std::{
     io::{BufRead as _, BufReader},
+    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -16,6 +17,7 @@ const DAEMON: &str = "(setsid sh -c 'echo $$; exec sleep 600' &) | head -n 1";
 fn supervise(then: &str) -> (Child, PathBuf) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
     command.args(["supervise", "sh", "-c", &format!("{DAEMON}; {then}")]);
+    command.process_group(0);
     let mut supervisor = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(supervisor.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -42,4 +44,12 @@ fn a_program_that_ends_leaves_nothing_behind_and_keeps_its_result() {
         assert_eq!(supervisor.wait().unwrap().code(), Some(code), "{end}");
         assert!(!daemon.exists(), "{end}");
     }
+}
+
+#[test]
+fn a_signal_to_the_group_of_the_program_does_not_end_the_supervisor() {
+    let (mut supervisor, daemon) = supervise("kill -HUP 0");
+    let _pipe = supervisor.stdin.take();
+    assert_eq!(supervisor.wait().unwrap().code(), Some(1));
+    assert!(!daemon.exists());
 }

@@ -72,7 +72,9 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let (program, arguments) = words.split_first().ok_or("the program is missing")?;
     #[cfg(target_os = "linux")]
     rustix::process::set_child_subreaper(Some(getpid())).map_err(|error| format!("cannot inherit orphans: {error}"))?;
-    let child = Command::new(program).args(arguments).stdin(Stdio::null()).spawn();
+    // If a test has paused a process when xtask ends, the system may send SIGHUP to that process's whole group. So the
+    // program is not in the group of this task either.
+    let child = Command::new(program).args(arguments).stdin(Stdio::null()).process_group(0).spawn();
     let child = Pid::from_child(&child.map_err(|error| format!("cannot start {}: {error}", program.display()))?);
     let pipe = thread::spawn(|| io::copy(&mut io::stdin(), &mut io::sink()));
     let status = loop {
