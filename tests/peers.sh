@@ -52,6 +52,7 @@ download() {
                  -oDir::Etc::Trusted=/dev/null -oDir::Etc::TrustedParts="$state/keys"
                  -oDir::State::Lists="$state/lists" -oDir::Cache="$state/cache")
   for site in $(mirror "$state") "$archive"; do
+    echo "From $site"
     echo "deb $site $suite main" >"$state/sources.list"
     if "${apt[@]}" "${options[@]}" update && (cd "$state" && "${apt[@]}" "${options[@]}" download "$@"); then
       return
@@ -76,7 +77,8 @@ unpack() {
     return
   else
     cat "$state/log" >&2
-    why="$1 of Debian $suite cannot be downloaded from a mirror or the archive: $(sed -n '/^E: /{s///p;q}' "$state/log")"
+    # The first error of each site.
+    why="$1 of Debian $suite cannot be downloaded:$(awk '/^From / { n = 0 } sub(/^E:/, "") && !n++ { printf "%s", $0 }' "$state/log")"
   fi
   echo "peers.sh: $why" >&2
   rm -rf "$state"

@@ -99,7 +99,7 @@ mod tests {
             for word; do case $word in -oDir::Etc::SourceList=*) list=${word#*=} ;; esac; done
             case " $* " in
                 *' indextargets '*) [ -z "$OWN" ] || printf '%s\n' "$OWN-security" "$OWN" ;;
-                *' update '*) grep -qE "$SERVED" "$list" || { echo "E: no Release file"; return 100; } ;;
+                *' update '*) grep -qE "$SERVED" "$list" || { echo "E: no $(cut -c12-14 "$list")."; return 100; } ;;
                 *' download '*) cat "${list:-/dev/null}" >package.deb ;;
             esac
         }
@@ -141,7 +141,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(install_into(folder.path(), "http://own.test", "bookworm|trixie"), Some(UNAVAILABLE));
         let why = read(folder.path(), "consul.missing");
-        assert!(why.starts_with("consul of Debian bullseye") && why.ends_with(": no Release file\n"), "{why}");
+        assert_eq!(why, "consul of Debian bullseye cannot be downloaded: no own. no arc.\n");
         assert_eq!(read(folder.path(), "serf-0.10"), "deb http://own.test trixie main\n");
 
         assert_eq!(install_into(folder.path(), "http://own.test", "bullseye"), Some(0));
