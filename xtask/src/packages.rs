@@ -131,7 +131,7 @@ pub fn ensure(packages: &[Package]) -> Result<()> {
     let line = format!("apt-get install -y --no-install-recommends {}", missing.join(" "));
     if !is_root() || find("apt-get").is_none() {
         return Err(
-            format!("packages are missing; on Debian or Ubuntu, run:\n    sudo apt-get update && sudo {line}").into()
+            format!("packages are missing; run (Debian's names):\n    sudo apt-get update && sudo {line}").into()
         );
     }
     eprintln!("\nPackages are installed. While another program does so too, this waits for it, for up to 15 minutes.");

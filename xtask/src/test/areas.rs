@@ -125,7 +125,7 @@ pub const MODULES: &[Module] = &[
     Module { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
     // Its packages are only installed with `--long`.
     Module { name: "patroni", area: Cli, seconds: 90, alone: false, long: true },
-    module("pages", Cli, 50),
+    module("pages", Cli, 100),
     module("real_agents", Peers, 15),
     // Building its firmware takes longer than the test itself.
     Module { name: "pico", area: Boards, seconds: 120, alone: false, long: true },
@@ -220,8 +220,7 @@ impl Module {
             "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" => Some(100),
-            "ui_access" | "ui_acls" | "ui_history" | "ui_live" | "ui_overview" | "ui_pages" | "ui_problems"
-            | "ui_states" => Some(60),
+            "ui_access" | "ui_acls" | "ui_history" | "ui_overview" | "ui_states" => Some(60),
             _ => None,
         }
     }

@@ -56,6 +56,17 @@ impl Built {
         Built { title: title.to_owned(), area: None, module: Module::find(title), path, folder }
     }
 
+    /// Seconds that it usually takes.
+    pub fn seconds(&self) -> u32 {
+        match (self.module, self.title.as_str()) {
+            (Some(module), _) => module.seconds,
+            // Its tests of Raft wait for elections.
+            (None, "agent-store") => 100,
+            (None, "agent-core" | "agent-daemon" | "agent-devices" | "agent-embedded" | "agent-server") => 40,
+            (None, _) => 10,
+        }
+    }
+
     /// The command that runs its tests.
     ///
     /// # Errors

@@ -6,7 +6,7 @@
 //!                         └─> firmware ─> checks of boards ─────┘            for themselves
 //! ```
 //!
-//! No test runs while a compiler does. That is a quick run; [`long`] has the runs at full length.
+//! The tests start when all builds and lints have ended. That is a quick run; [`long`] has the runs at full length.
 
 mod areas;
 mod build;

@@ -14,15 +14,17 @@ use crate::{
 
 /// The modules that prove the main job. With the unit tests, they are the README's `cargo xtask test`. They must need no
 /// root, no package beyond [`MAIN_PACKAGES`], and only the default firmware of the smallest board.
-const MAIN_JOB: [&str; 8] = [
+const MAIN_JOB: [&str; 10] = [
     // Three secure servers and three boards: DNS, a power cut, and its alert.
     "demo",
     "qemu_cluster",
     "qemu_dns",
     "alerts",
     "history",
+    "status",
     "on_call",
     "server_kill",
+    "board_restore",
     // The real Consul.
     "interop_rpc",
 ];
@@ -102,7 +104,8 @@ impl Plan {
         modules.sort_by_key(|module| module.name);
         modules.dedup();
         let touched: Vec<Area> = areas.iter().copied().chain(modules.iter().map(|module| module.area)).collect();
-        let firmware = if touched.contains(&Area::Boards) {
+        let is_main_job = areas.is_empty() && modules.iter().all(|module| MAIN_JOB.contains(&module.name));
+        let firmware = if touched.contains(&Area::Boards) && !is_main_job {
             Firmware::Tested
         } else if modules.is_empty() {
             Firmware::None
@@ -110,7 +113,7 @@ impl Plan {
             // Modules of most areas have a test with a board.
             Firmware::Smallest
         };
-        let packages = packages_of(&touched, !modules.is_empty());
+        let packages = if is_main_job { MAIN_PACKAGES.to_vec() } else { packages_of(&touched, !modules.is_empty()) };
         Ok(Plan { areas, modules, firmware, is_incremental: true, crates: Crates::OfAreas, packages })
     }
 
@@ -196,7 +199,13 @@ mod tests {
         assert_eq!(names([Plan::main_job().modules, Plan::rest().modules].concat()), names(areas.modules));
     }
 
-    /// They run beside the unit tests, in four slots.
+    #[test]
+    fn a_module_of_the_main_job_can_be_repeated_without_other_packages() {
+        let plan = Plan::named(&["qemu_dns".to_owned()]).unwrap();
+        assert_eq!((plan.firmware, plan.packages.len()), (Firmware::Smallest, MAIN_PACKAGES.len()));
+    }
+
+    /// They run beside the unit tests, in three slots.
     #[test]
     fn the_modules_of_the_main_job_stay_short() {
         assert!(Plan::main_job().modules.iter().map(|module| module.seconds).sum::<u32>() <= 400);

@@ -21,20 +21,20 @@ use crate::shell::{self, Result, lock};
 /// How many programs run at the same time. A module runs [`programs::TESTS_AT_ONCE`] tests at a time, which mostly wait.
 const AT_ONCE: usize = 6;
 /// How many of these programs may be the tests of a crate, which mostly compute.
-const CRATES_AT_ONCE: usize = 2;
+const CRATES_AT_ONCE: usize = 3;
 /// Time between two lines that say how far the run is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The programs that have not ended.
 struct Queue<'a> {
-    /// Crates come first, and then the modules, the longest first.
+    /// Crates come first, and then the modules; of each, the longest first.
     waiting: Vec<&'a Built>,
     running: BTreeSet<&'a str>,
 }
 
 impl<'a> Queue<'a> {
     fn new(mut waiting: Vec<&'a Built>) -> Self {
-        waiting.sort_by_key(|built| built.module.map(|module| std::cmp::Reverse(module.seconds)));
+        waiting.sort_by_key(|built| (built.module.is_some(), std::cmp::Reverse(built.seconds())));
         Queue { waiting, running: BTreeSet::new() }
     }
 
@@ -94,10 +94,11 @@ mod tests {
 
     #[test]
     fn only_some_slots_take_crates_and_long_modules_start_first() {
-        let programs = ["server_kill", "agent-core", "agent-store", "agent-api", "site"].map(Built::stand_in);
+        let programs =
+            ["server_kill", "agent-api", "agent-rpc", "agent-core", "agent-store", "site"].map(Built::stand_in);
         let mut queue = Queue::new(programs.iter().collect());
         let started = Vec::from_iter((0..AT_ONCE).filter_map(|slot| Some(queue.next(slot)?.title.as_str())));
-        assert_eq!(started, ["agent-core", "agent-store", "site", "server_kill"]);
-        assert_eq!(queue.next(0).unwrap().title, "agent-api");
+        assert_eq!(started, ["agent-store", "agent-core", "agent-api", "site", "server_kill"]);
+        assert_eq!(queue.next(0).unwrap().title, "agent-rpc");
     }
 }
