@@ -55,9 +55,8 @@ struct Setting {
 }
 
 impl Setting {
-    /// Returns the setting of a quick run. If it `starts_agents`, this installs the real peers that can be had.
-    fn new(starts_agents: bool) -> Result<Setting> {
-        let peers = if starts_agents { peers::install_available()? } else { PathBuf::new() };
+    /// Returns the setting of a quick run.
+    fn new(peers: PathBuf) -> Result<Setting> {
         let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
         Ok(Setting { peers, xtask, long: false, deadline: None })
     }
@@ -123,7 +122,8 @@ fn run_quick(plan: &Plan) -> Result<()> {
         lints::format()?;
     }
     plan.install()?;
-    let setting = Setting::new(!plan.modules.is_empty())?;
+    let peers = if plan.modules.is_empty() { PathBuf::new() } else { peers::install_available()? };
+    let setting = Setting::new(peers)?;
 
     eprintln!("\n==> Part 1 of 2: compiling. In a new clone, this takes several minutes.");
     let (programs, compiled) = compile(plan, &setting);

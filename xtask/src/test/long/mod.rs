@@ -27,7 +27,7 @@ use super::{
     programs::{self, Ended, Program},
 };
 use crate::{
-    firmware, packages,
+    firmware, packages, peers,
     shell::{self, Result, lock},
 };
 
@@ -225,7 +225,9 @@ impl Run {
         if areas.contains(&Area::Boards) || areas.contains(&Area::Lints) {
             firmware::install()?;
         }
-        let setting = Setting { long: true, deadline, ..Setting::new(starts_agents)? };
+        // No long test skips a real peer, because an incomplete one does not stop a release.
+        let peers = if starts_agents { peers::install()? } else { PathBuf::new() };
+        let setting = Setting { long: true, deadline, ..Setting::new(peers)? };
         let programs = build::build(&[], &modules, true)?;
         if starts_agents {
             build::build_started()?;
