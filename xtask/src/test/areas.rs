@@ -244,6 +244,11 @@ impl Module {
         ["c_archive", "package", "processors", "tutorial_package", "windows"].contains(&self.name)
     }
 
+    /// Whether it may start other firmware than the default one of the smallest board.
+    pub fn starts_other_firmware(&self) -> bool {
+        self.area == Boards || self.name == "serve_stale"
+    }
+
     /// Whether it never waits and has no time limits, so that it can use the processor time that others leave.
     pub fn is_patient(&self) -> bool {
         self.area == Simulations && !self.alone || self.name == "boot_loader"

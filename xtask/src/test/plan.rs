@@ -105,7 +105,7 @@ impl Plan {
         modules.dedup();
         let touched: Vec<Area> = areas.iter().copied().chain(modules.iter().map(|module| module.area)).collect();
         let is_main_job = areas.is_empty() && modules.iter().all(|module| MAIN_JOB.contains(&module.name));
-        let firmware = if touched.contains(&Area::Boards) && !is_main_job {
+        let firmware = if !is_main_job && modules.iter().any(|module| module.starts_other_firmware()) {
             Firmware::Tested
         } else if modules.is_empty() {
             Firmware::None
