@@ -48,7 +48,7 @@ fn a_program_that_ends_leaves_nothing_behind_and_keeps_its_result() {
 
 #[test]
 fn a_signal_to_the_group_of_the_program_does_not_end_the_supervisor() {
-    let (mut supervisor, daemon) = supervise("kill -HUP 0");
+    let (mut supervisor, daemon) = supervise("kill -KILL 0");
     let _pipe = supervisor.stdin.take();
     assert_eq!(supervisor.wait().unwrap().code(), Some(1));
     assert!(!daemon.exists());

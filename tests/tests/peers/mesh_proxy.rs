@@ -172,6 +172,8 @@ fn a_proxy_is_closed_while_its_registration_cannot_be_used() {
 
 #[test]
 fn flags_make_a_proxy_that_is_registered_while_it_runs() {
+    // Only this thread can skip the test if Consul cannot be had.
+    Consul.program().unwrap();
     thread::scope(|scope| {
         for (program, signal) in [(Lictor, Signal::TERM), (Consul, Signal::INT)] {
             scope.spawn(move || {
