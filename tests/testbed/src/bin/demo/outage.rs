@@ -58,9 +58,10 @@ pub fn run(once: bool) -> Result<()> {
     println!("\n{}", alert(&cluster, "RESOLVED no answer on oven")?);
 
     next("Restart the oven over the network, and see what has happened to it.");
+    // Two restarts that the history sees at the same time would be one entry.
+    wait_for_history(&cluster, "restart")?;
     lictor(&cluster, &["device", "restart", "oven"])?;
-    let is_recorded = |history: String| wait::check(history.contains("requested"), || history.clone());
-    wait::until("the restart in the history", STEP_TIMEOUT, || is_recorded(cluster.manage(&["history", "oven"])?))?;
+    wait_for_history(&cluster, "requested")?;
     lictor(&cluster, &["history", "oven"])?;
 
     next("The greenhouse gets too warm:");
@@ -111,6 +112,14 @@ fn show_thermometers(cluster: &SecureCluster, count: usize) -> Result<()> {
         wait::check(answer.matches(".node.").count() == count, || answer.clone())
     })?;
     show(&mut dig)
+}
+
+/// Waits until the oven's history contains `text`.
+fn wait_for_history(cluster: &SecureCluster, text: &str) -> Result<()> {
+    wait::until(&format!("{text:?} in the history"), STEP_TIMEOUT, || {
+        let history = cluster.manage(&["history", "oven"])?;
+        wait::check(history.contains(text), || history.clone())
+    })
 }
 
 /// Waits for the message that contains `text`, and returns it.
