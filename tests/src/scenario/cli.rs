@@ -236,16 +236,14 @@ impl Cli<'_> {
     }
 }
 
-/// Idle servers write only their network coordinates, and only while these change. So there must come a time when
-/// raft's log has had no entries except coordinates for `span`, and no entries at all for some 25 s.
+/// Idle servers write only their network coordinates. So there must come a time when raft's log has had no other entries
+/// for `span`. On a busy machine, round-trip times and coordinates never settle: the leader's own tests show that it only
+/// writes those that have moved.
 ///
 /// # Errors
 ///
 /// When something is written again and again.
 pub fn idle_servers_write_nothing(kind: Program, span: Duration) -> Result<()> {
-    /// Agents send their coordinates every 15 to 30 s. After this time, nearly always all three have done so.
-    const COORDINATES_TIME: Duration = Duration::from_secs(25);
-
     let network = Network::free(3)?;
     let mut servers = Vec::new();
     for host in 1..=3 {
@@ -260,24 +258,19 @@ pub fn idle_servers_write_nothing(kind: Program, span: Duration) -> Result<()> {
         })?;
     }
     let server = &servers[0];
-    // The log begins with the entries that every start writes. The coordinates of a server are written up to three
-    // times, while their estimated error decreases.
-    let (mut quiet, mut still, mut last) = (Instant::now(), Instant::now(), 0);
-    wait::until("a span without another entry than coordinates, and an end of those", START_TIMEOUT + 3 * span, || {
+    // The log begins with the entries that every start writes.
+    let (mut quiet, mut last) = (Instant::now(), 0);
+    wait::until("a span without another entry than coordinates", START_TIMEOUT + 3 * span, || {
         let info = server.http.get("/v1/agent/self")?;
         let raft = &info["Stats"]["raft"];
         let applied: u64 = text(raft, "applied_index").parse().map_err(|error| format!("{error}: {raft}"))?;
         let places = server.http.ask("/v1/coordinate/nodes?stale")?.index;
-        if applied != last {
-            still = Instant::now();
-            if applied != last + 1 || places != Some(applied) {
-                quiet = still;
-            }
+        let is_coordinates = applied == last + 1 && places == Some(applied);
+        if applied != last && !is_coordinates {
+            quiet = Instant::now();
         }
         last = applied;
-        let (quiet, still) = (quiet.elapsed(), still.elapsed());
-        wait::check(quiet >= span && still >= COORDINATES_TIME, || {
-            format!("entry {last} is {still:.1?} old, the last one of another kind than coordinates {quiet:.1?}")
-        })
+        let age = quiet.elapsed();
+        wait::check(age >= span, || format!("the last other entry is {age:.1?} old, and the log ends at {last}"))
     })
 }

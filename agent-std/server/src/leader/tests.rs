@@ -380,23 +380,23 @@ async fn coordinates_are_written_in_batches_if_they_changed() {
         server.propose(Command::Register(Box::new(request))).await.unwrap();
     }
     let rpc = Rpc::new(server.clone());
-    let everybody_tells = async || {
+    let everybody_tells = async |place: f64| {
         for node in &names {
-            let coord = Coordinate { vec: Some(vec![0.1; 8]), error: 1.5, ..<_>::default() };
+            let coord = Coordinate { vec: Some(vec![place; 8]), error: 1.5, ..<_>::default() };
             let request = CoordinateRequest { node: node.clone(), coord: Some(coord), ..<_>::default() };
             let _: Empty = rpc.call("Coordinate.Update", &request).await.unwrap();
         }
     };
     let (before, began) = (consensus.index.load(Ordering::Relaxed), Instant::now());
-    everybody_tells().await;
+    everybody_tells(0.1).await;
     until(|| server.store().state().coordinates().1.count() == names.len()).await;
     assert!(began.elapsed() < COORDINATES_INTERVAL + RETRY_INTERVAL, "{:?}", began.elapsed());
     assert_eq!(consensus.index.load(Ordering::Relaxed), before + 2);
 
-    everybody_tells().await;
+    everybody_tells(0.101).await;
     tokio::time::sleep(2 * COORDINATES_INTERVAL).await;
     assert!(server.take_coordinates(1).is_empty(), "they were looked at");
-    assert_eq!(consensus.index.load(Ordering::Relaxed), before + 2, "nobody has moved");
+    assert_eq!(consensus.index.load(Ordering::Relaxed), before + 2, "nobody has moved far");
     task.abort();
 }
 
