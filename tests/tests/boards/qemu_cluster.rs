@@ -50,7 +50,7 @@ fn run() -> Result<()> {
     }
     well(&servers, "both after hostile bytes")?;
 
-    let leader = leader(&servers)?;
+    let leader = wait::until("a leader", SETTLE_TIMEOUT, || leader(&servers))?;
     let mut dead = servers.remove(leader);
     dead.kill()?;
     wait::until("another leader", SETTLE_TIMEOUT, || self::leader(&servers).map(drop))?;

@@ -48,12 +48,17 @@ fn ask(socket: &UdpSocket, id: u16, name: &str, kind: RecordType, edns: bool) ->
     let question = question.to_vec()?;
     let mut answer = [0; 4096];
     let mut tries = 0;
+    socket.send(&question)?;
     loop {
-        socket.send(&question)?;
         match socket.recv(&mut answer) {
-            Ok(len) => return Ok(Message::from_vec(&answer[..len])?),
+            Ok(len) if answer[..len].starts_with(&id.to_be_bytes()) => return Ok(Message::from_vec(&answer[..len])?),
+            // An earlier question that was sent again may be answered twice.
+            Ok(_) => {}
             // A question may get lost. It is sent again, as every resolver does.
-            Err(_) if tries < 5 => tries += 1,
+            Err(_) if tries < 5 => {
+                tries += 1;
+                socket.send(&question)?;
+            }
             Err(error) => return Err(format!("{name} {kind}: {error}").into()),
         }
     }

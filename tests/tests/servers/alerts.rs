@@ -48,9 +48,19 @@ fn until<T>(what: &str, look: impl FnMut() -> Result<T>) -> T {
 
 /// Returns the first message with this status and an alert of this kind, when it has arrived.
 fn message(receiver: &Receiver, status: &str, kind: &str) -> Value {
+    message_after(receiver, 0, status, kind)
+}
+
+/// As [`message`], but without the first `seen` messages.
+fn message_after(receiver: &Receiver, seen: usize, status: &str, kind: &str) -> Value {
     let is_it = |it: &Value| it["status"] == status && list(&it["alerts"]).iter().any(|alert| alert["kind"] == kind);
     until(&format!("{status} {kind}"), || {
-        receiver.messages().into_iter().find(is_it).ok_or_else(|| format!("{:?}", receiver.messages()).into())
+        receiver
+            .messages()
+            .into_iter()
+            .skip(seen)
+            .find(is_it)
+            .ok_or_else(|| format!("{:?}", receiver.messages()).into())
     })
 }
 
@@ -98,7 +108,7 @@ fn no_message_is_lost_with_the_leader_and_a_lost_quorum_is_reported() {
     let is_about_mail = |it: &Request| it.body["alerts"][0]["node"] == "mail";
     let refused = until("an attempt", || Ok(receiver.requests().into_iter().find(is_about_mail).ok_or("none")?));
     let is_leader = |server: &Agent| server.http.get("/v1/agent/self").unwrap()["Stats"]["consul"]["leader"] == "true";
-    let leader = servers.iter().position(is_leader).unwrap();
+    let leader = until("a leader", || Ok(servers.iter().position(is_leader).ok_or("none")?));
     servers.swap(0, leader);
     servers[0].kill().unwrap();
     receiver.set_down(false);
@@ -109,14 +119,17 @@ fn no_message_is_lost_with_the_leader_and_a_lost_quorum_is_reported() {
     assert_eq!(receiver.messages().into_iter().filter(is_about_db).collect::<Vec<_>>(), [ended]);
     assert_eq!(message(&receiver, "firing", "failed")["alerts"][0]["node"], servers[0].name);
 
-    // The survivor also remembers across its restart that it owes the end.
+    // The survivor also remembers across its restart that it owes the end. On a busy machine, the last election may
+    // have been an alert of the same kind.
+    let seen = receiver.messages().len();
     servers[1].kill().unwrap();
-    let lost = message(&receiver, "firing", "no-leader");
+    let lost = message_after(&receiver, seen, "firing", "no-leader");
     assert!(text(&lost, "text").contains(&format!("Seen by {}", servers[2].name)), "{lost}");
     let before = beats();
     servers[2].kill().unwrap();
+    let seen = receiver.messages().len();
     servers.iter_mut().for_each(|server| server.restart().unwrap());
-    message(&receiver, "resolved", "no-leader");
+    message_after(&receiver, seen, "resolved", "no-leader");
     until("a heartbeat of the new leader", || wait::check(beats() > before, String::new));
     for server in &servers {
         let shown = server.log() + &server.http.get("/v1/agent/self").unwrap().to_string();
