@@ -397,6 +397,9 @@ async fn coordinates_are_written_in_batches_if_they_changed() {
     tokio::time::sleep(2 * COORDINATES_INTERVAL).await;
     assert!(server.take_coordinates(1).is_empty(), "they were looked at");
     assert_eq!(consensus.index.load(Ordering::Relaxed), before + 2, "nobody has moved far");
+
+    everybody_tells(0.2).await;
+    until(|| consensus.index.load(Ordering::Relaxed) == before + 4).await;
     task.abort();
 }
 
