@@ -119,7 +119,7 @@ pub fn run(program: Program, setting: &Setting) -> Result<Ended> {
     let mut notes = notes.map_err(|error| format!("{title}: {error}"))?;
     if !setting.long {
         let long = |name: &str| Skipped { kind: Kind::Long, what: name.to_owned(), why: "it is ignored".to_owned() };
-        notes.extend(ignored(&text).map(long));
+        notes.extend(tests_with(&text, "ignored").map(long));
     }
     notes.iter().for_each(|Skipped { kind, what, why }| skipped::note(*kind, &format!("{title}, {what}"), why));
     let Counts { passed, failed, skipped } = Counts::of(&text, &notes);
@@ -143,7 +143,10 @@ pub fn run(program: Program, setting: &Setting) -> Result<Ended> {
             let hangs = || format!("still running after {} s, and ended", limit.as_secs());
             let why = ended.map_or_else(hangs, |status| status.to_string());
             eprintln!("\n==> {title}: {failed} tests failed after {seconds} s ({why})\n{text}");
-            Err(format!("{title}: {why}; its output is in {}", path.display()).into())
+            let skips = |name: &str| notes.iter().any(|note| note.kind == Kind::Test && note.what == name);
+            let first = tests_with(&text, "FAILED").find(|name| !skips(name));
+            let first = first.map(|name| format!(", first in {name}")).unwrap_or_default();
+            Err(format!("{title}: {why}{first}; its output is in {}", path.display()).into())
         }
     }
 }
@@ -213,9 +216,10 @@ pub fn counts() -> Counts {
     *lock(&COUNTS)
 }
 
-/// The names of the tests that Rust's test runner has ignored, according to its output.
-fn ignored(output: &str) -> impl Iterator<Item = &str> {
-    output.lines().filter_map(|line| Some(line.strip_prefix("test ")?.split_once(" ... ignored")?.0))
+/// The names of the tests for which Rust's test runner has printed this `result`, such as `ignored`.
+fn tests_with<'a>(output: &'a str, result: &'a str) -> impl Iterator<Item = &'a str> {
+    let tests = output.lines().filter_map(|line| line.strip_prefix("test ")?.split_once(" ... "));
+    tests.filter(move |(_, printed)| printed.starts_with(result)).map(|(name, _)| name)
 }
 
 /// How many tests passed and failed, according to the output of Rust's test runner.
@@ -243,7 +247,9 @@ mod tests {
         let notes = Skipped::parse(notes).unwrap();
         assert_eq!(Counts::of(text, &notes), Counts { passed: 15, failed: 1, skipped: 1 });
         assert_eq!(parts_of(&notes), ["test a", "step b", "1 of its steps, which its run lists"]);
-        assert_eq!(ignored("test a ... ok\ntest b::c ... ignored, long\n").collect::<Vec<_>>(), ["b::c"]);
+        let text = "test a ... ok\ntest b::c ... ignored, long\ntest d ... FAILED\n";
+        assert_eq!(Vec::from_iter(tests_with(text, "ignored")), ["b::c"]);
+        assert_eq!(Vec::from_iter(tests_with(text, "FAILED")), ["d"]);
     }
 
     #[test]
