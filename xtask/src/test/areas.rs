@@ -63,7 +63,7 @@ const fn module(name: &'static str, area: Area, seconds: u32) -> Module {
 pub const MODULES: &[Module] = &[
     // It measures how fast agents answer, and how much memory they use, while others send hostile messages.
     Module { name: "hostile_load", area: Simulations, seconds: 40, alone: true, long: false },
-    module("sim_churn", Simulations, 160),
+    module("sim_churn", Simulations, 60),
     module("acls", Servers, 50),
     module("alerts", Servers, 60),
     module("answers", Servers, 35),
@@ -202,6 +202,31 @@ pub const MODULES: &[Module] = &[
     Module { name: "windows", area: Boards, seconds: 1200, alone: false, long: true },
 ];
 
+/// The quick modules that need about a third of a processor or more. All others mostly wait.
+pub const COMPUTING: [&str; 21] = [
+    "acls",
+    "answers",
+    "c_library",
+    "clients",
+    "consul_command",
+    "expensive_reads",
+    "mesh_proxy",
+    "pages",
+    "qemu_boot",
+    "qemu_hostile",
+    "server_linear",
+    "sim_churn",
+    "strangers",
+    "ui_access",
+    "ui_acls",
+    "ui_history",
+    "ui_live",
+    "ui_overview",
+    "ui_pages",
+    "ui_problems",
+    "ui_states",
+];
+
 impl Module {
     /// The module of this name.
     pub fn find(name: &str) -> Option<&'static Module> {
@@ -312,6 +337,13 @@ mod tests {
             MODULES.iter().map(|module| folder.join(module.area.name()).join(module.name)).collect();
         listed.sort();
         assert_eq!(listed, files);
+    }
+
+    #[test]
+    fn only_quick_modules_are_listed_as_computing() {
+        for name in COMPUTING {
+            assert!(Module::find(name).is_some_and(|module| !module.long), "{name}");
+        }
     }
 
     #[test]

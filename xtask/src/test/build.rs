@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::areas::{Area, Module, OTHER_CRATES, SERVER_CRATES};
+use super::areas::{Area, COMPUTING, Module, OTHER_CRATES, SERVER_CRATES};
 use crate::shell::{self, Result, cargo, step};
 
 /// All features of the boards' driver that work on a host. All steps use this one set, because any other set would
@@ -63,8 +63,14 @@ impl Built {
             // Its tests of Raft wait for elections.
             (None, "agent-store") => 100,
             (None, "agent-core" | "agent-daemon" | "agent-devices" | "agent-embedded" | "agent-server") => 40,
+            (None, "agent-core vectors") => 30,
             (None, _) => 10,
         }
+    }
+
+    /// Whether it keeps a processor busy for much of its time, as the tests of a crate do.
+    pub fn computes(&self) -> bool {
+        self.module.is_none_or(|module| COMPUTING.contains(&module.name))
     }
 
     /// The command that runs its tests.

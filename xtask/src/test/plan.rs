@@ -205,7 +205,7 @@ mod tests {
         assert_eq!((plan.firmware, plan.packages.len()), (Firmware::Smallest, MAIN_PACKAGES.len()));
     }
 
-    /// They run beside the unit tests, in three slots.
+    /// They run beside the unit tests, in four slots.
     #[test]
     fn the_modules_of_the_main_job_stay_short() {
         assert!(Plan::main_job().modules.iter().map(|module| module.seconds).sum::<u32>() <= 400);

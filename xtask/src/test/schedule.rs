@@ -18,29 +18,30 @@ use super::{
 };
 use crate::shell::{self, Result, lock};
 
-/// How many programs run at the same time. A module runs [`programs::TESTS_AT_ONCE`] tests at a time, which mostly wait.
-const AT_ONCE: usize = 6;
-/// How many of these programs may be the tests of a crate, which mostly compute.
-const CRATES_AT_ONCE: usize = 3;
+/// How many programs run at the same time. A module runs [`programs::TESTS_AT_ONCE`] tests at a time, and most of these
+/// only wait.
+const AT_ONCE: usize = 7;
+/// How many of these programs may be ones that [compute](Built::computes).
+const COMPUTING_AT_ONCE: usize = 3;
 /// Time between two lines that say how far the run is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The programs that have not ended.
 struct Queue<'a> {
-    /// Crates come first, and then the modules; of each, the longest first.
+    /// Those that compute come first, and then the others; of each, the longest first.
     waiting: Vec<&'a Built>,
     running: BTreeSet<&'a str>,
 }
 
 impl<'a> Queue<'a> {
     fn new(mut waiting: Vec<&'a Built>) -> Self {
-        waiting.sort_by_key(|built| (built.module.is_some(), std::cmp::Reverse(built.seconds())));
+        waiting.sort_by_key(|built| (!built.computes(), std::cmp::Reverse(built.seconds())));
         Queue { waiting, running: BTreeSet::new() }
     }
 
     /// Takes the next program for one of the [`AT_ONCE`] slots.
     fn next(&mut self, slot: usize) -> Option<&'a Built> {
-        let index = self.waiting.iter().position(|built| slot < CRATES_AT_ONCE || built.module.is_some())?;
+        let index = self.waiting.iter().position(|built| slot < COMPUTING_AT_ONCE || !built.computes())?;
         let built = self.waiting.remove(index);
         self.running.insert(&built.title);
         Some(built)
@@ -93,12 +94,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_some_slots_take_crates_and_long_modules_start_first() {
+    fn only_some_slots_take_programs_that_compute_and_long_ones_start_first() {
         let programs =
-            ["server_kill", "agent-api", "agent-rpc", "agent-core", "agent-store", "site"].map(Built::stand_in);
+            ["server_kill", "agent-api", "ui_pages", "agent-core", "agent-store", "site"].map(Built::stand_in);
         let mut queue = Queue::new(programs.iter().collect());
         let started = Vec::from_iter((0..AT_ONCE).filter_map(|slot| Some(queue.next(slot)?.title.as_str())));
-        assert_eq!(started, ["agent-store", "agent-core", "agent-api", "site", "server_kill"]);
-        assert_eq!(queue.next(0).unwrap().title, "agent-rpc");
+        assert_eq!(started, ["agent-store", "ui_pages", "agent-core", "site", "server_kill"]);
+        assert_eq!(queue.next(0).unwrap().title, "agent-api");
     }
 }
