@@ -4,10 +4,11 @@
 
 use std::{
     io::{BufRead as _, BufReader},
-    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
+
+use rustix::process::{Pid, getsid};
 
 /// Starts a daemon as `lictor setup` does: in a session of its own, and with a parent that ends. It prints its ID.
 const DAEMON: &str = "(setsid sh -c 'echo $$; exec sleep 600' &) | head -n 1";
@@ -17,7 +18,6 @@ const DAEMON: &str = "(setsid sh -c 'echo $$; exec sleep 600' &) | head -n 1";
 fn supervise(then: &str) -> (Child, PathBuf) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
     command.args(["supervise", "sh", "-c", &format!("{DAEMON}; {then}")]);
-    command.process_group(0);
     let mut supervisor = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(supervisor.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -52,4 +52,13 @@ fn a_signal_to_the_group_of_the_program_does_not_end_the_supervisor() {
     let _pipe = supervisor.stdin.take();
     assert_eq!(supervisor.wait().unwrap().code(), Some(1));
     assert!(!daemon.exists());
+}
+
+#[test]
+fn each_program_has_a_session_of_its_own() {
+    let (mut supervisor, _) = supervise("sleep 600");
+    let process = Pid::from_child(&supervisor);
+    assert_eq!(getsid(Some(process)).unwrap(), process);
+    drop(supervisor.stdin.take());
+    supervisor.wait().unwrap();
 }

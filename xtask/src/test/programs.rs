@@ -29,8 +29,8 @@ pub const TESTS_AT_ONCE: usize = 2;
 const LONGEST: Duration = Duration::from_secs(10 * 60);
 /// The same at full length.
 const LONGEST_LONG: Duration = Duration::from_secs(2 * 60 * 60);
-/// The time limit is this many times as long for programs that only get the processor time that others leave
-/// ([`Module::is_patient`]). On a slow machine, that is little until the others have ended.
+/// The time limit is this many times as long for programs with a low priority ([`Module::is_patient`]). Unless the
+/// system gives each session its share, they get little processor time until the others have ended.
 const PATIENCE: u32 = 3;
 /// The exit code of Rust's test runner if a test has failed.
 const TESTS_FAILED: i32 = 101;
@@ -42,7 +42,7 @@ static COUNTS: Mutex<Counts> = Mutex::new(Counts { passed: 0, failed: 0, skipped
 pub struct Program {
     title: String,
     command: Command,
-    /// Whether it only gets the processor time that others leave.
+    /// Whether it has a low priority.
     is_patient: bool,
     /// The module that it runs.
     module: Option<&'static Module>,

@@ -16,7 +16,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, WaitOptions, getpid, kill_process, wait},
+    process::{Pid, Signal, WaitOptions, getpid, kill_process, setsid, wait},
 };
 
 use crate::shell::{self, Result};
@@ -41,8 +41,6 @@ impl Supervised {
         let mut supervisor = Command::new(xtask);
         supervisor.arg(TASK);
         let mut supervisor = shell::below(supervisor, command);
-        // Ctrl-C must not reach the supervisor, which has to outlive xtask.
-        supervisor.process_group(0);
         supervisor.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).spawn().map(Supervised)
     }
 
@@ -70,6 +68,9 @@ impl Supervised {
 pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     let words: Vec<OsString> = args.raw_args()?.collect();
     let (program, arguments) = words.split_first().ok_or("the program is missing")?;
+    // Ctrl-C must not reach this task, which has to outlive xtask. Linux also shares the processors equally between
+    // sessions (autogroup), so the many threads or daemons of one program do not starve the cluster of another.
+    setsid().map_err(|error| format!("cannot start a session: {error}"))?;
     #[cfg(target_os = "linux")]
     rustix::process::set_child_subreaper(Some(getpid())).map_err(|error| format!("cannot inherit orphans: {error}"))?;
     // If a test has paused a process when xtask ends, the system may send SIGHUP to that process's whole group. So the
