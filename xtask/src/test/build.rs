@@ -30,6 +30,9 @@ pub const LONG: [&str; 2] = ["--features", "agent-tests/long"];
 /// The tests with which cargo also builds the program `lictor`, because they start it.
 const COMMANDS: &str = "commands";
 
+/// The only crate whose tests mostly wait, for Raft's elections.
+const WAITING_CRATE: &str = "agent-store";
+
 /// The crates of the test harness.
 const HARNESS: [&str; 2] = ["agent-testbed", "agent-tests"];
 
@@ -60,17 +63,19 @@ impl Built {
     pub fn seconds(&self) -> u32 {
         match (self.module, self.title.as_str()) {
             (Some(module), _) => module.seconds,
-            // Its tests of Raft wait for elections.
-            (None, "agent-store") => 100,
+            (None, WAITING_CRATE) => 100,
             (None, "agent-core" | "agent-daemon" | "agent-devices" | "agent-embedded" | "agent-server") => 40,
             (None, "agent-core vectors") => 30,
             (None, _) => 10,
         }
     }
 
-    /// Whether it keeps a processor busy for much of its time, as the tests of a crate do.
+    /// Whether it keeps a processor busy for much of its time.
     pub fn computes(&self) -> bool {
-        self.module.is_none_or(|module| COMPUTING.contains(&module.name))
+        match self.module {
+            Some(module) => COMPUTING.contains(&module.name),
+            None => self.title != WAITING_CRATE,
+        }
     }
 
     /// The command that runs its tests.

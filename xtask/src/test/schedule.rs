@@ -22,7 +22,7 @@ use crate::shell::{self, Result, lock};
 /// only wait.
 const AT_ONCE: usize = 7;
 /// How many of these programs may be ones that [compute](Built::computes).
-const COMPUTING_AT_ONCE: usize = 3;
+const COMPUTING_AT_ONCE: usize = 2;
 /// Time between two lines that say how far the run is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -99,7 +99,7 @@ mod tests {
             ["server_kill", "agent-api", "ui_pages", "agent-core", "agent-store", "site"].map(Built::stand_in);
         let mut queue = Queue::new(programs.iter().collect());
         let started = Vec::from_iter((0..AT_ONCE).filter_map(|slot| Some(queue.next(slot)?.title.as_str())));
-        assert_eq!(started, ["agent-store", "ui_pages", "agent-core", "site", "server_kill"]);
+        assert_eq!(started, ["ui_pages", "agent-core", "site", "agent-store", "server_kill"]);
         assert_eq!(queue.next(0).unwrap().title, "agent-api");
     }
 }
