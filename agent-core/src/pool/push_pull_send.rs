@@ -1,7 +1,7 @@
 //! Sends our state in push/pulls (gossip.md §6). All push/pulls in progress share one image of the state, so that its
 //! counts and lengths stay correct while it is sent.
 
-use super::{MemberStatus, Pool, stats::count};
+use super::{MemberStatus, Pool, leave::Leave, stats::count};
 use crate::{
     membership::{
         members::Members,
@@ -57,10 +57,9 @@ impl Pool<'_> {
         let half = self.image.len() / 2;
         let base = if join { half } else { 0 };
         let room = &mut self.image[base..base + half];
-        let leaving = !matches!(self.leave, super::leave::Leave::No);
         let clocks =
             Clocks { member: self.clock.time(), event: self.event_clock.time(), query: self.query_clock.time() };
-        let (start, len, told) = write_image(&self.members, &self.recent, leaving, clocks, join, room);
+        let (start, len, told) = write_image(&self.members, &self.recent, self.leave, clocks, join, room);
         if told < self.members.len() {
             count(&mut self.stats.images_cut);
         }
@@ -121,7 +120,7 @@ const STATUSES: u8 = 4;
 /// Writes the parts of our state that are lists of members.
 struct Telling<'p, 'm> {
     members: &'p Members<'m>,
-    leaving: bool,
+    leave: Leave,
     /// Number of members in the lists.
     told: usize,
 }
@@ -146,7 +145,14 @@ impl Telling<'_, '_> {
     /// Writes the entries of one member in the lists `parts`. Returns the lists in which it has an entry.
     fn member(&self, w: &mut Writer<'_>, id: MemberId, parts: u8) -> u8 {
         let (slot, name) = (self.members.get(id), self.members.name(id));
-        let leaving = id == MemberId::SELF && self.leaving;
+        let (leaving, status_ltime) = match self.leave {
+            _ if id != MemberId::SELF => (false, slot.status_ltime),
+            Leave::No => (false, slot.status_ltime),
+            // A push/pull can overtake our intent. A real agent would take "left" for a failure then. It would take the
+            // time of the intent for that of a join, and ignore the intent itself.
+            Leave::Intent => (false, slot.status_ltime.saturating_sub(1)),
+            Leave::Dead | Leave::Telling | Leave::Lingering | Leave::Done => (true, slot.status_ltime),
+        };
         let mut said = parts & STATUSES;
         // Leave out the node record of members that only the serf layer remembers, and of members whose tags we had no
         // room for: a peer would store them without tags.
@@ -167,7 +173,7 @@ impl Telling<'_, '_> {
         }
         if parts & STATUSES != 0 {
             w.text(name);
-            w.uint(slot.status_ltime);
+            w.uint(status_ltime);
         }
         said
     }
@@ -186,12 +192,12 @@ impl Telling<'_, '_> {
 fn write_image(
     members: &Members<'_>,
     recent: &Recent<'_>,
-    leaving: bool,
+    leave: Leave,
     clocks: Clocks,
     join: bool,
     room: &mut [u8],
 ) -> (usize, usize, usize) {
-    let mut telling = Telling { members, leaving, told: usize::MAX };
+    let mut telling = Telling { members, leave, told: usize::MAX };
     // Add up the lengths first to find out how many members fit.
     let mut total = HEADER + USER_STATE;
     let (mut told, mut nodes, mut left, mut events) = (0, 0, 0, 0);

@@ -92,6 +92,21 @@ fn a_member_that_leaves_while_it_takes_the_others_for_dead_is_left_not_failed() 
     assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
 }
 
+/// A push/pull is often due after an outage, and can overtake the intent.
+#[test]
+fn a_push_pull_at_the_start_of_a_leave_does_not_make_it_a_failure() {
+    let mut world = joined(3, encrypted);
+    world.pools[2].leave(world.now).unwrap();
+    assert!(world.pools[0].dial_exchange(world.now, address(2), stream_slot::Role::PushPull, false, None));
+    world.settle_without(address(0), address(2));
+    assert_eq!(world.statuses(0)["node-2"], MemberStatus::Alive);
+    world.run(Duration::from_millis(500));
+    assert_eq!(world.statuses(0)["node-2"], MemberStatus::Leaving, "the intent is still news");
+    world.run(Duration::from_secs(10));
+    assert!((0..2).all(|at| world.statuses(at)["node-2"] == MemberStatus::Left));
+    assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
+}
+
 #[test]
 fn a_member_whose_peers_are_dead_finishes_its_leave_in_time() {
     for (dead_for, leave_time) in [(15, 10), (120, 1)] {
