@@ -10,6 +10,9 @@ use crate::{
 
 /// 5 s: the longest wait until each message of a leave has been sent. Serf calls it `BroadcastTimeout`.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many rounds of gossip each message gets if we take all others for dead. They most likely are, and a server has
+/// more to do before its time for a leave is over.
+const ROUNDS_FOR_THE_DEAD: u64 = 4;
 
 /// The progress of a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +48,7 @@ impl Pool<'_> {
         own.set_status(MemberStatus::Leaving);
         self.pass_on(Queue::Intent, &|w| intent.emit_leave(w));
         self.leave = Leave::Intent;
-        self.leaving = (ticket, now + BROADCAST_TIMEOUT);
+        self.leaving = (ticket, now + self.broadcast_time());
         self.members.touch();
         self.on_leave_time(now);
         Ok(ticket)
@@ -80,6 +83,15 @@ impl Pool<'_> {
         matches!(self.leave, Leave::Intent | Leave::Dead)
     }
 
+    /// The longest wait for the next message of a leave.
+    fn broadcast_time(&self) -> Duration {
+        if self.is_alone() {
+            self.config.timing.gossip_interval.saturating_mul(ROUNDS_FOR_THE_DEAD).min(BROADCAST_TIMEOUT)
+        } else {
+            BROADCAST_TIMEOUT
+        }
+    }
+
     /// Continues a leave. Our intent must spread before our dead message does, or other members would take us for
     /// failed. That includes members that we take for dead, as we do for a moment after an outage of our own link.
     pub(super) fn on_leave_time(&mut self, now: Instant) {
@@ -89,7 +101,7 @@ impl Pool<'_> {
         {
             self.say_gone(self.members.get(MemberId::SELF).incarnation);
             self.leave = Leave::Dead;
-            self.leaving.1 = now + BROADCAST_TIMEOUT;
+            self.leaving.1 = now + self.broadcast_time();
         }
         if self.leave == Leave::Dead
             && (is_unheard || self.leaving.1 <= now || !self.queue.contains(Queue::Member, MemberId::SELF))

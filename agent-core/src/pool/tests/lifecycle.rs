@@ -109,7 +109,7 @@ fn a_push_pull_at_the_start_of_a_leave_does_not_make_it_a_failure() {
 
 #[test]
 fn a_member_whose_peers_are_dead_finishes_its_leave_in_time() {
-    for (dead_for, leave_time) in [(15, 10), (120, 1)] {
+    for (dead_for, leave_time) in [(15, 2), (120, 1)] {
         let mut world = joined(2, |_, _| {});
         world.up[0] = false;
         world.run(Duration::from_secs(dead_for));
