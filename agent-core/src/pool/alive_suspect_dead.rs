@@ -11,8 +11,7 @@
 //! A server first checks a dead message: see [`super::verdicts`].
 
 use super::{
-    Event, MemberChange, MemberStatus, Pool, leave::Leave, probe::copy_name, push_pull_merge::Source, stats::count,
-    transmit::Packet,
+    Event, MemberChange, MemberStatus, Pool, probe::copy_name, push_pull_merge::Source, stats::count, transmit::Packet,
 };
 use crate::{
     fmt::LOGS,
@@ -260,8 +259,9 @@ impl Pool<'_> {
 
     /// Refutes an accusation, or a wrong record of ourselves, with a higher incarnation (gossip.md §7.3).
     pub(super) fn refute(&mut self, now: Instant, accused: u32) {
-        // Once we have announced that we are gone, a refutation would bring us back.
-        if !matches!(self.leave, Leave::No | Leave::Intent) {
+        // During a leave, a refutation would bring us back. Members that have our intent would then take our dead message
+        // for a failure.
+        if self.is_leaving() {
             return;
         }
         self.members.touch();

@@ -1,6 +1,7 @@
 //! What all tables say about members that are killed, leave, return, move or change.
 
 use super::*;
+use crate::wire::serf::Intent;
 
 #[test]
 fn a_quiet_pool_stays_alive_for_an_hour() {
@@ -105,6 +106,24 @@ fn a_push_pull_at_the_start_of_a_leave_does_not_make_it_a_failure() {
     world.run(Duration::from_secs(10));
     assert!((0..2).all(|at| world.statuses(at)["node-2"] == MemberStatus::Left));
     assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
+}
+
+/// After an outage, the intent can arrive before the member hears the rumour of its own failure.
+#[test]
+fn a_rumour_does_not_bring_back_a_member_that_is_leaving() {
+    let mut world = joined(3, encrypted);
+    let claim = gossip::Claim { node: "node-2", incarnation: world.pools[2].local().incarnation, from: "node-0" };
+    world.pools[0].on_dead(world.now, &claim);
+    world.pools[2].leave(world.now).unwrap();
+    let intent =
+        Intent { ltime: world.pools[2].members.get(MemberId::SELF).status_ltime, node: "node-2", prune: false };
+    world.pools[0].on_intent(world.now, &intent, true, true);
+    assert_eq!(world.statuses(0)["node-2"], MemberStatus::Left);
+    world.log.clear();
+    world.pools[2].on_suspect(world.now, &claim);
+    world.run(Duration::from_secs(10));
+    assert!((0..2).all(|at| world.statuses(at)["node-2"] == MemberStatus::Left));
+    assert!(!world.log.iter().any(|(_, what)| what == "Joined node-2"), "{:?}", world.log);
 }
 
 #[test]
