@@ -30,6 +30,7 @@ impl Interrupt {
             eprintln!("Cleaning up. Ctrl-C again ends this at once.");
             // The second one does not wait for a server or a tool that hangs.
             runtime.block_on(signals.ctrl_c());
+            eprintln!("The cleanup is not finished, so changes may remain. Repeat the command to complete them.");
             std::process::exit(1);
         });
         Ok(Interrupt(flag))
