@@ -105,7 +105,8 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     }
     // CI runs both tiers in one clone.
     let details = if is_rest { "summary-rest.txt" } else { "summary.txt" };
-    shell::all_of(vec![ended, summary::print(details, start.elapsed(), advice)])
+    let printed = summary::print(details, start.elapsed(), &ended, advice);
+    shell::all_of(vec![ended, printed])
 }
 
 fn positive_number(args: &mut lexopt::Parser, message: &str) -> Result<u16> {

@@ -54,15 +54,17 @@ impl<'a> Queue<'a> {
 /// The names of those that failed. What they printed has been shown.
 pub fn run(programs: &[Built], setting: &Setting) -> Result<()> {
     let (alone, others) = programs.iter().partition(|built| built.module.is_some_and(|module| module.alone));
-    shell::all_of(vec![work_off(others, AT_ONCE, setting), work_off(alone, 1, setting)])
+    let mut ends = Vec::new();
+    work_off(others, AT_ONCE, setting, &mut ends, programs.len());
+    work_off(alone, 1, setting, &mut ends, programs.len());
+    shell::all_of(ends)
 }
 
-fn work_off(programs: Vec<&Built>, slots: usize, setting: &Setting) -> Result<()> {
+/// Runs `programs`, and adds their results to `ends`. The whole run has `total` programs.
+fn work_off(programs: Vec<&Built>, slots: usize, setting: &Setting, ends: &mut Vec<Result<()>>, total: usize) {
     let queue = &Mutex::new(Queue::new(programs));
     let next = |slot| lock(queue).next(slot);
-    let total = lock(queue).waiting.len();
     let (sender, receiver) = mpsc::channel();
-    let mut ends = Vec::new();
     thread::scope(|scope| {
         for (slot, sender) in vec![sender; slots].into_iter().enumerate() {
             scope.spawn(move || {
@@ -86,7 +88,6 @@ fn work_off(programs: Vec<&Built>, slots: usize, setting: &Setting) -> Result<()
             }
         }
     });
-    shell::all_of(ends)
 }
 
 #[cfg(test)]

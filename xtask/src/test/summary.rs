@@ -13,15 +13,15 @@ const MAX_REASONS: usize = 6;
 /// How many characters of a line it shows: two lines of a small terminal.
 const MAX_CHARACTERS: usize = 160;
 
-/// Writes the details to `name` in [`programs::LOGS`], and prints the summary. The run has taken `time`, and `advice`
-/// says what to run next.
+/// Writes the details to `name` in [`programs::LOGS`], and prints the summary. The run has taken `time`, and has
+/// `ended` so. `advice` says what to run next.
 ///
 /// # Errors
 /// When the details cannot be read or written.
-pub fn print(name: &str, time: Duration, advice: Option<&str>) -> Result<()> {
+pub fn print(name: &str, time: Duration, ended: &Result<()>, advice: Option<&str>) -> Result<()> {
     let skipped = skipped::all();
     let file = format!("{}/{name}", programs::LOGS);
-    let written = write_details(&file, &skipped).map_err(|error| format!("cannot write {file}: {error}").into());
+    let written = write_details(&file, ended, &skipped).map_err(|error| format!("cannot write {file}: {error}").into());
     println!();
     left_out(&skipped).iter().for_each(|line| println!("{line}"));
     println!("This took {} s. The time of each step, and all that was left out: {file}", time.as_secs());
@@ -55,8 +55,11 @@ fn left_out(skipped: &[Skipped]) -> Vec<String> {
     if by_reason.len() > MAX_REASONS {
         lines.push(format!("Further reasons for skipping: {}", by_reason.len() - MAX_REASONS));
     }
-    for (kind, title) in [(Kind::Manual, "Parts of the manual that were not followed"), (Kind::Long, "Left to --long")]
-    {
+    let always = [
+        (Kind::Manual, "Commands and examples of the manual that these tests never run"),
+        (Kind::Long, "Tests that only --long runs in full"),
+    ];
+    for (kind, title) in always {
         let count = skipped.iter().filter(|one| one.kind == kind).count();
         if count > 0 {
             lines.push(format!("{title}: {count}"));
@@ -65,8 +68,12 @@ fn left_out(skipped: &[Skipped]) -> Vec<String> {
     lines
 }
 
-fn write_details(file: &str, skipped: &[Skipped]) -> io::Result<()> {
-    let mut text = String::from("seconds  step (many ran beside others)\n");
+fn write_details(file: &str, ended: &Result<()>, skipped: &[Skipped]) -> io::Result<()> {
+    let mut text = match ended {
+        Ok(()) => String::from("nothing has failed\n"),
+        Err(failures) => format!("failed:\n{failures}\n"),
+    };
+    text += "\nseconds  step (many ran beside others)\n";
     for (title, time) in shell::times() {
         text += &format!("{:>7.0}  {title}\n", time.as_secs_f32());
     }
@@ -107,8 +114,8 @@ mod tests {
         let expected = [
             "Skipped 2 times: no Consul",
             "Skipped: no npm (c)",
-            "Parts of the manual that were not followed: 1",
-            "Left to --long: 1",
+            "Commands and examples of the manual that these tests never run: 1",
+            "Tests that only --long runs in full: 1",
         ];
         assert_eq!(lines(notes), expected);
     }
