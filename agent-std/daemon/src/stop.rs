@@ -142,7 +142,14 @@ impl StopParts<'_> {
         if let Some(running) = self.running {
             running.leave().await;
         }
-        let lan = self.lan.finish(|agent, now| agent.command(now, Command::Leave));
+        // If other servers have failed, each wait takes its whole time. All of them in a row would exceed `LEAVE_TIMEOUT`.
+        let lan = async {
+            let left = self.lan.finish(|agent, now| agent.command(now, Command::Leave)).await;
+            if let Some(running) = self.running {
+                running.removed().await;
+            }
+            left
+        };
         let wan = async {
             match self.wan {
                 Some(wan) => wan.leave(self.config).await,
@@ -150,9 +157,6 @@ impl StopParts<'_> {
             }
         };
         let (lan, wan) = tokio::join!(lan, wan);
-        if let Some(running) = self.running {
-            running.removed().await;
-        }
         matches!(lan, Ok(Outcome::Ok)) && wan
     }
 }

@@ -59,6 +59,27 @@ pub fn leader_stops(kind: Program) -> Result<()> {
     servers[0].http.put("/v1/kv/after", "x").map(drop)
 }
 
+/// A server finishes its leave in time although its only peer has just failed, which the WAN pool does not know yet.
+///
+/// # Errors
+///
+/// When something is not as expected. The message says what.
+pub fn last_server_leaves(kind: Program) -> Result<()> {
+    let network = Network::free(2)?;
+    let start = |host| Agent::start(network, host, kind, Role::Server(2), &json!({"leave_on_terminate": true}));
+    let (mut failing, mut leaving) = (start(1)?, start(2)?);
+    failing.ready()?;
+    leaving.ready()?;
+    wait::until("both servers in the WAN pool", SETTLE_TIMEOUT, || {
+        let members = leaving.http.get("/v1/agent/members?wan=1")?;
+        wait::check(list(&members).len() == 2, || members.to_string())
+    })?;
+    failing.kill()?;
+    wait::until("the failure", SETTLE_TIMEOUT, || leaving.sees(&failing.name, Status::Failed))?;
+    let status = leaving.terminate()?;
+    wait::check(status.success(), || format!("the leave ended with {status}"))
+}
+
 /// Servers of different clusters log each other's names when they meet, and every cluster stays as it is.
 ///
 /// # Errors

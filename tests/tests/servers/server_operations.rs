@@ -11,6 +11,12 @@ fn a_leader_that_stops_hands_over() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_server_leaves_in_time_after_its_only_peer_has_failed() {
+    servers::last_server_leaves(Program::Lictor).unwrap();
+}
+
+#[test]
 fn a_server_without_free_descriptors_says_so_once() {
     servers::descriptors_run_out(Program::Lictor).unwrap();
 }
