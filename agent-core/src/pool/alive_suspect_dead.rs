@@ -6,9 +6,9 @@
 //! | alive | update | becomes suspect, timer starts | becomes dead or left |
 //! | suspect | becomes alive, timer stops | confirms the suspicion | becomes dead or left |
 //! | dead or left | becomes alive | – | – |
-//! | this agent | refute, unless it is our own record | refute | refute, unless we are leaving |
+//! | this agent | refute, unless it is our own record | refute | refute |
 //!
-//! A server first checks a dead message: see [`super::verdicts`].
+//! An agent that is leaving refutes nothing. A server first checks a dead message: see [`super::verdicts`].
 
 use super::{
     Event, MemberChange, MemberStatus, Pool, probe::copy_name, push_pull_merge::Source, stats::count, transmit::Packet,
