@@ -22,8 +22,6 @@ const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
 /// The size of two screens.
 const MAX_LINES: usize = 80;
 const MAX_COLUMNS: usize = 120;
-/// The cause that the history gives for each outage but the first.
-const FURTHER_OUTAGE: &str = "The board has stopped answering more than once";
 
 /// The demo that stays up, in a process group of its own. Dropping it ends its servers and boards too.
 struct RunningDemo(Child);
@@ -77,12 +75,10 @@ fn the_demo_fits_two_screens_and_its_commands_work_as_printed() -> Result<()> {
         Ok(printed)
     })?;
     let story = &printed[printed.find("==> Three servers").ok_or("the first step is missing")?..];
-    // The length of the temporary directory's path is not up to the demo. Nor are further outages in the history: on a
-    // busy machine, an emulated board misses probes while it connects.
+    assert!(story.lines().count() <= MAX_LINES, "{story}");
+    // The length of the temporary directory's path is not up to the demo.
     let own_text = story.replace(&folder.path().display().to_string(), "/tmp");
-    let own_lines: Vec<_> = own_text.lines().filter(|line| !line.contains(FURTHER_OUTAGE)).collect();
-    assert!(own_lines.len() <= MAX_LINES, "{story}");
-    assert!(own_lines.iter().all(|line| line.chars().count() <= MAX_COLUMNS), "{story}");
+    assert!(own_text.lines().all(|line| line.chars().count() <= MAX_COLUMNS), "{story}");
 
     let (_, advice) = story.split_once("Try these commands").ok_or("it suggests no commands")?;
     let commands: Vec<_> = advice.lines().filter(|line| line.starts_with("  ")).collect();
