@@ -21,8 +21,9 @@ const LIMIT: usize = 5;
 /// A member is released when its last failure was this long ago. This is about twice the longest time for which a pool
 /// of 1,000 members suspects a member before it declares the failure.
 const RELEASE_AFTER: Duration = Duration::from_secs(150);
-/// What was observed, and the advice, for a board that fails repeatedly.
-const UNPROBED: &str = "The board has stopped answering more than once in ten minutes. Check its power and its link. If \
+/// What was observed, and the advice, for a board that fails repeatedly. The first sentence must fit into a row of
+/// `lictor history`.
+const UNPROBED: &str = "The board has failed more than once in ten minutes. Check its power and its link. If \
     NAT or a firewall hides its gossip port, provision it with `lictor device provision -cluster=DIR -remote`";
 
 /// The times at which members have failed.
