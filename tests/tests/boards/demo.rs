@@ -5,6 +5,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::Path,
     process::{Child, Command, Stdio},
+    sync::Mutex,
     time::Duration,
 };
 
@@ -22,6 +23,9 @@ const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
 /// The size of two screens.
 const MAX_LINES: usize = 80;
 const MAX_COLUMNS: usize = 120;
+
+/// Two demos at once need more than this module's share of a busy machine, and their boards then miss probes.
+static ONE_DEMO: Mutex<()> = Mutex::new(());
 
 /// The demo that stays up, in a process group of its own. Dropping it ends its servers and boards too.
 struct RunningDemo(Child);
@@ -54,6 +58,7 @@ fn run_in_shell(line: &str) -> Result<String> {
 
 #[test]
 fn the_demo_prints_what_the_readme_shows() {
+    let _turn = ONE_DEMO.lock();
     let page = fs::read_to_string(root().join("README.md")).unwrap();
     let shown = blocks(&page).into_iter().find(|block| block.text.starts_with("==>")).unwrap().text;
     let demo = Command::new(PROGRAM).arg("--once").output().unwrap();
@@ -64,6 +69,7 @@ fn the_demo_prints_what_the_readme_shows() {
 
 #[test]
 fn the_demo_fits_two_screens_and_its_commands_work_as_printed() -> Result<()> {
+    let _turn = ONE_DEMO.lock();
     // Otherwise the demo would build it, and print the compiler's output.
     qemu::firmware();
     let folder = tempfile::tempdir()?;

@@ -77,7 +77,7 @@ pub const MODULES: &[Module] = &[
     module("c_library", Boards, 55),
     module("clients", Cli, 115),
     module("consul_command", Cli, 35),
-    module("demo", Boards, 20),
+    module("demo", Boards, 45),
     module("current_client", Servers, 5),
     module("current_consul", Servers, 20),
     // Building their firmware takes minutes.
@@ -88,7 +88,8 @@ pub const MODULES: &[Module] = &[
     Module { name: "esphome", area: Boards, seconds: 430, alone: false, long: true },
     module("flash_settings", Boards, 5),
     module("expensive_reads", Servers, 15),
-    module("fleet", Boards, 80),
+    // Its 27 agents must answer every probe in time. Once they are late, their further probes triple the load.
+    Module { name: "fleet", area: Boards, seconds: 80, alone: true, long: false },
     module("history", Servers, 15),
     // Its peer has 800 MB, and is only downloaded with `--long`.
     Module { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
