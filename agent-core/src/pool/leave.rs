@@ -3,7 +3,10 @@
 use super::{Event, MemberStatus, Pool, stream_slot::Role};
 use crate::{
     api::{CommandError, Outcome, Ticket},
-    membership::{broadcast::Queue, slot::MemberId},
+    membership::{
+        broadcast::Queue,
+        slot::{MemberId, State},
+    },
     time::{Duration, Instant},
     wire::serf::Intent,
 };
@@ -83,6 +86,11 @@ impl Pool<'_> {
         matches!(self.leave, Leave::Intent | Leave::Dead)
     }
 
+    /// Whether any other member may hear of our leave.
+    fn has_audience(&self) -> bool {
+        (1..self.members.high()).any(|id| !matches!(self.members.get(MemberId(id)).state, State::Left | State::Free))
+    }
+
     /// The longest wait for the next message of a leave.
     fn broadcast_time(&self) -> Duration {
         if self.is_alone() {
@@ -95,7 +103,7 @@ impl Pool<'_> {
     /// Continues a leave. Our intent must spread before our dead message does, or other members would take us for
     /// failed. That includes members that we take for dead, as we do for a moment after an outage of our own link.
     pub(super) fn on_leave_time(&mut self, now: Instant) {
-        let is_unheard = self.is_spreading_leave() && !self.has_audience(now);
+        let is_unheard = self.is_spreading_leave() && !self.has_audience();
         if self.leave == Leave::Intent
             && (is_unheard || self.leaving.1 <= now || !self.queue.contains(Queue::Intent, MemberId::SELF))
         {

@@ -181,11 +181,6 @@ impl Pool<'_> {
         self.config.timing.push_pull_interval.saturating_mul(factor.min(most).into())
     }
 
-    /// Whether any other member gets our gossip.
-    pub(super) fn has_audience(&self, now: Instant) -> bool {
-        (1..self.members.high()).any(|id| gets_gossip(now, &self.config.timing, self.members.get(MemberId(id))))
-    }
-
     fn gossip(&mut self, now: Instant) {
         let mut chosen = Vec::new();
         // If tables are partial, most members do not pass on news about members that they do not know. Servers know all
@@ -195,8 +190,15 @@ impl Pool<'_> {
         if to_server {
             chosen.extend(self.next_server());
         }
-        let timing = &self.config.timing;
-        for member in self.choose(count, chosen, &|_, slot| gets_gossip(now, timing, slot)) {
+        // If all others seem dead, our own link may have been down, for any time. A leave cannot wait for a reconnect.
+        let to_all = self.is_spreading_leave() && self.is_alone();
+        let to_the_dead = self.config.timing.gossip_to_the_dead;
+        let listens = |_: MemberId, slot: &MemberSlot| match slot.state {
+            State::Alive | State::Suspect => true,
+            State::Dead => to_all || now.saturating_since(slot.changed) <= to_the_dead,
+            State::Left | State::Free => false,
+        };
+        for member in self.choose(count, chosen, &listens) {
             self.send(Packet::Gossip { member });
         }
     }
@@ -286,15 +288,6 @@ fn parse_go_duration(text: &str) -> Option<Duration> {
         whole = true;
     }
     (total > 0 && number.is_none() && whole).then(|| Duration::from_secs(total.into()))
-}
-
-/// Whether a member gets gossip. One that was declared dead a short time ago does, because that may be wrong.
-fn gets_gossip(now: Instant, timing: &Timing, slot: &MemberSlot) -> bool {
-    match slot.state {
-        State::Alive | State::Suspect => true,
-        State::Dead => now.saturating_since(slot.changed) <= timing.gossip_to_the_dead,
-        State::Left | State::Free => false,
-    }
 }
 
 #[cfg(test)]

@@ -93,6 +93,24 @@ fn a_member_that_leaves_while_it_takes_the_others_for_dead_is_left_not_failed() 
     assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
 }
 
+/// Both sides have stopped gossiping to each other by then, and no attempt to reconnect comes in time.
+#[test]
+fn a_member_that_leaves_right_after_a_long_outage_is_left_not_failed() {
+    let mut world = joined(3, |_, config| config.timing.reconnect_interval = Duration::from_secs(3600));
+    for side in [[true, true, false], [false, false, true]] {
+        world.up = side.to_vec();
+        world.run(Duration::from_secs(120));
+    }
+    assert_eq!(world.statuses(0)["node-2"], MemberStatus::Failed);
+    assert_eq!(world.statuses(2)["node-0"], MemberStatus::Failed);
+    world.up.fill(true);
+    world.log.clear();
+    world.pools[2].leave(world.now).unwrap();
+    world.run(Duration::from_secs(10));
+    assert!((0..2).all(|at| world.statuses(at)["node-2"] == MemberStatus::Left), "{:?}", world.log);
+    assert!(!world.log.iter().any(|(_, what)| what == "Failed node-2"), "{:?}", world.log);
+}
+
 /// A push/pull is often due after an outage, and can overtake the intent.
 #[test]
 fn a_push_pull_at_the_start_of_a_leave_does_not_make_it_a_failure() {
@@ -128,13 +146,13 @@ fn a_rumour_does_not_bring_back_a_member_that_is_leaving() {
 
 #[test]
 fn a_member_whose_peers_are_dead_finishes_its_leave_in_time() {
-    for (dead_for, leave_time) in [(15, 2), (120, 1)] {
+    for dead_for in [15, 120] {
         let mut world = joined(2, |_, _| {});
         world.up[0] = false;
         world.run(Duration::from_secs(dead_for));
         assert_eq!(world.statuses(1)["node-0"], MemberStatus::Failed);
         world.pools[1].leave(world.now).unwrap();
-        world.run(Duration::from_secs(leave_time));
+        world.run(Duration::from_secs(2));
         assert!(world.log.contains(&(1, "finished Ok".into())), "{dead_for} s: {:?}", world.log);
     }
 }
