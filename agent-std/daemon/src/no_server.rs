@@ -60,11 +60,11 @@ impl Running {
         match *self {}
     }
 
-    pub async fn leave(&self) {
+    pub async fn hand_over(&self) {
         match *self {}
     }
 
-    pub async fn removed(&self) {
+    pub async fn removed(&self, _: tokio::time::Instant) {
         match *self {}
     }
 

@@ -41,7 +41,7 @@ use tokio::{
     net::TcpListener,
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use self::raft_servers::{follow_pool, rejoin_after_data_loss};
@@ -349,15 +349,10 @@ impl Running {
         notify::run(self.alerts.clone(), settings).await;
     }
 
-    /// Leaves the cluster of servers. The server first gives up leadership, and is then removed from the configuration.
-    pub async fn leave(&self) {
-        // The next leader removes this server when gossip reports that it has left, see `raft_servers`.
-        self.hand_over().await;
-    }
-
     /// Waits until the other servers do not need this one for a majority. They may need its vote to remove it: if one
-    /// of two servers stopped earlier, the other one would have no majority.
-    pub async fn removed(&self) {
+    /// of two servers stopped earlier, the other one would have no majority. The leader removes this server when gossip
+    /// reports that it has left, see `raft_servers`. The wait ends at `deadline` at the latest.
+    pub async fn removed(&self, deadline: Instant) {
         let is_own = |id: &str| id.eq_ignore_ascii_case(&self.own_id);
         if self.raft.servers().iter().all(|server| is_own(&server.id)) {
             return;
@@ -385,20 +380,21 @@ impl Running {
                 tokio::time::sleep(LEAVE_WAIT.1).await;
             }
         };
-        if timeout(LEAVE_WAIT.0, removed).await.is_err() {
+        if timeout_at(deadline.min(Instant::now() + LEAVE_WAIT.0), removed).await.is_err() {
             log::warn!("the other servers have not taken this one out of their configuration yet");
         }
     }
 
     /// Transfers leadership if this server has it and another server can take it. The others then need not detect first
     /// that the leader is gone.
-    async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         let others = self.raft.servers().iter().any(|server| server.id != self.own_id);
         if !others || self.raft.status().role != Role::Leader {
             return;
         }
         match self.raft.transfer_leadership(None).await {
-            Ok(()) => log::info!("leadership handed over"),
+            // A leader also steps down if it has lost its majority, and nobody has taken over then.
+            Ok(()) => log::info!("this server has stepped down as leader"),
             Err(error) => log::warn!("leadership could not be handed over: {error}"),
         }
     }

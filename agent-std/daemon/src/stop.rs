@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use agent_api::http::local::LocalAgent as _;
 use agent_config::Settings;
 use agent_core::agent::{Command, Outcome};
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 use super::{StartError, local::Local, serf_snapshot, server::Running, systemd, wan::Wan};
 use crate::{
@@ -17,6 +17,8 @@ use crate::{
 /// How long the agent still answers HTTP requests after it has left. The client that requested the stop waits for its
 /// answer.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
+/// A server stops waiting for its removal this long before its leave would count as failed.
+const LEAVE_RESERVE: Duration = Duration::from_millis(500);
 
 /// The parts of the agent that can end it, or that have something to do before it ends.
 pub(super) struct StopParts<'a> {
@@ -139,14 +141,18 @@ impl StopParts<'_> {
 
     /// Leaves the gossip pools, and on a server also raft. Returns whether the agent has left both pools.
     async fn leave_pools(&self) -> bool {
-        if let Some(running) = self.running {
-            running.leave().await;
-        }
-        // If other servers have failed, each wait takes its whole time. All of them in a row would exceed `LEAVE_TIMEOUT`.
+        // If other servers have failed, each wait takes its whole time, and that of a pool is 13 s. So they run at the same
+        // time, and the wait for the removal only gets what remains of `LEAVE_TIMEOUT`.
+        let deadline = Instant::now() + LEAVE_TIMEOUT - LEAVE_RESERVE;
+        let leadership = async {
+            if let Some(running) = self.running {
+                running.hand_over().await;
+            }
+        };
         let lan = async {
             let left = self.lan.finish(|agent, now| agent.command(now, Command::Leave)).await;
             if let Some(running) = self.running {
-                running.removed().await;
+                running.removed(deadline).await;
             }
             left
         };
@@ -156,7 +162,7 @@ impl StopParts<'_> {
                 None => true,
             }
         };
-        let (lan, wan) = tokio::join!(lan, wan);
+        let ((), lan, wan) = tokio::join!(leadership, lan, wan);
         matches!(lan, Ok(Outcome::Ok)) && wan
     }
 }

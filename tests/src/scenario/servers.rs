@@ -59,7 +59,7 @@ pub fn leader_stops(kind: Program) -> Result<()> {
     servers[0].http.put("/v1/kv/after", "x").map(drop)
 }
 
-/// A server finishes its leave in time although its only peer has just failed, which the WAN pool does not know yet.
+/// A leader finishes its leave in time although its only peer has just failed, which the WAN pool does not know yet.
 ///
 /// # Errors
 ///
@@ -70,6 +70,10 @@ pub fn last_server_leaves(kind: Program) -> Result<()> {
     let (mut failing, mut leaving) = (start(1)?, start(2)?);
     failing.ready()?;
     leaving.ready()?;
+    // A leader has all the waits of a follower, and also tries to hand its leadership over.
+    if failing.http.get("/v1/agent/self")?["Stats"]["consul"]["leader"] == "true" {
+        std::mem::swap(&mut failing, &mut leaving);
+    }
     wait::until("both servers in the WAN pool", SETTLE_TIMEOUT, || {
         let members = leaving.http.get("/v1/agent/members?wan=1")?;
         wait::check(list(&members).len() == 2, || members.to_string())
