@@ -34,6 +34,25 @@ kill $job
 kill -CONT $(cat $OWN/server.pid)
 if wait $job; then echo 'it has succeeded'; exit 1; fi
 says 'lost was not added'"#;
+/// Sends SIGHUP to `notify setup`, as a closed terminal does, while it waits for a receiver that never answers.
+const HANG_UP_DURING_TEST_MESSAGE: &str = r#"set -e
+says() { timeout 40 sh -c 'until grep -qsF "$0" said; do sleep 0.1; done' "$1" || { cat said; false; }; }
+python3 -uc 'import socket, time
+listener = socket.create_server(("127.0.0.1", 9000))
+print("listening")
+caller = listener.accept()
+print("called")
+time.sleep(120)' >>said 2>&1 &
+receiver=$!
+says listening
+env --default-signal=HUP lictor notify setup http://127.0.0.1:9000/ >>said 2>&1 &
+job=$!
+says called
+kill -HUP $job
+if wait $job; then echo 'it has succeeded'; exit 1; fi
+kill $receiver
+says 'Interrupted.'
+says 'Nothing was changed.'"#;
 /// The directory of the user's files.
 const OWN: &str = "export OWN=/opt/home/.local/share/lictor";
 /// Succeeds if neither the cluster nor the user's directory knows the board `lost`.
@@ -122,6 +141,15 @@ fn another_agent_is_never_overwritten() {
         run("fails 'invalid duration' sudo lictor notify setup -after=soon http://127.0.0.1:9/"),
         run("! test -e /etc/lictor/alerts.hcl && ! test -e $OWN/cluster/server-1/alerts.hcl"),
         run("mv $OWN $OWN.away && fails 'already has the files of an agent' sudo lictor setup"),
+    ]);
+}
+
+#[test]
+fn an_interrupted_notify_setup_does_not_wait_for_its_receiver_and_changes_nothing() {
+    on_a_machine(&[
+        run("lictor setup"),
+        run(HANG_UP_DURING_TEST_MESSAGE),
+        run("! find $OWN -name alerts.hcl | grep ."),
     ]);
 }
 

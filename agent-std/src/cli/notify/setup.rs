@@ -78,7 +78,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     let text = text_of(&settings);
     let interrupt = Interrupt::listen()?;
     folder::write(&path, &text)?;
-    if let Err(why) = apply(context, &mut server).and_then(|()| interrupt.check()) {
+    if let Err(why) = apply(context, &mut server, &interrupt) {
         let reverted = revert(context, &mut server, &path, before.as_deref());
         let rest = reverted
             .map_or_else(|why| format!("The new settings may remain: {why}"), |()| "Nothing was changed.".to_owned());
@@ -158,9 +158,10 @@ fn text_of(settings: &Map<String, Value>) -> String {
 }
 
 /// Installs the file, and sends the test message.
-fn apply(context: &Context<'_>, server: &mut Server) -> Result<(), String> {
+fn apply(context: &Context<'_>, server: &mut Server, interrupt: &Interrupt) -> Result<(), String> {
     control::reload(context, server, FILE)?;
-    super::send_test(&server.connect(context, &server.management_token())?.with_timeout(super::TIMEOUT)).map(drop)
+    let client = server.connect(context, &server.management_token())?.with_timeout(super::TIMEOUT);
+    interrupt.wait_for(move || super::send_test(&client).map(drop))
 }
 
 fn revert(context: &Context<'_>, server: &mut Server, path: &Path, before: Option<&[u8]>) -> Result<(), String> {

@@ -51,6 +51,18 @@ impl Signals {
         self.add(&wanted)
     }
 
+    /// Like [`Signals::listen`], for a command that must also clean up if its terminal is closed, except under `nohup`.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn listen_with_hangup() -> io::Result<Self> {
+        let mut signals = Signals::listen()?;
+        if !is_ignored(Signal::HUP) {
+            signals.add(&[Signal::HUP])?;
+        }
+        Ok(signals)
+    }
+
     fn add(&mut self, kinds: &[Signal]) -> io::Result<()> {
         for &kind in kinds {
             let (mut stream, out) = (signal(SignalKind::from_raw(kind.as_raw()))?, self.out.clone());

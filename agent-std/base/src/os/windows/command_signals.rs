@@ -25,6 +25,14 @@ impl Signals {
         Ok(Signals { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
+    /// The same as [`Signals::listen`], because Windows has no SIGHUP.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn listen_with_hangup() -> io::Result<Self> {
+        Signals::listen()
+    }
+
     /// Has no effect, because there are no messages for a child.
     ///
     /// # Errors
