@@ -78,6 +78,10 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
             Long("rest") => is_rest = true,
             Long("due") => due_minutes = Some(positive_number(args, "--due needs a number of minutes, such as 90")?),
             Long("jobs") => jobs = Some(positive_number(args, "--jobs needs a number of tests, such as 2")?),
+            Long("help") | Short('h') => {
+                print!("{}", crate::USAGE);
+                return Ok(());
+            }
             Value(name) => names.push(name.string()?),
             other => return Err(other.unexpected().into()),
         }
@@ -85,6 +89,9 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
     if is_rest && (is_long || due_minutes.is_some() || !names.is_empty()) {
         return Err("--rest cannot be combined with --long, --due, areas or modules".into());
     }
+    // CI runs both tiers in one clone.
+    let details = if is_rest { "summary-rest.txt" } else { "summary.txt" };
+    summary::remove(details)?;
     let start = Instant::now();
     let at_once = usize::from(jobs.unwrap_or(1));
     let mut advice = None;
@@ -103,8 +110,6 @@ pub fn run(args: &mut lexopt::Parser) -> Result<()> {
         // No step has run, for example because packages are missing.
         return ended;
     }
-    // CI runs both tiers in one clone.
-    let details = if is_rest { "summary-rest.txt" } else { "summary.txt" };
     let printed = summary::print(details, start.elapsed(), &ended, advice);
     shell::all_of(vec![ended, printed])
 }

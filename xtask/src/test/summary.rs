@@ -13,6 +13,18 @@ const MAX_REASONS: usize = 6;
 /// How many characters of a line it shows: two lines of a small terminal.
 const MAX_CHARACTERS: usize = 160;
 
+/// Removes the file `name` of an earlier run, which would pass for the result of an interrupted one.
+///
+/// # Errors
+/// When it exists, and cannot be removed.
+pub fn remove(name: &str) -> Result<()> {
+    let file = format!("{}/{name}", programs::LOGS);
+    match fs::remove_file(shell::root().join(&file)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("cannot remove {file}: {error}").into()),
+        _ => Ok(()),
+    }
+}
+
 /// Writes the details to `name` in [`programs::LOGS`], and prints the summary. The run has taken `time`, and has
 /// `ended` so. `advice` says what to run next.
 ///
