@@ -63,9 +63,8 @@ const LOG: &str = "agent.server";
 /// Maximum number of member changes that wait until the leader applies them to the catalog.
 const NEWS: usize = 1024;
 
-/// Maximum time that a leaving server waits until the others have removed it from the configuration, and the interval
-/// between two checks. Consul waits equally long.
-const LEAVE_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(200));
+/// Time between two checks whether the others have removed a leaving server from the configuration.
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum time that a new leader waits until the token of the setting `acl.tokens.initial_management` exists, and the
 /// interval between two checks.
@@ -377,11 +376,14 @@ impl Running {
                 }
                 // A server that left earlier may have transferred leadership to this one.
                 self.hand_over().await;
-                tokio::time::sleep(LEAVE_WAIT.1).await;
+                tokio::time::sleep(REMOVAL_INTERVAL).await;
             }
         };
-        if timeout_at(deadline.min(Instant::now() + LEAVE_WAIT.0), removed).await.is_err() {
-            log::warn!("the other servers have not taken this one out of their configuration yet");
+        if timeout_at(deadline, removed).await.is_err() {
+            log::warn!(
+                "the other servers have not taken this one out of their configuration yet: if they elect no leader, start \
+                 this server again and join it to them"
+            );
         }
     }
 
