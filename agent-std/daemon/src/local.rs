@@ -49,6 +49,7 @@ use super::{
         self, Configured,
         persisted::{Entry, EntryKind, PersistedRegistrations, Report},
     },
+    shutdown::LeaveError,
     wan::Wan,
 };
 use crate::driver::{AgentKind, CommandFailed, Handle, Scripts};
@@ -109,8 +110,8 @@ pub(super) struct Shared {
     pub persisted: tokio::sync::Mutex<PersistedRegistrations>,
     /// Notified when a client asks this agent to leave.
     wish: Notify,
-    /// Whether the agent has left.
-    gone: watch::Sender<bool>,
+    /// How the agent's leave has ended, once it has.
+    leave_result: watch::Sender<Option<Result<(), LeaveError>>>,
     /// The results of checks before and after a restart.
     pub results: LastResults,
     /// The servers refuse the token of this agent's gateway for devices.
@@ -151,7 +152,7 @@ impl Local {
             keys: Mutex::default(),
             persisted: tokio::sync::Mutex::new(PersistedRegistrations::new(&config)),
             wish: Notify::new(),
-            gone: watch::Sender::new(false),
+            leave_result: watch::Sender::new(None),
             results: LastResults::default(),
             is_powerless: watch::Sender::new(false),
         });
@@ -206,8 +207,8 @@ impl Local {
     }
 
     /// Answers the clients that have asked this agent to leave.
-    pub fn has_left(&self) {
-        self.shared.gone.send_replace(true);
+    pub fn answer_leave(&self, result: Result<(), LeaveError>) {
+        self.shared.leave_result.send_replace(Some(result));
     }
 
     /// The DNS settings, as they are after the last reload.
@@ -485,11 +486,12 @@ impl LocalAgent for Local {
     fn leave(&self) -> BoxFuture<'_, Result<(), LocalError>> {
         Box::pin(async move {
             // The main task leaves the cluster, so that signals and HTTP requests have the same effect.
-            let mut gone = self.shared.gone.subscribe();
+            let mut ended = self.shared.leave_result.subscribe();
             self.shared.wish.notify_one();
             // The wait also ends when the process ends.
-            let _ = gone.wait_for(|gone| *gone).await;
-            Ok(())
+            let _ = ended.wait_for(Option::is_some).await;
+            let result = ended.borrow().unwrap_or(Err(LeaveError::NotAnnounced));
+            result.map_err(|error| LocalError::Failed(error.to_string()))
         })
     }
 

@@ -128,15 +128,18 @@ impl StopParts<'_> {
     /// Leaves the cluster, and returns the exit code.
     async fn leave(&self, signals: &mut Signals) -> u8 {
         log::info!("Gracefully shutting down agent...");
-        let code = signals.while_leaving(self.leave_pools()).await;
+        let result = signals.while_leaving(self.leave_pools()).await;
         if let Some(path) = serf_snapshot::path(self.config, false) {
             // If the disk hangs, the agent stops without the snapshot.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, serf_snapshot::save(self.lan, &path)).await;
         }
-        self.local.has_left();
-        log::info!("Graceful exit completed");
+        self.local.answer_leave(result);
+        match result {
+            Ok(()) => log::info!("Graceful exit completed"),
+            Err(error) => log::warn!("{error}"),
+        }
         tokio::time::sleep(LAST_ANSWERS_TIME).await;
-        code
+        u8::from(result.is_err())
     }
 
     /// Leaves the gossip pools, and on a server also raft. Returns whether the agent has left both pools.

@@ -2,7 +2,7 @@
 
 use std::{net::TcpStream, time::Duration};
 
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use serde_json::{Value, json};
 
 use crate::{
@@ -82,6 +82,34 @@ pub fn last_server_leaves(kind: Program) -> Result<()> {
     wait::until("the failure", SETTLE_TIMEOUT, || leaving.sees(&failing.name, Status::Failed))?;
     let status = leaving.terminate()?;
     wait::check(status.success(), || format!("the leave ended with {status}"))
+}
+
+/// The command `leave` fails if a signal ends the agent before it has left.
+///
+/// # Errors
+///
+/// When something is not as expected. The message says what.
+pub fn leave_is_interrupted(kind: Program) -> Result<()> {
+    let network = Network::free(2)?;
+    let start = |host| Agent::start(network, host, kind, Role::Server(2), &json!({}));
+    let (mut failing, mut leaving) = (start(1)?, start(2)?);
+    failing.ready()?;
+    leaving.ready()?;
+    // Without its peer, the server waits for its removal as long as it may, so the signal has time to arrive.
+    failing.kill()?;
+    let process = Pid::from_raw(leaving.id().try_into()?).ok_or("no process")?;
+    let answer = std::thread::scope(|scope| -> Result<_> {
+        let command = scope.spawn(|| leaving.command("leave", &[]).map_err(|error| error.to_string()));
+        wait::until("the start of the leave", SETTLE_TIMEOUT, || {
+            wait::check(leaving.log().contains("Gracefully shutting down"), || leaving.log())
+        })?;
+        kill_process(process, Signal::TERM)?;
+        Ok(command.join().map_err(|_| "the command's thread has panicked")?)
+    })?;
+    let names_cause = answer.as_ref().is_err_and(|error| error.contains("a signal has interrupted the leave"));
+    wait::check(names_cause, || format!("the command ended with {answer:?}"))?;
+    let status = leaving.ended()?;
+    wait::check(status.code() == Some(1), || format!("the agent ended with {status}"))
 }
 
 /// Servers of different clusters log each other's names when they meet, and every cluster stays as it is.

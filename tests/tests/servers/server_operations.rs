@@ -17,6 +17,11 @@ fn a_server_leaves_in_time_after_its_only_peer_has_failed() {
 }
 
 #[test]
+fn an_interrupted_leave_is_reported_as_failed() {
+    servers::leave_is_interrupted(Program::Lictor).unwrap();
+}
+
+#[test]
 fn a_server_without_free_descriptors_says_so_once() {
     servers::descriptors_run_out(Program::Lictor).unwrap();
 }
