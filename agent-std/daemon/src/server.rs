@@ -357,7 +357,9 @@ impl Running {
             return;
         }
         let rpc = Rpc::new(self.server.clone());
-        let options = QueryOptions { token: self.token.borrow().expose().to_owned(), ..<_>::default() };
+        let token = self.token.borrow().expose().to_owned();
+        // The read is consistent, because a leader also shows a removal for which it has no majority.
+        let options = QueryOptions { token, require_consistent: true, ..<_>::default() };
         let request = DcRequest { datacenter: self.server.datacenter().to_owned(), options, ..<_>::default() };
         let removed = async {
             loop {
@@ -381,8 +383,8 @@ impl Running {
         };
         if timeout_at(deadline, removed).await.is_err() {
             log::warn!(
-                "the other servers have not taken this one out of their configuration yet: if they elect no leader, start \
-                 this server again and join it to them"
+                "no leader has confirmed the removal of this server: if the remaining servers elect none, start those that \
+                 have failed, and if that is not enough, start this one again and join it to them"
             );
         }
     }

@@ -84,6 +84,30 @@ pub fn last_server_leaves(kind: Program) -> Result<()> {
     wait::check(status.success(), || format!("the leave ended with {status}"))
 }
 
+/// If one of three servers has failed and another one leaves, the latter warns, and its advice brings a leader back.
+///
+/// # Errors
+///
+/// When something is not as expected. The message says what.
+pub fn leave_costs_the_majority(kind: Program) -> Result<()> {
+    let network = Network::free(3)?;
+    let mut servers = Vec::new();
+    for host in 1..=3 {
+        servers.push(Agent::start(network, host, kind, Role::Server(3), &json!({}))?);
+    }
+    for server in &mut servers {
+        server.ready()?;
+    }
+    let survivor = servers.remove(super::rpc::leader(&servers)?);
+    let (mut failing, mut leaving) = (servers.remove(0), servers.remove(0));
+    failing.kill()?;
+    leaving.command("leave", &[])?;
+    leaving.ended()?;
+    wait::check(leaving.log().contains("start those that have failed"), || leaving.log())?;
+    failing.restart()?;
+    wait::until("a write", START_TIMEOUT, || survivor.http.put("/v1/kv/after", "x").map(drop))
+}
+
 /// The command `leave` fails if a signal ends the agent before it has left.
 ///
 /// # Errors

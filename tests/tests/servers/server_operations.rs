@@ -17,6 +17,12 @@ fn a_server_leaves_in_time_after_its_only_peer_has_failed() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_leave_that_costs_the_majority_names_the_remedy() {
+    servers::leave_costs_the_majority(Program::Lictor).unwrap();
+}
+
+#[test]
 fn an_interrupted_leave_is_reported_as_failed() {
     servers::leave_is_interrupted(Program::Lictor).unwrap();
 }
