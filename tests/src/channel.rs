@@ -118,7 +118,7 @@ impl Channel {
     }
 }
 
-fn is_complete(reply: &[u8]) -> bool {
+pub(crate) fn is_complete(reply: &[u8]) -> bool {
     let mut reader = Reader::new(reply);
     reader.skip().is_ok() && reader.skip().is_ok()
 }

@@ -1,13 +1,19 @@
 //! Tests planned changes of servers, failures, and mistakes of operators.
 
-use std::{net::TcpStream, time::Duration};
+use std::{
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    time::Duration,
+};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use serde_json::{Value, json};
 
 use crate::{
     Result,
+    channel::{is_complete, pack},
     cluster::{Agent, Role, SETTLE_TIMEOUT, START_TIMEOUT, Status},
+    hostile::message,
     http::{list, text},
     ports::Network,
     subject::Program,
@@ -108,7 +114,8 @@ pub fn leave_costs_the_majority(kind: Program) -> Result<()> {
     wait::until("a write", START_TIMEOUT, || survivor.http.put("/v1/kv/after", "x").map(drop))
 }
 
-/// The command `leave` fails if a signal ends the agent before it has left.
+/// A server confirms its leave although no member gossips it back. The command `leave` fails if a signal then ends the
+/// agent before it has left.
 ///
 /// # Errors
 ///
@@ -122,10 +129,12 @@ pub fn leave_is_interrupted(kind: Program) -> Result<()> {
     // Without its peer, the server waits for its removal as long as it may, so the signal has time to arrive.
     failing.kill()?;
     let process = Pid::from_raw(leaving.id().try_into()?).ok_or("no process")?;
+    let rpc = SocketAddr::new(leaving.gossip().ip(), network.ports.server);
+    wait::check(!confirms_leave(rpc)?, || "it confirms a leave that has not begun".to_owned())?;
     let answer = std::thread::scope(|scope| -> Result<_> {
         let command = scope.spawn(|| leaving.command("leave", &[]).map_err(|error| error.to_string()));
         wait::until("the start of the leave", SETTLE_TIMEOUT, || {
-            wait::check(leaving.log().contains("Gracefully shutting down"), || leaving.log())
+            wait::check(confirms_leave(rpc)?, || "it does not confirm its leave".to_owned())
         })?;
         kill_process(process, Signal::TERM)?;
         Ok(command.join().map_err(|_| "the command's thread has panicked")?)
@@ -134,6 +143,26 @@ pub fn leave_is_interrupted(kind: Program) -> Result<()> {
     wait::check(names_cause, || format!("the command ended with {answer:?}"))?;
     let status = leaving.ended()?;
     wait::check(status.code() == Some(1), || format!("the agent ended with {status}"))
+}
+
+/// Asks a server whether it is leaving, as the other servers do.
+fn confirms_leave(rpc: SocketAddr) -> Result<bool> {
+    /// The first byte of a connection for plain calls.
+    const PLAIN_RPC: u8 = 0;
+    /// The field `Leaves` with the value true, in MessagePack.
+    const LEAVES: &[u8] = b"\xa6Leaves\xc3";
+    let mut stream = TcpStream::connect(rpc)?;
+    stream.set_read_timeout(Some(SETTLE_TIMEOUT))?;
+    stream.write_all(&[PLAIN_RPC])?;
+    for part in [json!({"ServiceMethod": "Status.Member", "Seq": 1}), json!({})] {
+        stream.write_all(&message(|w| pack(w, &part)))?;
+    }
+    let (mut reply, mut byte) = (Vec::new(), [0]);
+    while !is_complete(&reply) {
+        stream.read_exact(&mut byte)?;
+        reply.extend(byte);
+    }
+    Ok(reply.windows(LEAVES.len()).any(|field| field == LEAVES))
 }
 
 /// Servers of different clusters log each other's names when they meet, and every cluster stays as it is.
