@@ -206,11 +206,6 @@ impl Local {
         self.shared.wish.notified().await;
     }
 
-    /// Makes a server confirm its leave to the other servers, which do not take gossip's word for it.
-    pub fn begin_leave(&self) {
-        self.members.set_leaving(&self.config.node_name);
-    }
-
     /// Answers the clients that have asked this agent to leave.
     pub fn answer_leave(&self, result: Result<(), LeaveError>) {
         self.shared.leave_result.send_replace(Some(result));

@@ -54,13 +54,6 @@ impl Members {
         self.read().get(name).cloned()
     }
 
-    /// Marks this agent's own record as leaving. The pool reports no such change.
-    pub(super) fn set_leaving(&self, own_name: &str) {
-        if let Some(own) = write_lock(&self.table).get_mut(own_name) {
-            own.status = MemberStatus::Leaving;
-        }
-    }
-
     /// Returns a finding for each lasting claim about a server that has no proof.
     pub fn unproved(&self) -> Vec<Finding> {
         read_lock(&self.unproved).clone()

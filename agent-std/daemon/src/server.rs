@@ -15,14 +15,14 @@ use std::{
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use agent_base::model::{DcRequest, KeyringResponse, QueryOptions, RaftConfigurationReply};
 use agent_config::{Settings, secret::Secret};
-use agent_core::agent::Command as AgentCommand;
+use agent_core::{agent::Command as AgentCommand, pool::MemberStatus};
 use agent_rpc::{
     self, Rpc, RpcError, ServerInfo,
     authorizer::{AllowAll, Resolver, Tokens},
@@ -82,6 +82,8 @@ pub struct Running {
     own_id: String,
     /// The ACL token for this server's calls to other servers.
     token: watch::Sender<Secret>,
+    /// Whether a leave has begun. The member table only shows it if gossip brings this server's own message back.
+    is_leaving: Arc<AtomicBool>,
     flaps: Arc<AtomicU32>,
     alerts: notify::Parts,
     _tasks: JoinSet<()>,
@@ -181,6 +183,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     let list = members.clone();
     let all: leader::Members = Arc::new(move || list.records());
     let findings = findings::gatherer(config.clone(), raft.clone(), store.clone(), members.clone());
+    let is_leaving = Arc::<AtomicBool>::default();
     let server = Server::new(ServerConfig {
         findings,
         datacenter: config.datacenter.clone(),
@@ -190,8 +193,14 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         tokens,
         members: Arc::clone(&all),
         own_member: {
-            let (members, name) = (members.clone(), config.node_name.clone());
-            Arc::new(move || members.get(&name))
+            let (members, name, is_leaving) = (members.clone(), config.node_name.clone(), is_leaving.clone());
+            Arc::new(move || {
+                let mut own = members.get(&name)?;
+                if is_leaving.load(Ordering::Relaxed) {
+                    own.status = MemberStatus::Leaving;
+                }
+                Some(own)
+            })
         },
         fire_event: Arc::new(move |name, payload| {
             let (fire, name, payload) = (fire.clone(), format!("consul:event:{name}"), payload.to_vec());
@@ -273,7 +282,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(follow_pool(config.clone(), own, may_begin, raft.clone(), members, pools, server.clone(), servers));
     tasks.spawn(announce_restores(config.node_name.clone(), handle.clone(), server.clone()));
     tasks.spawn(announce_leader(raft.clone(), handle, server.clone()));
-    Ok(Running { server, raft, own_id: node_id.to_owned(), token, flaps, alerts, _tasks: tasks })
+    Ok(Running { server, raft, own_id: node_id.to_owned(), token, is_leaving, flaps, alerts, _tasks: tasks })
 }
 
 /// Returns the function that accesses the gossip keys of both pools.
@@ -346,6 +355,11 @@ impl Running {
     /// Sends alerts whenever `settings` ask for them. It never ends by itself.
     pub async fn send_alerts(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>) {
         notify::run(self.alerts.clone(), settings).await;
+    }
+
+    /// Makes this server confirm its leave to the other servers, which do not take gossip's word for it.
+    pub fn begin_leave(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the other servers do not need this one for a majority. They may need its vote to remove it: if one

@@ -128,7 +128,9 @@ impl StopParts<'_> {
     /// Leaves the cluster, and returns the exit code.
     async fn leave(&self, signals: &mut Signals) -> u8 {
         log::info!("Gracefully shutting down agent...");
-        self.local.begin_leave();
+        if let Some(running) = self.running {
+            running.begin_leave();
+        }
         let result = signals.while_leaving(self.leave_pools()).await;
         if let Some(path) = serf_snapshot::path(self.config, false) {
             // If the disk hangs, the agent stops without the snapshot.
