@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Starts three servers of one kind, and waits until there is a leader.
-fn servers(kind: Program, network: Network) -> Result<Vec<Agent>> {
+pub(super) fn servers(kind: Program, network: Network) -> Result<Vec<Agent>> {
     let settings = json!({ "encrypt": KEY });
     let mut servers = Vec::new();
     for host in 1..=3 {

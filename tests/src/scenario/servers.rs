@@ -96,14 +96,7 @@ pub fn last_server_leaves(kind: Program) -> Result<()> {
 ///
 /// When something is not as expected. The message says what.
 pub fn leave_costs_the_majority(kind: Program) -> Result<()> {
-    let network = Network::free(3)?;
-    let mut servers = Vec::new();
-    for host in 1..=3 {
-        servers.push(Agent::start(network, host, kind, Role::Server(3), &json!({}))?);
-    }
-    for server in &mut servers {
-        server.ready()?;
-    }
+    let mut servers = super::rpc::servers(kind, Network::free(3)?)?;
     let survivor = servers.remove(super::rpc::leader(&servers)?);
     let (mut failing, mut leaving) = (servers.remove(0), servers.remove(0));
     failing.kill()?;
