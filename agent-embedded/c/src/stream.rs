@@ -36,9 +36,9 @@ pub struct Stream {
     /// The agent did not take all that was offered.
     pub is_stalled: bool,
     /// The part of `out` that the socket has not taken.
-    unsent: Range<usize>,
+    unsent: Range<u16>,
     /// The part of `into` that the agent has not taken.
-    unread: Range<usize>,
+    unread: Range<u16>,
     out: [u8; 256],
     into: [u8; 256],
 }
@@ -65,7 +65,7 @@ impl Stream {
         self.phase = Phase::Connecting;
         self.until = until;
         // The first byte tells the server which protocol follows. That of RPC is the zero which `out` already has.
-        self.unsent = 0..usize::from(is_rpc);
+        self.unsent = 0..u16::from(is_rpc);
     }
 
     pub fn close(&mut self, now: Instant) {
@@ -108,15 +108,15 @@ impl Stream {
             return Ok(true);
         }
         if self.unsent.is_empty() && self.is_writable {
-            self.unsent = 0..agent.fill_stream(now, self.id, &mut self.out);
+            self.unsent = 0..agent.fill_stream(now, self.id, &mut self.out) as u16;
             self.is_writable = !self.unsent.is_empty();
             return Ok(true);
         }
         if !self.unsent.is_empty() {
-            match self.socket.send(&self.out[self.unsent.clone()]) {
+            match self.socket.send(&self.out[indices(&self.unsent)]) {
                 Ok(0) | Err(Error::Again) => {}
                 sent => {
-                    self.unsent.start += sent?;
+                    self.unsent.start += sent? as u16;
                     return Ok(true);
                 }
             }
@@ -125,15 +125,20 @@ impl Stream {
             return Ok(false);
         }
         if self.unread.is_empty() {
-            self.unread = 0..self.socket.receive(&mut self.into)?;
+            self.unread = 0..self.socket.receive(&mut self.into)? as u16;
         }
         if self.unread.is_empty() {
             self.phase = Phase::HalfOpen;
             agent.handle_stream(now, self.id, StreamInput::Eof);
         } else {
-            self.unread.start += agent.handle_stream(now, self.id, StreamInput::Data(&self.into[self.unread.clone()]));
+            let data = &self.into[indices(&self.unread)];
+            self.unread.start += agent.handle_stream(now, self.id, StreamInput::Data(data)) as u16;
             self.is_stalled = !self.unread.is_empty();
         }
         Ok(true)
     }
+}
+
+fn indices(part: &Range<u16>) -> Range<usize> {
+    part.start.into()..part.end.into()
 }

@@ -160,7 +160,9 @@ fn cargo(action: &str, target: &str, features: &str) -> Result<Command> {
         // As for firmware, but a panic must still call `lictor_port_panic`.
         flags.push("-Zunstable-options".to_owned());
         flags.extend(SIZE_OPTIONS.map(|option| format!("-Cllvm-args={option}")));
-        toolchain.cargo_without_frame_pointer(target, "core", &args)?
+        let mut command = toolchain.cargo_without_frame_pointer(target, "core", &args)?;
+        command.env("CARGO_UNSTABLE_BUILD_STD_FEATURES", "optimize_for_size");
+        command
     } else {
         toolchain.cargo(target, "core", &args)
     };
