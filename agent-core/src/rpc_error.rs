@@ -8,8 +8,10 @@ use crate::serf::filter::has;
 pub(crate) enum ErrorKind {
     /// The call has succeeded.
     None,
-    /// There is no leader, or the limit for calls is reached.
+    /// No leader can store the call at present, or the limit for calls is reached.
     Later,
+    /// The server knows a leader, but cannot call it.
+    LeaderUnreachable,
     /// The token does not exist.
     UnknownToken,
     /// The token lacks a right.
@@ -38,9 +40,23 @@ impl ErrorKind {
             ("No path to datacenter", ErrorKind::NoDatacenter),
             ("Missing service registration", ErrorKind::MissingService),
             ("Unknown ", ErrorKind::UnknownEntry),
+            // The texts of Consul, and of Lictor before 0.4, during a failover.
+            ("leadership ", ErrorKind::Later),
+            ("not the leader", ErrorKind::Later),
+            ("leader not found", ErrorKind::Later),
+            ("raft is ", ErrorKind::Later),
+            ("timed out ", ErrorKind::Later),
+            ("error getting client", ErrorKind::LeaderUnreachable),
+            ("call: EOF", ErrorKind::LeaderUnreachable),
+            ("stream closed", ErrorKind::LeaderUnreachable),
         ];
         let unknown = if error.is_empty() { ErrorKind::None } else { ErrorKind::Other };
         KNOWN.iter().find(|(part, _)| has(error, part)).map_or(unknown, |&(_, kind)| kind)
+    }
+
+    /// Whether the error is about the servers' state, and not about the call.
+    pub(crate) fn is_passing(self) -> bool {
+        matches!(self, ErrorKind::Later | ErrorKind::LeaderUnreachable)
     }
 
     /// Whether the token was refused.

@@ -1,4 +1,4 @@
-//! Calls to servers: which call comes next, its connection and its answer.
+//! Calls to servers: their connection and their answers. `turns.rs` decides whose call comes next.
 
 use super::{
     Agent, START_KEY, StreamInput, SyncProblem,
@@ -12,6 +12,7 @@ use crate::{
     },
     net::IpAddr,
     rpc::{Arrival, Candidate, Failure, Task},
+    rpc_error::ErrorKind,
     serf::coordinate::COORDINATES,
     time::{Duration, Instant},
     wire::{
@@ -109,13 +110,18 @@ impl Agent<'_> {
                 match task {
                     Task::Sync(call) => {
                         self.sync.on_reply(now, &mut self.rng, members, call, error, &mut self.local);
+                        // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
+                        if ErrorKind::of(error).is_passing() && !self.is_remote() {
+                            self.servers.on_failure(self.session.server.address);
+                            self.session.close();
+                            self.drop_connection();
+                        }
                     }
                     Task::LookUp(index) => self.dns.on_end(now, index, Some(error)),
                     Task::Watch => self.on_poll_end(now, true),
                     Task::Poll => self.on_polled(now, self.session.index()),
                     Task::Coordinate | Task::Heartbeat => {}
                 }
-                self.dns.unblock();
             }
             Arrival::Failed(task, failure) => {
                 self.stats.calls_failed = self.stats.calls_failed.wrapping_add(1);
@@ -153,11 +159,11 @@ impl Agent<'_> {
             Task::Poll => self.on_polled(now, 0),
             Task::Coordinate | Task::Heartbeat => {}
         }
-        self.dns.unblock();
     }
 
     /// Closes the connection to the server.
     pub(super) fn drop_connection(&mut self) {
+        self.control.unanswered = 0;
         if let Some(slot) = self.streams.of_rpc() {
             self.streams.close(slot);
         }
@@ -191,40 +197,44 @@ impl Agent<'_> {
         self.servers.choose(now, &mut self.rng, self.config.datacenter, mode, self.pool.members())
     }
 
-    /// Starts the next call if no other call is in progress.
-    pub(super) fn next_call(&mut self, now: Instant) {
+    /// Delays all calls if there is no server. Otherwise notes how the last sync has ended.
+    pub(super) fn look_for_server(&mut self, now: Instant) {
         if !self.session.is_free() || !self.may_call() || now < self.call_after {
             return;
         }
         if let Some(problem) = self.missing_server() {
             self.call_after = now + NO_SERVER;
-            return self.note_problem(now, Some(problem));
-        }
-        if now >= self.control.due() {
-            return self.poll_requests(0, 0);
-        }
-        let members = self.pool.size();
-        let call = self.sync.next(now, &mut self.rng, members, &mut self.local);
-        if call.is_none() {
+            self.note_problem(now, Some(problem));
+        } else if now < self.sync.due(&self.local, now) {
             self.note_problem(now, self.sync.problem());
         }
-        if let Some(call) = call {
-            let (extra, start) = (self.extra_meta, self.start);
-            let meta = extra.with(self.node.meta);
-            let node = NodeSettings { meta: &meta, ..self.node };
-            let us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
-            let method = self.sync.method(call);
-            self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
-        } else if COORDINATES && now >= self.coordinate_due {
-            let interval = COORDINATE.max(Duration::from_secs(members as u64 / COORDINATES_PER_SECOND));
-            self.coordinate_due = now + interval + self.rng.up_to(interval);
-            let coordinate = *self.pool.coordinate();
-            let (scope, name) =
-                (identity(self.config, &self.node, "", self.pool.own_address().ip()).scope(""), self.config.pool.name);
-            self.call(Task::Coordinate, Method::CoordinateUpdate, &|w, _, _| {
-                request::coordinate(w, &scope, name, &coordinate);
-            });
+    }
+
+    /// Makes the next call of anti-entropy, or ends its round.
+    pub(super) fn call_for_sync(&mut self, now: Instant) {
+        let Some(call) = self.sync.next(now, &mut self.rng, self.pool.size(), &mut self.local) else {
+            return self.note_problem(now, self.sync.problem());
+        };
+        let (extra, start) = (self.extra_meta, self.start);
+        let meta = extra.with(self.node.meta);
+        let node = NodeSettings { meta: &meta, ..self.node };
+        let us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
+        let method = self.sync.method(call);
+        self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
+    }
+
+    pub(super) fn send_coordinate(&mut self, now: Instant) {
+        if !COORDINATES {
+            return;
         }
+        let interval = COORDINATE.max(Duration::from_secs(self.pool.size() as u64 / COORDINATES_PER_SECOND));
+        self.coordinate_due = now + interval + self.rng.up_to(interval);
+        let coordinate = *self.pool.coordinate();
+        let (scope, name) =
+            (identity(self.config, &self.node, "", self.pool.own_address().ip()).scope(""), self.config.pool.name);
+        self.call(Task::Coordinate, Method::CoordinateUpdate, &|w, _, _| {
+            request::coordinate(w, &scope, name, &coordinate);
+        });
     }
 
     /// Writes a call, and sends it or opens a connection for it.

@@ -7,24 +7,46 @@ use super::{
 };
 use crate::{
     checks::{CheckRun, Work},
-    local::{CheckJob, HTTP},
+    local::{CheckJob, HTTP, TCP},
     time::Instant,
 };
 
 impl<'m> Agent<'m> {
     /// Answers an [`Output::Connect`](super::Output::Connect) of a check for which the driver has no free socket. The run
-    /// does not count, and is tried again after a second. `id` is not valid any more. Any other stream is left as it is.
+    /// does not count, and is tried again after 100 ms. `id` is not valid any more. Any other stream is left as it is.
     pub fn postpone_check(&mut self, now: Instant, id: StreamId) {
         let Some(slot) = self.streams.find(id).filter(|_| id.owner == Owner::Agent) else { return };
         let Some(entry) = self.streams.get(slot).filter(|entry| entry.usage == Usage::Check) else { return };
         let index = usize::from(entry.index);
         self.streams.forget(slot);
-        self.postpone(now, index);
+        self.stats.checks_postponed = self.stats.checks_postponed.wrapping_add(1);
+        self.local.put_back(now, index);
     }
 
-    fn postpone(&mut self, now: Instant, index: usize) {
-        self.stats.checks_postponed = self.stats.checks_postponed.wrapping_add(1);
-        self.check_run(now, index).postponed();
+    /// Gives the free connection slots to the checks that wait for one.
+    pub(super) fn connect_checks(&mut self, now: Instant) {
+        while self.connection_due() <= now
+            && let Some(index) = self.local.next_queued()
+            && let Some(slot) = self.streams.open(Usage::Check, index as u16)
+        {
+            if let Some(entry) = self.streams.get_mut(slot) {
+                entry.check_generation = self.local.generation_of(index);
+            }
+            self.streams.queue(slot, StreamOutput::Connect);
+            self.check_run(now, index).started();
+        }
+    }
+
+    /// When [`Agent::connect_checks`] has something to do.
+    pub(super) fn connection_due(&self) -> Instant {
+        let due = self.local.queue_due();
+        if TCP && due != Instant::END && self.has_slot_for_check() { due } else { Instant::END }
+    }
+
+    /// Whether a connection slot is free, besides those that are reserved for calls to servers and for the watch.
+    fn has_slot_for_check(&self) -> bool {
+        let reserved = usize::from(self.session.stream.is_none()) + usize::from(self.watch.lacks_connection());
+        self.streams.has_more_free_than(if self.config.sync { reserved } else { 0 })
     }
 
     /// The check in slot `index`, with all that its runs use and change.
@@ -62,19 +84,10 @@ impl<'m> Agent<'m> {
                 }
             }
             Work::Connect => {
-                // The last free connection slot is reserved for calls to servers.
-                let spare = self.session.stream.is_some() || !self.config.sync || self.streams.has_two_free();
-                let slot = if spare { self.streams.open(Usage::Check, index as u16) } else { None };
-                match slot {
-                    Some(slot) => {
-                        if let Some(entry) = self.streams.get_mut(slot) {
-                            entry.check_generation = self.local.generation_of(index);
-                        }
-                        self.streams.queue(slot, StreamOutput::Connect);
-                        self.check_run(now, index).started();
-                    }
-                    None => self.postpone(now, index),
+                if !self.has_slot_for_check() {
+                    self.stats.checks_postponed = self.stats.checks_postponed.wrapping_add(1);
                 }
+                self.local.enqueue(index);
             }
         }
     }

@@ -36,7 +36,7 @@ pub enum Request {
 type EmitLog = fn(&LogRing, &mut Writer<'_>, u32);
 
 pub(super) struct Control<'m> {
-    /// A wake-up has arrived since the last poll began.
+    /// A wake-up or a request has arrived since the last poll began.
     is_woken: bool,
     /// The call under way is an answer, which must not be repeated on another connection.
     pub(super) is_answering: bool,
@@ -46,6 +46,8 @@ pub(super) struct Control<'m> {
     can_identify: bool,
     has_tls: bool,
     not_before: Instant,
+    /// The request that waits for its turn, or 0. It ends with its connection, and the leader then repeats it.
+    pub(super) unanswered: u64,
     request: Option<Request>,
     log: Option<(&'m LogRing, EmitLog)>,
 }
@@ -59,6 +61,7 @@ impl Control<'_> {
         can_identify: false,
         has_tls: false,
         not_before: Instant::ZERO,
+        unanswered: 0,
         request: None,
         log: None,
     };
@@ -110,7 +113,7 @@ impl<'m> Agent<'m> {
 
     /// Asks for a request, and answers the one that is `answered` unless that is 0.
     #[inline(never)]
-    pub(super) fn poll_requests(&mut self, answered: u64, status: u8) {
+    fn poll_requests(&mut self, answered: u64, status: u8) {
         (self.control.is_woken, self.control.is_answering) = (false, answered != 0);
         let us = identity(self.config, &self.node, "", self.pool.own_address().ip());
         let (start, (action, from)) = (self.start, unpack(answered));
@@ -127,8 +130,7 @@ impl<'m> Agent<'m> {
         });
     }
 
-    /// A poll has ended. `request` is that of its reply: 0 if there is none, or no reply. It is answered at once, on the
-    /// connection that has brought it.
+    /// A poll has ended. `request` is that of its reply: 0 if there is none, or no reply.
     pub(super) fn on_polled(&mut self, now: Instant, request: u64) {
         let control = &mut self.control;
         (control.is_answering, control.not_before) = (false, now + PAUSE);
@@ -139,9 +141,21 @@ impl<'m> Agent<'m> {
         if request == 0 {
             return;
         }
+        (control.unanswered, control.is_woken, control.not_before) = (request, true, now);
+        // The leader sends a restart only once, so it does not wait for a turn.
+        if unpack(request).0 == RESTART && control.can_restart {
+            self.call_for_requests();
+        }
+    }
+
+    /// Carries out the request that this connection has brought, if there is one, and asks for the next one.
+    pub(super) fn call_for_requests(&mut self) {
+        let control = &mut self.control;
+        let request = core::mem::take(&mut control.unanswered);
         // Without a token, a board has no way to tell a server from somebody who pretends to be one.
         let is_authentic = self.session.is_encrypted || control.has_tls || self.node.token.is_empty();
         let status = match unpack(request) {
+            _ if request == 0 => DONE,
             _ if !is_authentic => UNAUTHENTICATED,
             (RESTART, _) if control.can_restart => {
                 info!("restarting, as an operator has requested");

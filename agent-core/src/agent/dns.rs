@@ -15,7 +15,7 @@ mod finder;
 
 use core::{cell::Cell, ops::ControlFlow};
 
-use super::Agent;
+use super::{Agent, turns::Caller};
 use crate::{
     dns::{self, Instance, Kind, Lookup, Outcome, Transport, serve_stale},
     memory::least,
@@ -50,7 +50,7 @@ enum Stage {
     Ready,
     /// A look-up is under way.
     Waiting,
-    /// A look-up is needed, but the connection is busy.
+    /// A look-up is needed, but it is not its turn on the connection.
     Blocked,
 }
 
@@ -160,9 +160,9 @@ impl<'m> DnsTables<'m> {
         waiting.map(|slot| slot.deadline).fold(Instant::END, Instant::min)
     }
 
-    /// The connection is free. Queries that waited for it can now ask a server.
-    pub(super) fn unblock(&mut self) {
-        self.wake(|slot| slot.stage == Stage::Blocked);
+    /// Whether a query waits for the connection.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.queries.iter().any(|slot| slot.stage == Stage::Blocked)
     }
 
     /// Queries that have timed out are answered now, with an error if necessary.
@@ -200,7 +200,7 @@ impl<'m> DnsTables<'m> {
             }
             slot.until = now + FRESH;
         }
-        self.wake(|slot| slot.stage == Stage::Waiting);
+        self.wake(|slot| slot.stage != Stage::Free);
     }
 
     fn wake(&mut self, which: impl Fn(&QuerySlot) -> bool) {
@@ -273,7 +273,7 @@ impl Agent<'_> {
     #[inline(never)] // keeps this frame off the caller's stack
     pub(super) fn next_answer(&mut self, buf: &mut [u8]) -> Option<(SocketAddr, usize)> {
         loop {
-            let index = self.dns.queries.iter().position(|slot| slot.stage == Stage::Ready)?;
+            let index = self.next_query()?;
             let slot = &self.dns.queries[index];
             let from = slot.from;
             let query = slot.query.get(..usize::from(slot.len)).unwrap_or(&[]);
@@ -301,7 +301,11 @@ impl Agent<'_> {
                 let kept = known.is_some_and(|slot| slot.is_kept(self.now)) || self.has_own(lookup);
                 let answer = known.map_or(AnswerState::Nothing, |slot| slot.fresh(self.now));
                 if !matches!(answer, AnswerState::Failed | AnswerState::Refused) {
-                    let stage = if answer == AnswerState::Pending { Stage::Waiting } else { self.look_up(lookup, key) };
+                    let stage = if answer == AnswerState::Pending {
+                        Stage::Waiting
+                    } else {
+                        self.look_up(Caller::Queries, lookup, key)
+                    };
                     let slot = &mut self.dns.queries[index];
                     slot.stage = stage;
                     slot.asks += u8::from(stage == Stage::Waiting);
@@ -321,6 +325,15 @@ impl Agent<'_> {
         }
     }
 
+    /// The query with the earliest deadline among those that can go on.
+    fn next_query(&self) -> Option<usize> {
+        least(self.dns.queries.len(), &|index| {
+            let slot = &self.dns.queries[index];
+            let can_ask = slot.stage == Stage::Blocked && self.is_turn_of(Caller::Queries);
+            if slot.stage == Stage::Ready || can_ask { slot.deadline.as_micros() } else { u64::MAX }
+        })
+    }
+
     /// Whether we have an instance of the service in `lookup` ourselves.
     fn has_own(&self, lookup: &Lookup) -> bool {
         lookup.kind() == Kind::Service
@@ -328,15 +341,20 @@ impl Agent<'_> {
             && own_instances(self.config, &self.pool, &self.local, lookup, &mut |_| ControlFlow::Break(())).is_break()
     }
 
-    /// Starts a look-up.
+    /// Starts a look-up if it is the turn of `caller`.
     #[inline(never)]
-    fn look_up(&mut self, lookup: &Lookup, key: u64) -> Stage {
-        if !self.session.is_free() {
+    fn look_up(&mut self, caller: Caller, lookup: &Lookup, key: u64) -> Stage {
+        if !self.is_turn_of(caller) {
             self.interrupt_heartbeat();
-            self.watch.give_way();
             return Stage::Blocked;
         }
-        let Some(slot) = self.dns.claim(key) else { return Stage::Blocked };
+        if caller == Caller::Search {
+            self.turns.has_searched = true;
+        } else {
+            self.turns.end(caller);
+        }
+        // Without memory for look-ups, the query times out.
+        let Some(slot) = self.dns.claim(key) else { return Stage::Waiting };
         let datacenter = if lookup.datacenter().is_empty() { self.config.datacenter } else { lookup.datacenter() };
         let scope = request::Scope { datacenter, token: self.node.default_token };
         let only_passing = self.config.dns.only_passing;

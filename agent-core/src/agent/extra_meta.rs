@@ -13,7 +13,10 @@ use crate::{
     time::Instant,
     wire::{
         msgpack::Writer,
-        rpc::{Method, Text, request},
+        rpc::{
+            Method, Text,
+            request::{self, NodeFields},
+        },
     },
 };
 
@@ -87,7 +90,15 @@ impl Agent<'_> {
         let us = identity(self.config, &node, self.start.as_str(), self.pool.own_address().ip());
         let len = Writer::measure(|w| {
             request::header(w, u64::MAX, Method::Register);
-            request::register_with(w, &us.scope(""), &us.node, us.more_meta(), false, &[], &mut core::iter::empty());
+            request::register_with(
+                w,
+                &us.scope(""),
+                &us.node,
+                us.more_meta(),
+                NodeFields::Replace,
+                &[],
+                &mut core::iter::empty(),
+            );
         });
         let has_room = len + RESERVE <= self.session.memory().len();
         if !extra.0.is_whole() || pairs.len() + self.node.meta.len() > PAIRS || !has_room {

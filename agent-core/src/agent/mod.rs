@@ -31,6 +31,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod turns;
 #[cfg(feature = "watch")]
 mod watch;
 #[cfg(not(feature = "watch"))]
@@ -82,6 +83,7 @@ use problem::Problem;
 use remote::Remote;
 use start::Start;
 use streams::{Streams, Usage};
+use turns::Turns;
 use watch::Watch;
 
 /// Counters since the start.
@@ -116,6 +118,7 @@ pub struct Agent<'m> {
     /// No call is started before this time, because the last attempt found no server.
     call_after: Instant,
     last_ticket: u32,
+    turns: Turns,
     remote: Remote,
     streams: Streams<'m>,
     dns: DnsTables<'m>,
@@ -219,6 +222,7 @@ impl<'m> Agent<'m> {
             coordinate_due: if COORDINATES { now + COORDINATE + rng.up_to(COORDINATE) } else { Instant::END },
             call_after: now,
             last_ticket: 0,
+            turns: Turns::FIRST,
             gossip: None,
             remote: Remote::UNUSED,
             stats: Stats::default(),
@@ -436,7 +440,8 @@ impl<'m> Agent<'m> {
 
     /// Makes the next run of the check called `name` begin at `latest`, unless it begins earlier anyway. For a check
     /// whose state is older than its registration, for example because the application has stored it over a restart.
-    /// Checks that never run, and TTL checks, stay as they are.
+    /// The run after that one begins at a random point of the interval. Checks that never run, and TTL checks, stay as
+    /// they are.
     pub fn run_check_by(&mut self, now: Instant, name: &str, latest: Instant) {
         if let Some(index) = self.local.check_index(name) {
             self.local.hasten(index, latest);
@@ -468,6 +473,7 @@ impl<'m> Agent<'m> {
         }
         if TCP {
             self.close_orphans();
+            self.connect_checks(now);
         }
         let arrival = self.session.on_timeout(now);
         self.on_arrival(now, arrival);

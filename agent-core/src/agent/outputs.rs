@@ -71,7 +71,7 @@ impl Agent<'_> {
         if let Some((slot, output)) = self.streams.next_output() {
             return Some(OwnOutput::Stream(slot, output));
         }
-        if let Some(index) = self.local.next_ask() {
+        if let Some(index) = self.local.next_ask(self.now) {
             return Some(OwnOutput::RunCheck(index as u16));
         }
         if self.watch.take_news() {

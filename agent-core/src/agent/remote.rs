@@ -31,10 +31,9 @@ pub const HEARTBEAT_SECS: RangeInclusive<u16> = 10..=900;
 /// How long the connection stays free after a reply, before a heartbeat occupies it. Calls come in series, such as the
 /// chunks of an OTA update, and interrupting a heartbeat costs a round trip.
 const LINGER: Duration = Duration::from_secs(1);
-/// Time between two heartbeats during a download. None is held then, and only their replies announce changed keys and
-/// operators' requests.
-#[cfg(feature = "watch")]
-const DURING_DOWNLOAD: Duration = Duration::from_secs(1);
+/// Longest time from the reply to another call until the next heartbeat. None is held while the connection is busy, and
+/// only their replies announce changed keys and operators' requests.
+const WHILE_BUSY: Duration = Duration::from_secs(1);
 /// The leader waits at least this long for a heartbeat that is overdue. Until then, the agent retries quickly.
 const GRACE: Duration = Duration::from_secs(60);
 /// The wait before the next address is tried, and the jitter that is added to it.
@@ -96,12 +95,6 @@ impl Remote {
     /// Whether calls other than heartbeats may be made.
     pub(super) fn may_call(&self) -> bool {
         self.is_accepted && self.leave == Leave::No
-    }
-
-    /// A chunk of a download is about to occupy the connection.
-    #[cfg(feature = "watch")]
-    pub(super) fn hasten(&mut self, now: Instant) {
-        self.due = self.due.min(now + DURING_DOWNLOAD);
     }
 
     pub(super) fn leave(&mut self, now: Instant) -> Result<Ticket, CommandError> {
@@ -257,6 +250,8 @@ impl Agent<'_> {
                 self.remote.idle_at = now + LINGER;
                 if task == Task::Heartbeat {
                     self.on_heartbeat_accepted(now);
+                } else {
+                    self.remote.due = self.remote.due.min(now + WHILE_BUSY);
                 }
                 return false;
             }
@@ -265,7 +260,7 @@ impl Agent<'_> {
                 match ErrorKind::of(self.session.error()) {
                     ErrorKind::UnknownToken => SyncProblem::TokenRefused,
                     ErrorKind::Denied => SyncProblem::Denied,
-                    ErrorKind::Later => SyncProblem::NoServer,
+                    ErrorKind::Later | ErrorKind::LeaderUnreachable => SyncProblem::NoServer,
                     _ => SyncProblem::Rejected,
                 }
             }
@@ -287,6 +282,7 @@ impl Agent<'_> {
         }
         if !core::mem::replace(&mut self.remote.is_accepted, true) {
             info!("connected to {}", self.current_seed());
+            self.note_problem(now, self.sync.problem());
             self.sync.end_pause(now);
             self.watch.end_pause(now);
         }

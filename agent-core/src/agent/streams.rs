@@ -117,9 +117,9 @@ impl<'m> Streams<'m> {
         self.slots.iter().position(|slot| slot.usage == Usage::Watch).map(|slot| slot as u16)
     }
 
-    /// Whether at least two slots are free.
-    pub(super) fn has_two_free(&self) -> bool {
-        self.slots.iter().filter(|slot| slot.usage == Usage::Free).nth(1).is_some()
+    /// Whether more than `count` slots are free.
+    pub(super) fn has_more_free_than(&self, count: usize) -> bool {
+        self.slots.iter().filter(|slot| slot.usage == Usage::Free).nth(count).is_some()
     }
 
     pub(super) fn get(&self, slot: u16) -> Option<&ConnectionSlot> {

@@ -1,7 +1,7 @@
 //! The agent's own deadlines, one per line. The pool has separate ones.
 
 use super::{Agent, Reason};
-use crate::{api::Next, serf::coordinate::COORDINATES};
+use crate::api::Next;
 
 impl Agent<'_> {
     /// The agent's earliest own deadline, and what it is for.
@@ -10,14 +10,12 @@ impl Agent<'_> {
         // A check has to run, expires or times out; the output of a check has to be synced; or a service was critical
         // for too long.
         next.at(self.local.next_due(), Reason::Check);
+        // It is the turn of a check that waits for the host or for a connection.
+        next.at(self.local.ask_due().min(self.connection_due()), Reason::Check);
         // The server did not answer in time, or the connection was unused for too long.
         next.at(self.session.due(), Reason::Rpc);
-        if self.session.is_free() && self.may_call() {
-            // Anti-entropy has a call to make, a request has to be fetched, or our coordinate has to be sent.
-            let sync = self.sync.due(&self.local, self.now).min(self.control.due());
-            let call = if COORDINATES { sync.min(self.coordinate_due) } else { sync };
-            next.at(call.max(self.call_after), Reason::Rpc);
-        }
+        // It is a caller's turn on the connection to the server.
+        next.at(self.call_due(), Reason::Rpc);
         if self.is_remote() {
             // A heartbeat has to be sent or interrupted, or a leave times out.
             next.at(self.heartbeat_due(), Reason::Rpc);

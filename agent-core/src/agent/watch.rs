@@ -22,6 +22,7 @@ use super::{
     calls::identity,
     memory::{WATCH_KEY, WATCH_MIN},
     streams::{StreamOutput, Usage},
+    turns::Caller,
 };
 use crate::{
     net::SocketAddr,
@@ -100,8 +101,6 @@ pub(super) struct Watch<'m> {
     arriving: State,
     /// The state in `arriving` still has to be reported.
     news: bool,
-    /// A look-up has found the connection busy with a poll, so the next poll leaves it free for a moment.
-    gives_way: bool,
 }
 
 impl<'m> Watch<'m> {
@@ -115,13 +114,12 @@ impl<'m> Watch<'m> {
             updates: Text::EMPTY,
             is_denied: false,
             known: [Known::default(); KEYS],
-            turn: 0,
+            turn: KEYS - 1,
             way: Way::Waits,
             session: Session::new(call, PATIENCE),
             due: now,
             arriving: ABSENT,
             news: false,
-            gives_way: false,
         }
     }
 
@@ -146,14 +144,18 @@ impl<'m> Watch<'m> {
         }
     }
 
-    /// A look-up needs the connection of all other calls, which is busy. [`Finder`](super::Finder) only tries again after a
-    /// while, and would never find it free between the chunks of a download.
-    pub(super) fn give_way(&mut self) {
-        self.gives_way |= self.way == Way::HasPolled;
+    /// Whether keys are watched on a connection of their own, which is not open.
+    pub(super) fn lacks_connection(&self) -> bool {
+        self.way == Way::Waits && self.session.stream.is_none() && self.read_due() != Instant::END
+    }
+
+    /// When a key has to be read on the connection of all other calls.
+    pub(super) fn poll_due(&self) -> Instant {
+        if self.way == Way::Waits { Instant::END } else { self.read_due() }
     }
 
     /// When a key has to be read.
-    pub(super) fn poll_due(&self) -> Instant {
+    fn read_due(&self) -> Instant {
         if self.wanted().next().is_some() { self.due } else { Instant::END }
     }
 
@@ -207,19 +209,6 @@ impl<'m> Watch<'m> {
         [stored(self.key, self.key_len), self.second, self.updates.as_str()][key]
     }
 
-    /// Lets the next read be that of `key`, about which nothing is known.
-    fn begin(&mut self, now: Instant, key: usize) {
-        self.known[key] = Known::new(now);
-        if self.news {
-            // That value is never reported, so it must be read again.
-            self.known[self.turn] = Known::new(now);
-        }
-        (self.turn, self.news, self.due) = ((key + KEYS - 1) % KEYS, false, now);
-        if self.way == Way::HasPolled {
-            self.way = Way::Polls;
-        }
-    }
-
     /// Handles the end of an answer. The next read waits for a change after `index`.
     fn on_answer(&mut self, now: Instant, index: u64) {
         self.is_denied &= self.turn != UPDATES;
@@ -229,7 +218,7 @@ impl<'m> Watch<'m> {
         known.index = if index < known.index { 0 } else { index };
         self.news = known.told != Some(self.arriving);
         known.told = Some(self.arriving);
-        known.overdue_at = now + SHARE;
+        (known.overdue_at, known.has_failed) = (now + SHARE, false);
         self.due = self.due.max(if self.news { now + REACTION } else { now });
     }
 }
@@ -282,8 +271,7 @@ impl<'m> Agent<'m> {
     /// Watches the key that OTA updates need next, in place of their last one. The two keys of the application are not
     /// affected. All keys are read in turn, into the same memory. An empty `key` ends this watch.
     ///
-    /// While this is called for one chunk after the other, the application's keys are read between them every 5 s, and a
-    /// remote agent sends a heartbeat every second.
+    /// While this is called for one chunk after the other, the application's keys are read between them every 5 s.
     ///
     /// # Errors
     /// The agent has no memory to watch keys, or the key has more than 128 bytes. Nothing was changed.
@@ -296,7 +284,6 @@ impl<'m> Agent<'m> {
         }
         self.watch.updates = Text::new(key);
         self.begin_watch(now, UPDATES);
-        self.remote.hasten(now);
         self.settle(now);
         Ok(())
     }
@@ -309,9 +296,7 @@ impl<'m> Agent<'m> {
     /// From now on, reads watched keys on the connection of all other calls to servers, one of them every ten seconds. This is for
     /// drivers that can have only one such connection, for example because of the memory that TLS takes.
     pub fn poll_watched_keys(&mut self, now: Instant) {
-        self.watch.way = Way::Polls;
-        // The first key has the next turn.
-        (0..KEYS).rev().for_each(|key| self.begin_watch(now, key));
+        self.begin_polling(now);
         self.settle(now);
     }
 }
@@ -331,41 +316,57 @@ impl Agent<'_> {
         Ok(())
     }
 
+    fn begin_polling(&mut self, now: Instant) {
+        self.watch.way = Way::Polls;
+        self.watch.session.close();
+        self.drop_watch();
+        (0..KEYS).for_each(|key| self.begin_watch(now, key));
+    }
+
+    /// Forgets all about `key`, and lets it be read soon.
     fn begin_watch(&mut self, now: Instant, key: usize) {
-        self.watch.begin(now, key);
-        // Cancel a read that is still waiting.
-        if !self.watch.session.is_free() {
-            self.watch.session.close();
+        let watch = &mut self.watch;
+        (watch.known[key], watch.due) = (Known::new(now), now);
+        if watch.turn == key {
+            watch.news = false;
+            if watch.way == Way::HasPolled {
+                watch.way = Way::Polls;
+            }
+        }
+        // The read of another key is only cancelled if it blocks. Otherwise it might never get its answer.
+        let is_in_the_way = watch.known[watch.turn].index != 0 && watch.new_key().is_some();
+        if !watch.session.is_free() && (watch.turn == key || is_in_the_way) {
+            watch.session.close();
             self.drop_watch();
         }
     }
 
-    /// The next deadline of the watch.
+    /// The next deadline of the watch's own connection.
     pub(super) fn watch_due(&self) -> Instant {
-        self.watch.session.due().min(self.read_due())
-    }
-
-    /// When the next read can begin, as far as that is known now.
-    fn read_due(&self) -> Instant {
         let watch = &self.watch;
-        let (session, due) = match watch.way {
-            Way::Waits => (&watch.session, watch.poll_due()),
-            Way::Polls | Way::HasPolled => (&self.session, watch.poll_due().max(self.call_after)),
-        };
-        if session.is_free() && self.may_call() { due } else { Instant::END }
+        let can_read = watch.way == Way::Waits && watch.session.is_free() && self.may_call();
+        watch.session.due().min(if can_read { watch.read_due() } else { Instant::END })
     }
 
     /// Called after every input. Starts the next read if the last answer has been reported.
     pub(super) fn next_watch(&mut self, now: Instant) {
         let arrival = self.watch.session.on_timeout(now);
         self.on_watch_arrival(now, arrival);
-        if self.watch.news || now < self.read_due() {
+        // Without a slot each for calls, the watch and checks, the checks would never run.
+        if self.watch.way == Way::Waits && self.streams.len() < 3 && self.local.queue_due() != Instant::END {
+            self.begin_polling(now);
+        }
+        if self.watch.news || now < self.watch.read_due() || !self.may_call() {
             return;
         }
-        if core::mem::take(&mut self.watch.gives_way) {
-            self.watch.due = now + REACTION;
+        let has_connection = match self.watch.way {
+            Way::Waits => self.watch.session.is_free(),
+            Way::Polls | Way::HasPolled => now >= self.call_after && self.is_turn_of(Caller::Watch),
+        };
+        if !has_connection {
             return;
         }
+        self.turns.end(Caller::Watch);
         let upgrades = self.may_upgrade(now);
         let is_remote = self.is_remote();
         let watch = &mut self.watch;
@@ -475,16 +476,24 @@ impl Agent<'_> {
         if self.watch.turn == UPDATES {
             self.watch.is_denied = error.is_denied();
         }
-        self.watch.known[self.watch.turn].overdue_at = now + RETRY;
-        // A key that the token may not read must not hold up a download.
-        if self.watch.new_key().is_none() {
-            self.pause_watch(now);
+        let known = &mut self.watch.known[self.watch.turn];
+        (known.overdue_at, known.has_failed) = (now + RETRY, true);
+        // A key that the token may not read must not hold up a download, or a key whose change is known.
+        let has_changed = |key: usize| self.is_remote() && !self.watch.known[key].has_failed;
+        if self.watch.new_key().is_some() || self.watch.wanted().any(has_changed) {
+            return;
+        }
+        self.pause_watch(now);
+        if error.is_denied()
+            && let Some(interval) = self.heartbeat_interval()
+        {
+            self.watch.due = self.watch.due.max(now + interval);
         }
     }
 
     fn pause_watch(&mut self, now: Instant) {
         self.watch.known.iter_mut().for_each(|known| known.index = 0);
-        self.watch.due = now + self.heartbeat_interval().unwrap_or(RETRY) + self.rng.up_to(RETRY);
+        self.watch.due = now + RETRY + self.rng.up_to(RETRY);
     }
 
     fn drop_watch(&mut self) {
@@ -497,7 +506,7 @@ impl Agent<'_> {
         self.drop_watch();
         let server = self.choose_server(now).filter(|_| self.has_server());
         // The last free connection slot is reserved for other calls.
-        let spare = self.session.stream.is_some() || self.streams.has_two_free();
+        let spare = self.session.stream.is_some() || self.streams.has_more_free_than(1);
         let slot = server.filter(|_| spare).and_then(|_| self.streams.open(Usage::Watch, 0));
         match (server, slot) {
             (Some(server), Some(slot)) => {

@@ -31,7 +31,9 @@ impl<'m> Watch<'m> {
 
     pub(super) fn on_polled_item(&mut self, _item: &Item<'_>) {}
 
-    pub(super) fn give_way(&mut self) {}
+    pub(super) fn lacks_connection(&self) -> bool {
+        false
+    }
 
     pub(super) fn poll_due(&self) -> Instant {
         Instant::END

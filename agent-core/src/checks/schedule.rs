@@ -11,16 +11,13 @@ use crate::{
 pub(crate) enum Work {
     /// Nothing.
     None,
-    /// Open a connection, then call [`CheckRun::started`].
+    /// Wait for a connection, then call [`CheckRun::started`].
     Connect,
     /// Close its connection: the run is over.
     Stop,
     /// Deregister its service, which has been critical for too long.
     Deregister,
 }
-
-/// If no connection is free, a run is tried again after this time, 1 s.
-const BUSY: Duration = Duration::from_secs(1);
 
 impl CheckRun<'_, '_> {
     /// Starts the work that is due, and returns what the agent must do. `verdict` is the result of an HTTP response
@@ -68,11 +65,6 @@ impl CheckRun<'_, '_> {
         self.begin(Duration::ZERO);
     }
 
-    /// No connection is free.
-    pub(crate) fn postponed(&mut self) {
-        self.local.schedule(self.index, self.now + BUSY);
-    }
-
     fn begin(&mut self, grace: Duration) {
         if let Some(timeout) = self.slot().map(|slot| slot.timeout) {
             self.local.begin_run(self.index, self.now + timeout + grace);
@@ -84,7 +76,10 @@ impl CheckRun<'_, '_> {
         let Some(slot) = self.local.live_check(self.index) else { return };
         let is_first = (slot.good, slot.bad) == (0, 0);
         // Programs often register a service shortly before it answers, so a failed first run is soon repeated.
-        let wait = if is_first && health == Health::Critical { self.rng.up_to(slot.interval) } else { slot.interval };
+        let is_retried = is_first && health == Health::Critical;
+        // Checks that were started together must not stay in step.
+        let is_spread = core::mem::take(&mut slot.is_hastened);
+        let wait = if is_retried || is_spread { self.rng.up_to(slot.interval) } else { slot.interval };
         let due = self.now + wait;
         slot.hops = 0;
         let (runs, others, enough) = match health {

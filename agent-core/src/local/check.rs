@@ -81,6 +81,8 @@ pub struct CheckSlot {
     /// Number of redirects that this run has followed (HTTP only), plus the flag [`AS_GET`]. If it is not 0, the
     /// scratch area begins with the URL to request.
     pub(crate) hops: u8,
+    /// The owner has chosen the time of this run, perhaps the same for many checks.
+    pub(crate) is_hastened: bool,
 }
 
 /// Flag in `hops`: a redirect has changed the request to GET.
@@ -111,6 +113,7 @@ impl CheckSlot {
         failures_before_warning: 0,
         generation: 0,
         hops: 0,
+        is_hastened: false,
     };
 
     /// Offset of the scratch area in the block.

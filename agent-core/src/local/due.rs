@@ -44,7 +44,7 @@ impl Local<'_> {
         let check = self.slots.check_mut(index)?;
         let flags = &mut check.slot.flags;
         if *flags & flag::DEFERRED != 0 && check.defer <= now {
-            *flags &= !(flag::DEFERRED | flag::IN_SYNC);
+            *flags &= !(flag::DEFERRED | flag::IN_SYNC | flag::SENT);
             self.dirty = true;
             return Some(Due::Synced);
         }

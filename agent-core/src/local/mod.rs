@@ -10,6 +10,8 @@
 //! target.rs    the other side of TCP and HTTP checks
 //! state.rs     health and output of checks as they change, and when a service that stays critical is removed
 //! sync.rs      anti-entropy: what differs from the catalog, and which call comes next (rpc.md §7)
+//! marks.rs     what anti-entropy knows about each entry
+//! queues.rs    the turns of checks that wait for the host or for a connection
 //! log_lines.rs log lines about all this
 //! ```
 //!
@@ -23,7 +25,9 @@ pub(crate) mod due;
 #[cfg_attr(not(feature = "index"), path = "index_disabled.rs")]
 mod index;
 mod log_lines;
+mod marks;
 pub(crate) mod mesh;
+mod queues;
 mod register;
 mod service;
 mod slot;
@@ -53,6 +57,7 @@ use crate::{
     wire::rpc::Text,
 };
 use arena::Arena;
+use queues::Queue;
 use slot::{Slot, text};
 use table::Slots;
 
@@ -115,8 +120,10 @@ pub struct Local<'m> {
     spare_kind: Key,
     /// A service was deregistered because it was critical for too long, and the owner has not asked for that yet.
     pub(crate) reaped: bool,
-    /// Some check has the flag `ASK`.
-    asking: bool,
+    /// The checks with the flag `ASK`.
+    for_host: Queue,
+    /// The checks with the flag `QUEUED`.
+    for_connection: Queue,
     /// When the next check has something to do, if known.
     next_due: Option<Instant>,
 }
@@ -140,7 +147,8 @@ impl<'m> Local<'m> {
             spare: Text::EMPTY,
             spare_kind: 0,
             reaped: false,
-            asking: false,
+            for_host: Queue::EMPTY,
+            for_connection: Queue::EMPTY,
             next_due: None,
         }
     }

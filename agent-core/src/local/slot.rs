@@ -13,9 +13,9 @@ pub(super) mod flag {
     pub const DELETED: u16 = 2;
     /// The catalog has the current version.
     pub const IN_SYNC: u16 = 4;
-    /// The full sync under way has found it in the catalog.
+    /// The catalog has some version of it: the last full sync has found it, or it was registered since.
     pub const SEEN: u16 = 8;
-    /// Part of the call under way, and unchanged since.
+    /// Part of the call under way, and unchanged since, except for a deferred output.
     pub const SENT: u16 = 16;
     /// The server refused it. It is not sent again before the next retry.
     pub const HELD: u16 = 32;
@@ -39,6 +39,8 @@ pub(super) mod flag {
     pub const FREE: u16 = 8192;
     /// Only in [`Slot::marks`](super::Slot::marks): a call has to register or remove the entry.
     pub const PENDING: u16 = 16384;
+    /// Its run is due, and waits for a connection.
+    pub const QUEUED: u16 = 32768;
     /// Flags that stay valid as long as the record does not change.
     pub const KNOWN: u16 = IN_SYNC | SEEN | SENT | HELD | DEFERRED | STALE | DENIED;
 }

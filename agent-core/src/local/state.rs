@@ -65,6 +65,7 @@ impl Local<'_> {
             check.check_type != CheckType::Ttl && check.slot.flags & (flag::TIMED | flag::RUNNING) == flag::TIMED
         };
         if let Some(check) = self.live_check(index).filter(runs) {
+            check.is_hastened |= latest < check.due;
             check.due = check.due.min(latest);
             self.next_due = None;
         }
@@ -75,36 +76,16 @@ impl Local<'_> {
         self.plan(index, 0, Instant::ZERO);
     }
 
-    fn plan(&mut self, index: usize, flags: u16, due: Instant) {
+    pub(super) fn plan(&mut self, index: usize, flags: u16, due: Instant) {
         self.next_due = None;
         if let Some(check) = self.live_check(index) {
-            check.slot.flags = (check.slot.flags & !(flag::RUNNING | flag::TIMED)) | flags;
+            check.slot.flags = (check.slot.flags & !(flag::RUNNING | flag::TIMED | flag::QUEUED)) | flags;
             check.due = due;
             // After a redirect, the scratch area has the URL to request.
             if !HTTP || check.hops == 0 {
                 check.scratch_len = 0;
             }
         }
-    }
-
-    /// Notes that the host must be asked to run the check in slot `index`.
-    pub(crate) fn ask(&mut self, index: usize) {
-        if let Some(check) = self.live_check(index) {
-            check.slot.flags |= flag::ASK;
-            self.asking = true;
-        }
-    }
-
-    /// Takes the next check that the host must be asked to run.
-    pub(crate) fn next_ask(&mut self) -> Option<usize> {
-        if !self.asking {
-            return None;
-        }
-        // A check loses this flag when it is deleted.
-        let next = self.slots.marked(CHECK, flag::ASK);
-        self.asking = next.is_some();
-        self.slots.get_mut(next?)?.flags &= !flag::ASK;
-        Some(usize::from(next? & !CHECK))
     }
 
     /// Appends to the scratch area of the check in slot `index` (HTTP only). Returns false if not everything fitted.
@@ -150,12 +131,11 @@ impl Local<'_> {
         } else if interval == Duration::ZERO || first {
             *flags &= !(flag::IN_SYNC | flag::SENT);
         } else {
-            // A change of the output alone may wait.
-            if *flags & (flag::DEFERRED | flag::IN_SYNC) == flag::IN_SYNC {
+            // A change of the output alone may wait, also if the call with the last change is still under way.
+            if *flags & flag::DEFERRED == 0 && *flags & (flag::IN_SYNC | flag::SENT) != 0 {
                 check.defer = now + interval / 2 + rng.up_to(interval);
                 *flags |= flag::DEFERRED;
             }
-            *flags &= !flag::SENT;
             self.changed = true;
             self.next_due = None;
             return;

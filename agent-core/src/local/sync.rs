@@ -1,18 +1,21 @@
 //! Anti-entropy: what differs from the catalog, and which call comes next (rpc.md §7).
 //!
 //! ```text
-//! rest ──due──► services ──► checks ──► push … push ──► rest        full sync
-//!   └──a change──────────────────────► push … push ──► rest        partial sync
+//! rest ──due──► services ──► checks ──► node ──► push … push ──► rest        full sync
+//!   └──a change───────────────────────► node ──► push … push ──► rest        partial sync
 //! ```
+//!
+//! A sync is one round: it visits each slot once, and goes on after a call that has failed. What changes behind it waits
+//! for the next round, so no entry can hold back another one.
 //!
 //! While the reply to a read arrives, the digest of each record is compared with that of our entry, so no copy of the
 //! catalog is stored. The agent sends the calls and reports the results with [`Sync::on_reply`] or
 //! [`Sync::on_failure`]. Only one call is under way at a time.
 
 use super::{
-    CHECK, Key, Local, NEVER, SPARE, id_key, log_lines,
+    CHECK, Key, Local, NEVER, SERVICE, SPARE, id_key, log_lines,
     register::RESERVED,
-    slot::{alone, field, flag, text, token},
+    slot::{alone, flag, text},
 };
 use crate::{
     api::SyncProblem,
@@ -21,7 +24,10 @@ use crate::{
     time::{Duration, Instant},
     wire::{
         msgpack::Writer,
-        rpc::{Digest, Item, Method, node_digest, record_digest, request},
+        rpc::{
+            Item, Method, node_digest,
+            request::{self, NodeFields},
+        },
     },
 };
 
@@ -30,11 +36,13 @@ const RETRY: Duration = Duration::from_secs(15);
 /// The same for the first call without an answer since a sync has succeeded: usually a packet was lost, or one server is
 /// down. If all servers are down or overloaded, this adds only one call per agent.
 const FIRST_RETRY: Duration = Duration::from_millis(1500);
+/// The same while the servers answer that they cannot write, which usually ends with an election.
+const UNAVAILABLE_RETRY: Duration = Duration::from_secs(5);
 /// Longest wait for a full sync after a server joined: 3 s times [`scale`].
 const SERVER_JOINED: Duration = Duration::from_secs(3);
 
-/// The msgpack value `true`.
-const TRUE: &[u8] = &[0xc3];
+/// A key after those of all slots.
+const LAST: Key = Key::MAX;
 
 /// One call of anti-entropy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +64,9 @@ enum Step {
     Rest,
     Services,
     Checks,
-    Push,
+    Node,
+    /// The slots from this key on have not had their turn.
+    Push(Key),
 }
 
 /// Our node as it should be in the catalog, and the tokens for the calls that register it.
@@ -106,6 +116,8 @@ pub(crate) struct Sync {
     not_before: Instant,
     /// [`FIRST_RETRY`] is used up.
     has_retried: bool,
+    /// A call of the sync under way has failed, so its end does not end the problem.
+    has_failed: bool,
     /// The catalog has the current fields of our node.
     node_in_sync: bool,
     /// The catalog has an old address or old metadata of our node. A read cannot tell, because addresses are not
@@ -115,7 +127,7 @@ pub(crate) struct Sync {
     moved_since: bool,
     /// The full sync under way has seen our node.
     node_seen: bool,
-    /// A full sync has succeeded since the start. Only then do partial syncs make sense.
+    /// The catalog has been read since the start. Only then do partial syncs make sense.
     started: bool,
     /// The servers are too old for Catalog.NodeServiceList.
     old_servers: bool,
@@ -150,8 +162,8 @@ fn some_of(span: Duration, rng: &mut Rng, members: usize) -> Duration {
 }
 
 /// When to try again after a failure at `now`.
-fn retry_at(now: Instant, rng: &mut Rng, members: usize) -> Instant {
-    now + RETRY + some_of(RETRY, rng, members)
+fn retry_at(now: Instant, least: Duration, rng: &mut Rng, members: usize) -> Instant {
+    now + least + some_of(least, rng, members)
 }
 
 impl Sync {
@@ -163,6 +175,7 @@ impl Sync {
             full_due: now,
             not_before: now,
             has_retried: false,
+            has_failed: false,
             node_in_sync: false,
             moved: false,
             moved_since: false,
@@ -183,9 +196,10 @@ impl Sync {
         self.problem
     }
 
-    /// Notes why a call has got no answer.
+    /// Notes why a call has failed.
     pub(crate) fn set_problem(&mut self, problem: SyncProblem) {
         self.problem = Some(problem);
+        self.has_failed = true;
     }
 
     /// When [`Sync::next`] has a call to make.
@@ -243,7 +257,8 @@ impl Sync {
         }
         if self.step == Step::Rest {
             self.full = !self.started || self.full_due <= now || local.revived;
-            self.step = if self.full { Step::Services } else { Step::Push };
+            self.step = if self.full { Step::Services } else { Step::Node };
+            self.has_failed = false;
             if self.held_until <= now {
                 self.held_until = NEVER;
                 local.clear_flags(flag::HELD);
@@ -257,45 +272,65 @@ impl Sync {
             }
             local.dirty = false;
         }
-        match self.step {
+        let from = match self.step {
             Step::Services => return Some(Call::Services),
             Step::Checks => return Some(Call::Checks),
-            Step::Push | Step::Rest => {}
+            // The node's fields come first, because its metadata decides who may see its services.
+            Step::Node if !self.node_in_sync => {
+                self.moved_since = false;
+                return Some(Call::Node);
+            }
+            Step::Node | Step::Rest => SERVICE,
+            Step::Push(from) => from,
+        };
+        if let Some(key) = local.next_pending(from) {
+            self.step = Step::Push(key + 1);
+            return Some(if local.flags_of(key) & flag::DELETED == 0 { Call::Push(key) } else { Call::Drop(key) });
         }
-        // Send the node's fields first, so that the next calls need not carry them.
-        if !self.node_in_sync {
-            self.moved_since = false;
-            return Some(Call::Node);
+        if from != LAST && !local.spare.is_empty() {
+            self.step = Step::Push(LAST);
+            return Some(Call::Drop(SPARE | local.spare_kind));
         }
-        let next = local.next_push();
-        if next.is_none() {
-            self.finish(now, rng, members, local);
-        }
-        next
+        self.finish(now, rng, members, local);
+        None
     }
 
     fn finish(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
         self.step = Step::Rest;
-        self.has_retried = false;
-        self.problem = match self.node_denied || local.has_denied() {
-            true => Some(self.denial),
-            false => local.has_marked(flag::HELD).then_some(SyncProblem::Rejected),
-        };
+        self.has_retried &= self.has_failed;
+        if self.node_denied || local.has_denied() {
+            self.problem = Some(self.denial);
+        } else if local.has_marked(flag::HELD) {
+            self.problem = Some(SyncProblem::Rejected);
+        } else if !self.has_failed {
+            self.problem = None;
+        }
         if self.full {
             self.full_due = now + self.every + some_of(self.every, rng, members);
-            self.started = true;
         }
         if local.strays_left && self.dropped {
             self.full_due = now;
         }
     }
 
-    /// No call works at present: repeats the whole sync later.
-    fn retry_later(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
-        self.step = Step::Rest;
-        local.revived |= self.full;
-        self.not_before = retry_at(now, rng, members);
+    /// Makes no call before `until`, because one has failed. The next round repeats that call.
+    fn pause(&mut self, until: Instant, local: &mut Local<'_>) {
+        self.not_before = until;
+        self.has_failed = true;
         local.dirty = true;
+        self.step = match self.step {
+            Step::Push(_) => return,
+            // Changes do not wait for a read that keeps failing.
+            Step::Services | Step::Checks if self.started => Step::Node,
+            // If the servers reject the node, its name may belong to another one, which must not get our services.
+            Step::Services | Step::Checks | Step::Node | Step::Rest => Step::Rest,
+        };
+        local.revived |= self.full;
+    }
+
+    /// The least wait after a failure: [`FIRST_RETRY`] once, and then `later`.
+    fn backoff(&mut self, later: Duration) -> Duration {
+        if core::mem::replace(&mut self.has_retried, true) { later } else { FIRST_RETRY }
     }
 
     /// Method of `call`.
@@ -319,8 +354,18 @@ impl Sync {
                 let service = local.slots.get(key).filter(|_| key & CHECK == 0).map(|slot| alone(local.record(slot)));
                 let scope = if key == SPARE { us.scope("") } else { us.scope_of(local.token_of(key)) };
                 let service = service.unwrap_or_default();
-                let checks = &mut local.sent_checks();
-                request::register_with(w, &scope, &us.node, us.more_meta(), self.node_in_sync, service, checks);
+                let register = |w: &mut Writer<'_>, fields| {
+                    let checks = &mut local.sent_checks();
+                    request::register_with(w, &scope, &us.node, us.more_meta(), fields, service, checks);
+                };
+                let fields = if call == Call::Node {
+                    NodeFields::Replace
+                } else if Writer::measure(|w| register(w, NodeFields::IfMissing)) <= w.room() {
+                    NodeFields::IfMissing
+                } else {
+                    NodeFields::Omit
+                };
+                register(w, fields);
             }
             Call::Drop(key) => {
                 let id = match local.slots.get(key) {
@@ -348,7 +393,7 @@ impl Sync {
                 let (id, kind) = (&record.node, if self.step == Step::Checks { CHECK } else { 0 });
                 // An id that is longer than we allow was not registered by us.
                 if id.is_whole() && !id.is_empty() && id.as_str() != RESERVED[usize::from(kind != 0)] {
-                    local.see(kind, id.as_str(), digest);
+                    local.see(kind, id.as_str(), digest, self.started);
                 }
             }
             Item::Instance(_) | Item::Value(_) | Item::Entry(_) => {}
@@ -367,8 +412,12 @@ impl Sync {
     ) {
         log_lines::reply(local, call, error);
         let kind = ErrorKind::of(error);
-        if kind == ErrorKind::Later {
-            return self.retry_later(now, rng, members, local);
+        if kind.is_passing() {
+            if kind == ErrorKind::LeaderUnreachable {
+                self.set_problem(SyncProblem::NoServer);
+            }
+            let least = self.backoff(UNAVAILABLE_RETRY);
+            return self.pause(retry_at(now, least, rng, members), local);
         }
         // If permission is denied, retries at every step would only load the servers. The next full sync tries once.
         let denied = kind.is_denied();
@@ -380,7 +429,7 @@ impl Sync {
             Call::Services if kind == ErrorKind::UnknownMethod && !self.old_servers => self.old_servers = true,
             Call::Services | Call::Checks | Call::Node if !done => {
                 self.problem = Some(if denied { self.denial } else { SyncProblem::Rejected });
-                self.retry_later(now, rng, members, local);
+                self.pause(retry_at(now, RETRY, rng, members), local);
             }
             Call::Services => {
                 self.node_in_sync &= self.node_seen;
@@ -388,16 +437,22 @@ impl Sync {
             }
             Call::Checks => {
                 local.forget_unseen();
-                self.step = Step::Push;
+                self.started = true;
+                self.step = Step::Node;
             }
             Call::Node => {
                 (self.node_in_sync, self.node_denied) = (!self.moved_since, denied);
                 // If the server refused, the catalog still has the old address. The next full sync sends it again.
                 self.moved = self.moved_since || (denied && self.moved);
+                self.step = Step::Push(SERVICE);
             }
-            Call::Push(_) if done => {
-                // If the node's fields changed while this call was under way, it carried the old ones.
-                self.node_in_sync |= error.is_empty() && !self.moved;
+            Call::Push(key) if done => {
+                if denied {
+                    // An entry that has changed in the meantime is not marked as denied.
+                    self.set_problem(self.denial);
+                } else {
+                    local.change(key, 0, flag::SEEN);
+                }
                 local.on_pushed(denied);
             }
             Call::Drop(key) if (key | CHECK) == (SPARE | CHECK) => {
@@ -407,7 +462,8 @@ impl Sync {
             }
             Call::Drop(key) if done || kind == ErrorKind::UnknownEntry => {
                 // An entry that was registered again in the meantime stays, and is out of sync.
-                if local.slots.get(key).is_some_and(|slot| slot.flags & flag::DELETED != 0) {
+                local.change(key, flag::SEEN, 0);
+                if local.flags_of(key) & flag::DELETED != 0 {
                     self.dropped |= !denied;
                     if denied && !local.token_of(key).is_empty() {
                         // A full sync finds it in the catalog, and removes it with the node's token.
@@ -416,165 +472,21 @@ impl Sync {
                     local.free(key);
                 }
             }
-            // The catalog has lost the service: register it again with its checks. If that has just been tried, they
-            // wait.
-            Call::Push(key) if kind == ErrorKind::MissingService && local.renew_service(key) => {}
+            // The catalog has lost the service, and perhaps the whole node. A full sync finds that out.
+            Call::Push(key) if kind == ErrorKind::MissingService && local.renew_service(key) => {
+                (local.revived, local.dirty) = (true, true);
+            }
             Call::Push(key) | Call::Drop(key) => {
-                self.held_until = retry_at(now, rng, members);
-                if let Some(slot) = local.slots.get_mut(key) {
-                    slot.flags |= flag::HELD;
-                }
+                self.set_problem(SyncProblem::Rejected);
+                self.held_until = self.held_until.min(retry_at(now, RETRY, rng, members));
+                local.change(key, 0, flag::HELD);
             }
         }
     }
 
     /// The call could not be made, or was not answered.
     pub(crate) fn on_failure(&mut self, now: Instant, rng: &mut Rng, members: usize, local: &mut Local<'_>) {
-        self.retry_later(now, rng, members, local);
-        if !core::mem::replace(&mut self.has_retried, true) {
-            self.not_before = now + FIRST_RETRY + some_of(FIRST_RETRY, rng, members);
-        }
-    }
-}
-
-impl Local<'_> {
-    fn clear_flags(&mut self, flags: u16) {
-        self.change_flags(flags, flags, 0);
-    }
-
-    /// Changes the flags of all slots that have one of the flags `of`.
-    fn change_flags(&mut self, of: u16, clear: u16, set: u16) {
-        for mut from in [0, CHECK] {
-            while let Some(key) = self.slots.marked(from, of) {
-                if let Some(slot) = self.slots.get_mut(key) {
-                    slot.flags = (slot.flags & !clear) | set;
-                }
-                from = key + 1;
-            }
-        }
-    }
-
-    /// Marks the service of the check `key` as missing in the catalog. Returns false if it has just been sent, or if
-    /// there is none.
-    fn renew_service(&mut self, key: Key) -> bool {
-        let Some(check) = self.slots.get(key).filter(|slot| key & CHECK != 0 && slot.flags & flag::STALE == 0) else {
-            return false;
-        };
-        let Some(service) = check.service.checked_sub(1).and_then(|service| self.slots.get_mut(service)) else {
-            return false;
-        };
-        service.flags &= !flag::IN_SYNC;
-        true
-    }
-
-    /// Takes the digest of the record that the catalog has for the service or check `id`.
-    fn see(&mut self, kind: Key, id: &str, digest: Digest) {
-        let Some(key) = self.find(kind, id) else { return self.add_stray(kind, id) };
-        let Some(slot) = self.slots.get(key) else { return };
-        let record = self.record(slot);
-        let ours = record_digest(record);
-        let overrides = field(record, "EnableTagOverride").is_some_and(|value| value.rest().starts_with(TRUE));
-        let same = match ours.apart == digest.apart {
-            true => ours.fields == digest.fields,
-            // Another client changed the tags, and may have left out other fields. This counts as in sync, because our
-            // record would restore the old tags.
-            false if overrides && slot.flags & flag::IN_SYNC != 0 => true,
-            // Other tags may stay if overriding is enabled, and a deferred output may differ.
-            false => (overrides || slot.flags & flag::DEFERRED != 0) && ours.fields == digest.fields,
-        };
-        let same = same && slot.is_live() && slot.flags & flag::STALE == 0;
-        let seen = flag::SEEN | if same { flag::IN_SYNC } else { 0 };
-        if let Some(slot) = self.slots.get_mut(key) {
-            slot.flags = (slot.flags & !flag::IN_SYNC) | seen;
-            if same && slot.flags & flag::DENIED != 0 {
-                // For example, a check has the state again that the catalog has.
-                slot.flags &= !flag::DENIED;
-                self.changed = true;
-            }
-        }
-    }
-
-    /// Both reads are done: entries that they did not contain are not in the catalog.
-    fn forget_unseen(&mut self) {
-        for &kind in &[0, CHECK] {
-            for key in self.slots.keys(kind) {
-                let Some(slot) = self.slots.get_mut(key) else { break };
-                if slot.flags & flag::SEEN != 0 {
-                    continue;
-                }
-                slot.flags &= !flag::IN_SYNC;
-                if slot.flags & flag::DELETED != 0 {
-                    self.free(key);
-                }
-            }
-        }
-    }
-
-    fn next_push(&self) -> Option<Call> {
-        let flags_of = |key| self.slots.get(key).map_or(0, |slot| slot.flags);
-        // If the server refused a service, it would refuse its checks as well.
-        let is_possible = |&key: &Key| {
-            self.slots.get(key).is_some_and(|slot| slot.service == 0 || flags_of(slot.service - 1) & flag::HELD == 0)
-        };
-        let check = || self.slots.all_marked(CHECK, flag::PENDING).find(is_possible);
-        match self.slots.marked(0, flag::PENDING).or_else(check) {
-            Some(key) if flags_of(key) & flag::DELETED != 0 => Some(Call::Drop(key)),
-            Some(key) => Some(Call::Push(key)),
-            None => (!self.spare.is_empty()).then_some(Call::Drop(SPARE | self.spare_kind)),
-        }
-    }
-
-    /// Marks the entries that a call for `key` carries. An entry that changes in the meantime loses its mark, so that
-    /// the call's success does not count for it. A call for a service also carries those of its checks that have the
-    /// same token and fit. Its other checks follow in calls of their own, because the catalog copies a service's name
-    /// and tags into a check only when the check is registered.
-    fn mark_sent(&mut self, key: Key) {
-        self.clear_flags(flag::SENT);
-        let mut room = self.mark(key, self.record_limit);
-        let mut after = None;
-        while let Some(check) = self.slots.check_of(key + 1, after) {
-            after = Some(check);
-            let Some(slot) = self.slots.get_mut(check).filter(|slot| slot.is_live()) else { continue };
-            slot.flags = (slot.flags | flag::STALE) & !flag::IN_SYNC;
-            if slot.flags & flag::HELD == 0 && self.token_of(check) == self.token_of(key) {
-                room = self.mark(check, room);
-            }
-        }
-        self.next_due = None;
-    }
-
-    /// Marks an entry as sent if there is `room` for its record. Returns the room that is left.
-    fn mark(&mut self, key: Key, room: usize) -> usize {
-        let Some(slot) = self.slots.get(key) else { return room };
-        let len = alone(self.record(slot)).len();
-        match (room.checked_sub(len), self.slots.get_mut(key)) {
-            (Some(left), Some(slot)) => {
-                slot.flags = (slot.flags | flag::SENT) & !flag::DEFERRED;
-                left
-            }
-            _ => room,
-        }
-    }
-
-    /// The token of an entry. A check without a token uses that of its service, unless it is a separate one: somebody
-    /// else may have registered it, and must not write anything about the service in the name of its owner.
-    fn token_of(&self, key: Key) -> &str {
-        let Some(slot) = self.slots.get(key) else { return "" };
-        match (token(self.arena.get(slot.at)), slot.service.checked_sub(1)) {
-            ("", Some(service)) if slot.flags & flag::SERVICE_TOKEN != 0 => self.token_of(service),
-            (own, _) => own,
-        }
-    }
-
-    /// Records of the checks that are marked as sent.
-    fn sent_checks(&self) -> impl Iterator<Item = &[u8]> {
-        self.slots.all_marked(CHECK, flag::SENT).filter_map(|key| Some(alone(self.record(self.slots.get(key)?))))
-    }
-
-    /// The call under way is done. If its token lacked the right, its entries wait for the next full sync.
-    fn on_pushed(&mut self, denied: bool) {
-        self.changed = true;
-        let result = flag::IN_SYNC | if denied { flag::DENIED } else { 0 };
-        self.change_flags(flag::SENT, flag::SENT | flag::STALE | flag::DENIED, result);
+        let least = self.backoff(RETRY);
+        self.pause(retry_at(now, least, rng, members), local);
     }
 }

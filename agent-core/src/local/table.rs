@@ -157,9 +157,8 @@ impl<'m> Slots<'m> {
         }
     }
 
-    /// All slots of `kind` that have one of these [`Slot::marks`].
-    pub fn all_marked(&self, kind: Key, marks: u16) -> impl Iterator<Item = Key> {
-        let mut from = kind;
+    /// All slots from the key `from` on, and of its kind, that have one of these [`Slot::marks`].
+    pub fn all_marked(&self, mut from: Key, marks: u16) -> impl Iterator<Item = Key> {
         core::iter::from_fn(move || self.marked(from, marks).inspect(|key| from = key + 1))
     }
 

@@ -3,6 +3,7 @@
 mod errors;
 mod random;
 mod registering;
+mod rounds;
 mod syncing;
 mod tokens;
 
@@ -87,14 +88,14 @@ fn at(secs: u64) -> Instant {
 /// Makes calls until there are none left to make.
 fn run(now: Instant, sync: &mut Sync, local: &mut Local<'_>, rng: &mut Rng, server: &mut Server) {
     for _ in 0..100 {
-        if !call(now, sync, local, rng, server) {
+        if !call(now, sync, local, rng, server) && sync.due(local, now) > now {
             return;
         }
     }
     panic!("the sync does not come to rest");
 }
 
-/// Makes the next call. Returns false if there is none.
+/// Makes the next call. Returns false if there is none, or if a round ends.
 fn call(now: Instant, sync: &mut Sync, local: &mut Local<'_>, rng: &mut Rng, server: &mut Server) -> bool {
     let Some(call) = sync.next(now, rng, 3, local) else { return false };
     let mut out = [0; 2048];

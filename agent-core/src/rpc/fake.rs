@@ -57,6 +57,7 @@ impl Server {
         }
         let error = self.errors.iter().find(|(name, _)| method.ends_with(**name)).map(|(_, text)| text.clone());
         let error = error.or(self.denied_key.filter(|key| args["Key"] == *key).map(|_| "Permission denied".into()));
+        let error = error.or(self.lacks_service(&args).then(|| "Missing service registration".into()));
         let reply = match &error {
             Some(_) => json!({}),
             None => self.call(&method, &args),
@@ -64,6 +65,13 @@ impl Server {
         self.calls.push((method.clone(), args));
         let header = json!({"Error": error.unwrap_or_default(), "Seq": header["Seq"], "ServiceMethod": method});
         Some((whole.position(), [pack(&header), pack(&reply)].concat()))
+    }
+
+    /// Whether a registration has a check whose service is neither in it nor in the catalog.
+    fn lacks_service(&self, args: &Value) -> bool {
+        let checks = args["Checks"].as_array().into_iter().flatten();
+        let mut services = checks.filter_map(|check| check["ServiceID"].as_str());
+        services.any(|id| !id.is_empty() && args["Service"]["ID"] != id && !self.services.contains_key(id))
     }
 
     fn call(&mut self, method: &str, args: &Value) -> Value {
@@ -82,7 +90,7 @@ impl Server {
                 json!({"HealthChecks": self.checks.values().cloned().collect::<Vec<Value>>(), "Index": 7})
             }
             "Catalog.Register" => {
-                if args["SkipNodeUpdate"] != true {
+                if args["SkipNodeUpdate"] != true || self.node.is_null() {
                     self.node = json!({"ID": args["ID"], "Node": args["Node"], "Address": args["Address"],
                         "TaggedAddresses": args["TaggedAddresses"], "Meta": args["NodeMeta"]});
                 }

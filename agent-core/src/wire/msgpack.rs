@@ -225,6 +225,11 @@ impl<'a> Writer<'a> {
         self.len
     }
 
+    /// Number of bytes that still fit.
+    pub(crate) fn room(&self) -> usize {
+        self.out.len().saturating_sub(self.len)
+    }
+
     /// True before the first byte.
     pub const fn is_empty(&self) -> bool {
         self.len == 0

@@ -122,11 +122,12 @@ impl Poller {
                     None => continue,
                 }
             }
-            if self.take_input(shared.agent, now) {
-                continue;
-            }
+            // Inputs come last, because only they can be ready all the time.
             if self.names.due() <= now {
                 return Next::Resolve(now);
+            }
+            if self.take_input(shared.agent, now) {
+                continue;
             }
             let own = [self.store.due, self.names.due(), shared.searches.due(), self.address_due, now + LONGEST_WAIT];
             let streams = self.streams.iter().flatten().map(|stream| stream.until);

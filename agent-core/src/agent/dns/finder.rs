@@ -6,7 +6,7 @@ use heapless::Vec;
 
 use super::{AgentDirectory, AnswerState, INSTANCES, PATIENCE, key_of};
 use crate::{
-    agent::Agent,
+    agent::{Agent, turns::Caller},
     dns::{Address, Directory as _, Found, Lookup, serve_stale},
     net,
     time::Instant,
@@ -94,7 +94,8 @@ impl Finder {
     /// Looks for a healthy instance of `service`. Each result is another instance than the last one, if there are several.
     ///
     /// While this returns `Pending`, drive the agent and call it again with the same `since`, which is the time of the first
-    /// call. It is ready after 5 s at the latest. Finish one search before the next one begins.
+    /// call. It is ready after 5 s at the latest. Finish one search before the next one begins. Call it many times
+    /// per second: when it is the search's turn, other calls to servers wait for it for up to 1 s.
     ///
     /// # Errors
     /// [`FindError`] says why there is none.
@@ -110,6 +111,7 @@ impl Finder {
         let at = self.known.iter().position(|known| known.key == key);
         let patience = if at.is_some() { serve_stale::PATIENCE } else { PATIENCE };
         let found = core::task::ready!(agent.find(now, &lookup, now.saturating_since(since) >= patience));
+        agent.turns.on_search_over();
         let known = at.map(|at| self.known.remove(at));
         let last = known.as_ref().map(|known| known.last);
         let (addresses, is_stale) = match (found, known) {
@@ -166,8 +168,11 @@ impl Agent<'_> {
             AnswerState::Refused => Err(FindError::Refused),
             AnswerState::Nothing | AnswerState::Pending if found == Found::Ask && !impatient => {
                 if answer == AnswerState::Nothing {
-                    self.look_up(lookup, key);
+                    // The application may have abandoned its last search.
+                    self.turns.on_search_over();
+                    self.look_up(Caller::Search, lookup, key);
                 }
+                self.turns.on_search_pending(self.now);
                 return Poll::Pending;
             }
             _ if !addresses.is_empty() => Ok((addresses, is_stale)),

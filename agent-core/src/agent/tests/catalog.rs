@@ -78,7 +78,9 @@ fn a_new_leader_gets_waiting_registrations_soon() {
         let mut world = World::new(true);
         world.server.errors.insert("Register", "rpc error making call: No cluster leader".into());
         world.meet_server();
-        world.run(secs(5));
+        while world.server.calls.iter().filter(|(method, _)| method == "Catalog.Register").count() < 2 {
+            world.run(secs(1));
+        }
         world.server.errors.clear();
         world.server.take_methods();
         if announced {
@@ -90,8 +92,8 @@ fn a_new_leader_gets_waiting_registrations_soon() {
             let len = w.finish().unwrap();
             world.agent.handle_datagram(world.now, Port::Gossip, SERVER, &mut packet[..len]);
         }
-        // After a failure, the agent waits for at least 15 s. At most 5 s of them are over.
-        world.run(secs(5));
+        // After its second failure, the agent waits for at least 5 s. At most 1 s of them is over.
+        world.run(secs(3));
         assert_eq!(world.server.take_methods().contains(&"Register".into()), announced);
     }
 }
@@ -156,4 +158,26 @@ fn extra_metadata_is_copied_and_never_blocks_the_registration() {
     assert!((100..1280).step_by(100).any(is_refused));
     world.run(secs(5));
     assert_eq!(world.server.node["Meta"]["release"], "49");
+}
+
+#[test]
+fn a_failover_is_no_rejection_and_makes_the_agent_choose_a_server_again() {
+    for (error, problem) in [
+        ("No cluster leader: the disk of this server's data_dir is full", None),
+        ("rpc error making call: raft apply failed: leadership lost while committing log", None),
+        ("rpc error making call: node is not the leader", None),
+        ("timed out enqueuing operation", None),
+        ("rpc error getting client: failed to get conn", Some(SyncProblem::NoServer)),
+    ] {
+        let mut world = World::board();
+        world.server.errors.insert("Register", error.into());
+        world.register(TTL);
+        world.run(secs(60));
+        assert_eq!(world.agent.sync_problem(), problem, "{error}");
+        assert!((6..=14).contains(&world.dialled), "{error}: {} connections", world.dialled);
+        world.server.errors.clear();
+        world.run(secs(10));
+        assert!(world.server.checks.contains_key("c"), "{error}");
+        assert_eq!(world.agent.sync_problem(), None, "{error}");
+    }
 }

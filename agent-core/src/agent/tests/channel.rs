@@ -259,7 +259,8 @@ fn a_board_that_requires_the_channel_never_sends_plain_text() {
         let mut site = Site::new(ChannelMode::Required, TOKEN).with(1, has_tag, manner).with(2, false, Manner::Serves);
         site.run(90);
         assert!(site.dialled.iter().all(|dial| *dial == (1, true)), "{manner:?}: {:?}", site.dialled);
-        assert!(site.dialled.len() <= 8, "{manner:?}: no backoff");
+        // Anti-entropy and the coordinate each try at most every 15 s, and the first retry is quick.
+        assert!(site.dialled.len() <= 13, "{manner:?}: no backoff");
         assert!(!site.is_registered() && !site.has_revealed(TOKEN) && site.world.agent.stats().calls == 0);
         assert_eq!(site.problem(), Some(problem), "{manner:?}");
 

@@ -226,3 +226,99 @@ fn a_run_can_be_brought_forward() {
     world.run(secs(3));
     assert_eq!(world.asked.pop().map(|(_, key)| key), Some(42));
 }
+
+#[test]
+fn checks_that_are_started_together_do_not_stay_in_step() {
+    let mut world = World::new(false);
+    for key in 0..8 {
+        let id = key.to_string();
+        world.agent.command(world.now, Command::RegisterCheck(&CheckDef::host(&id, key, secs(60)))).unwrap();
+        world.agent.run_check_by(world.now, &id, world.now);
+    }
+    let mut runs_per_second = vec![];
+    for _ in 0..180 {
+        world.run(secs(1));
+        runs_per_second.push(world.asked.len());
+        for (id, _) in world.asked.drain(..) {
+            world.agent.handle_check(world.now, id, Health::Passing, "");
+        }
+    }
+    assert_eq!(runs_per_second[0], 8);
+    assert!(runs_per_second[1..].iter().all(|runs| *runs <= 2), "{runs_per_second:?}");
+    assert_eq!(runs_per_second[120..].iter().sum::<usize>(), 8);
+}
+
+#[test]
+fn host_checks_that_are_always_due_take_turns_and_let_the_driver_run() {
+    let mut world = World::new(false);
+    for key in 0..3 {
+        world
+            .agent
+            .command(world.now, Command::RegisterCheck(&CheckDef::host(&key.to_string(), key, secs(1))))
+            .unwrap();
+    }
+    for _ in 0..3 {
+        world.now += secs(1);
+        world.agent.handle_timeout(world.now);
+        let mut keys = vec![];
+        while keys.len() < 10 {
+            match world.agent.poll_output(&mut [0; MAX_DATAGRAM]) {
+                Output::RunCheck { id, check, .. } => {
+                    keys.push(check.key);
+                    world.now += secs(1);
+                    world.agent.handle_check(world.now, id, Health::Passing, "");
+                }
+                Output::Wait { until, .. } => {
+                    assert!(until > Some(world.now));
+                    break;
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(keys, [0, 1, 2]);
+    }
+}
+
+#[test]
+fn checks_take_turns_on_the_only_socket_of_a_driver() {
+    let mut world = World::new(false);
+    for target in ["10.0.0.7:1", "10.0.0.7:2", "10.0.0.7:3", "10.0.0.7:4"] {
+        world.agent.command(world.now, Command::RegisterCheck(&CheckDef::tcp(target, target, secs(1)))).unwrap();
+    }
+    let mut ports = vec![];
+    for _ in 0..8 {
+        world.now += secs(1);
+        world.agent.handle_timeout(world.now);
+        let mut socket = None;
+        loop {
+            match world.agent.poll_output(&mut [0; MAX_DATAGRAM]) {
+                Output::Connect { id, to: Target::Address(to), .. } if socket.is_none() => socket = Some((id, to)),
+                Output::Connect { id, .. } => world.agent.postpone_check(world.now, id),
+                Output::Wait { .. } => break,
+                _ => {}
+            }
+        }
+        let (id, to) = socket.unwrap();
+        ports.push(to.port());
+        world.agent.handle_stream(world.now, id, StreamInput::Failed);
+    }
+    assert_eq!(ports, [1, 2, 3, 4, 1, 2, 3, 4]);
+}
+
+#[cfg(feature = "watch")]
+#[test]
+fn a_watch_does_not_keep_the_last_connection_slot_from_checks() {
+    let mut world = World::new(true);
+    world.agent.streams = Streams::new(Box::leak(Box::new([ConnectionSlot::EMPTY; 2])));
+    world.peer = Peer::Silent;
+    world.server.index = 5;
+    world.meet_server();
+    world.agent.command(world.now, Command::Watch { key: "c" }).unwrap();
+    world.run(secs(10));
+    world.register(CheckKind::Tcp { target: "127.0.0.1:80", interval: secs(5), timeout: secs(1) });
+    world.run(secs(6));
+    assert_eq!(world.check().0, Health::Passing);
+    world.store(Some("new"), 7);
+    world.run(secs(10));
+    assert_eq!(world.watched.last(), Some(&(Some("new".into()), 3)));
+}

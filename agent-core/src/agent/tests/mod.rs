@@ -8,6 +8,8 @@ mod control;
 mod dns;
 #[cfg(feature = "watch")]
 mod download;
+#[cfg(all(feature = "channel", feature = "tcp", feature = "watch"))]
+mod fairness;
 #[cfg(all(feature = "channel", feature = "watch"))]
 mod remote;
 #[cfg(feature = "watch")]

@@ -299,7 +299,7 @@ fn keys_are_only_read_after_a_change() {
         site.catalog.entry = Some((value.into(), index));
         site.run(3);
     }
-    assert_eq!(site.events, ["b=-", "a=-", "b=new", "a=new", "b=old", "a=old"]);
+    assert_eq!(site.events, ["a=-", "b=-", "a=new", "b=new", "a=old", "b=old"]);
     assert_eq!(site.catalog.take_methods(), ["Get"; 6]);
 }
 
@@ -320,6 +320,24 @@ fn a_third_key_is_read_after_each_heartbeat() {
 }
 
 #[test]
+fn a_refused_key_does_not_hold_back_the_others() {
+    for denied in ["a", "b", "order"] {
+        let mut site = Site::idle();
+        site.catalog.denied_key = Some(denied);
+        site.command(Command::Watch { key: "a" });
+        site.agent.watch_second(site.now, "b").unwrap();
+        site.agent.watch_for_updates(site.now, "order").unwrap();
+        for index in 2..6 {
+            site.run(100);
+            site.events.clear();
+            site.catalog.entry = Some(("new".into(), index));
+            site.run(5);
+            assert_eq!(site.events.len(), 2, "without {denied}: {:?}", site.events);
+        }
+    }
+}
+
+#[test]
 fn a_busy_board_still_sends_heartbeats() {
     let mut site = Site::idle();
     for chunk in 0..1000 {
@@ -328,8 +346,8 @@ fn a_busy_board_still_sends_heartbeats() {
         site.run(0);
     }
     assert_eq!(site.events.len(), 1000);
-    assert!(site.longest_gap() <= secs(31));
-    assert!(site.heartbeats.len() <= 8, "{}", site.heartbeats.len());
+    assert!(site.longest_gap() <= secs(2));
+    assert!(site.heartbeats.len() <= 200, "{}", site.heartbeats.len());
 }
 
 #[test]

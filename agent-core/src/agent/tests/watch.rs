@@ -113,7 +113,7 @@ fn the_application_cannot_replace_the_watch_for_updates() {
     world.run(secs(5));
     let reads = world.server.calls.iter().filter(|(method, _)| method == "KVS.Get");
     let keys: Vec<_> = reads.map(|(_, args)| args["Key"].as_str().unwrap()).collect();
-    assert_eq!(keys[..3], ["a/b", "c", "d"]);
+    assert_eq!(keys[..3], ["d", "a/b", "c"]);
     assert_eq!(std::mem::take(&mut world.watched).len(), 3);
     world.agent.command(world.now, Command::Watch { key: "" }).unwrap();
     world.store(Some("hello"), 7);

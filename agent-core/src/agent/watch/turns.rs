@@ -21,6 +21,8 @@ pub(super) struct Known {
     pub is_current: bool,
     /// Its watch has begun, and its first read has not.
     pub is_new: bool,
+    /// The answer to its last read was an error.
+    pub has_failed: bool,
     /// From this time on, it goes before new keys.
     pub overdue_at: Instant,
 }

@@ -98,7 +98,7 @@ fn errors_are_obeyed() {
     server.errors.insert("Register", "rpc error making call: No cluster leader".into());
     local.register(due, &mut rng, &web()).unwrap();
     run(due, &mut sync, &mut local, &mut rng, &mut server);
-    assert!(sync.due(&local, due) >= due + Duration::from_secs(15));
+    assert!(sync.due(&local, due) >= due + Duration::from_millis(1500));
 }
 
 #[test]

@@ -56,37 +56,18 @@ fn new_metadata_is_sent_after_a_call_under_way() {
     local.report(at(1), &mut rng, index, Health::Passing, &Output::Parts(&["fine"]));
     let call = sync.next(at(1), &mut rng, 1, &mut local).unwrap();
     assert!(matches!(call, Call::Push(_)), "{call:?}");
+    sync.emit(&mut Writer::new(&mut [0; 2048]), call, &us(), &mut local);
     sync.on_moved(at(1), &mut local);
     sync.on_reply(at(1), &mut rng, 1, call, "", &mut local);
+    assert_eq!(sync.next(at(1), &mut rng, 1, &mut local), None, "the round ends");
     assert_eq!(sync.next(at(1), &mut rng, 1, &mut local), Some(Call::Node));
     // The same during the registration of the node.
     sync.on_moved(at(1), &mut local);
     sync.on_reply(at(1), &mut rng, 1, Call::Node, "", &mut local);
+    assert_eq!(sync.next(at(1), &mut rng, 1, &mut local), None, "the round ends");
     assert_eq!(sync.next(at(1), &mut rng, 1, &mut local), Some(Call::Node));
     sync.on_reply(at(1), &mut rng, 1, Call::Node, "", &mut local);
     assert_ne!(sync.next(at(1), &mut rng, 1, &mut local), Some(Call::Node));
-}
-
-/// Another client may remove a service from the catalog. If the state of its check changes then, both must be
-/// registered again at once.
-#[test]
-fn a_check_brings_its_lost_service_back() {
-    let mut memory = Memory::new(8, 8, 8192);
-    let mut local = memory.local();
-    let (mut rng, mut server, mut sync) = (Rng::from_seed(&[1; 32]), Server::default(), Sync::new(at(0), FULL));
-    local.register(at(0), &mut rng, &web()).unwrap();
-    run(at(0), &mut sync, &mut local, &mut rng, &mut server);
-    let index = local.check_index("service:web-1").unwrap();
-    local.report(at(1), &mut rng, index, Health::Warning, &Output::Parts(&["slow"]));
-    // If the server refuses the service as well, nothing is repeated at once.
-    let error = "failed inserting check: Missing service registration";
-    for (kind, error) in [(CHECK, error), (0, "Permission denied")] {
-        let call = sync.next(at(1), &mut rng, 1, &mut local).unwrap();
-        assert!(matches!(call, Call::Push(key) if key & CHECK == kind), "{call:?}");
-        sync.emit(&mut Writer::new(&mut [0; 2048]), call, &us(), &mut local);
-        sync.on_reply(at(1), &mut rng, 1, call, error, &mut local);
-    }
-    assert_eq!(sync.next(at(1), &mut rng, 1, &mut local), None);
 }
 
 #[test]
@@ -201,7 +182,7 @@ fn checks_follow_the_name_and_tags_of_their_service() {
     sync.on_command(at(3));
     run(at(3), &mut sync, &mut local, &mut rng, &mut server);
     assert_eq!(copied(&server), BTreeMap::from([("own", ("web", "v3")), ("service:web-1", ("web", "v3"))]));
-    assert_eq!(server.take_methods(), ["Register", "NodeServiceList", "NodeChecks", "Register"]);
+    assert_eq!(server.take_methods(), ["Register", "Register", "NodeServiceList", "NodeChecks"]);
 
     // The agent starts again with other tags in its settings.
     let mut memory = Memory::new(8, 8, 8192);

@@ -115,7 +115,19 @@ pub fn register(
     service: &[u8],
     checks: &mut dyn Iterator<Item = &[u8]>,
 ) {
-    register_with(w, scope, node, &[], skip_node, service, checks);
+    let fields = if skip_node { NodeFields::Omit } else { NodeFields::Replace };
+    register_with(w, scope, node, &[], fields, service, checks);
+}
+
+/// What a registration does with the node's metadata and tagged addresses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeFields {
+    /// They replace those in the catalog.
+    Replace,
+    /// They only count if the catalog has lost the node.
+    IfMissing,
+    /// They are left out.
+    Omit,
 }
 
 /// Like [`register`], with `more` pairs of node metadata.
@@ -124,11 +136,12 @@ pub(crate) fn register_with(
     scope: &Scope<'_>,
     node: &Node<'_>,
     more: &[(&str, &str)],
-    skip_node: bool,
+    fields: NodeFields,
     service: &[u8],
     checks: &mut dyn Iterator<Item = &[u8]>,
 ) {
-    let (meta, more, addresses) = if skip_node { Default::default() } else { (node.meta, more, node.tagged_addresses) };
+    let (meta, more, addresses) =
+        if fields == NodeFields::Omit { Default::default() } else { (node.meta, more, node.tagged_addresses) };
     let keys = keys!(
         "Address",
         "Checks",
@@ -157,7 +170,7 @@ pub(crate) fn register_with(
     texts(map, meta);
     texts(map, more);
     entries.value().bytes(if service.is_empty() { &[0xc0] } else { service });
-    pairs(entries.bool(skip_node).value(), addresses);
+    pairs(entries.bool(fields != NodeFields::Replace).value(), addresses);
     entries.text(scope.token);
 }
 
