@@ -10,6 +10,7 @@
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use agent_base::{
@@ -19,12 +20,17 @@ use agent_base::{
 };
 use agent_core::wire::rpc::control::{DONE, LOGS, RESTART, pack};
 use serde::Deserialize;
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
 
 /// Maximum number of requests that wait for one board.
 const MAX_WAITING: usize = 16;
 /// A reply ends once it has this many bytes of a log. The operator then asks for the rest.
 const MAX_LOG: usize = 8 << 10;
+/// It also ends after this time, so that it arrives before its timeout although the board's link is slow and busy.
+const MAX_LOG_TIME: Duration = Duration::from_secs(8);
 /// Maximum length of a start, of a firmware's code and of the log in one poll, in bytes. Boards send less.
 const MAX_FIELD: usize = 2048;
 
@@ -61,6 +67,7 @@ struct Request {
     id: u16,
     action: u8,
     argument: u32,
+    since: Instant,
     /// The board may have received it.
     is_sent: bool,
     /// The part of the log that has arrived.
@@ -99,7 +106,7 @@ impl BoardRequests {
         }
         // Random, so that a late answer to an earlier leader's request does not count.
         let id = std::iter::repeat_with(rand::random).find(|id| all.iter().all(|other| other.id != *id))?;
-        all.push(Request { id, action, argument, is_sent: false, log: None, answer });
+        all.push(Request { id, action, argument, since: Instant::now(), is_sent: false, log: None, answer });
         Some((Waiting { requests: self, node, id }, answered))
     }
 
@@ -108,10 +115,13 @@ impl BoardRequests {
         let mut waiting = lock(&self.waiting);
         let Some(all) = waiting.get_mut(&*fold(&poll.node)) else { return 0 };
         if let Some(at) = all.iter().position(|request| request.is_sent && request.number() == poll.answered) {
-            let request = &mut all[at];
+            let mut request = all.remove(at);
             let is_reading = request.action == LOGS && poll.status == DONE;
-            if !poll.log.filter(|_| is_reading).is_some_and(|part| request.needs_more_after(part)) {
-                let Request { action, log, answer, .. } = all.remove(at);
+            if poll.log.filter(|_| is_reading).is_some_and(|part| request.needs_more_after(part)) {
+                // The other requests go before the next part.
+                all.push(request);
+            } else {
+                let Request { action, log, answer, .. } = request;
                 // The operator may be gone.
                 let _ = answer.send((poll.status, BoardReply { start: poll.start, log, ..<_>::default() }));
                 if action == RESTART && poll.status == DONE {
@@ -161,7 +171,7 @@ impl Request {
             }
         };
         self.argument = log.from.saturating_add(log.data.0.len() as u32);
-        self.argument < log.end && log.data.0.len() < MAX_LOG
+        self.argument < log.end && log.data.0.len() < MAX_LOG && self.since.elapsed() < MAX_LOG_TIME
     }
 }
 
@@ -221,6 +231,20 @@ mod tests {
         assert!(waiting[0].0.withdraw() && !more[0].0.withdraw());
         drop((waiting, more));
         assert_eq!((requests.poll(poll(0, None)), lock(&requests.waiting).len()), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_log_takes_turns_with_other_requests_and_ends_in_time() {
+        let requests = BoardRequests::default();
+        let [(_logs, mut answer), _identify] = [LOGS, IDENTIFY].map(|action| requests.add("oven", action, 0).unwrap());
+        let part = |from| Some(BoardLog { from, end: 900, data: ByteString(vec![7; 100]), ..BoardLog::default() });
+        let first = requests.poll(poll(0, None));
+        let second = requests.poll(poll(first, part(0)));
+        let third = requests.poll(poll(second, None));
+        assert_eq!([first, second, third].map(unpack), [(LOGS, 0), (IDENTIFY, 0), (LOGS, 100)]);
+        tokio::time::advance(MAX_LOG_TIME).await;
+        assert_eq!(requests.poll(poll(third, part(100))), 0);
+        assert_eq!(answer.try_recv().unwrap().1.log.unwrap().data.0.len(), 200);
     }
 
     #[test]
