@@ -65,7 +65,7 @@ impl Consensus for FakeConsensus {
         Box::pin(async move {
             self.leads()?;
             if self.busy.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
-                return Err(ConsensusError::Refused("raft is busy, try again".into()));
+                return Err(ConsensusError::Unavailable("raft is busy, try again".into()));
             }
             let index = self.index.fetch_add(1, Ordering::Relaxed) + 1;
             let is_quick =

@@ -266,7 +266,9 @@ impl Server {
     async fn propose_bytes(&self, bytes: Vec<u8>) -> Result<Outcome, RpcError> {
         let answer = self.consensus().propose(bytes).await.map_err(|error| match error {
             ConsensusError::NotLeader => RpcError::NoLeader,
-            ConsensusError::Unclear(text) | ConsensusError::Refused(text) => RpcError::Broken(text),
+            ConsensusError::Unclear(text) | ConsensusError::Unavailable(text) | ConsensusError::Refused(text) => {
+                RpcError::Broken(text)
+            }
         });
         let outcome = Outcome::decode(&answer?)?;
         if outcome.error.is_empty() { Ok(outcome) } else { Err(RpcError::Endpoint(outcome.error)) }

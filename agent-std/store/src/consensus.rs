@@ -16,6 +16,9 @@ pub enum ConsensusError {
     /// It is unknown whether the command was or will be carried out.
     #[error("{0}")]
     Unclear(String),
+    /// Raft takes no request at present: it is busy, or disks are full. Nothing was proposed.
+    #[error("{0}")]
+    Unavailable(String),
     /// Raft refused the request. Nothing was proposed.
     #[error("{0}")]
     Refused(String),
@@ -105,9 +108,8 @@ impl From<ProposeError> for ConsensusError {
             }
             // This server will not know the next leader. With this text, agents ask another server.
             ProposeError::Ended => ConsensusError::Refused("No cluster leader".to_owned()),
-            ProposeError::TooLarge { .. } | ProposeError::Busy | ProposeError::Refused(_) => {
-                ConsensusError::Refused(error.to_string())
-            }
+            ProposeError::Busy | ProposeError::DiskFull(_) => ConsensusError::Unavailable(error.to_string()),
+            ProposeError::TooLarge { .. } | ProposeError::Refused(_) => ConsensusError::Refused(error.to_string()),
         }
     }
 }

@@ -9,6 +9,8 @@ use agent_rpc::{
 };
 use agent_store::state::Store;
 
+use crate::leader::is_placeholder;
+
 /// It keeps the defaults of [`Authorizer::allows_all`] and [`Authorizer::reads_catalog`], so every answer is filtered.
 pub(super) struct AtSite {
     pub site: String,
@@ -19,9 +21,10 @@ pub(super) struct AtSite {
 impl AtSite {
     fn sees(&self, name: &str) -> bool {
         match self.store.state().node(name) {
-            Some(node) => node.site().is_empty() || same(node.site(), &self.site),
-            // It may have been at another site: a moment ago, or in the history.
-            None => self.rules.allows(Access::Write, Resource::Node(name)),
+            Some(node) if !node.site().is_empty() => same(node.site(), &self.site),
+            Some(node) if !is_placeholder(node) => true,
+            // It may be at another site, or have been there: a moment ago, or in the history.
+            _ => self.rules.allows(Access::Write, Resource::Node(name)),
         }
     }
 }

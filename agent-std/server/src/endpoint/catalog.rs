@@ -11,7 +11,7 @@ use super::{permissions::Change, *};
 use crate::{
     board_writes::{self, is_board_token, node_id, quota},
     endpoint::sort_by_distance::by_distance,
-    leader::with_new_address,
+    leader::{with_new_address, with_node_fields},
     server::Unanswered,
 };
 
@@ -29,11 +29,18 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
         Ok(Reply::new(Empty {}))
     };
     let answer = call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await;
-    // A registration may be repeated. Agents, also released firmware, take any other error for a rejection of their node.
-    answer.map_err(|error| match error {
-        CallError::Refused(RpcError::Broken(why)) => CallError::refused(format!("{}: {why}", RpcError::NoLeader)),
+    answer.map_err(mark_passing)
+}
+
+/// Gives a passing error the text by which agents know that they may repeat their call. They take other errors for a
+/// rejection of their node, also in released firmware.
+fn mark_passing(error: CallError) -> CallError {
+    match error {
+        CallError::Unavailable(why) | CallError::Refused(RpcError::Broken(why)) => {
+            CallError::refused(format!("{}: {why}", RpcError::NoLeader))
+        }
         error => error,
-    })
+    }
 }
 
 /// Stores a registration within the limits of [`board_writes`].
@@ -95,13 +102,16 @@ fn authorized<'a>(
     mut request: Cow<'a, RegisterRequest>,
     may: &dyn Authorizer,
 ) -> Result<Cow<'a, RegisterRequest>, CallError> {
+    let state = call.shared.config.store.state();
+    if let Some(whole) = with_node_fields(&request, &state).filter(|whole| require_rights(may, whole, &state).is_ok()) {
+        request = Cow::Owned(whole);
+    }
     if call.shared.config.acls.is_some() {
-        let state = call.shared.config.store.state();
         let moved = with_new_address(&request, &state).filter(|moved| require_rights(may, moved, &state).is_ok());
         request = moved.map_or(request, Cow::Owned);
     }
     if !may.allows_all() {
-        require_rights(may, &request, &call.shared.config.store.state())?;
+        require_rights(may, &request, &state)?;
     }
     Ok(request)
 }
@@ -223,7 +233,7 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
         }
         Ok(Command::Deregister(args.clone()))
     };
-    call.write(prepare, |_| Empty {}).await
+    call.write(prepare, |_| Empty {}).await.map_err(mark_passing)
 }
 
 /// Returns all datacenters that the WAN pool knows, the nearest first.

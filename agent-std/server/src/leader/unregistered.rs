@@ -8,10 +8,10 @@ use std::{collections::HashMap, time::Duration};
 
 use agent_base::{
     member::MemberInfo,
-    model::{Map, SERF_HEALTH},
+    model::{Map, RegisterRequest, SERF_HEALTH},
 };
 use agent_health::registration::UNREGISTERED;
-use agent_store::state::{HasId as _, NodeEntry};
+use agent_store::state::{HasId as _, NodeEntry, State};
 use tokio::time::Instant;
 
 /// How long a board may take to register. After a failed call, it tries again within 30 s.
@@ -44,11 +44,33 @@ impl Unregistered {
 pub(super) fn is_unregistered(member: &MemberInfo, known: Option<&NodeEntry>) -> bool {
     member.peer().is_board()
         && known.is_none_or(|entry| {
-            // Boards always send metadata, even if it is empty.
-            (entry.node.meta.is_none() || is_marked(entry))
+            lacks_own_meta(entry)
                 && entry.services.is_empty()
                 && entry.checks.iter().all(|check| check.id() == SERF_HEALTH)
         })
+}
+
+/// Whether a leader has created this node for an agent that has not sent its metadata since. So its site is unknown,
+/// unless a token has given it one.
+pub(crate) fn is_placeholder(entry: &NodeEntry) -> bool {
+    lacks_own_meta(entry) && entry.checks.contains(SERF_HEALTH)
+}
+
+/// Returns an agent's registration of a service or check as one that also fills in its node, if that is a placeholder.
+/// The agent does not know that its node was deleted, and would only notice it in its next full sync.
+pub(crate) fn with_node_fields(request: &RegisterRequest, state: &State) -> Option<RegisterRequest> {
+    let has_fields = !request.address.is_empty() && request.node_meta.as_ref().is_some_and(|meta| !meta.is_empty());
+    if !request.skip_node_update || !has_fields || request.id.is_empty() {
+        return None;
+    }
+    let entry = state.node(&request.node)?;
+    let is_own = entry.node.id.eq_ignore_ascii_case(&request.id);
+    (is_own && is_placeholder(entry)).then(|| RegisterRequest { skip_node_update: false, ..request.clone() })
+}
+
+/// Agents always send metadata, even if it is empty.
+fn lacks_own_meta(entry: &NodeEntry) -> bool {
+    entry.node.meta.is_none() || is_marked(entry)
 }
 
 pub(super) fn is_marked(entry: &NodeEntry) -> bool {

@@ -9,6 +9,8 @@ use agent_store::{consensus::ConsensusError, state::command::Outcome};
 pub enum CallError {
     /// The endpoint refused the call. The connection stays open.
     Refused(RpcError),
+    /// Raft cannot store a command at present, whatever it is. It may have been stored if leadership was lost meanwhile.
+    Unavailable(String),
     /// The method is unknown or its arguments are invalid. The connection is closed after the reply.
     Fatal(String),
     /// The token with this secret is unknown here, but the leader or the primary datacenter may know it. Fetch it and
@@ -26,7 +28,7 @@ impl From<CallError> for RpcError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Refused(error) => error,
-            CallError::Fatal(text) => RpcError::Endpoint(text),
+            CallError::Unavailable(text) | CallError::Fatal(text) => RpcError::Endpoint(text),
             CallError::UnknownToken(_) => RpcError::endpoint(NOT_FOUND),
         }
     }
@@ -42,7 +44,7 @@ impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             CallError::Refused(error) => error.fmt(f),
-            CallError::Fatal(text) => f.write_str(text),
+            CallError::Unavailable(text) | CallError::Fatal(text) => f.write_str(text),
             CallError::UnknownToken(_) => f.write_str(NOT_FOUND),
         }
     }
@@ -105,9 +107,10 @@ impl From<ConsensusError> for Unanswered {
     fn from(error: ConsensusError) -> Self {
         match error {
             ConsensusError::NotLeader => Unanswered::Moved,
-            ConsensusError::Unclear(text) | ConsensusError::Refused(text) => {
-                Unanswered::Failed(CallError::refused(text))
+            ConsensusError::Unclear(text) | ConsensusError::Unavailable(text) => {
+                Unanswered::Failed(CallError::Unavailable(text))
             }
+            ConsensusError::Refused(text) => Unanswered::Failed(CallError::refused(text)),
         }
     }
 }

@@ -7,6 +7,7 @@ use super::*;
 use crate::fake_consensus;
 
 mod logins;
+mod sites;
 mod table;
 
 pub(super) const MASTER: &str = "aaaaaaaa-0000-4000-8000-000000000001";

@@ -246,3 +246,20 @@ async fn deep_services_that_are_stored_are_shown() {
         assert!(reply.is_ok(), "{method} {reply:?}");
     }
 }
+
+/// Released agents only know this text as a reason to try again.
+#[tokio::test]
+async fn a_write_that_raft_cannot_confirm_says_that_there_is_no_leader() {
+    use std::sync::atomic::Ordering::Relaxed;
+    let bench = Bench::start().await;
+    for (fault, cause) in [(&bench.consensus.busy, "raft is busy"), (&bench.consensus.seconds, "timed out")] {
+        fault.store(1000, Relaxed);
+        for method in ["Catalog.Register", "Catalog.Deregister"] {
+            let request = serde_json::json!({"Node": "n1", "Address": "10.0.0.1"});
+            let reply: Result<Empty, _> = bench.local().call(method, &request).await;
+            let error = reply.unwrap_err().to_string();
+            assert!(error.starts_with("No cluster leader") && error.contains(cause), "{method}: {error}");
+        }
+        fault.store(0, Relaxed);
+    }
+}

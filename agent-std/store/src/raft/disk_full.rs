@@ -83,7 +83,7 @@ impl Room {
     pub(super) fn refusal(&self) -> ProposeError {
         // If another server may soon take over, the caller should look for it.
         let is_soon_led = self.handed_over.is_some_and(|begun| begun.elapsed() < HANDOVER_TIMEOUT);
-        if is_soon_led { ProposeError::NoLeader } else { ProposeError::Refused(FULL) }
+        if is_soon_led { ProposeError::NoLeader } else { ProposeError::DiskFull(FULL) }
     }
 
     /// Begins a new batch of requests, for which the free space is looked up again.

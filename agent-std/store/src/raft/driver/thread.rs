@@ -206,7 +206,7 @@ impl<S: StateMachine> Thread<S> {
             return None;
         }
         if self.room.is_left() {
-            return self.node.are_followers_full().then_some(ProposeError::Refused(OTHERS_FULL));
+            return self.node.are_followers_full().then_some(ProposeError::DiskFull(OTHERS_FULL));
         }
         if let Some(successor) = self.node.successor_with_room().cloned()
             && self.room.hand_over()

@@ -133,6 +133,9 @@ pub enum ProposeError {
     /// was proposed.
     #[error("raft is busy, try again")]
     Busy,
+    /// This server's disk is full, or those of a majority. Nothing was proposed.
+    #[error("{0}")]
+    DiskFull(&'static str),
     /// The change is invalid. Nothing was proposed.
     #[error("{0}")]
     Refused(&'static str),

@@ -1,0 +1,38 @@
+//! What the token of a site sees of a node that a leader has created.
+
+use super::*;
+
+const ID: &str = "6f1e2d3c-0000-4000-8000-000000000001";
+
+async fn token_of_site(rpc: &Rpc, site: &str) -> String {
+    let role = format!("lictor-site-{site}");
+    ask(rpc, "ACL.RoleSet", MASTER, json!({"Role": {"Name": role}})).await;
+    let wanted = json!({"ACLToken": {"Policies": [{"Name": "reader"}], "Roles": [{"Name": role}]}, "Create": true});
+    ask(rpc, "ACL.TokenSet", MASTER, wanted).await["SecretID"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_node() {
+    let (rpc, server) = closed().await;
+    token(&rpc, "reader", r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#).await;
+    let of_service = token(&rpc, "mqtt", r#"service "mqtt" { policy = "write" }"#).await;
+    let [acme, rival] = [token_of_site(&rpc, "acme").await, token_of_site(&rpc, "rival").await];
+    let finds = async |token: &str| {
+        let reply = ask(&rpc, "Health.ServiceNodes", token, json!({"ServiceName": "mqtt"})).await;
+        reply["Nodes"].as_array().is_some_and(|nodes| !nodes.is_empty())
+    };
+    let node = json!({"Node": "n1", "ID": ID, "Address": "10.0.0.1", "SkipNodeUpdate": true});
+    let mut by_leader = node.clone();
+    by_leader["Check"] = json!({"CheckID": "serfHealth", "Name": "alive", "Status": "passing"});
+    assert_eq!(ask(&rpc, "Catalog.Register", MASTER, by_leader).await, json!({}));
+
+    // Only a token that may write the node fills it in, and only once.
+    for (token, claimed, stored) in [(&*of_service, "acme", ""), (MASTER, "acme", "acme"), (MASTER, "rival", "acme")] {
+        let mut by_agent = node.clone();
+        by_agent["NodeMeta"] = json!({"site": claimed});
+        by_agent["Service"] = json!({"Service": "mqtt"});
+        assert_eq!(ask(&rpc, "Catalog.Register", token, by_agent).await, json!({}));
+        assert_eq!(server.store().state().node("n1").unwrap().site(), stored);
+        assert_eq!((finds(&acme).await, finds(&rival).await), (stored == "acme", false));
+    }
+}
