@@ -44,6 +44,7 @@ use crate::{
 };
 
 pub(crate) mod denied;
+mod first_runs;
 pub(crate) mod first_sync;
 pub(crate) mod from_consul;
 pub(crate) mod persisted;
@@ -55,12 +56,6 @@ mod unsynced;
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
 /// has run for the first time.
 const DEREGISTER_MIN: Duration = Duration::from_secs(60);
-
-/// Time between the first runs of checks after a start or a reload.
-const FIRST_RUN_STEP: agent_core::time::Duration = agent_core::time::Duration::from_millis(10);
-
-/// Time after the start at which critical checks run once more.
-const SECOND_RUN: Duration = Duration::from_secs(10);
 
 /// What the core has registered from files, with the original definitions.
 pub(super) type Configured = BTreeMap<Key, Entry>;
@@ -95,26 +90,6 @@ impl Local {
         self.restore_checks(config, &mut persisted, rest).await;
         self.tidy(&mut persisted).await;
         self.run_critical_checks().await;
-    }
-
-    /// Runs critical checks once more after the start, because the agent is often ready before the services that it checks.
-    pub async fn repeat_first_runs(self: Arc<Self>) {
-        tokio::time::sleep(SECOND_RUN).await;
-        self.run_critical_checks().await;
-    }
-
-    /// Runs the critical checks, which have no result yet or an old one. The core would spread them over their intervals,
-    /// and until then their services would be missing in DNS and cause alerts.
-    pub(super) async fn run_critical_checks(&self) {
-        let hasten = |agent: &mut Agent<'_>, now: Instant| {
-            let critical = agent.local().checks().filter(|it| it.health() == Health::Critical);
-            let ids: Vec<String> = critical.map(|check| check.id().to_owned()).collect();
-            for (id, nth) in ids.iter().zip(0..) {
-                agent.run_check_by(now, id, now + FIRST_RUN_STEP.saturating_mul(nth));
-            }
-        };
-        // It only fails if the agent stops.
-        let _ = self.command(hasten).await;
     }
 
     /// Registers what `config` defines, except for items that are `known` with the same definition. If the core refuses
