@@ -11,7 +11,7 @@
 #include "lwip/timeouts.h"
 #include "netif/ethernet.h"
 
-enum { PRINTER = 9, MEMBERS = 20, HEALTHY = 100, ROUTER = 254 };
+enum { PRINTER = 9, MEMBERS = 20, HEALTHY = 100, BACKUP = 253, ROUTER = 254 };
 enum { STEP = 20, SECOND = 1000, MINUTE = 60 * SECOND };
 
 static struct netif interface;
@@ -130,6 +130,20 @@ static void dead_members_leave_the_table_and_the_heap_to_the_living(int socket) 
     assert(hosts[ROUTER].asked == 0);
 }
 
+/* As with VRRP, only the ARP message has the new MAC address, and the Ethernet header another one. */
+static void a_router_that_announces_a_new_mac_address_gets_the_next_packet(int socket, uint8_t operation, uint8_t mac) {
+    const uint8_t frame[42] = {255, 255, 255, 255, 255, 255, 2, 0, 0, 0, 0, 7, 8, 6, 0, 1, 8, 0, 6, 4, 0, operation,
+                               2, 0, 0, 0, 0, mac, 10, 0, 0, ROUTER, 0, 0, 0, 0, 0, 0, 10, 0, 0, ROUTER};
+    const lictor_address server = {.ip = {192, 0, 2, 1}, .port = 8301};
+    struct pbuf *bytes = pbuf_alloc(PBUF_RAW, sizeof frame, PBUF_POOL);
+    pbuf_take(bytes, frame, sizeof frame);
+    ethernet_input(bytes, &interface);
+    hosts[mac].is_alive = 1;
+    hosts[mac].delivered = 0;
+    lictor_port_send_to(socket, (const uint8_t *)"ping", 4, &server);
+    assert(hosts[mac].delivered == 1);
+}
+
 int main(void) {
     ip4_addr_t own, mask, router;
     IP4_ADDR(&own, 10, 0, 0, 1);
@@ -144,6 +158,8 @@ int main(void) {
     a_dead_host_fails_soon_causes_few_broadcasts_and_is_found_again();
     a_host_that_is_rarely_needed_loses_no_packet();
     dead_members_leave_the_table_and_the_heap_to_the_living(socket);
+    a_router_that_announces_a_new_mac_address_gets_the_next_packet(socket, ARP_REQUEST, BACKUP);
+    a_router_that_announces_a_new_mac_address_gets_the_next_packet(socket, ARP_REPLY, ROUTER);
     puts("all right");
     return 0;
 }

@@ -44,8 +44,10 @@ impl<'a> Head<'a> {
         self.0[13] == ETHERTYPE_ARP[1]
     }
 
+    /// Like the stack, it believes the ARP message. With VRRP, the Ethernet header has another address (RFC 5798 §8.1.2).
     pub(super) fn sender(self) -> Station {
-        Station { mac: field(self.0, 6), ip: field(self.0, if self.is_arp() { 28 } else { 26 }) }
+        let (mac_at, ip_at) = if self.is_arp() { (22, 28) } else { (6, 26) };
+        Station { mac: field(self.0, mac_at), ip: field(self.0, ip_at) }
     }
 
     /// The address that the message or the packet is for.
@@ -121,7 +123,7 @@ pub(crate) fn ask_instead(frame: &mut [u8]) {
 }
 
 /// Writes an ARP message to the beginning of `frame`, which must have room for it.
-#[inline(never)] // it has three callers
+#[inline(never)] // it has four callers
 pub(super) fn write_arp(frame: &mut [u8], operation: u8, from: &Station, to: &Station) {
     let Some(frame) = frame.first_chunk_mut::<ARP_LEN>() else { return };
     put(frame, 0, to.mac);

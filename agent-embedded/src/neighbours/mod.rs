@@ -11,6 +11,9 @@
 //! - A connection to a dead neighbour is reset, so that its socket is free for the next one.
 //! - The router is asked before the stack forgets it. The stack renews its entries only for packets that a neighbour sends
 //!   from its own address.
+//!
+//! The stack also ignores a neighbour that announces a new MAC address, as a router does after a failover. It gets such an
+//! announcement (RFC 5227 §2.3) as a reply to itself.
 
 mod frame;
 #[cfg(test)]
@@ -50,6 +53,9 @@ pub(crate) struct Neighbours {
     latest: Known,
     router: Known,
     silent: Vec<Silent, SILENT, u8>,
+    /// A bit for each neighbour whose MAC address the stack has ever learned, by the last byte of its IP address. The
+    /// announcements of other hosts would displace these neighbours from the stack's cache.
+    learned: [u8; 32],
 }
 
 /// A neighbour that has not answered yet.
@@ -83,14 +89,27 @@ impl Neighbours {
             latest: NOBODY,
             router: NOBODY,
             silent: Vec::new(),
+            learned: [0; 32],
         }
     }
 
-    /// Notes the sender of a frame that has arrived.
-    pub(crate) fn on_received(&mut self, bytes: &[u8]) {
+    /// Notes the sender of a frame that has arrived. The announcement of a known neighbour becomes a reply.
+    pub(crate) fn on_received(&mut self, bytes: &mut [u8]) {
         let Some(head) = Head::of(bytes) else { return };
         let sender = head.sender();
-        let is_answer = head.is_arp() && head.target() == self.own.ip;
+        let learned = &mut self.learned[usize::from(sender.ip[3] / 8)];
+        let bit = 1 << (sender.ip[3] % 8);
+        let is_answer = if !head.is_arp() {
+            false
+        } else if head.target() == self.own.ip {
+            *learned |= bit;
+            true
+        } else if head.target() == sender.ip && *learned & bit != 0 {
+            frame::write_arp(bytes, frame::REPLY, &sender, &self.own);
+            true
+        } else {
+            false
+        };
         if is_answer {
             self.latest = Known { station: sender, since: self.now };
         }
@@ -194,7 +213,7 @@ impl Neighbours {
         }
     }
 
-    /// A neighbour for which the stack needs the placeholder.
+    /// A neighbour for which the stack needs the placeholder. Each needs it once per request, so the first starves no other.
     fn unanswered(&mut self) -> Option<&mut Silent> {
         let now = self.now;
         self.silent.iter_mut().find(|silent| !silent.is_replaced && now.wrapping_sub(silent.asked) >= ANSWER)

@@ -21,6 +21,8 @@ use crate::Paced;
 const OWN: u8 = 1;
 const PRINTER: u8 = 9;
 const HEALTHY: u8 = 100;
+/// The machine that takes over the address of another.
+const BACKUP: u8 = 253;
 const ROUTER: u8 = 254;
 /// A host behind the router.
 const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
@@ -59,6 +61,8 @@ struct Link {
     /// Hosts only answer a request that follows another within two seconds.
     is_drowsy: bool,
     last_request: u64,
+    /// As with VRRP, the Ethernet header of an answer has another sender than its ARP message.
+    has_virtual_addresses: bool,
     /// Frames for the board, each with its time.
     arriving: VecDeque<(u64, Vec<u8>)>,
     /// The hosts for which a broadcast has asked.
@@ -76,7 +80,10 @@ impl Link {
             self.asked.extend(is_broadcast.then_some(host));
             let pause = self.now - core::mem::replace(&mut self.last_request, self.now);
             if self.alive.contains(&host) && (!self.is_drowsy || pause < 2 * SECOND) {
-                let reply = arp(frame::REPLY, host, station(OWN));
+                let mut reply = arp(frame::REPLY, host, station(OWN));
+                if self.has_virtual_addresses {
+                    reply[6..12].copy_from_slice(&station(BACKUP).mac);
+                }
                 self.arriving.push_back((self.now + self.delay, reply));
             }
         } else if self.alive.contains(&bytes[5]) {
@@ -443,4 +450,46 @@ fn more_dead_hosts_than_places_cause_few_broadcasts_and_all_are_found_again() {
     link.borrow_mut().alive.extend(hosts.clone());
     ping_all(MINUTE + 15 * SECOND);
     assert_eq!(link.borrow().delivered.iter().collect::<BTreeSet<_>>().len(), 2 * SILENT);
+}
+
+#[test]
+fn a_router_or_host_that_announces_a_new_mac_address_gets_the_next_packet() {
+    for operation in [frame::REQUEST, frame::REPLY] {
+        for (host, destination) in [(ROUTER, SERVER), (HEALTHY, ip(HEALTHY))] {
+            let mut board = Board::new();
+            let socket = board.udp();
+            assert!(board.reaches(socket, destination));
+            board.link().alive = [BACKUP].into();
+            assert!(!board.reaches(socket, destination));
+
+            let mut announcement = arp(operation, BACKUP, Station { mac: frame::BROADCAST, ..station(host) });
+            announcement[28..32].copy_from_slice(&station(host).ip);
+            board.link().arriving.push_back((0, announcement));
+            board.step();
+            assert!(board.reaches(socket, destination), "host {host}, operation {operation}");
+        }
+    }
+}
+
+#[test]
+fn announcements_of_strangers_displace_no_neighbour() {
+    let mut board = Board::new();
+    let socket = board.udp();
+    assert!(board.reaches(socket, SERVER));
+    (OWN + 1..ROUTER).for_each(|host| board.link().start(host));
+    board.wait(10 * SECOND);
+    assert!(board.reaches(socket, SERVER));
+    assert_eq!(board.link().asked, [ROUTER]);
+}
+
+#[test]
+fn a_router_with_a_virtual_mac_address_is_refreshed_without_broadcasts() {
+    let mut board = Board::new();
+    board.link().has_virtual_addresses = true;
+    let socket = board.udp();
+    for _ in 0..15 {
+        assert!(board.reaches(socket, SERVER));
+        board.wait(10 * SECOND);
+    }
+    assert_eq!(board.link().asked, [ROUTER]);
 }
