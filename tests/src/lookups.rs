@@ -4,13 +4,17 @@
 use std::{
     fs,
     io::{BufRead as _, BufReader, Write as _},
-    net::{Ipv4Addr, TcpListener, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket},
     path::Path,
     thread,
     time::Duration,
 };
 
 use agent_core::rand::Rng;
+use hickory_proto::{
+    op::{Message, MessageType, OpCode},
+    rr::{Record, RecordType},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -36,7 +40,7 @@ const DNSMASQ: [&str; 3] = [
 ];
 
 /// `resolv.conf`, the hosts file, the host of a URL, and the address that curl reaches. Empty files are missing. The
-/// server 127.0.0.14 is silent, and at 127.0.0.15 there is none.
+/// server 127.0.0.14 is silent, at 127.0.0.15 there is none, and 127.0.0.16 is [`serve_awkward_names`].
 const CASES: &[(&str, &str, &str, Option<&str>)] = &[
     // Servers in order.
     ("nameserver 127.0.0.11\nnameserver 127.0.0.12", "", "nas.lan", Some("127.0.1.1")),
@@ -56,10 +60,13 @@ const CASES: &[(&str, &str, &str, Option<&str>)] = &[
     // Each family on its own.
     ("nameserver 127.0.0.13", "", "nas.lan", Some("127.0.3.1")),
     ("nameserver 127.0.0.11", "", "six.lan", Some("::1")),
-    // Aliases, and TCP.
+    ("nameserver 127.0.0.16", "", "late.lan", Some("::1")),
+    // Aliases, TCP and EDNS.
     ("nameserver 127.0.0.11", "", "www.lan", Some("127.0.1.1")),
     ("nameserver 127.0.0.11", "", "many.lan", Some("127.0.1.5")),
     ("nameserver 127.0.0.11\noptions use-vc", "", "nas.lan", Some("127.0.1.1")),
+    ("nameserver 127.0.0.11\noptions edns0", "", "many.lan", Some("127.0.1.5")),
+    ("nameserver 127.0.0.16\noptions edns0", "", "large.lan", Some("127.0.6.1")),
     // The search list.
     ("nameserver 127.0.0.11\nsearch other lan", "", "nas", Some("127.0.1.1")),
     ("nameserver 127.0.0.11\nsearch other\ndomain lan", "", "nas", Some("127.0.1.1")),
@@ -158,6 +165,7 @@ impl Subject<'_> {
         fs::write(here.opt.join("many"), unreachable + "127.0.1.5 many.lan\n")?;
         let _servers = DNSMASQ.iter().map(|options| dnsmasq(&here, options)).collect::<Result<Vec<_>>>()?;
         let _silent = here.inside(|| Ok(UdpSocket::bind("127.0.0.14:53")?))?;
+        serve_awkward_names(&here)?;
         echo_requests(&here)?;
         let _agent = self.start(&here, &[])?;
         for &(resolv_conf, hosts, name, wanted) in CASES {
@@ -257,6 +265,47 @@ fn dnsmasq(host: &Host, options: &str) -> Result<Process> {
     let server = Process::start("dnsmasq", command, &host.opt.join(address))?;
     wait::until("dnsmasq", TIMEOUT, || shell(host, &format!("dig +time=1 @{address} nas.lan")))?;
     Ok(server)
+}
+
+/// Starts a DNS server without TCP. `large.lan` has 40 addresses, which need EDNS, and only the last has a route. Any other
+/// name has an IPv4 address without a route, and an IPv6 address that arrives a second later.
+fn serve_awkward_names(host: &Host) -> Result<()> {
+    let socket = host.inside(|| Ok(UdpSocket::bind("127.0.0.16:53")?))?;
+    thread::spawn(move || {
+        let mut bytes = [0; 512];
+        while let Ok((len, client)) = socket.recv_from(&mut bytes) {
+            let Ok((delay, response)) = awkward_response(&bytes[..len]) else { continue };
+            let Ok(socket) = socket.try_clone() else { continue };
+            thread::spawn(move || {
+                thread::sleep(delay);
+                socket.send_to(&response, client)
+            });
+        }
+    });
+    Ok(())
+}
+
+/// Returns the delay of the response, and its bytes.
+fn awkward_response(request: &[u8]) -> Result<(Duration, Vec<u8>)> {
+    let request = Message::from_vec(request)?;
+    let query = request.queries.first().ok_or("no question")?;
+    let unreachable = |number| IpAddr::from([10, 8, 0, number]);
+    let (delay, addresses) = match (query.name.to_ascii().as_str(), query.query_type) {
+        ("large.lan.", RecordType::A) => {
+            (Duration::ZERO, (1..40).map(unreachable).chain([[127, 0, 6, 1].into()]).collect())
+        }
+        ("large.lan.", _) => (Duration::ZERO, Vec::new()),
+        (_, RecordType::A) => (Duration::ZERO, vec![unreachable(1)]),
+        _ => (Duration::from_secs(1), vec![Ipv6Addr::LOCALHOST.into()]),
+    };
+    let mut response = Message::new(request.metadata.id, MessageType::Response, OpCode::Query);
+    response.metadata.recursion_available = true;
+    response.add_query(query.clone());
+    response.add_answers(addresses.into_iter().map(|ip| Record::from_rdata(query.name.clone(), 0, ip.into())));
+    if response.to_vec()?.len() > request.max_payload().into() {
+        response = response.truncate();
+    }
+    Ok((delay, response.to_vec()?))
 }
 
 /// Replaces a file in `/etc`, or removes it if `content` is empty.

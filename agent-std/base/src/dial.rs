@@ -15,6 +15,7 @@ mod resolve;
 mod system;
 
 use std::{
+    collections::VecDeque,
     future::poll_fn,
     io::{self, ErrorKind},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -25,10 +26,11 @@ use std::{
 
 use tokio::{
     net::{TcpSocket, TcpStream, UdpSocket},
+    sync::mpsc,
     time::{Instant, sleep, sleep_until},
 };
 
-use crate::{connect::keep_alive, text::io_error_text};
+use crate::{BoxFuture, connect::keep_alive, text::io_error_text};
 pub use resolve::{host_and_port, resolve};
 
 /// Timeout for callers without one of their own. It is long enough for a slow network, and short enough that a user
@@ -40,6 +42,10 @@ const MIN_ATTEMPT_DELAY: Duration = Duration::from_millis(10);
 
 /// The addresses of a name, at least one and with the port 0, or why there is none.
 type Found = Result<Vec<SocketAddr>, String>;
+/// Takes the addresses of one family, while the lookup goes on waiting for the other.
+type Early = mpsc::Sender<Vec<SocketAddr>>;
+/// The rest of such a lookup. It returns the further addresses, or none, by the deadline.
+type Late<'a> = BoxFuture<'a, Vec<SocketAddr>>;
 
 const NO_SUCH_HOST: &str = "no such host";
 const TIMED_OUT: &str = "i/o timeout";
@@ -52,8 +58,8 @@ const TIMED_OUT: &str = "i/o timeout";
 pub async fn tcp(address: &str, deadline: Instant) -> io::Result<TcpStream> {
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("dial tcp: {error}"));
     let (host, port) = host_and_port(address).map_err(failed)?;
-    let addresses = resolve(host, port, deadline).await.map_err(failed)?;
-    let stream = race(interleave(addresses), deadline, |address| tcp_to(address, None)).await?;
+    let (addresses, late) = resolve::in_two_parts(host, port, deadline).await.map_err(failed)?;
+    let stream = race(interleave(addresses), late, deadline, |address| tcp_to(address, None)).await?;
     // Blocking queries are silent for minutes. The connection also works without probes.
     let _ = keep_alive(&stream);
     Ok(stream)
@@ -99,18 +105,21 @@ fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     (0..first.len().max(second.len())).flat_map(|at| [first.get(at), second.get(at)]).flatten().copied().collect()
 }
 
-/// Returns the first connection that opens. The next attempt starts after a delay, or as soon as one fails.
+/// Returns the first connection that opens. The next attempt starts after a delay, or as soon as one fails. The
+/// `late` addresses join the race when they arrive (RFC 8305 §3).
 async fn race<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
+    mut late: Option<Late<'_>>,
     deadline: Instant,
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
     let delay = share_of(deadline, addresses.len()).clamp(MIN_ATTEMPT_DELAY, ATTEMPT_DELAY);
-    let (mut waiting, mut failures) = (addresses.into_iter(), Vec::new());
+    let mut waiting = VecDeque::from(addresses);
+    let mut failures = Vec::new();
     let mut attempts: Vec<(SocketAddr, Pin<Box<F>>)> = Vec::new();
     loop {
-        attempts.extend(waiting.next().map(|address| (address, Box::pin(connect(address)))));
-        if attempts.is_empty() {
+        attempts.extend(waiting.pop_front().map(|address| (address, Box::pin(connect(address)))));
+        if attempts.is_empty() && late.is_none() {
             break;
         }
         let ended = poll_fn(|cx| {
@@ -124,7 +133,12 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
                 Err(error) => failures.push((attempts.remove(at).0, error)),
             },
             () = sleep_until(deadline) => break,
-            () = sleep(delay), if waiting.len() > 0 => {}
+            Some(mut addresses) = async { Some(late.as_mut()?.await) } => {
+                late = None;
+                addresses.extend(waiting);
+                waiting = interleave(addresses).into();
+            }
+            () = sleep(delay), if !waiting.is_empty() => {}
         }
     }
     failures.extend(attempts.into_iter().map(|(address, _)| (address, ErrorKind::TimedOut.into())));
@@ -162,6 +176,10 @@ mod tests {
 
     /// Races simulated ports. Returns the winner and the virtual time in milliseconds.
     async fn raced(ports: &[u16], limit: Duration) -> Result<(u16, u128), String> {
+        raced_with(ports, None, limit).await
+    }
+
+    async fn raced_with(ports: &[u16], late: Option<Late<'_>>, limit: Duration) -> Result<(u16, u128), String> {
         let connect = async |address: SocketAddr| match address.port() {
             OPEN => Ok(OPEN),
             SLOW => {
@@ -174,7 +192,7 @@ mod tests {
             _ => std::future::pending().await,
         };
         let (addresses, start) = (ports.iter().map(|&port| ([127, 0, 0, 1], port).into()).collect(), Instant::now());
-        let port = race(addresses, start + limit, connect).await.map_err(|error| error.to_string())?;
+        let port = race(addresses, late, start + limit, connect).await.map_err(|error| error.to_string())?;
         Ok((port, start.elapsed().as_millis()))
     }
 
@@ -197,6 +215,25 @@ mod tests {
             for ports in [[one, other], [other, one]] {
                 assert_eq!(raced(&ports, TIMEOUT).await, Err(format!("dial tcp 127.0.0.1:{cause}")));
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_addresses_count_unless_an_early_one_is_reached() {
+        let late = |port: Option<u16>| -> Option<Late<'_>> {
+            Some(Box::pin(async move {
+                sleep(Duration::from_millis(600)).await;
+                Vec::from_iter(port.map(|port| (Ipv6Addr::LOCALHOST, port).into()))
+            }))
+        };
+        for early in [NO_NETWORK, CLOSED, SILENT] {
+            assert_eq!(raced_with(&[early; 40], late(Some(OPEN)), TIMEOUT).await, Ok((OPEN, 600)));
+        }
+        assert_eq!(raced_with(&[OPEN], late(Some(SLOW)), TIMEOUT).await, Ok((OPEN, 0)));
+        assert_eq!(raced_with(&[SLOW], late(Some(CLOSED)), TIMEOUT).await, Ok((SLOW, 1000)));
+        for limit in [TIMEOUT, Duration::from_millis(100)] {
+            let error = raced_with(&[CLOSED], late(None), limit).await.unwrap_err();
+            assert_eq!(error, "dial tcp 127.0.0.1:4: connect: connection refused");
         }
     }
 

@@ -29,17 +29,17 @@ use self::{
     exchange::{Answer, Failure},
     resolv_conf::Config,
 };
-use super::{Found, NO_SUCH_HOST, files, hosts, order, share_of};
+use super::{Early, Found, NO_SUCH_HOST, files, hosts, order, share_of};
 use crate::{os::host_name, sync::lock};
 
-/// How long IPv6 addresses may follow IPv4 addresses. Some servers and firewalls drop all queries for them.
+/// How long IPv4 addresses are held back for IPv6 addresses. Some servers and firewalls drop all queries for those.
 const WAIT_FOR_IPV6: Duration = Duration::from_millis(500);
 
 /// Counts the lookups, for `options rotate`.
 static TURN: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the addresses of `host`. The caller ends the wait at `deadline`.
-pub(super) async fn look_up(host: &str, resolv_conf: &str, deadline: Instant) -> Found {
+pub(super) async fn look_up(host: &str, resolv_conf: &str, early: Early, deadline: Instant) -> Found {
     // The C libraries and curl also know forms such as `127.1`.
     if let Ok(Host::Ipv4(ip)) = Host::parse(host) {
         return Ok(vec![(ip, 0).into()]);
@@ -49,23 +49,28 @@ pub(super) async fn look_up(host: &str, resolv_conf: &str, deadline: Instant) ->
     }
     let mut config = files::read(resolv_conf.into(), |file| Config::read(file, &host_name())).await?;
     config.rotate(TURN.fetch_add(1, Ordering::Relaxed));
-    let exchange = |server, query| exchange::ask(server, query, config.uses_tcp);
-    let found = Lookup::new(&config, exchange, deadline).search(host).await?;
-    Ok(order::sorted(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()))
+    let exchange = |server, query| exchange::ask(server, query, &config);
+    let found = Lookup::new(&config, exchange, early, deadline).search(host).await?;
+    Ok(sorted(&found))
+}
+
+fn sorted(found: &[IpAddr]) -> Vec<SocketAddr> {
+    order::sorted(found.iter().map(|&ip| SocketAddr::new(ip, 0)).collect())
 }
 
 /// One lookup in DNS. `exchange` sends a query to a server.
 struct Lookup<'a, E> {
     config: &'a Config,
     exchange: E,
+    early: Early,
     deadline: Instant,
     /// The servers that have left a query of this type unanswered. For further names of the search list, they come last.
     silent: Mutex<Vec<(SocketAddr, RecordType)>>,
 }
 
 impl<'a, E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'a, E> {
-    fn new(config: &'a Config, exchange: E, deadline: Instant) -> Self {
-        Lookup { config, exchange, deadline, silent: Mutex::default() }
+    fn new(config: &'a Config, exchange: E, early: Early, deadline: Instant) -> Self {
+        Lookup { config, exchange, early, deadline, silent: Mutex::default() }
     }
 
     /// Returns the addresses of the first name of the search list that has some.
@@ -112,12 +117,20 @@ impl<'a, E: Fn(SocketAddr, Query) -> F, F: Future<Output = Answer>> Lookup<'a, E
         }
     }
 
-    /// Waits for the second family. If the first has addresses, the wait is limited, and leaves time to connect.
+    /// Waits for the second family. If the first has addresses, the caller gets them after `limit`, or sooner to leave it
+    /// time to connect.
     async fn after(&self, first: &Answer, second: impl Future<Output = Answer>, limit: Duration) -> Answer {
-        if !first.as_ref().is_ok_and(|found| !found.is_empty()) {
-            return second.await;
+        let mut second = pin!(second);
+        if let Ok(found) = first
+            && !found.is_empty()
+        {
+            if let Ok(answer) = timeout(share_of(self.deadline, 2).min(limit), &mut second).await {
+                return answer;
+            }
+            // There is room, because the search ends with the first name that has addresses.
+            let _ = self.early.try_send(sorted(found));
         }
-        timeout(share_of(self.deadline, 2).min(limit), second).await.unwrap_or(Ok(Vec::new()))
+        second.await
     }
 
     /// Asks the servers in their order, until one has an answer.

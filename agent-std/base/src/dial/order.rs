@@ -11,6 +11,11 @@ pub(super) fn sorted(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     sorted_with(addresses, source)
 }
 
+/// Whether this machine has a route to `address`.
+pub(super) fn has_route(address: SocketAddr) -> bool {
+    source(address).is_some()
+}
+
 fn sorted_with(mut addresses: Vec<SocketAddr>, source: impl Fn(SocketAddr) -> Option<IpAddr>) -> Vec<SocketAddr> {
     let mut seen = BTreeSet::new();
     addresses.retain(|address| seen.insert(*address));

@@ -10,9 +10,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout, timeout_at},
+};
 
-use super::{Found, TIMED_OUT, builtin, hosts, literal, mdns, share_of, system};
+use super::{Early, Found, Late, TIMED_OUT, builtin, hosts, literal, mdns, order, share_of, system};
 use crate::os::{NEEDS_BUILTIN_RESOLVER, RESOLV_CONF};
 
 /// The environment variable that selects the resolver.
@@ -39,15 +42,44 @@ pub fn host_and_port(address: &str) -> io::Result<(&str, u16)> {
 /// # Errors
 /// Always of the kind [`ErrorKind::NotFound`]. The text has the name and the cause.
 pub async fn resolve(host: &str, port: u16, deadline: Instant) -> io::Result<Vec<SocketAddr>> {
+    let (found, late) = in_two_parts(host, port, deadline).await?;
+    match late {
+        Some(late) if !found.iter().copied().any(order::has_route) => Ok(order::sorted([found, late.await].concat())),
+        _ => Ok(found),
+    }
+}
+
+/// Like [`resolve`]. If the answer for one family is late, it returns the other's addresses, and the rest of the lookup.
+pub(super) async fn in_two_parts(
+    host: &str,
+    port: u16,
+    deadline: Instant,
+) -> io::Result<(Vec<SocketAddr>, Option<Late<'_>>)> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let found = match literal::parse(host) {
-        Some(address) => address.map(|address| vec![address]),
-        // Boxed, so that the futures of all other connections stay small.
-        None => Box::pin(look_up(host, deadline)).await,
+    let failed = |why| io::Error::new(ErrorKind::NotFound, format!("lookup {host}: {why}"));
+    if let Some(address) = literal::parse(host) {
+        return Ok((with_port(vec![address.map_err(failed)?], port), None));
+    }
+    let (sender, mut receiver) = mpsc::channel(1);
+    // Boxed, so that the futures of all other connections stay small.
+    let mut lookup = Box::pin(look_up(host, sender, deadline));
+    let early = tokio::select! {
+        biased;
+        found = &mut lookup => return Ok((with_port(found.map_err(failed)?, port), None)),
+        Some(early) = receiver.recv() => early,
     };
-    let mut found = found.map_err(|why| io::Error::new(ErrorKind::NotFound, format!("lookup {host}: {why}")))?;
-    found.iter_mut().for_each(|address| address.set_port(port));
-    Ok(found)
+    let found = with_port(early.clone(), port);
+    let late = async move {
+        let mut further = lookup.await.unwrap_or_default();
+        further.retain(|address| !early.contains(address));
+        with_port(further, port)
+    };
+    Ok((found, Some(Box::pin(late))))
+}
+
+fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
+    addresses.iter_mut().for_each(|address| address.set_port(port));
+    addresses
 }
 
 /// Who reads the hosts file and queries DNS servers.
@@ -73,17 +105,17 @@ impl Resolver {
     }
 
     /// The caller ends the wait at `deadline`.
-    async fn look_up(self, host: &str, deadline: Instant) -> Found {
+    async fn look_up(self, host: &str, early: Early, deadline: Instant) -> Found {
         match self {
             Resolver::System => system::look_up(host).await,
-            Resolver::Builtin(resolv_conf) => builtin::look_up(host, resolv_conf, deadline).await,
+            Resolver::Builtin(resolv_conf) => builtin::look_up(host, resolv_conf, early, deadline).await,
         }
     }
 }
 
-async fn look_up(host: &str, deadline: Instant) -> Found {
+async fn look_up(host: &str, early: Early, deadline: Instant) -> Found {
     let resolver = RESOLVER.clone()?;
-    let unicast = resolver.look_up(host, deadline);
+    let unicast = resolver.look_up(host, early, deadline);
     if is_link_local(host) {
         return link_local(host, unicast, deadline).await;
     }

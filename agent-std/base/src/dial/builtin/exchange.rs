@@ -8,12 +8,13 @@ use std::{
 };
 
 use hickory_proto::{
-    op::{Header, Message, MessageType, OpCode, Query, ResponseCode},
+    op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{Record, RecordType},
     serialize::binary::{BinDecodable as _, BinDecoder},
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 
+use super::resolv_conf::Config;
 use crate::{
     dial::{TIMED_OUT, aliases, tcp_to, udp_to},
     text::io_error_text,
@@ -21,6 +22,8 @@ use crate::{
 
 /// In bytes. Without EDNS the limit is 512, but some servers send more.
 const MAX_DATAGRAM: usize = 4096;
+/// The size in bytes that EDNS offers. With its headers, it fits the minimum MTU of IPv6, so it needs no fragments.
+const EDNS_PAYLOAD: u16 = 1232;
 
 /// The addresses of one family. There are none if the server does not know the name, or only the other family.
 pub(super) type Answer = Result<Vec<IpAddr>, Failure>;
@@ -42,11 +45,18 @@ impl fmt::Display for Failure {
 }
 
 /// Sends `query`, and waits for its response. The caller limits the wait.
-pub(super) async fn ask(server: SocketAddr, query: Query, only_tcp: bool) -> Answer {
+pub(super) async fn ask(server: SocketAddr, query: Query, config: &Config) -> Answer {
     let failed = |why: String| Failure::Server(server, why);
-    let request = Request::new(query).map_err(failed)?;
-    let response = request.send(server, only_tcp).await.map_err(|error| failed(io_error_text(&error)))?;
-    response.answer.map_err(failed)
+    let mut payload = config.uses_edns.then_some(EDNS_PAYLOAD);
+    loop {
+        let request = Request::new(query.clone(), payload).map_err(failed)?;
+        let response = request.send(server, config.uses_tcp).await.map_err(|error| failed(io_error_text(&error)))?;
+        match response.code {
+            // The server does not know EDNS (RFC 6891 §7, RFC 2671 §5.3).
+            ResponseCode::FormErr | ResponseCode::NotImp if payload.is_some() => payload = None,
+            _ => return response.answer.map_err(failed),
+        }
+    }
 }
 
 struct Request {
@@ -57,16 +67,22 @@ struct Request {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Response {
+    code: ResponseCode,
     is_truncated: bool,
     answer: Result<Vec<IpAddr>, String>,
 }
 
 impl Request {
-    fn new(query: Query) -> Result<Self, String> {
+    fn new(query: Query, edns_payload: Option<u16>) -> Result<Self, String> {
         let id = rand::random();
         let mut message = Message::new(id, MessageType::Query, OpCode::Query);
         message.metadata.recursion_desired = true;
         message.add_query(query.clone());
+        if let Some(payload) = edns_payload {
+            let mut edns = Edns::new();
+            edns.set_max_payload(payload);
+            message.set_edns(edns);
+        }
         Ok(Request { id, query, bytes: message.to_vec().map_err(|error| error.to_string())? })
     }
 
@@ -121,8 +137,8 @@ impl Request {
             return None;
         }
         let is_error = !matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
-        // A server may refuse a query with the header alone.
-        let is_bare_error = is_error && rest.is_empty();
+        // A server may refuse a query without repeating the question.
+        let is_bare_error = is_error && (rest.is_empty() || counts.queries == 0);
         if !is_bare_error && (counts.queries != 1 || Query::read(&mut rest).ok()? != self.query) {
             return None;
         }
@@ -138,7 +154,7 @@ impl Request {
             }
             _ => Ok(found),
         };
-        Some(Response { is_truncated: metadata.truncation, answer })
+        Some(Response { code: metadata.response_code, is_truncated: metadata.truncation, answer })
     }
 
     /// Returns the addresses of the name, or of the end of its chain of aliases. Those of other names do not count.
@@ -220,8 +236,31 @@ mod tests {
             server.send_to(&with(&[(0, !high), (1, low), (3, 0x83)]), client).await.unwrap();
             server.send_to(&with(&[(0, high), (1, low)]), client).await.unwrap();
         };
-        let (answer, ()) = tokio::join!(ask(server.local_addr().unwrap(), query(), false), respond);
+        let config = Config::read(&mut io::empty(), "pi").unwrap();
+        let (answer, ()) = tokio::join!(ask(server.local_addr().unwrap(), query(), &config), respond);
         assert_eq!(answer, Ok(vec![[10, 0, 0, 1].into()]));
+    }
+
+    #[tokio::test]
+    async fn edns_is_offered_and_left_out_once_after_a_format_error() {
+        let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = server.local_addr().unwrap();
+        let config = Config::read(&mut "options edns0".as_bytes(), "pi").unwrap();
+        let format_error = &b"\0\0\x81\x81\0\0\0\0\0\0\0\0"[..];
+        for (second, is_found) in [(RESPONSE, true), (format_error, false)] {
+            let respond = async {
+                for (payload, response) in [(Some(1232), format_error), (None, second)] {
+                    let mut request = [0; 512];
+                    let (len, client) = server.recv_from(&mut request).await.unwrap();
+                    let edns = Message::from_vec(&request[..len]).unwrap().edns;
+                    assert_eq!(edns.map(|edns| edns.max_payload()), payload);
+                    server.send_to(&[&request[..2], &response[2..]].concat(), client).await.unwrap();
+                }
+            };
+            let both = async { tokio::join!(ask(address, query(), &config), respond) };
+            let (answer, ()) = tokio::time::timeout(crate::dial::TIMEOUT, both).await.unwrap();
+            assert_eq!(answer.is_ok(), is_found, "{answer:?}");
+        }
     }
 
     proptest! {

@@ -31,6 +31,7 @@ pub(super) struct Config {
     pub attempts: usize,
     rotates: bool,
     pub uses_tcp: bool,
+    pub uses_edns: bool,
     pub asks_in_parallel: bool,
     pub asks_for_ipv6: bool,
 }
@@ -46,6 +47,7 @@ impl Config {
             attempts: 2,
             rotates: false,
             uses_tcp: false,
+            uses_edns: false,
             asks_in_parallel: true,
             asks_for_ipv6: true,
         };
@@ -100,6 +102,7 @@ impl Config {
             }
             ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, MAX_ATTEMPTS),
             ("rotate", _) => self.rotates = true,
+            ("edns0", _) => self.uses_edns = true,
             ("use-vc", _) => self.uses_tcp = true,
             ("single-request" | "single-request-reopen", _) => self.asks_in_parallel = false,
             ("no-aaaa", _) => self.asks_for_ipv6 = false,
@@ -154,6 +157,7 @@ mod tests {
             attempts: 1,
             rotates: true,
             uses_tcp: true,
+            uses_edns: true,
             asks_in_parallel: false,
             asks_for_ipv6: false,
             ..read("")

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, future::pending};
 
-use tokio::time::timeout_at;
+use tokio::{sync::mpsc, time::timeout_at};
 
 use super::*;
 
@@ -34,7 +34,7 @@ async fn serve(server: SocketAddr, query: Query) -> Answer {
     Ok(Vec::from_iter((is_known && number != KNOWS_NOTHING).then(|| address.parse().unwrap())))
 }
 
-/// Returns the addresses or the error, the time in milliseconds, and the servers that were asked.
+/// Returns the first addresses or the error, the time in milliseconds, and the servers that were asked.
 async fn run(servers: &[u8], rest_of_file: &str, host: &str, limit_seconds: u64) -> (String, u128, Vec<u8>) {
     let lines = Vec::from_iter(servers.iter().map(|number| format!("nameserver 127.0.0.{number}\n")));
     let config = Config::read(&mut (lines.concat() + rest_of_file).as_bytes(), "pi").unwrap();
@@ -45,7 +45,12 @@ async fn run(servers: &[u8], rest_of_file: &str, host: &str, limit_seconds: u64)
     };
     let start = Instant::now();
     let deadline = start + Duration::from_secs(limit_seconds);
-    let found = timeout_at(deadline, Lookup::new(&config, exchange, deadline).search(host)).await.unwrap();
+    let (sender, mut early) = mpsc::channel(1);
+    let lookup = Lookup::new(&config, exchange, sender, deadline);
+    let found = tokio::select! {
+        found = timeout_at(deadline, lookup.search(host)) => found.unwrap(),
+        Some(found) = early.recv() => Ok(found.iter().map(SocketAddr::ip).collect()),
+    };
     let text = found.map_or_else(|why| why, |found| Vec::from_iter(found.iter().map(IpAddr::to_string)).join(" "));
     (text, start.elapsed().as_millis(), asked.take())
 }
