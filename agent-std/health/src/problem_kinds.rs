@@ -149,6 +149,9 @@ pub enum Announced {
     Notify(Delivery),
     /// A server has had no leader for some time.
     NoLeader,
+    /// A server has a leader, but its board port is closed. It shares the tag of [`Announced::NoLeader`], so that an
+    /// older leader also names this server in an alert.
+    BoardPortClosed,
     /// By how many seconds a server's clock is ahead of the other servers'.
     ClockOff(i64),
     /// Why a board cannot register: the name of a [`SyncProblem`], or of one that only later firmware has.
@@ -186,6 +189,7 @@ impl Announced {
                     Self::Notify(Delivery::Failing(DeliveryError::parse(cause)))
                 }
                 "notify" => Self::Notify(Delivery::Works),
+                "no_leader" if value == "board_port" => Self::BoardPortClosed,
                 "no_leader" => Self::NoLeader,
                 "clock_off" => Self::ClockOff(value.parse().ok()?),
                 registration::TAG => Self::CannotRegister(value.to_owned()),
@@ -220,6 +224,7 @@ impl Announced {
                 tag("notify", "failing").into_iter().chain(cause.value().map(|it| ("notify_error", it))).collect()
             }
             Self::NoLeader => tag("no_leader", YES),
+            Self::BoardPortClosed => tag("no_leader", "board_port"),
             Self::ClockOff(seconds) => tag("clock_off", &seconds.to_string()),
             Self::CannotRegister(reason) => tag(registration::TAG, reason),
             Self::Unsynced(reason) => tag("unsynced", reason),
@@ -256,6 +261,7 @@ impl Announced {
                 | Self::DiskFull
                 | Self::Notify(_)
                 | Self::NoLeader
+                | Self::BoardPortClosed
                 | Self::ClockOff(_)
                 | Self::NoHeartbeat(_)
                 | Self::MeshOff(_)
@@ -290,6 +296,11 @@ impl Announced {
             Self::NoLeader => new(ProblemKind::Servers, {
                 "this server has no contact with a leader. Check that the servers reach each other at port 8300, and its log"
             }),
+            Self::BoardPortClosed => {
+                let text = "its board port is closed, so remote boards need another server. Check that it can connect \
+                            to the other servers' port 8300, and its log";
+                new(ProblemKind::Servers, text)
+            }
             Self::ClockOff(seconds) => {
                 let direction = if seconds > 0 { "ahead of" } else { "behind" };
                 let text = format!(
@@ -343,7 +354,7 @@ mod tests {
     use super::*;
 
     /// Tags as releases write them. Never rewrite these.
-    const RELEASED: [(&str, &str); 17] = [
+    const RELEASED: [(&str, &str); 18] = [
         ("split", "1"),
         ("disk_full", "1"),
         ("cert_ends", "2027-01-15T08:00:00Z"),
@@ -352,6 +363,7 @@ mod tests {
         ("notify", "1"),
         ("notify", "failing"),
         ("no_leader", "1"),
+        ("no_leader", "board_port"),
         ("clock_off", "-90"),
         ("sync", "denied"),
         ("unsynced", "rejected"),

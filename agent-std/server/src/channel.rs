@@ -2,6 +2,7 @@
 //! grants no permissions (channel.md §4).
 
 mod calls;
+mod forwarding;
 mod heartbeat;
 mod keys;
 pub mod port;
@@ -29,11 +30,13 @@ const LOG: &str = "agent.server.rpc";
 const PENALTY: Duration = Duration::from_secs(1);
 /// The first bytes of both versions of HAProxy's PROXY protocol.
 const PROXY_HEADERS: [u8; 2] = *b"P\r";
+/// No board has this version. A load balancer sends it to see that the process answers, and not only its kernel.
+const CHECK_VERSION: u8 = 0;
 
 /// Why a handshake has not led to a channel.
 enum Failed {
     Refused(Refusal),
-    /// The peer has closed the connection without a byte, as the check of a load balancer does.
+    /// The peer is the check of a load balancer: it has sent nothing, or [`CHECK_VERSION`].
     Probe,
     /// The peer has sent no valid first record in time: it may have replayed a board's hello.
     Unfinished(io::Error),
@@ -129,6 +132,10 @@ async fn read_hello(stream: &mut TcpStream) -> Result<[u8; HELLO], Failed> {
     }
     // Another version may have a hello of another length.
     hello[1] = stream.read_u8().await?;
+    if hello[1] == CHECK_VERSION {
+        stream.write_u8(Refusal::UnknownVersion as u8).await?;
+        return Err(Failed::Probe);
+    }
     if hello[1] != VERSION {
         return Err(Failed::Refused(Refusal::UnknownVersion));
     }

@@ -15,7 +15,7 @@ mod simulation;
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::Mutex,
+    sync::{Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -54,6 +54,8 @@ const ADOPT_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct RemoteBoards {
     /// The origin of the times in [`Deadlines`].
     pub began: Instant,
+    /// See [`crate::board_port::has_failed`].
+    pub has_port_failed: AtomicBool,
     /// Used on the leader only.
     leadership: Mutex<Option<Leadership>>,
     waiting: batch::Waiting,
@@ -84,6 +86,7 @@ impl Default for RemoteBoards {
     fn default() -> Self {
         RemoteBoards {
             began: Instant::now(),
+            has_port_failed: AtomicBool::new(false),
             leadership: Mutex::default(),
             waiting: Mutex::default(),
             unreported: Mutex::default(),

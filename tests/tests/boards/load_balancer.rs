@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
-    net::{IpAddr, Ipv4Addr, TcpStream},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
     process::Command,
     time::Duration,
 };
@@ -12,15 +12,18 @@ use agent_tests::{
     Result,
     c_device::run,
     dns::{self, Record, RecordType},
+    http::{list, text},
     nat::{GATEWAY, Nat, private, public},
     pages::blocks,
     peers::root,
     process::Process,
     qemu::{Board, LM3S6965EVB, Network},
+    receiver::Receiver,
     secure_cluster::{SecureCluster, Server},
     subject::Program,
     wait,
 };
+use rustix::process::Signal;
 use serde_json::json;
 
 /// For an emulator on a busy machine.
@@ -32,31 +35,51 @@ const BOARD_PORT: u16 = 8304;
 const BALANCER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 99);
 const HOSTS: [u8; 2] = [10, 11];
 
-#[test]
-fn boards_leave_a_server_without_a_leader_with_roundrobin() {
-    in_datacenter("roundrobin");
-}
-
-#[test]
-fn boards_leave_a_server_without_a_leader_with_leastconn() {
-    in_datacenter("leastconn");
+/// What happens to a server that has a board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    Partition,
+    /// A follower receives Raft's messages, but its own connections to port 8300 are dropped.
+    BlockedCalls,
+    /// Only its kernel still answers.
+    Hang,
 }
 
 #[test]
 fn boards_leave_a_server_without_a_leader_with_source() {
-    in_datacenter("source");
+    in_datacenter("source", Failure::Partition);
+}
+
+#[test]
+fn boards_leave_a_server_that_cannot_call_its_leader_with_leastconn() {
+    in_datacenter("leastconn", Failure::BlockedCalls);
+}
+
+#[test]
+fn boards_leave_a_hung_server_with_roundrobin() {
+    in_datacenter("roundrobin", Failure::Hang);
+}
+
+#[test]
+fn boards_leave_a_hung_server_with_source() {
+    in_datacenter("source", Failure::Hang);
 }
 
 /// Nothing can be downloaded there, so all programs are built before.
-fn in_datacenter(method: &str) {
+fn in_datacenter(method: &str, failure: Failure) {
     Program::Lictor.program().unwrap();
     LM3S6965EVB.firmware();
     let nat = Nat::new(1).unwrap();
-    nat.datacenter.inside(|| cut_off_a_server(&nat, method)).unwrap();
+    nat.datacenter.inside(|| fail_a_server(&nat, method, failure)).unwrap();
 }
 
-fn cut_off_a_server(nat: &Nat, method: &str) -> Result<()> {
-    let lictor = json!({"board_port": BOARD_PORT, "board_addresses": [format!("{}:{BOARD_PORT}", public(1))]});
+fn fail_a_server(nat: &Nat, method: &str, failure: Failure) -> Result<()> {
+    let receiver = Receiver::start()?;
+    let lictor = json!({
+        "board_port": BOARD_PORT,
+        "board_addresses": [format!("{}:{BOARD_PORT}", public(1))],
+        "notify": {"url": receiver.url("/"), "after": "2s"},
+    });
     let mut cluster = SecureCluster::create(3, &[], &json!({"lictor": lictor}))?;
     cluster.enable_acls()?;
     let addresses = [1, 2, 3].map(|host| cluster.network.address(host));
@@ -68,20 +91,48 @@ fn cut_off_a_server(nat: &Nat, method: &str) -> Result<()> {
     let connections =
         run(Command::new("ss").args(["-Htn", "state", "established", &format!("sport = :{BOARD_PORT}")]))?;
     let has_board = |address: &IpAddr| connections.contains(&format!("{address}:{BOARD_PORT}"));
-    let lost = addresses.iter().position(has_board).ok_or("no server has a board")?;
+    let leader: SocketAddr = serde_json::from_value(cluster.get("/v1/status/leader")?)?;
+    let can_fail = |address: &IpAddr| failure != Failure::BlockedCalls || *address != leader.ip();
+    let lost = addresses.iter().position(|it| has_board(it) && can_fail(it)).ok_or("no such server has a board")?;
     let (address, other, third) = (addresses[lost], (lost + 1) % 3, (lost + 2) % 3);
     let peers = format!("{{ {}, {} }}", addresses[other], addresses[third]);
-    let rules = format!("ip saddr {address} ip daddr {peers} drop; ip saddr {peers} ip daddr {address} drop;");
-    run(Command::new("nft")
-        .arg(format!("table ip cut {{ chain cut {{ type filter hook input priority 0; {rules} }}; }}")))?;
+    let outgoing = format!("ip saddr {address} ip daddr {peers}");
+    match failure {
+        Failure::Partition => filter(&format!("{outgoing} drop; ip saddr {peers} ip daddr {address} drop;"))?,
+        Failure::BlockedCalls => filter(&format!("{outgoing} tcp dport {} drop;", leader.port()))?,
+        Failure::Hang => cluster.servers[lost].process.signal(Signal::STOP)?,
+    }
     wait::until("an answer of the others", TIMEOUT, || resolves(&cluster.servers[other]))?;
     wait::holds("all boards in DNS", PAST_DEADLINE, || resolves(&cluster.servers[other]))?;
-    wait::check(TcpStream::connect((address, BOARD_PORT)).is_err(), || "the port is open".into())?;
+    let name = &cluster.servers[lost].name;
+    wait::until("an alert for the server", TIMEOUT, || has_alert(&receiver, name))?;
+    if failure == Failure::BlockedCalls {
+        let api = format!("-http-addr={}:{}", addresses[other], cluster.network.ports.http);
+        let status = cluster.manage(&["status", &api])?;
+        wait::check(status.contains(&format!("{name}: its board port is closed")), || status.clone())?;
+    }
 
-    run(Command::new("nft").arg("delete table ip cut"))?;
+    if failure == Failure::Hang {
+        cluster.servers[lost].process.signal(Signal::CONT)?;
+    } else {
+        wait::check(TcpStream::connect((address, BOARD_PORT)).is_err(), || "the port is open".into())?;
+        run(Command::new("nft").arg("delete table ip cut"))?;
+    }
     wait::until("the port to open again", TIMEOUT, || Ok(TcpStream::connect((address, BOARD_PORT))?))?;
     let log = cluster.servers[other].process.log();
-    wait::check(!log.contains("handshake not finished"), || format!("the balancer's checks are logged: {log}"))
+    let has_logged_checks = log.contains("handshake not finished") || log.contains("unknown version");
+    wait::check(!has_logged_checks, || format!("the balancer's checks are logged: {log}"))
+}
+
+fn filter(rules: &str) -> Result<()> {
+    let table = format!("table ip cut {{ chain cut {{ type filter hook input priority 0; {rules} }}; }}");
+    run(Command::new("nft").arg(table)).map(drop)
+}
+
+fn has_alert(receiver: &Receiver, node: &str) -> Result<()> {
+    let messages = receiver.messages();
+    let mut alerts = messages.iter().flat_map(|message| list(&message["alerts"]));
+    wait::check(alerts.any(|alert| text(alert, "node") == node), || format!("{messages:?}"))
 }
 
 fn start_balancer(cluster: &SecureCluster, method: &str, servers: [IpAddr; 3]) -> Result<Process> {
@@ -89,7 +140,7 @@ fn start_balancer(cluster: &SecureCluster, method: &str, servers: [IpAddr; 3]) -
     let block = blocks(&page).into_iter().find(|block| block.language.as_deref() == Some("haproxy"));
     let mut config = block.ok_or("the manual has no settings for HAProxy")?.text;
     let own = (1..).zip(servers).map(|(number, address)| (format!("10.0.0.{number}:"), format!("{address}:")));
-    let changes = [("bind :", format!("bind {BALANCER}:")), ("balance leastconn", format!("balance {method}"))];
+    let changes = [("bind :", format!("bind {BALANCER}:")), ("balance roundrobin", format!("balance {method}"))];
     for (printed, used) in own.chain(changes.map(|(printed, used)| (printed.to_owned(), used))) {
         wait::check(config.contains(&printed), || format!("the manual lacks {printed:?}"))?;
         config = config.replace(&printed, &used);

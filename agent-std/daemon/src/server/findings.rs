@@ -6,7 +6,10 @@ use agent_base::model::SERF_HEALTH;
 use agent_config::Settings;
 use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, Finding, ProblemKind};
-use agent_server::server::{Findings, Server};
+use agent_server::{
+    board_port,
+    server::{Findings, Server},
+};
 use agent_store::{raft::Raft, state::Store};
 use tokio::time::sleep;
 
@@ -74,8 +77,8 @@ fn of_servers(config: &Settings, in_raft: usize, members: &Members) -> Vec<Findi
     found
 }
 
-/// Announces a full disk, a lost leader and a wrong clock for as long as they last. In gossip, such a server looks healthy. It also
-/// keeps the voters in `members` up to date.
+/// Announces a full disk, a lost leader, a closed board port and a wrong clock for as long as they last. In gossip, such a
+/// server looks healthy. It also keeps the voters in `members` up to date.
 pub(super) async fn announce(server: Server, raft: Raft, members: Members, handle: Handle<AgentKind>) {
     let announcer = Announcer::new(&handle);
     let mut looks: u32 = 0;
@@ -84,8 +87,9 @@ pub(super) async fn announce(server: Server, raft: Raft, members: Members, handl
         looks = if raft.status().leader.is_none() { looks.saturating_add(1) } else { 0 };
         let disk = raft.is_disk_full().then_some(Announced::DiskFull);
         let leader = (looks >= LOOKS_WITHOUT_LEADER).then_some(Announced::NoLeader);
+        let port = board_port::has_failed(&server).then_some(Announced::BoardPortClosed);
         let clock = server.clock_error().map(Announced::ClockOff);
-        announcer.set([disk, leader, clock].into_iter().flatten()).await;
+        announcer.set([disk, leader.or(port), clock].into_iter().flatten()).await;
         sleep(LOOK_INTERVAL).await;
     }
 }

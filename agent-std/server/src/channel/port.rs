@@ -2,14 +2,14 @@
 
 use std::{
     net::{IpAddr, Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use agent_base::{bind, connect::accept_failed, log_seldom, metrics::Count};
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 
-use super::{Connection, LOG, admit, slots::Slots};
+use super::{Connection, LOG, admit, forwarding::Forwarding, slots::Slots};
 use crate::server::Server;
 
 /// Maximum time for the hello, and again for the first record. Cellular links need several retransmissions.
@@ -25,36 +25,50 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Serves remote boards until the future is dropped. Of the process's `descriptors`, unfinished handshakes get at most a
 /// quarter, and all connections three quarters.
 ///
-/// A server without a leader closes the port and all its connections. Otherwise it would pass the TCP check of a load
-/// balancer, and get the same boards again and again.
+/// A server that has no leader, or cannot forward heartbeats to it, closes the port and all its connections. Otherwise it
+/// would pass the check of a load balancer, and get the same boards again and again.
 pub async fn serve(mut listener: TcpListener, server: Server, descriptors: Option<u64>) {
     let Ok(address) = listener.local_addr() else { return accept(listener, &server, descriptors).await };
-    loop {
-        tokio::select! {
-            () = accept(listener, &server, descriptors) => {}
-            () = loses_leader(&server) => {}
+    let forwarding = Forwarding::default();
+    let open_and_close = async {
+        loop {
+            tokio::select! {
+                () = accept(listener, &server, descriptors) => {}
+                () = loses_leader(&server, &forwarding) => {}
+            }
+            log::warn!(target: LOG, "board port closed until this server can forward heartbeats: address={address}");
+            listener = open_again(&server, &forwarding, address).await;
+            log::info!(target: LOG, "board port opened again: address={address}");
         }
-        log::warn!(target: LOG, "board port closed until this server has a leader: address={address}");
-        listener = open_again(&server, address).await;
-        log::info!(target: LOG, "board port opened again: address={address}");
-    }
+    };
+    tokio::join!(open_and_close, forwarding.monitor(&server));
 }
 
-/// Returns when this server has had no leader for [`WITHOUT_LEADER`]. It counts looks, because a server that was paused must
-/// first get the chance to hear its leader.
-async fn loses_leader(server: &Server) {
+/// Whether the port has stayed closed although the server had a leader. A missing leader is a problem of its own.
+pub fn has_failed(server: &Server) -> bool {
+    server.shared.remote.has_port_failed.load(Ordering::Relaxed)
+}
+
+/// Returns when forwarding is broken, or this server has had no leader for [`WITHOUT_LEADER`]. It counts looks, because a
+/// server that was paused must first get the chance to hear its leader.
+async fn loses_leader(server: &Server, forwarding: &Forwarding) {
     let mut missing = Duration::ZERO;
-    while missing < WITHOUT_LEADER {
+    while missing < WITHOUT_LEADER && !forwarding.is_broken() {
         sleep(LOOK_INTERVAL).await;
         missing = if has_leader(server) { Duration::ZERO } else { missing + LOOK_INTERVAL };
     }
 }
 
-async fn open_again(server: &Server, address: SocketAddr) -> TcpListener {
+async fn open_again(server: &Server, forwarding: &Forwarding, address: SocketAddr) -> TcpListener {
+    let has_failed = &server.shared.remote.has_port_failed;
     loop {
         sleep(LOOK_INTERVAL).await;
-        if has_leader(server) {
-            match bind::tcp(address, BACKLOG) {
+        if forwarding.is_broken() {
+            has_failed.store(true, Ordering::Relaxed);
+        } else if has_leader(server) {
+            let bound = bind::tcp(address, BACKLOG);
+            has_failed.store(bound.is_err(), Ordering::Relaxed);
+            match bound {
                 Ok(listener) => return listener,
                 Err(error) => {
                     log_seldom!(error, "board port cannot be opened again: address={address} error=\"{error}\"")

@@ -38,6 +38,16 @@ pub(crate) async fn forward(server: &Server, heartbeat: Arc<Forwarded>) -> Resul
     if receipt.error.is_empty() { Ok(receipt) } else { Err(RpcError::Endpoint(receipt.error)) }
 }
 
+/// Sends a batch without heartbeats. It takes the same path as any other, and writes nothing.
+pub(crate) async fn probe(server: &Server) -> Result<(), RpcError> {
+    match timeout(TIMEOUT, call_leader(server, Vec::new())).await {
+        // No other server would do better, and boards can only log this cause while the port is open.
+        Ok(Err(error)) if is_leader_too_old(&error) => Ok(()),
+        Ok(result) => result.map(drop),
+        Err(_) => Err(RpcError::Broken("the leader does not answer, or this server lags behind its log".into())),
+    }
+}
+
 async fn send_waiting(server: Server) {
     sleep(LINGER).await;
     let mut waiting = std::mem::take(&mut *lock(&server.shared.remote.waiting));
@@ -48,22 +58,12 @@ async fn send_waiting(server: Server) {
 
 async fn send(server: Server, batch: Vec<Entry>) {
     let (heartbeats, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-    let call = async {
-        let rpc = Rpc::new(server.clone());
-        let reply: BatchReply = rpc.call_by_value("Board.Heartbeats", BatchRequest { heartbeats }).await?;
-        server.applied(reply.index).await;
-        // Raft may answer a proposal before it publishes its new index.
-        let written = reply.receipts.iter().map(|receipt| receipt.check).max().unwrap_or_default();
-        let stored = || server.store().state().checks_index().max(server.store().state().restored_index());
-        while stored() < written {
-            sleep(LINGER).await;
-        }
-        Ok(reply.receipts)
-    };
+    let call = call_leader(&server, heartbeats);
     let receipts = timeout(TIMEOUT, call).await.unwrap_or(Err(RpcError::NoLeader)).unwrap_or_else(|error| {
-        let error = match error.kind() {
-            ErrorKind::InvalidCall => "the leader is too old for remote boards: upgrade all servers".to_owned(),
-            _ => error.to_string(),
+        let error = if is_leader_too_old(&error) {
+            "the leader is too old for remote boards: upgrade all servers".to_owned()
+        } else {
+            error.to_string()
         };
         vec![Receipt { error, ..Receipt::default() }; senders.len()]
     });
@@ -71,4 +71,22 @@ async fn send(server: Server, batch: Vec<Entry>) {
         // The board may be gone.
         let _ = sender.send(receipt);
     }
+}
+
+/// Returns the leader's receipts, once this server's store has caught up with them. The caller needs a timeout.
+async fn call_leader(server: &Server, heartbeats: Vec<Arc<Forwarded>>) -> Result<Vec<Receipt>, RpcError> {
+    let rpc = Rpc::new(server.clone());
+    let reply: BatchReply = rpc.call_by_value("Board.Heartbeats", BatchRequest { heartbeats }).await?;
+    server.applied(reply.index).await;
+    // Raft may answer a proposal before it publishes its new index.
+    let written = reply.receipts.iter().map(|receipt| receipt.check).max().unwrap_or_default();
+    let stored = || server.store().state().checks_index().max(server.store().state().restored_index());
+    while stored() < written {
+        sleep(LINGER).await;
+    }
+    Ok(reply.receipts)
+}
+
+fn is_leader_too_old(error: &RpcError) -> bool {
+    error.kind() == ErrorKind::InvalidCall
 }

@@ -71,6 +71,57 @@ async fn the_board_port_is_closed_while_there_is_no_leader() {
     site.remote("board").await;
 }
 
+/// Lets virtual time pass, in steps that leave room for calls over real sockets. Returns whether the port is open then.
+async fn is_open_after(site: &Site, seconds: u32) -> bool {
+    tokio::time::pause();
+    for _ in 0..seconds * 100 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    tokio::time::resume();
+    TcpStream::connect(site.address).await.is_ok()
+}
+
+#[tokio::test]
+async fn the_board_port_is_closed_while_heartbeats_cannot_be_forwarded() {
+    let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+    refusing.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    // The follower never catches up with this leader, as if its disk were full.
+    let ahead = Site::start().await;
+    ahead.consensus.index.store(1_000_000, Ordering::Relaxed);
+
+    for leader in [hung.local_addr().unwrap(), refusing.local_addr().unwrap(), ahead.address] {
+        let site = Site::public(1000).await;
+        let mut board = site.remote("board").await;
+        site.consensus.view.send_modify(|view| {
+            view.is_leader = false;
+            view.leader = Some(leader);
+        });
+        assert!(is_open_after(&site, 15).await, "a failover closes nothing");
+        assert!(!is_open_after(&site, 15).await);
+        assert!(is_closed(&mut board.stream).await);
+        assert!(!is_open_after(&site, 60).await, "it stays closed without boards");
+        assert!(board_port::has_failed(&site.server));
+
+        site.consensus.view.send_modify(|view| view.is_leader = true);
+        assert!(is_open_after(&site, 25).await);
+        assert!(!board_port::has_failed(&site.server));
+        site.remote("board").await;
+    }
+}
+
+#[tokio::test]
+async fn refused_heartbeats_and_refused_writes_leave_the_board_port_open() {
+    let site = Site::public(1000).await;
+    site.consensus.busy.store(u64::MAX, Ordering::Relaxed);
+    for node in ["oven", "not-its-own"].repeat(4) {
+        let mut board = site.open("board").await.unwrap();
+        let reply = board.call(BEAT, heartbeat(json!({"Node": node}))).await;
+        assert!(reply.is_string(), "{reply}");
+        assert!(is_open_after(&site, 5).await);
+    }
+}
+
 #[tokio::test]
 async fn a_heartbeat_is_held_until_there_is_news() {
     let site = Site::public(1000).await;
