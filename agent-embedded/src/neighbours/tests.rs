@@ -493,3 +493,22 @@ fn a_router_with_a_virtual_mac_address_is_refreshed_without_broadcasts() {
     }
     assert_eq!(board.link().asked, [ROUTER]);
 }
+
+/// Without its refresh, the router would compete with the dead hosts for the stack's requests, and for a place.
+#[test]
+fn many_dead_hosts_do_not_prolong_a_short_outage_of_the_router() {
+    let mut board = Board::new();
+    let gossip = board.udp();
+    let heartbeats = board.udp();
+    assert!(board.reaches(heartbeats, SERVER));
+    let mut late = 0;
+    for second in 1..=200 {
+        // The stack's first entry for the router ends during this outage.
+        let is_off = (57..63).contains(&second);
+        board.link().alive = if is_off { [].into() } else { [ROUTER].into() };
+        (PRINTER..).take(2 * SILENT).for_each(|host| board.send(gossip, ip(host)));
+        late += usize::from(!board.reaches(heartbeats, SERVER) && !is_off);
+        board.wait(SECOND - STEP);
+    }
+    assert_eq!(late, 0);
+}
