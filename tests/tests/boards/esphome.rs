@@ -258,6 +258,76 @@ fn silent_sensors_and_a_hung_main_loop_do_not_pass_and_the_longest_entries_fit()
     wait::until("the warning about the key", TIMEOUT, || cluster.shows_check(hall.name, "steady", "warning"))
 }
 
+/// Each sensor alternates between 21 and 22, and reads 85 while the key `fault` exists.
+const FILTERED: &str = r"
+esphome: {name: thermo}
+host:
+logger:
+external_components: [{source: ARCHIVE/esphome}]
+globals: [{id: broken, type: bool}]
+sensor:
+SENSORS
+lictor:
+  watches: [{key: fault, on_value: [{lambda: 'id(broken) = !x.empty();'}]}]
+  checks:
+";
+const READING: &str = "static int count; return id(broken) ? 85 : 21 + count++ % 2;";
+/// The names and filters of sensors that reject the reading 85.
+const REJECTING: [(&str, &str); 10] = [
+    ("dropped", "{filter_out: 85}"),
+    ("clamped", "{clamp: {max_value: 60, ignore_out_of_range: true}}"),
+    ("custom", "{lambda: 'if (x > 60) return {}; return x;'}"),
+    ("masked", "{lambda: 'return x > 60 ? NAN : x;'}, {filter_out: nan}"),
+    ("jump", "{delta: {min_value: 5, max_value: 20}}"),
+    ("relative_jump", "{delta: {min_value: 20%, max_value: 50%}}"),
+    ("before_delta", "{filter_out: 85}, {delta: 5}"),
+    ("after_delta", "{delta: 5}, {filter_out: 85}"),
+    ("repeated", "{filter_out: 85}, {heartbeat: 1s}"),
+    ("either", "{or: [{filter_out: 85}, {clamp: {max_value: 60, ignore_out_of_range: true}}]}"),
+];
+/// The same for sensors that only hold back or change readings.
+const ACCEPTING: [(&str, &str); 4] = [
+    ("throttled", "{offset: 100}, {throttle: 1h}, {multiply: 2}"),
+    ("averaged", "{median: {window_size: 500, send_every: 500}}"),
+    ("sparse", "{or: [{throttle: 1h}, {delta: 5}]}"),
+    ("debounced", "{debounce: 100ms}"),
+];
+
+#[test]
+fn a_sensor_is_critical_only_while_a_filter_rejects_its_readings() -> Result<()> {
+    const MAX_AGE: Duration = Duration::from_secs(5);
+    let device = Device::new(None)?;
+    let cluster = SecureCluster::start(1)?;
+    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let all = [&REJECTING[..], &ACCEPTING].concat();
+    let (mut sensors, mut checks) = (String::new(), String::new());
+    for (name, filters) in &all {
+        sensors += &format!("  - platform: template\n    id: {name}\n    lambda: '{READING}'\n");
+        sensors += &format!("    update_interval: 1s\n    filters: [{filters}]\n");
+        checks += &format!("    - {{name: {name}, sensor: {name}, max_age: {}s, interval: 1s}}\n", MAX_AGE.as_secs());
+    }
+    cluster.provision(NAME, &["-watch-key=fault"])?;
+    device.compile_text(&kitchen, &(FILTERED.replace("ARCHIVE", ARCHIVE).replace("SENSORS", &sensors) + &checks))?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+    let show = |sensors: &[(&str, &str)], status: &str| {
+        sensors.iter().try_for_each(|(name, _)| cluster.shows_check(NAME, name, status))
+    };
+
+    let _program = device.start()?;
+    wait::until("the first readings", TIMEOUT, || show(&all, "passing"))?;
+    wait::holds("the health of working sensors", 2 * MAX_AGE, || show(&all, "passing"))?;
+
+    cluster.request("PUT", "/v1/kv/fault", "yes")?;
+    wait::until("the rejected readings", TIMEOUT, || show(&REJECTING, "critical"))?;
+    show(&ACCEPTING, "passing")?;
+    let outputs = cluster.get(&format!("/v1/health/node/{NAME}"))?.to_string();
+    assert_eq!(outputs.matches("a filter has rejected all readings").count(), REJECTING.len(), "{outputs}");
+    assert!(outputs.contains("\"242.0\""), "each filter of `throttled` applies once: {outputs}");
+
+    cluster.request("DELETE", "/v1/kv/fault", "")?;
+    wait::until("the recovery", TIMEOUT, || show(&all, "passing"))
+}
+
 #[test]
 fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     let device = Device::new(Some("rv32imc"))?;

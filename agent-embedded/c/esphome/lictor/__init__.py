@@ -6,9 +6,9 @@ from pathlib import Path
 import esphome.codegen as cg
 from esphome import automation
 from esphome.components import logger, ota
-from esphome.core import CORE, HexInt
+from esphome.core import CORE, CoroPriority, HexInt, coroutine_with_priority
 
-from . import schema
+from . import filters, schema
 from .schema import Config
 
 DEPENDENCIES = ["logger", "network"]
@@ -16,8 +16,9 @@ CONFIG_SCHEMA = schema.COMPONENT
 
 # The unpacked archive, which has the libraries.
 ARCHIVE = Path(__file__).resolve().parents[2]
-# The key in `CORE.data` for the result of `schema.find_drivers`.
+# The keys in `CORE.data` for the results of `schema.find_drivers` and `schema.find_filters`.
 DRIVERS = "lictor_drivers"
+FILTERS = "lictor_filters"
 SECTOR = 0x1000
 
 
@@ -25,6 +26,7 @@ def _final_validate(config: Config) -> None:
     schema.check_other_components(config)
     schema.complete_max_ages(config)
     CORE.data[DRIVERS] = schema.find_drivers(config)
+    CORE.data[FILTERS] = schema.find_filters(config)
     library = "esp-idf/lictor/lib" if CORE.is_esp32 else f"lib/linux-{platform.machine()}"
     schema.check_library(ARCHIVE / library / "liblictor.a")
 
@@ -66,6 +68,11 @@ async def _add_check(agent: cg.MockObj, service: str | None, check: Config) -> N
         cg.add(agent.add_binary_sensor(*common, await cg.get_variable(check["binary_sensor"]), check["critical_when"]))
 
 
+async def _monitor_filters() -> None:
+    for sensor_id, own in CORE.data[FILTERS].items():
+        await filters.monitor(sensor_id, own)
+
+
 async def to_code(config: Config) -> None:
     """Generates the C++ code."""
     if CORE.is_esp32:
@@ -89,6 +96,7 @@ async def to_code(config: Config) -> None:
         cg.add(agent.add_service(service["name"], service["port"], ",".join(service["tags"])))
         for check in service["checks"]:
             await _add_check(agent, service["name"], check)
+    CORE.add_job(coroutine_with_priority(CoroPriority.FINAL)(_monitor_filters))
     for watch in config["watches"]:
         await automation.build_automation(agent.add_watch(watch["key"]), [(cg.std_string, "x")], watch["on_value"])
     if "on_identify" in config:

@@ -7,6 +7,7 @@
 #include <cstring>
 
 #include "esphome/core/hal.h"
+#include "filter_monitor.h"
 
 namespace esphome::lictor {
 
@@ -15,10 +16,11 @@ static constexpr uint64_t FIRST_RESULT_MS = 30 * 1000;
 
 #ifdef USE_SENSOR
 void Check::follow(sensor::Sensor *sensor, float min, float max, uint32_t max_age) {
+  this->sensor_ = sensor;
   this->min_ = min;
   this->max_ = max;
   this->max_age_ = max_age;
-  // Filters may hold back readings that are good, and hide those that are not.
+  // Filters may hold back good readings, or repeat old ones. `FilterMonitor` notices those that they reject.
   sensor->add_on_raw_state_callback([this](float reading) {
     if (!std::isnan(reading))
       this->read_at_ = millis_64();
@@ -46,7 +48,13 @@ void Check::follow(binary_sensor::BinarySensor *sensor, bool critical_when) {
 bool Check::copy_state() {
   const float value = this->read_();
   this->has_failed_ = this->driver_ != nullptr && this->driver_->is_failed();
-  this->is_silent_ = this->max_age_ != 0 && millis_64() - this->read_at_ > this->max_age_ * uint64_t{1000};
+  if (this->max_age_ != 0) {
+    const uint64_t max_age_ms = this->max_age_ * uint64_t{1000};
+    this->is_silent_ = millis_64() - this->read_at_ > max_age_ms;
+#ifdef USE_SENSOR_FILTER
+    this->is_rejected_ = FilterMonitor::has_rejected_for(this->sensor_, max_age_ms);
+#endif
+  }
   this->value_ = value;
   this->is_copied_ = true;
   if (this->has_had_value_ || std::isnan(value))
@@ -76,6 +84,10 @@ int Check::run_(char *text, size_t size, void *arg) {
   }
   if (check.is_silent_) {
     snprintf(text, size, "no reading for more than %u s", static_cast<unsigned>(check.max_age_));
+    return LICTOR_CRITICAL;
+  }
+  if (check.is_rejected_) {
+    snprintf(text, size, "a filter has rejected all readings for more than %u s", static_cast<unsigned>(check.max_age_));
     return LICTOR_CRITICAL;
   }
   check.describe_(value, text, size);

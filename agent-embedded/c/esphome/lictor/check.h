@@ -56,6 +56,10 @@ class Check {
   std::function<float()> read_;
   /// Writes a value as the check's output.
   std::function<void(float value, char *text, size_t size)> describe_;
+#ifdef USE_SENSOR
+  /// Null for a binary sensor.
+  const sensor::Sensor *sensor_{nullptr};
+#endif
   float min_{0};
   float max_{0};
   uint32_t max_age_{0};
@@ -64,6 +68,7 @@ class Check {
   std::atomic<float> value_{NAN};
   std::atomic<bool> has_failed_{false};
   std::atomic<bool> is_silent_{false};
+  std::atomic<bool> is_rejected_{false};
   std::atomic<bool> is_copied_{false};
   std::atomic<bool> has_had_value_{false};
 };

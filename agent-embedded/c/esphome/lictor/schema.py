@@ -158,6 +158,15 @@ def find_drivers(config: Config) -> dict[str, ID]:
     return drivers
 
 
+def find_filters(config: Config) -> dict[ID, list[Config]]:
+    """Returns the filters of each checked sensor that has any."""
+    filters: dict[ID, list[Config]] = {}
+    for _, check in _all_checks(config):
+        if "sensor" in check and (own := _entries_around(check["sensor"])[0].get("filters")):
+            filters[check["sensor"]] = own
+    return filters
+
+
 def has_own_partition(everything: Config) -> bool:
     """Whether the option `partitions` of `esp32` has that for the settings."""
     table = everything["esp32"].get("partitions", [])
