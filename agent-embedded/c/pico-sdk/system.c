@@ -18,6 +18,7 @@ enum { RUNNING = 0x72756e73, REQUESTED = 0x72657175 };
 /* It is at the far end of the stack. */
 #define GUARD 0x6c6963746f722121u
 
+static uint8_t reset_reason;
 static uint64_t stack[LICTOR_PICO_STACK / sizeof(uint64_t)] __attribute__((section(".uninitialized_data.lictor_stack")));
 
 int lictor_port_random(uint8_t *bytes, size_t size) {
@@ -41,9 +42,8 @@ void lictor_pico_restart(void *arg) {
     reboot();
 }
 
-uint8_t lictor_pico_reset_reason(void) {
+static uint8_t read_reset_reason(void) {
     const uint32_t mark = MARK;
-    MARK = RUNNING;
     if (watchdog_enable_caused_reboot()) return LICTOR_RESET_WATCHDOG;
     if (mark == REQUESTED) return LICTOR_RESET_REQUESTED;
     if (mark == RUNNING) return LICTOR_RESET_SOFTWARE;
@@ -52,6 +52,15 @@ uint8_t lictor_pico_reset_reason(void) {
     const bool has_power_on = vreg_and_chip_reset_hw->chip_reset & VREG_AND_CHIP_RESET_CHIP_RESET_HAD_POR_BITS;
     return has_power_on ? LICTOR_RESET_POWER_ON : LICTOR_RESET_PIN;
 }
+
+/* watchdog_enable overwrites the register that watchdog_enable_caused_reboot reads. So this function runs before main, and
+ * before the firmware's constructors: 101 is the first priority that the compiler does not reserve. */
+__attribute__((constructor(101))) static void save_reset_reason(void) {
+    reset_reason = read_reset_reason();
+    MARK = RUNNING;
+}
+
+uint8_t lictor_pico_reset_reason(void) { return reset_reason; }
 
 const uint8_t *lictor_pico_mac(void) {
     static uint8_t mac[6];

@@ -199,6 +199,51 @@ fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()>
     attic.is_in_dns()
 }
 
+/// Makes `device identify` restart the board if its duration is 1 s, and hang otherwise.
+const FAULTS: &str = r#"
+#include "hardware/sync.h"
+#include "hardware/watchdog.h"
+
+static int64_t reboot(alarm_id_t alarm, void *arg) {
+    watchdog_reboot(0, 0, 0);
+    return 0;
+}
+
+static int64_t hang(alarm_id_t alarm, void *arg) {
+    for (;;) __wfi();
+    return 0;
+}
+
+/* The delay lets the board answer first. */
+static void fail(unsigned seconds, void *arg) { add_alarm_in_ms(2000, seconds == 1 ? reboot : hang, NULL, true); }
+
+static void started_with_faults(void) {
+    started();
+    lictor_on_identify(fail, NULL);
+}
+"#;
+
+#[test]
+fn a_board_with_a_watchdog_knows_why_it_has_restarted() -> Result<()> {
+    let project = write_project()?;
+    let files = project.files("c");
+    let (callbacks, _) = files[0].split_once("int main").ok_or("the page has no main")?;
+    let main = files[1].replace("started", "started_with_faults");
+    fs::write(project.path("main.c"), [callbacks, FAULTS, &main].concat())?;
+    let desk = Desk::new(project)?;
+    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
+    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
+    let kitchen = desk.thermo("kitchen", NUMBER);
+    kitchen.has_started("1 power-on")?;
+
+    desk.cluster.manage(&["device", "restart", kitchen.name])?;
+    kitchen.has_started("2 requested")?;
+    kitchen.obeys(&["identify", "-duration=1s"])?;
+    kitchen.has_started("3 software")?;
+    kitchen.obeys(&["identify", "-duration=2s"])?;
+    kitchen.has_started("4 watchdog")
+}
+
 /// Debian's SDK lacks the driver of the Wi-Fi chip.
 #[test]
 fn what_cannot_work_stops_the_build_with_its_reason() -> Result<()> {

@@ -81,6 +81,7 @@ pub const PARTS: &[Part] = &[
             ("lictor device setup", Skips(PICO_SDK)),
             ("dig", Skips(PICO_SDK)),
             ("lictor device setup", Skips(PICO_SDK)),
+            ("#include", Skips(PICO_SDK)),
         ],
     },
     Part {
