@@ -157,6 +157,26 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
     device.does_everything(&hall, &mut program, 5)
 }
 
+#[test]
+fn the_pages_checks_do_not_pass_before_the_first_reading() -> Result<()> {
+    let device = Device::new(None)?;
+    let cluster = SecureCluster::start(1)?;
+    let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    cluster.provision(NAME, &["-watch-key=thermo/limit"])?;
+    let silent = device.project.files("yaml")[1].replace("return 21;", "return {};");
+    device.compile_text(&kitchen, &format!("esphome:\n  name: thermo\nhost:\nlogger:\n{silent}"))?;
+    fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
+
+    let program = device.start()?;
+    let says =
+        |words: &str| wait::until(words, TIMEOUT, || wait::check(program.log().contains(words), || program.log()));
+    says("the limit is 60")?;
+    let is_critical = || cluster.shows_check(NAME, "heat", "critical");
+    wait::until("the check", TIMEOUT, is_critical)?;
+    // The check runs twice in this time.
+    wait::holds("the missing result", Duration::from_secs(10), is_critical)
+}
+
 /// The key `fault` breaks this device. The check `early` could only pass while that key has not arrived.
 const FAULTY: &str = r#"
 esphome: {name: thermo}
