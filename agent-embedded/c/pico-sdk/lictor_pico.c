@@ -9,6 +9,8 @@
 #include "pico/time.h"
 
 enum { POLL_MS = 250 };
+/* The pause after a failed start. It is long because each attempt logs an error. */
+enum { RETRY_MS = 5000 };
 /* How long one poll goes on with frames that wait, so that it also returns during a flood. */
 enum { BACKLOG_MS = 50 };
 
@@ -65,11 +67,20 @@ static int prepare(void) {
     return memory ? LICTOR_OK : lictor_pico_fail(LICTOR_FULL, "the heap has no room for the agent");
 }
 
+/* Returns LICTOR_AGAIN while the link, an address or a socket is missing. */
+static int start_agent(void) {
+    static absolute_time_t next_attempt;
+    if (!netif_default || !netif_is_link_up(netif_default) || !time_reached(next_attempt)) return LICTOR_AGAIN;
+    const int result = lictor_start(&config, memory, memory_size);
+    if (result != LICTOR_SYSTEM) return result;
+    next_attempt = make_timeout_time_ms(RETRY_MS);
+    return LICTOR_AGAIN;
+}
+
 static int run_agent(void) {
     if (phase == WAITING) {
         due_ms = POLL_MS;
-        if (!netif_default || !netif_is_link_up(netif_default)) return LICTOR_OK;
-        const int result = lictor_start(&config, memory, memory_size);
+        const int result = start_agent();
         if (result != LICTOR_OK) return result == LICTOR_AGAIN ? LICTOR_OK : result;
         phase = RUNNING;
         lictor_on_restart(lictor_pico_restart, NULL);

@@ -196,9 +196,14 @@ esp_err_t esp_wifi_init(const wifi_init_config_t *config) { return ESP_OK; }
 esp_err_t esp_wifi_set_storage(int storage) { return ESP_OK; }
 esp_err_t esp_wifi_set_mode(int mode) { return ESP_OK; }
 esp_err_t esp_wifi_set_ps(int mode) { return ESP_OK; }
-esp_err_t esp_wifi_set_country_code(const char *country, bool follows) { return printf("country %s\n", country), ESP_OK; }
 esp_err_t esp_wifi_set_config(int interface, wifi_config_t *config) { return station.wifi = *config, ESP_OK; }
 esp_err_t esp_wifi_start(void) { return station.handler(NULL, WIFI_EVENT, WIFI_EVENT_STA_START, NULL), ESP_OK; }
+
+esp_err_t esp_wifi_set_country_code(const char *country, bool follows) {
+    if (!strcmp(country, "UK")) return ESP_ERR_INVALID_ARG;
+    printf("country %s\n", country);
+    return ESP_OK;
+}
 
 esp_err_t esp_event_handler_register(esp_event_base_t base, int32_t event, esp_event_handler_t handler, void *arg) {
     station.handler = handler;

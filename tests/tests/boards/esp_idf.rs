@@ -1,7 +1,15 @@
 //! The project of `docs/esp-idf.md` with our component, on Linux. `tests/c/esp_idf` stands in for ESP-IDF.
 
-use std::{fmt::Write as _, fs, net::IpAddr, path::Path, process::Command, sync::LazyLock};
+use std::{
+    fmt::Write as _,
+    fs,
+    net::{IpAddr, TcpListener},
+    path::Path,
+    process::Command,
+    sync::LazyLock,
+};
 
+use agent_embedded::provision::Ports;
 use agent_tests::{
     Result,
     c_device::{NAME, TIMEOUT, run, source},
@@ -10,7 +18,7 @@ use agent_tests::{
     secure_cluster::SecureCluster,
     wait,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The headers of ESP-IDF that the component and the page include.
@@ -67,6 +75,19 @@ fn flashed(partitions: &[Partition]) -> Result<TempDir> {
     Ok(board)
 }
 
+/// Returns the directory of a board that has the project and these settings.
+fn provisioned(cluster: &SecureCluster, settings: &Value) -> Result<TempDir> {
+    fs::write(cluster.path("kitchen.json"), settings.to_string())?;
+    fs::write(cluster.path("password"), WIFI_PASSWORD)?;
+    let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
+    cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
+    let folder = flashed(&[SETTINGS])?;
+    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"])?;
+    sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
+    run(&mut flash)?;
+    Ok(folder)
+}
+
 fn start(board: &Path, lease: IpAddr, environment: &[(&str, &str)]) -> Result<Process> {
     let mut program = Command::new(PROJECT.path("program"));
     program.current_dir(board).env("LEASE", lease.to_string()).env("VERSION", "1").envs(environment.iter().copied());
@@ -121,14 +142,7 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
     let network = json!({ "address": format!("{}/9", thermo.address), "gateway": "127.0.0.3", "dns": "127.0.0.4" });
     let settings = json!({ "name": NAME, "wifi": "home", "country": "DE", "network": network });
-    fs::write(cluster.path("kitchen.json"), settings.to_string())?;
-    fs::write(cluster.path("password"), WIFI_PASSWORD)?;
-    let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
-    cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
-    let folder = flashed(&[SETTINGS])?;
-    let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"])?;
-    sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
-    run(&mut flash)?;
+    let folder = provisioned(&cluster, &settings)?;
 
     let unused = cluster.network.address(3);
     let board = start(folder.path(), unused, &[])?;
@@ -146,6 +160,20 @@ fn a_board_uses_its_static_address_and_reports_why_it_has_started() -> Result<()
         thermo.has_started(reported)?;
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "the quick run has no time for a second cluster"]
+fn a_board_joins_after_a_refused_country_and_a_port_in_use() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
+    let folder = provisioned(&cluster, &json!({ "name": NAME, "wifi": "home", "country": "UK" }))?;
+    let occupant = TcpListener::bind((thermo.address, Ports::default().gossip))?;
+    let board = start(folder.path(), thermo.address, &[])?;
+    says(&board, "cannot listen on port")?;
+    drop(occupant);
+    thermo.has_started("1 power-on")?;
+    thermo.has_logged(&["WARN lictor-wifi: ESP-IDF refuses the country UK"])
 }
 
 #[test]

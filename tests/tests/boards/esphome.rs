@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_embedded::provision::{MAX_IMAGE, Settings};
+use agent_embedded::provision::{MAX_IMAGE, Ports, Settings};
 use agent_tests::{
     Result,
     c_device::{NAME, TIMEOUT, run},
@@ -158,7 +158,7 @@ fn the_device_joins_gossiping_and_remote_and_an_update_is_no_outage() -> Result<
 }
 
 #[test]
-fn the_pages_checks_do_not_pass_before_the_first_reading() -> Result<()> {
+fn the_device_waits_for_its_port_and_does_not_pass_before_the_first_reading() -> Result<()> {
     let device = Device::new(None)?;
     let cluster = SecureCluster::start(1)?;
     let kitchen = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
@@ -167,9 +167,12 @@ fn the_pages_checks_do_not_pass_before_the_first_reading() -> Result<()> {
     device.compile_text(&kitchen, &format!("esphome:\n  name: thermo\nhost:\nlogger:\n{silent}"))?;
     fs::copy(device.project.path(PROGRAM), device.project.path("installed"))?;
 
+    let occupant = TcpListener::bind((kitchen.address, Ports::default().gossip))?;
     let program = device.start()?;
     let says =
         |words: &str| wait::until(words, TIMEOUT, || wait::check(program.log().contains(words), || program.log()));
+    says("cannot listen on port")?;
+    drop(occupant);
     says("the limit is 60")?;
     let is_critical = || cluster.shows_check(NAME, "heat", "critical");
     wait::until("the check", TIMEOUT, is_critical)?;

@@ -244,6 +244,33 @@ fn a_board_with_a_watchdog_knows_why_it_has_restarted() -> Result<()> {
     kitchen.has_started("4 watchdog")
 }
 
+/// Occupies the gossip port until the board has had an address for one poll.
+const PORT_IN_USE: &str = r#"
+#include "lwip/netif.h"
+#include "lwip/udp.h"
+
+int main(void) {
+    stdio_init_all();
+    lictor_pico_start(NULL, started);
+    struct udp_pcb *occupant = udp_new();
+    udp_bind(occupant, IP_ADDR_ANY, 8301);
+    while (ip4_addr_isany_val(*netif_ip4_addr(netif_default))) lictor_pico_poll(250);
+    udp_remove(occupant);
+    for (;;) lictor_pico_poll(250);
+}
+"#;
+
+#[test]
+fn a_board_joins_after_its_port_was_in_use() -> Result<()> {
+    let project = write_project()?;
+    let (callbacks, _) = project.files("c")[0].split_once("int main").ok_or("the page has no main")?;
+    fs::write(project.path("main.c"), [callbacks, PORT_IN_USE].concat())?;
+    let desk = Desk::new(project)?;
+    let start = |uf2: &[u8]| Pico::start_with_sdk(&desk.project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
+    let _board = desk.add("-firmware=", &[], "kitchen", start)?;
+    desk.thermo("kitchen", NUMBER).has_logged(&["cannot listen on port 8301"])
+}
+
 /// Debian's SDK lacks the driver of the Wi-Fi chip.
 #[test]
 fn what_cannot_work_stops_the_build_with_its_reason() -> Result<()> {

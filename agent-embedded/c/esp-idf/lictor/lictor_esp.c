@@ -11,17 +11,27 @@
 #include "parts.h"
 
 enum { POLL_MS = 250 };
+/* The pause after a failed start. It is long because each attempt logs an error. */
+enum { RETRY_MS = 5000 };
 
 static lictor_config config;
 static void (*on_started)(void);
 static void *memory;
 static size_t memory_size;
 
+/* Waits for an address and for sockets. Only errors that waiting cannot fix are returned. */
+static int start_agent(void) {
+    for (;;) {
+        const int result = lictor_start(&config, memory, memory_size);
+        if (result != LICTOR_AGAIN && result != LICTOR_SYSTEM) return result;
+        const int pause_ms = result == LICTOR_AGAIN ? POLL_MS : RETRY_MS;
+        vTaskDelay(pdMS_TO_TICKS(pause_ms));
+    }
+}
+
 static void run(void *arg) {
     (void)arg;
-    int result;
-    while ((result = lictor_start(&config, memory, memory_size)) == LICTOR_AGAIN) vTaskDelay(pdMS_TO_TICKS(POLL_MS));
-    if (result == LICTOR_OK) {
+    if (start_agent() == LICTOR_OK) {
         if (esp_reset_reason() == ESP_RST_PANIC) lictor_panicked("esp-idf");
         lictor_on_restart(lictor_esp_restart, NULL);
         lictor_esp_use_led();

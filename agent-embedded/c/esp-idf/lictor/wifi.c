@@ -69,7 +69,8 @@ esp_err_t lictor_esp_join(const lictor_network *network) {
     TRY(esp_event_handler_register(WIFI_EVENT, ESP_EVENT_ANY_ID, on_event, NULL));
     TRY(esp_wifi_set_storage(WIFI_STORAGE_RAM));
     TRY(esp_wifi_set_mode(WIFI_MODE_STA));
-    if (network->country[0]) TRY(esp_wifi_set_country_code(network->country, false));
+    if (network->country[0] && esp_wifi_set_country_code(network->country, false) != ESP_OK)
+        ESP_LOGW(TAG "-wifi", "ESP-IDF refuses the country %s: joining with its default channels", network->country);
     TRY(esp_wifi_set_config(WIFI_IF_STA, &station));
     /* A radio that sleeps answers the probes of other members late. */
     TRY(esp_wifi_set_ps(WIFI_PS_NONE));

@@ -19,6 +19,8 @@
 namespace esphome::lictor {
 
 static constexpr int POLL_MS = 250;
+/// The pause after a failed start. It is long because each attempt logs an error.
+static constexpr int RETRY_MS = 5000;
 static constexpr int RESTART_SECONDS = 5;
 
 static std::atomic<int> seconds_left;
@@ -49,18 +51,25 @@ static int save(const void *bytes, size_t size, void *) {
   return sync_and_close(open(path.parent_path().c_str(), O_RDONLY | O_CLOEXEC)) ? LICTOR_OK : LICTOR_SYSTEM;
 }
 
+/// Waits for an address and for sockets. Only errors that waiting cannot fix are returned.
+static int start_agent(const lictor_config &config, std::vector<char> &memory) {
+  while (true) {
+    const int result = lictor_start(&config, memory.data(), memory.size());
+    if (result != LICTOR_AGAIN && result != LICTOR_SYSTEM)
+      return result;
+    if (result == LICTOR_SYSTEM && config.address == nullptr)
+      lictor_port_log(ESPHOME_LOG_LEVEL_WARN, "if another agent runs on this machine, give each its own address: set 'address:'");
+    delay(result == LICTOR_AGAIN ? POLL_MS : RETRY_MS);
+  }
+}
+
 static void run(lictor_config config, void (*started)()) {
   char saved[LICTOR_SAVED_SIZE];
   config.saved = saved;
   config.saved_size = std::ifstream(state_path(), std::ios::binary).read(saved, sizeof saved).gcount();
   config.save = save;
   std::vector<char> memory(LICTOR_MEMORY(LICTOR_MEMBERS) + (config.services + config.checks) * LICTOR_ENTRY_MEMORY);
-  int result;
-  while ((result = lictor_start(&config, memory.data(), memory.size())) == LICTOR_AGAIN)
-    delay(POLL_MS);
-  if (result == LICTOR_SYSTEM && config.address == nullptr)
-    lictor_port_log(ESPHOME_LOG_LEVEL_WARN, "if another agent runs on this machine, give each its own address: set 'address:'");
-  if (result != LICTOR_OK)
+  if (start_agent(config, memory) != LICTOR_OK)
     return;
   started();
   while (lictor_poll(POLL_MS) >= 0) {
