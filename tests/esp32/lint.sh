@@ -35,6 +35,7 @@ PYTHONPATH=$folder/packages python3 -m mypy --strict --cache-dir "$folder/cache"
 cd ../../agent-embedded/c/esphome
 "$folder/packages/bin/ruff" check --no-cache . || status=1
 "$folder/packages/bin/ruff" format --no-cache --diff . || status=1
-# ESPHome publishes no types.
-PYTHONPATH=$folder/packages python3 -m mypy --strict --cache-dir "$folder/cache" --ignore-missing-imports lictor || status=1
+# ESPHome publishes no types. Without explicit bases, mypy would take this folder for its package.
+PYTHONPATH=$folder/packages python3 -m mypy --strict --cache-dir "$folder/cache" --ignore-missing-imports \
+  --explicit-package-bases lictor || status=1
 exit $status

@@ -362,6 +362,7 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     assert!(generated("partitions.csv")?.contains("lictor, data, undefined, , 0x1000"));
     assert!(generated("src/idf_component.yml")?.contains(&format!("{ARCHIVE}/esp-idf/lictor")));
     assert!(!generated("src/main.cpp")?.contains("set_settings"));
+    assert!(!generated("src/main.cpp")?.contains("WIFI_POWER_SAVE_LIGHT"));
 
     let shown = device.command(&["config"]).output()?;
     assert!(shown.status.success());
@@ -373,7 +374,10 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
     fs::write(project.path("plain.csv"), "nvs, data, nvs, , 0x6000\n")?;
     let watches = ["a", "b", "c"].map(|key| format!("    - {{key: {key}, on_value: []}}\n")).concat();
     for (right, wrong, error) in [
-        ("esp32c3", "esp32s3", "no library for Xtensa"),
+        ("esp32c3", "esp32s3", "not on the ESP32S3"),
+        ("esp32c3", "esp32c5", "not on the ESP32C5"),
+        ("type: esp-idf\n", "type: esp-idf\n    version: 5.4.2\n", "needs ESP-IDF 5.5.0 or later"),
+        ("/esphome\n", "\n", "The source of Lictor in external_components must be"),
         ("port: 80", "prot: 80", "Did you mean [port]"),
         ("- name: thermo", "- name: my_thermo", "a label in DNS"),
         ("- name: thermo", "- name: consul", "is reserved"),
@@ -402,5 +406,28 @@ fn an_esp32_gets_a_partition_and_each_mistake_its_error() -> Result<()> {
         assert!(said.contains("Failed config"), "{said}");
         assert!(said.contains(error), "{said}");
     }
+    Ok(())
+}
+
+#[test]
+fn an_unsuitable_network_gets_a_warning_or_an_error() -> Result<()> {
+    const ETHERNET: &str = "ethernet: {type: W5500, clk_pin: 0, mosi_pin: 1, miso_pin: 2, cs_pin: 3, interrupt_pin: 6}";
+    const THREAD: &str = "network: {enable_ipv6: true}\nopenthread: {tlv: '0e080000000000010000'}";
+    let device = Device::new(Some("rv32imc"))?;
+    let validate = |network: &str| -> Result<Command> {
+        let start = "esphome: {name: thermo}\nesp32: {variant: esp32c6, framework: {type: esp-idf}}\nlogger:";
+        fs::write(device.project.path(YAML), [start, network, device.project.files("yaml")[1]].join("\n"))?;
+        Ok(device.command(&["config"]))
+    };
+    let warnings = |network: &str| -> Result<String> {
+        let output = validate(network)?.output()?;
+        wait::check(output.status.success(), || format!("{output:?}"))?;
+        Ok(String::from_utf8(output.stderr)?)
+    };
+    assert!(!warnings("wifi: {ssid: home, power_save_mode: none}")?.contains("Lictor"));
+    assert!(warnings("wifi: {ssid: home}")?.contains("add 'power_save_mode: none'"));
+    assert!(warnings(ETHERNET)?.contains("only pseudo-random numbers"));
+    let error = run(&mut validate(THREAD)?).unwrap_err().to_string();
+    assert!(error.contains("Lictor needs IPv4"), "{error}");
     Ok(())
 }

@@ -1,7 +1,6 @@
 # Lictor as a component of ESP-IDF. Copy this folder of the archive into the project's folder `components`.
 if(NOT CMAKE_BUILD_EARLY_EXPANSION AND NOT IDF_TARGET MATCHES "^esp32c[36]$")
-    message(FATAL_ERROR "Lictor works on the ESP32-C3 and C6, and not on the ${IDF_TARGET}. It has no library for Xtensa. "
-                        "Run `idf.py set-target esp32c3`.")
+    message(FATAL_ERROR "Lictor works on the ESP32-C3 and C6, and not on the ${IDF_TARGET}. Run `idf.py set-target esp32c3`.")
 endif()
 
 set(sources identify.c lictor_esp.c logging.c port/sockets.c storage.c system.c)

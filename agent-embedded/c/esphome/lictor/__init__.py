@@ -24,6 +24,8 @@ SECTOR = 0x1000
 
 def _final_validate(config: Config) -> None:
     schema.check_other_components(config)
+    if CORE.is_esp32:
+        schema.check_network()
     schema.complete_max_ages(config)
     CORE.data[DRIVERS] = schema.find_drivers(config)
     CORE.data[FILTERS] = schema.find_filters(config)

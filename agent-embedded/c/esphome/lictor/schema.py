@@ -1,5 +1,6 @@
 """The options of the component, and what makes them invalid."""
 
+import logging
 import re
 import struct
 import zlib
@@ -32,12 +33,17 @@ SUMMED_FROM = 8
 # More entries would take too much of an ESP32's RAM.
 ENTRIES = 32
 CHIPS = ("ESP32C3", "ESP32C6")
+# As in idf_component.yml of the component for ESP-IDF.
+MIN_IDF = cv.Version(5, 5, 0)
+IPV4_NETWORKS = ("wifi", "ethernet", "modem")
 SOCKETS = {socket.SocketType.TCP: 6, socket.SocketType.UDP: 2, socket.SocketType.TCP_LISTEN: 1}
 # By default, a sensor has failed after so many intervals without a reading, and the seconds that one may take.
 SILENT_INTERVALS = 3
 READING_SECONDS = 10
 NEVER = "never"
 PARTITION = "lictor"
+
+_LOGGER = logging.getLogger(__name__)
 
 Lictor = cg.esphome_ns.namespace("lictor").class_("Lictor", cg.Component)
 
@@ -187,6 +193,24 @@ def check_other_components(config: Config) -> None:
         raise cv.Invalid(f"The file of the partitions needs the line '{PARTITION}, data, undefined, , 0x1000'")
 
 
+def check_network() -> None:
+    """Refuses an ESP32's network if the agent cannot use it, and warns about its drawbacks."""
+    everything = fv.full_config.get()
+    if "openthread" in everything and not any(network in everything for network in IPV4_NETWORKS):
+        raise cv.Invalid("Lictor needs IPv4, and OpenThread has only IPv6. Use wifi or ethernet")
+    if "wifi" not in everything:
+        _LOGGER.warning(
+            "Without a running radio, an ESP32 has only pseudo-random numbers for Lictor's encryption. "
+            "See 'Random numbers' in reference/sdks.md"
+        )
+    elif everything["wifi"]["power_save_mode"] != "NONE":
+        # Power saving is not forced off, because only the settings on the board say whether it gossips.
+        _LOGGER.warning(
+            "A radio that sleeps answers Lictor's probes late, so the device may count as failed. "
+            "Unless it is a remote board, add 'power_save_mode: none' to wifi"
+        )
+
+
 def _update_interval(sensor_id: ID) -> TimePeriod | None:
     """Returns how often the sensor is read, if its configuration says so."""
     for entry in _entries_around(sensor_id):
@@ -229,10 +253,10 @@ def _device(config: Config) -> Config:
     if CORE.is_esp32:
         from esphome.components import esp32
 
-        if esp32.get_esp32_variant() not in CHIPS:
-            raise cv.Invalid(
-                "Lictor works on the ESP32-C3 and C6. It has no library for Xtensa, as in the ESP32 and S3"
-            )
+        if (chip := esp32.get_esp32_variant()) not in CHIPS:
+            raise cv.Invalid(f"Lictor works on the ESP32-C3 and C6, and not on the {chip}")
+        if (version := esp32.idf_version()) < MIN_IDF:
+            raise cv.Invalid(f"Lictor needs ESP-IDF {MIN_IDF} or later, and this framework has {version}")
     elif "settings" not in config:
         raise cv.Invalid("The host has no partition for the settings: add 'settings' with the file of the image")
     for kind, count in SOCKETS.items():
