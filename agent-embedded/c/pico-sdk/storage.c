@@ -11,6 +11,13 @@ enum { SETTINGS_SIZE = 1024, LOCKOUT_MS = 100 };
 static_assert(LICTOR_PICO_SETTINGS % FLASH_SECTOR_SIZE == 0, "LICTOR_PICO_SETTINGS must be the start of a sector");
 static_assert(LICTOR_PICO_SETTINGS < PICO_FLASH_SIZE_BYTES, "LICTOR_PICO_SETTINGS is outside of the flash");
 
+#if LIB_PICO_BTSTACK_FLASH_BANK
+#include "pico/btstack_flash_bank.h"
+static_assert((PICO_FLASH_BANK_STORAGE_OFFSET) >= LICTOR_PICO_SETTINGS + FLASH_SECTOR_SIZE ||
+                  (PICO_FLASH_BANK_STORAGE_OFFSET) + (PICO_FLASH_BANK_TOTAL_SIZE) <= STATE(0),
+              "BTstack would erase the settings or the saved state: move PICO_FLASH_BANK_STORAGE_OFFSET or LICTOR_PICO_SETTINGS");
+#endif
+
 /* One of the two copies of the state. Its mark is on a page of its own, which is written last. */
 struct copy {
     uint8_t bytes[LICTOR_SAVED_SIZE];

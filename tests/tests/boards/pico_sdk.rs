@@ -282,3 +282,25 @@ fn what_cannot_work_stops_the_build_with_its_reason() -> Result<()> {
     }
     Ok(())
 }
+
+/// Debian's SDK lacks BTstack, but has the header with the place of its storage.
+#[test]
+fn btstack_cannot_share_a_sector_with_the_library() -> Result<()> {
+    let project = write_project()?;
+    fs::write(project.path("hal_flash_bank.h"), "typedef struct bank hal_flash_bank_t;\n")?;
+    let build_with = |definition: &str| {
+        let lines = [
+            project.files("cmake")[0],
+            "target_include_directories(thermo PRIVATE . ${PICO_SDK_PATH}/src/rp2_common/pico_btstack/include)",
+            &format!("target_compile_definitions(thermo PRIVATE LIB_PICO_BTSTACK_FLASH_BANK=1 {definition})"),
+        ];
+        fs::write(project.path("CMakeLists.txt"), lines.join("\n"))?;
+        build(&project, "pico")
+    };
+    for overlapping in ["", "PICO_FLASH_BANK_STORAGE_OFFSET=0x1fc000"] {
+        let error = build_with(overlapping).unwrap_err().to_string();
+        assert!(error.contains("BTstack would erase the settings"), "{error}");
+    }
+    build_with("PICO_FLASH_BANK_STORAGE_OFFSET=0x1fb000")?;
+    build_with("LICTOR_PICO_SETTINGS=0x1fd000")
+}
