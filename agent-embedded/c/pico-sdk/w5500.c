@@ -124,6 +124,8 @@ static err_t describe(struct netif *it) {
 }
 
 int lictor_pico_network_start(const lictor_network *network) {
+    /* `lictor device setup` finds the kind of network by this symbol. */
+    __asm__(".global _lictor_ethernet\n.set _lictor_ethernet, 1");
     const uint32_t outputs = 1u << SELECT_PIN | 1u << RESET_PIN;
     if (network->wifi[0]) lictor_port_log(2, "the Wi-Fi network in the settings has no effect with a W5500");
     spi_init(spi0, SPI_HZ);

@@ -31,6 +31,8 @@ static void keep_joined(void) {
 }
 
 int lictor_pico_network_start(const lictor_network *network) {
+    /* `lictor device setup` finds the kind of network by this symbol. */
+    __asm__(".global _lictor_wifi\n.set _lictor_wifi, 1");
     if (!network->wifi[0]) return lictor_pico_fail(LICTOR_INVALID, "the settings have no Wi-Fi network");
     wanted = *network;
     const uint32_t country =

@@ -197,3 +197,32 @@ fn firmware_in_c_is_refused_with_the_true_reason() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_picos_settings_must_fit_the_network_of_its_firmware() -> Result<()> {
+    let cluster = SecureCluster::start(1)?;
+    let board = Board::new(Vec::new())?;
+    let drive = board.folder.path();
+    fs::write(drive.join("INFO_UF2.TXT"), "Board-ID: RPI-RP2\n")?;
+    for (symbol, wifi, error, warning) in [
+        ("_lictor_wifi", None, "needs a Wi-Fi network", "no network to join"),
+        ("_lictor_ethernet", Some("home"), "-DPICO_BOARD=pico_w", "this firmware uses Ethernet"),
+    ] {
+        board.compile("thermo.elf", &format!("_settings_start, {symbol}"))?;
+        let mut setup = cluster.command(&["device", "setup", "-chip=rp2040", "-firmware=thermo.elf", "-port=."])?;
+        setup.arg("-cluster").arg(cluster.path("cluster")).args(wifi.map(|name| format!("-wifi={name}")));
+        let said = run(setup.arg("kitchen").current_dir(drive)).unwrap_err().to_string();
+        assert!(said.contains(error), "{said}");
+
+        let mut settings = Settings::default();
+        settings.wifi.name = wifi.unwrap_or_default();
+        let mut page = [0; MAX_IMAGE];
+        let len = settings.encode(&mut page)?;
+        fs::write(drive.join("page"), &page[..len])?;
+        let mut flash =
+            cluster.command(&["device", "flash", "-print", "-chip=rp2040", "-settings=page", "thermo.elf"])?;
+        let output = flash.current_dir(drive).output()?;
+        assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(warning), "{output:?}");
+    }
+    Ok(())
+}

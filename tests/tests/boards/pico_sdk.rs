@@ -152,6 +152,10 @@ fn one_firmware_joins_gossiping_remote_and_with_a_static_address() -> Result<()>
     let desk = Desk::new(write_project()?)?;
     let Desk { project, cluster, gateway, .. } = &desk;
 
+    let mut with_wifi = project.start_setup(cluster, project.command("-firmware=")?, &[], &project.path(""))?;
+    assert!(!with_wifi.wait(TIMEOUT)?.success());
+    assert!(with_wifi.log().contains("this firmware uses Ethernet"), "{}", with_wifi.log());
+
     let start = |uf2: &[u8]| Pico::start_with_sdk(&project.path(FIRMWARE), NUMBER, desk.switch.plug()?.1, uf2);
     let mut board = desk.add("-firmware=", &[], "kitchen", start)?;
     let kitchen = desk.thermo("kitchen", NUMBER);

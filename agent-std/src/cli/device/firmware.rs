@@ -97,6 +97,26 @@ pub fn plain_chip(name: &str) -> String {
     name.to_ascii_lowercase().replace(['-', '_'], "")
 }
 
+/// The only kind of network for which a firmware has a driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Network {
+    Wifi,
+    Ethernet,
+}
+
+/// Returns the network of our firmware for a Pico, or of our drivers for the Pico SDK. `None`: it is unknown. The symbols of
+/// the Wi-Fi chip's driver would prove nothing, because a project may use that chip for its LED, or with its own password.
+pub fn network(program: &[u8]) -> Option<Network> {
+    let product = agent_embedded::update::Product::find(program);
+    if product == Some(super::flash::PICO_W) || has_symbol(program, "_lictor_wifi") {
+        Some(Network::Wifi)
+    } else if product == Some("w5500-evb-pico") || has_symbol(program, "_lictor_ethernet") {
+        Some(Network::Ethernet)
+    } else {
+        None
+    }
+}
+
 /// Whether `program` is an ELF file with this symbol.
 pub fn has_symbol(program: &[u8], name: &str) -> bool {
     object::File::parse(program).is_ok_and(|elf| elf.symbol_by_name(name).is_some())

@@ -14,6 +14,7 @@ use crate::cli::{
     device::{
         ask,
         files::Files,
+        firmware::Network,
         flash::{self, Tool},
         settings::{self, Secrets},
     },
@@ -67,6 +68,10 @@ impl Hardware {
         // Only the owner of a product knows whether it has a radio.
         if !model.needs_wifi() && !flags::is_given(matches, "chip") {
             flags::refuse(matches, &["wifi", "wifi-password-file"], "is only for boards with Wi-Fi")?;
+        }
+        if model.network == Some(Network::Ethernet) {
+            let why = "has no effect, because this firmware uses Ethernet. For a Pico W, the Pico SDK needs -DPICO_BOARD=pico_w";
+            flags::refuse(matches, &["wifi", "wifi-password-file"], why)?;
         }
         let link = link(context, matches, model)?;
         let wants_wifi =

@@ -7,7 +7,8 @@ use clap::ArgMatches;
 use crate::cli::{
     context::Context,
     device::{
-        ask, firmware,
+        ask,
+        firmware::{self, Network},
         flash::{self, PICO_W, Tool, only_settings::Place},
     },
     flags, nested,
@@ -27,6 +28,8 @@ pub(super) struct Model {
     pub chip: String,
     /// The absolute path of the ELF file. `None`: the board has its firmware, and only gets settings.
     pub firmware: Option<PathBuf>,
+    /// The network that the firmware uses, if its file says so.
+    pub network: Option<Network>,
 }
 
 impl Model {
@@ -51,16 +54,16 @@ impl Model {
         if Place::of(matches, tool, &chip)?.is_some() {
             let why = "cannot be used with -partition or -address, which write only the settings";
             flags::refuse(matches, &["firmware"], why)?;
-            return Ok(Model { board: board_name, tool, chip, firmware: None });
+            return Ok(Model { board: board_name, tool, chip, firmware: None, network: None });
         }
         let given =
             flags::value(matches, "firmware").map(PathBuf::from).or_else(firmware::packaged).ok_or_else(|| {
                 format!("There is no firmware on this machine. Pass -firmware=PATH, or {}", firmware::how_to_install())
             })?;
         let path = firmware::find(Some(&given.display().to_string()), board)?;
-        firmware::read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
+        let program = firmware::read(&path).map_err(|why| format!("Error in {}: {why}", path.display()))?;
         let firmware = Some(std::path::absolute(&path).unwrap_or(path));
-        Ok(Model { board: board_name, tool, chip, firmware })
+        Ok(Model { board: board_name, tool, chip, firmware, network: firmware::network(&program) })
     }
 
     pub fn is_emulated(&self) -> bool {
@@ -69,6 +72,9 @@ impl Model {
 
     /// Whether the board is known to have no other network. A project's firmware may bring its own, as that of ESPHome does.
     pub fn needs_wifi(&self) -> bool {
+        if let Some(network) = self.network {
+            return network == Network::Wifi;
+        }
         let is_esp32 = matches!(self.tool, Tool::Espflash(_));
         is_esp32 && (self.firmware.is_some() || self.board.is_some()) || self.board.as_deref() == Some(PICO_W)
     }
