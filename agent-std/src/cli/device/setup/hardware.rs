@@ -25,7 +25,9 @@ use crate::cli::{
 
 /// The label of the drive that an RP2040 shows while it waits for firmware.
 const DRIVE: &str = "RPI-RP2";
-/// The file by which that drive describes itself.
+/// The same for the chip of a Pico 2.
+const RP2350_DRIVE: &str = "RP2350";
+/// The file by which such a drive describes itself.
 const DRIVE_INFO: &str = "INFO_UF2.TXT";
 /// The directories in which desktops mount drives, directly or below the user's name.
 const MOUNTS: [&str; 3] = ["/media", "/run/media", "/Volumes"];
@@ -206,11 +208,12 @@ fn pico(context: &mut Context<'_>, given: Option<&str>) -> Result<Link, String> 
     }
     let advice = format!("Hold the button BOOTSEL while you plug the board in, so that the drive {DRIVE} appears");
     let has_probe = flash::check_installed(context, "probe-rs").is_ok();
-    if find_drive().is_none() && context.terminal.can_ask {
+    let mounts = MOUNTS.map(Path::new);
+    if find_pico(&mounts)?.is_none() && context.terminal.can_ask {
         let other = if has_probe { ". Or connect a debug probe" } else { "" };
         ask::line(context, &format!("{advice}{other}. Then press Enter"))?;
     }
-    find_drive().map(Link::Drive).or(has_probe.then_some(Link::Probe)).ok_or_else(|| {
+    find_pico(&mounts)?.map(Link::Drive).or(has_probe.then_some(Link::Probe)).ok_or_else(|| {
         format!("No Pico was found. {advice}. Without a desktop, mount that drive, and pass its directory with -port")
     })
 }
@@ -224,10 +227,25 @@ fn check_drive(drive: &Path) -> Result<(), String> {
     }
 }
 
-fn find_drive() -> Option<PathBuf> {
+/// Returns the drive of an RP2040 in one of the directories `mounts`.
+///
+/// # Errors
+/// There is only the drive of an RP2350.
+fn find_pico(mounts: &[&Path]) -> Result<Option<PathBuf>, String> {
+    match (find_drive(mounts, DRIVE), find_drive(mounts, RP2350_DRIVE)) {
+        (None, Some(other)) => Err(format!(
+            "{} is the drive of an RP2350, as in a Pico 2, which Lictor does not support. Replace it with a board that has \
+             an RP2040",
+            other.display()
+        )),
+        (drive, _) => Ok(drive),
+    }
+}
+
+fn find_drive(mounts: &[&Path], label: &str) -> Option<PathBuf> {
     let below = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let folders = MOUNTS.iter().map(Path::new).flat_map(|folder| below(folder).chain([folder.to_owned()]));
-    folders.map(|folder| folder.join(DRIVE)).find(|drive| drive.join(DRIVE_INFO).is_file())
+    let folders = mounts.iter().copied().flat_map(|folder| below(folder).chain([folder.to_owned()]));
+    folders.map(|folder| folder.join(label)).find(|drive| drive.join(DRIVE_INFO).is_file())
 }
 
 fn copy_to_drive(file: &Path, drive: &Path) -> std::io::Result<()> {
@@ -273,4 +291,25 @@ fn check(name: &str, password: &str) -> Result<(), String> {
     }
     let settings = serde_json::json!({ "wifi": name }).to_string();
     settings::image(&settings, Secrets { wifi: password, ..Secrets::default() }, &[]).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pico_2_is_named_unless_there_is_a_pico_too() {
+        let media = tempfile::tempdir().unwrap();
+        let mount = |label: &str| {
+            let drive = media.path().join("user").join(label);
+            fs::create_dir_all(&drive).unwrap();
+            fs::write(drive.join(DRIVE_INFO), format!("Board-ID: {label}\n")).unwrap();
+            drive
+        };
+        assert_eq!(find_pico(&[media.path()]), Ok(None));
+        mount("RP2350");
+        assert!(find_pico(&[media.path()]).unwrap_err().contains("an RP2350, as in a Pico 2"));
+        let pico = mount("RPI-RP2");
+        assert_eq!(find_pico(&[media.path()]), Ok(Some(pico)));
+    }
 }
