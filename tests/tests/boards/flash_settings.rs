@@ -50,6 +50,7 @@ impl Board {
     fn refuses(&self, flags: &str, reason: &str) -> Result<()> {
         let error = self.device(&format!("flash -settings=page {flags}")).expect_err(flags).to_string();
         assert!(error.contains(reason), "{error}");
+        assert!(!self.folder.path().join("in-boot-loader").exists(), "{flags}");
         assert!(fs::read(self.folder.path().join("flash"))? == self.flash, "{flags}");
         Ok(())
     }
@@ -89,6 +90,17 @@ fn an_esp32_gets_its_settings_and_nothing_else() -> Result<()> {
         board.takes("-chip=esp32-c6 -port=usb -partition=spare", 0x11_1000)?;
         board.takes("-chip=esp32c3 -port=usb -address=0x1ff000", 0x1f_f000)?;
     }
+    Ok(())
+}
+
+#[test]
+fn an_esp32_starts_only_after_the_last_call_of_espflash() -> Result<()> {
+    let board = esp32()?;
+    let in_boot_loader = board.folder.path().join("in-boot-loader");
+    fs::write(board.folder.path().join("sleeps"), "")?;
+    fs::write(&in_boot_loader, "")?;
+    board.device("flash -settings=page -chip=esp32c3 -port=usb -partition=spare")?;
+    assert!(!in_boot_loader.exists());
     Ok(())
 }
 

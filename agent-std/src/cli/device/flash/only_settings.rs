@@ -11,9 +11,9 @@ use clap::ArgMatches;
 use ring::rand::SystemRandom;
 
 use super::{
-    Tool, announce,
+    STAY_IN_BOOT_LOADER, Tool, announce,
     partitions::{self, SECTOR, Table},
-    tool, write_uf2,
+    run_tool, tool, write_uf2,
 };
 use crate::cli::{
     context::{Context, Failure},
@@ -175,21 +175,33 @@ impl Board<'_> {
         Ok(write)
     }
 
-    /// Returns the address of `place` on an ESP32.
+    /// Reads the flash of an ESP32, and leaves the chip in its boot loader.
+    fn read_flash(&self, context: &mut Context<'_>, address: u32, size: u32) -> Result<Vec<u8>, String> {
+        let mut command = self.command("espflash", "read-flash");
+        command.args(STAY_IN_BOOT_LOADER).args([format!("{address:#x}"), format!("{size:#x}")]);
+        read(context, command, size)
+    }
+
+    /// Returns the address of `place` on an ESP32. If the place is refused, the board's firmware starts again.
     fn free_sector(&self, context: &mut Context<'_>, place: Place<'_>) -> Result<u32, String> {
-        let mut read_flash = |address: u32, size: u32| {
-            let mut command = self.command("espflash", "read-flash");
-            command.args([format!("{address:#x}"), format!("{size:#x}")]);
-            read(context, command, size)
-        };
-        let table = Table::find(&read_flash(0, partitions::HEAD)?)?;
+        let head = self.read_flash(context, 0, partitions::HEAD)?;
+        let address = self.check_place(context, place, &head);
+        if address.is_err() && run_tool(context, self.command("espflash", "reset")).is_err() {
+            context.complain("The board is still in its boot loader: press RESET.");
+        }
+        address
+    }
+
+    /// Returns the address of `place` if it can take settings. `head` is the start of the flash.
+    fn check_place(&self, context: &mut Context<'_>, place: Place<'_>, head: &[u8]) -> Result<u32, String> {
+        let table = Table::find(head)?;
         let address = match place {
             Place::Partition(name) => table.address_of(name)?,
             Place::Address(address) => table.check(address).map(|()| address)?,
         };
         // A new partition has what an older table has left there.
         if !matches!(place, Place::Partition(partitions::OURS)) {
-            check_free(&read_flash(address, SECTOR)?).map_err(|why| {
+            check_free(&self.read_flash(context, address, SECTOR)?).map_err(|why| {
                 format!("{why}. If the project does not need it, run `espflash erase-region {address:#x} {SECTOR:#x}`")
             })?;
         }
