@@ -120,10 +120,11 @@ impl Partition {
     }
 }
 
-/// The flash of an ESP32 with 2 MB, which has the header of a boot loader and a table. All else is blank.
-pub fn esp32_flash(partitions: &[Partition]) -> Vec<u8> {
-    let mut flash = vec![0xff; 2 << 20];
-    flash[..4].copy_from_slice(&[0xe9, 3, 2, 0x1f]);
+/// The flash of an ESP32, which has the header of a boot loader and a table. All else is blank.
+pub fn esp32_flash(megabytes: u8, partitions: &[Partition]) -> Vec<u8> {
+    let mut flash = vec![0xff; usize::from(megabytes) << 20];
+    let size_and_speed = (megabytes.ilog2() as u8) << 4 | 0xf;
+    flash[..4].copy_from_slice(&[0xe9, 3, 2, size_and_speed]);
     for (entry, partition) in flash[0x8000..].chunks_mut(32).zip(partitions) {
         entry.fill(0);
         entry[..2].copy_from_slice(&[0xaa, 0x50]);

@@ -12,7 +12,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { FLASH_SIZE = 2 << 20, TABLE = 0x8000, NO_ACCESS_POINT = 201, WRONG_PASSWORD = 15 };
+enum { FLASH_SIZE = 4 << 20, TABLE = 0x8000, NO_ACCESS_POINT = 201, WRONG_PASSWORD = 15 };
 
 void app_main(void);
 extern char __start_noinit[], __stop_noinit[];

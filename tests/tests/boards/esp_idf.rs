@@ -24,6 +24,8 @@ use tempfile::TempDir;
 /// The headers of ESP-IDF that the component and the page include.
 const HEADERS: &str = "driver/gpio esp_app_desc esp_attr esp_err esp_event esp_log esp_mac esp_netif esp_partition esp_random \
                        esp_system esp_timer esp_wifi freertos/FreeRTOS freertos/semphr freertos/task nvs nvs_flash";
+const FLASH_MEGABYTES: u8 = 4;
+/// Where boards have their settings that were flashed with the table of 0.3.0.
 const SETTINGS: Partition = Partition::data("lictor", 0x19_0000);
 /// Values of `esp_reset_reason_t` in the stand-ins.
 const SOFTWARE: &str = "3";
@@ -68,10 +70,34 @@ fn build() -> Result<Project> {
     Ok(project)
 }
 
+/// Returns the page's partition table.
+fn partitions() -> Result<Vec<Partition>> {
+    PROJECT.files("csv")[0].lines().map(parse_partition).collect()
+}
+
+fn parse_partition(line: &'static str) -> Result<Partition> {
+    let fields: Vec<&str> = line.split(',').map(str::trim).collect();
+    let [name, kind, subtype, offset, size] = fields[..] else {
+        return Err(format!("{line:?} does not have five fields").into());
+    };
+    // The numbers are those of `esp_partition.h`.
+    let kind = match (kind, subtype) {
+        ("app", "ota_0") => [0, 0x10],
+        ("app", "ota_1") => [0, 0x11],
+        ("data", "ota") => [1, 0],
+        ("data", "phy") => [1, 1],
+        ("data", "nvs") => [1, 2],
+        ("data", "undefined") => [1, 6],
+        _ => return Err(format!("{line:?} has an unknown type").into()),
+    };
+    let number = |text: &str| u32::from_str_radix(text.trim_start_matches("0x"), 16);
+    Ok(Partition { name, kind, offset: number(offset)?, size: number(size)?, flags: 0 })
+}
+
 /// Returns the directory of a board on which `idf.py flash` has written these partitions.
 fn flashed(partitions: &[Partition]) -> Result<TempDir> {
     let board = tempfile::tempdir()?;
-    fs::write(board.path().join("flash"), sdk::esp32_flash(partitions))?;
+    fs::write(board.path().join("flash"), sdk::esp32_flash(FLASH_MEGABYTES, partitions))?;
     Ok(board)
 }
 
@@ -81,7 +107,7 @@ fn provisioned(cluster: &SecureCluster, settings: &Value) -> Result<TempDir> {
     fs::write(cluster.path("password"), WIFI_PASSWORD)?;
     let flags = ["-cluster=cluster", "-wifi-password-file=password", "-watch-key=thermo/limit", "-out=page"];
     cluster.run(&[&["device", "provision"], &flags[..], &["kitchen.json"]].concat())?;
-    let folder = flashed(&[SETTINGS])?;
+    let folder = flashed(&partitions()?)?;
     let mut flash = cluster.command(&["device", "flash", "-chip=esp32c3", "-partition=lictor", "-settings=page"])?;
     sdk::use_flash_tools(flash.arg("-port=/dev/null"), folder.path())?;
     run(&mut flash)?;
@@ -101,7 +127,7 @@ fn says(board: &Process, words: &str) -> Result<()> {
 fn joins_and_obeys(flags: &[&str]) -> Result<()> {
     let cluster = SecureCluster::start(1)?;
     let thermo = Thermo { cluster: &cluster, name: NAME, address: cluster.network.address(2) };
-    let folder = flashed(&[SETTINGS])?;
+    let folder = flashed(&partitions()?)?;
     let line = PROJECT.command("lictor device setup")?;
     let setup = PROJECT.start_setup(&cluster, line, &[flags, &["-port=/dev/null"]].concat(), folder.path())?;
     wait::until("the settings", TIMEOUT, || wait::check(setup.log().contains("Waiting until"), || setup.log()))?;
@@ -191,5 +217,29 @@ fn a_board_that_cannot_start_says_why() -> Result<()> {
         assert!(board.wait(TIMEOUT)?.success(), "no task is left");
         assert!(board.log().contains(reason), "{}", board.log());
     }
+    Ok(())
+}
+
+#[test]
+fn the_partition_table_allows_updates_and_keeps_the_data_of_older_boards() -> Result<()> {
+    const SLOT_ALIGNMENT: u32 = 0x1_0000;
+    let table = partitions()?;
+    let find = |name: &'static str| table.iter().find(|partition| partition.name == name).ok_or(name);
+    let (first, second) = (find("ota_0")?, find("ota_1")?);
+    assert_eq!(first.size, second.size);
+    assert!(first.offset.is_multiple_of(SLOT_ALIGNMENT) && second.offset.is_multiple_of(SLOT_ALIGNMENT));
+    assert_eq!(find("otadata")?.size, 0x2000);
+    assert_eq!(find("lictor")?.offset, SETTINGS.offset);
+    assert_eq!((find("nvs")?.offset, find("nvs")?.size), (0x9000, 0x6000));
+
+    let mut end = 0;
+    for partition in &table {
+        assert!(partition.offset >= end, "{} overlaps the partition before it", partition.name);
+        end = partition.offset + partition.size;
+    }
+    assert!(end <= u32::from(FLASH_MEGABYTES) << 20);
+    let options = PROJECT.files("ini")[0];
+    assert!(options.contains(&format!("CONFIG_ESPTOOLPY_FLASHSIZE_{FLASH_MEGABYTES}MB=y")));
+    assert!(options.contains("CONFIG_BOOTLOADER_APP_ROLLBACK_ENABLE=y"));
     Ok(())
 }

@@ -63,18 +63,21 @@ impl Board {
 }
 
 fn esp32() -> Result<Board> {
-    let mut flash = sdk::esp32_flash(&[
-        Partition { kind: [1, 2], size: 0x6000, ..Partition::data("nvs", 0x9000) },
-        Partition { kind: [0, 0], size: 0x10_0000, ..Partition::data("factory", 0x1_0000) },
-        Partition::data("lictor", 0x11_0000),
-        Partition { size: 0x2000, ..Partition::data("spare", 0x11_1000) },
-        Partition::data("calibration", 0x11_3000),
-        Partition { size: 0x400, ..Partition::data("tiny", 0x11_4000) },
-        Partition { flags: 1, ..Partition::data("secret", 0x11_5000) },
-        Partition { kind: [1, 0x83], ..Partition::data("files", 0x11_6000) },
-        Partition::data("shifted", 0x11_7800),
-        Partition::data("beyond", 0x20_0000),
-    ]);
+    let mut flash = sdk::esp32_flash(
+        2,
+        &[
+            Partition { kind: [1, 2], size: 0x6000, ..Partition::data("nvs", 0x9000) },
+            Partition { kind: [0, 0], size: 0x10_0000, ..Partition::data("factory", 0x1_0000) },
+            Partition::data("lictor", 0x11_0000),
+            Partition { size: 0x2000, ..Partition::data("spare", 0x11_1000) },
+            Partition::data("calibration", 0x11_3000),
+            Partition { size: 0x400, ..Partition::data("tiny", 0x11_4000) },
+            Partition { flags: 1, ..Partition::data("secret", 0x11_5000) },
+            Partition { kind: [1, 0x83], ..Partition::data("files", 0x11_6000) },
+            Partition::data("shifted", 0x11_7800),
+            Partition::data("beyond", 0x20_0000),
+        ],
+    );
     for used in [0x11_0010, 0x11_3fff, 0x1f_0000] {
         flash[used] = 7;
     }

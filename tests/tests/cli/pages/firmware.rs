@@ -46,7 +46,7 @@ pub const PARTS: &[Part] = &[
             ("cd", Skips(NO_ESP_IDF)),
             ("mkdir", Skips(NO_ESP_IDF)),
             ("cp", Skips(NO_ESP_IDF)),
-            ("nvs,", Skips(NO_ESP_IDF)),
+            ("nvs,", Skips(ESP_IDF)),
             ("CONFIG_", Skips(ESP_IDF)),
             ("#include", Skips(ESP_IDF)),
             ("idf.py set-target", Skips(NO_ESP_IDF)),
