@@ -63,7 +63,7 @@ jobs:
       # .ci/run installs cargo-deny, actionlint and ShellCheck with it, and long tests some of their peers.
       - name: Install micromamba
         if: matrix.area == 'lints' || inputs.long
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
