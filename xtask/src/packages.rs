@@ -52,10 +52,12 @@ pub const CHECKS: [Package; 4] = [
     Package { name: "netcat-openbsd", provides: "nc" },
     Package { name: "python3-seccomp", provides: "/usr/share/doc/python3-seccomp" },
 ];
+/// Checks a package against Debian's policy.
+pub const LINTIAN: Package = Package { name: "lintian", provides: "lintian" };
 /// What the tests of our packages need: Debian systems, a judge of packages, and other processors.
 pub const PACKAGES: [Package; 3] = [
     Package { name: "debootstrap", provides: "debootstrap" },
-    Package { name: "lintian", provides: "lintian" },
+    LINTIAN,
     Package { name: "qemu-user-static", provides: "qemu-arm-static" },
 ];
 /// A receiver of alerts.

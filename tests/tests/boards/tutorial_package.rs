@@ -22,11 +22,18 @@ fn check_archive(folder: &str) {
     assert!(entries.lines().all(|entry| entry.starts_with(&format!("{name}/"))), "{entries}");
 }
 
+fn check_with_lintian(folder: &str) {
+    let package = format!("{folder}/lictor-firmware_{}_all.deb", env!("CARGO_PKG_VERSION"));
+    let output = Command::new("lintian").args(["--allow-root", "--fail-on=error,warning", &package]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 #[test]
 fn the_first_page_works_with_the_packages() {
     pack(&[]);
     let folder = pack(&["--firmware", "mps2-an386"]);
     check_archive(&folder);
+    check_with_lintian(&folder);
     // Each machine has its own layer over /usr, and an empty list of packages.
     let install = format!(
         "set -e; mkdir -p /run/layer/upper /run/layer/work /var/lib/dpkg

@@ -135,7 +135,7 @@ const ALL: &[&str] = &[OURS, OUR_DATA, CONSULS, CONSULS_DATA];
 fn the_package_replaces_consul_and_each_leaves_the_others_files() {
     let packages = Packages::get();
     let package = packages.debian();
-    output(Command::new("lintian").args(["--allow-root", "--fail-on=error"]).arg(&package)).unwrap();
+    output(Command::new("lintian").args(["--allow-root", "--fail-on=error,warning"]).arg(&package)).unwrap();
     assert!(packages.files().join("usr/bin/lictor-defmt").exists(), "`device logs` needs it");
     let program = packages.program().display().to_string();
     let older = pack(&["--program", &program, "--version", "0.0.1"]).unwrap();

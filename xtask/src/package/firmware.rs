@@ -32,6 +32,6 @@ pub fn pack(boards: &[String], version: &str, folder: &Path) -> Result<()> {
     let texts = [&in_own_folder, "./copyright", "./licences-of-dependencies.gz"];
     shell::step_quietly("its licences", tar(&archive, &documents).args(texts))?;
     gzip(&archive)?;
-    deb::build(&files, "control-firmware", ("lictor-firmware", version, "all"), folder)?;
+    deb::build(&files, "-firmware", ("lictor-firmware", version, "all"), folder)?;
     remove_folder(&files)
 }

@@ -259,6 +259,7 @@ impl Module {
             "load_balancer" => &[packages::HAPROXY],
             "package" | "processors" => &packages::PACKAGES,
             "patroni" => &packages::PATRONI,
+            "tutorial_package" => &[packages::LINTIAN],
             "ui_phone" => &[packages::CADDY],
             "windows" => &packages::WINE,
             _ => &[],
