@@ -31,6 +31,7 @@ use tokio::{
 };
 
 use crate::{BoxFuture, connect::keep_alive, text::io_error_text};
+pub use order::has_route;
 pub use resolve::{host_and_port, resolve};
 
 /// Timeout for callers without one of their own. It is long enough for a slow network, and short enough that a user

@@ -12,7 +12,7 @@ pub(super) fn sorted(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 /// Whether this machine has a route to `address`.
-pub(super) fn has_route(address: SocketAddr) -> bool {
+pub fn has_route(address: SocketAddr) -> bool {
     source(address).is_some()
 }
 

@@ -1,6 +1,6 @@
 //! Checks that only see whether a server answers: a TCP or TLS handshake, an HTTP/2 ping, or a UDP datagram.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use agent_base::{dial, text::io_error_text};
 use agent_config::definition::{CheckKind, CheckTls, Protocol};
@@ -97,8 +97,8 @@ impl Probe {
         let failed = |error| io_error_text(&error);
         let (host, port) = dial::host_and_port(&self.target).map_err(failed)?;
         let mut addresses = dial::resolve(host, port, deadline).await.map_err(|error| error.to_string())?;
-        // As in Go, IPv4 comes first.
-        addresses.sort_by_key(SocketAddr::is_ipv6);
+        // As in Go, IPv4 comes first, unless it has no route.
+        addresses.sort_by_cached_key(|address| (!dial::has_route(*address), address.is_ipv6()));
         let socket = dial::udp_to(addresses[0]).await.map_err(failed)?;
         socket.send(&[]).await.map_err(failed)?;
         // Windows fails if a datagram does not fit.
