@@ -36,7 +36,7 @@ pub const SIZE_OPTIONS: [&str; 6] = [
 ];
 
 /// The passes with which the linker optimizes the whole firmware for [`SMALLEST`]. Functions still ask for minimum size.
-const LINKER_PASSES: &str = "default<O2>,mergefunc,lto<O2>";
+pub const LINKER_PASSES: &str = "default<O2>,mergefunc,lto<O2>";
 
 /// A way to build for one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

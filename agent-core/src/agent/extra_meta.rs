@@ -10,6 +10,7 @@ use super::{
     calls::{NodeSettings, identity},
 };
 use crate::{
+    ascii,
     time::Instant,
     wire::{
         msgpack::Writer,
@@ -23,7 +24,7 @@ use crate::{
 /// Most pairs of a node that has extra ones.
 const PAIRS: usize = 24;
 /// Ends each key and each value.
-const END: char = '\0';
+const END: u8 = 0;
 /// Bytes of a call that stay free, because the node's address may become longer.
 const RESERVE: usize = 24;
 
@@ -55,8 +56,13 @@ impl ExtraMeta {
     pub const NONE: Self = ExtraMeta(Text::EMPTY);
 
     fn pairs(&self) -> impl Iterator<Item = Pair<'_>> {
-        let mut parts = self.0.as_str().split_terminator(END);
-        core::iter::from_fn(move || parts.next().zip(parts.next()))
+        let mut rest = self.0.as_str();
+        core::iter::from_fn(move || {
+            let (key, after_key) = ascii::split_once(rest, END)?;
+            let (value, after_value) = ascii::split_once(after_key, END)?;
+            rest = after_value;
+            Some((key, value))
+        })
     }
 
     /// Returns these pairs, and those of `base` that have other keys.
@@ -79,11 +85,11 @@ impl Agent<'_> {
     pub fn set_extra_meta(&mut self, now: Instant, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
         let mut extra = ExtraMeta::NONE;
         for text in pairs.iter().flat_map(|(key, value)| [key, value]) {
-            if text.contains(END) {
+            if text.bytes().any(|byte| byte == END) {
                 return Err(CommandError::invalid("metadata contains a zero byte"));
             }
             extra.0.push(text.as_bytes());
-            extra.0.push(&[END as u8]);
+            extra.0.push(&[END]);
         }
         let meta = extra.with(self.node.meta);
         let node = NodeSettings { meta: &meta, ..self.node };

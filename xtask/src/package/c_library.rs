@@ -10,7 +10,7 @@ use super::{c_manual, copy, gzip, licences, new_folder, remove_folder, tar, writ
 use crate::{
     packages::{self, Package},
     shell::{self, Result, root, step, step_quietly},
-    toolchain::{SIZE_OPTIONS, SMALLEST, Toolchain, linker_options},
+    toolchain::{LINKER_PASSES, SIZE_OPTIONS, SMALLEST, Toolchain, linker_options},
 };
 
 /// The crate. It is not in the workspace, because it has a panic handler.
@@ -184,6 +184,8 @@ fn compile_bitcode(object: &Path) -> Result<()> {
     link.args(["-flavor", "gnu", "--relocatable"]).args(linker_options());
     // This saves 1.5 KB. With 0 or 30, the code is larger than without the option.
     link.arg("--mllvm=-inline-threshold=15");
+    // These save 0.7 KB. The last list of passes counts.
+    link.arg(format!("--lto-newpm-passes={LINKER_PASSES},default<O2>,mergefunc")).arg("--mllvm=-disable-machine-cse");
     step_quietly("its machine code", link.arg(object).arg("-o").arg(object))
 }
 

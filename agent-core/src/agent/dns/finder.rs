@@ -8,6 +8,7 @@ use super::{AgentDirectory, AnswerState, INSTANCES, PATIENCE, key_of};
 use crate::{
     agent::{Agent, turns::Caller},
     dns::{Address, Directory as _, Found, Lookup, serve_stale},
+    memory::least,
     net,
     time::Instant,
 };
@@ -119,9 +120,8 @@ impl Finder {
             (found, _) => found?,
         };
         // Servers shuffle their answers, so the turns follow the order of the addresses.
-        let next =
-            last.and_then(|last| addresses.iter().filter(|address| **address > last).min().or(addresses.iter().min()));
-        let address = *next.or(addresses.first()).ok_or(FindError::NotFound)?;
+        let next = last.and_then(|last| least(addresses.len(), &|at| distance(last, addresses[at])));
+        let address = *addresses.get(next.unwrap_or(0)).ok_or(FindError::NotFound)?;
         if self.known.is_full() {
             self.known.remove(0);
         }
@@ -129,6 +129,12 @@ impl Finder {
         let _ = self.known.push(Known { key, addresses, last: address });
         Poll::Ready(Ok(Endpoint { address, is_stale }))
     }
+}
+
+/// How many addresses with a port lie between `from` and `to`, counted upwards and around the end.
+fn distance(from: SocketAddrV4, to: SocketAddrV4) -> u64 {
+    let number = |address: SocketAddrV4| u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
+    number(to).wrapping_sub(number(from) + 1) % (1 << 48)
 }
 
 impl Agent<'_> {
