@@ -156,7 +156,7 @@ impl<'m> Watch<'m> {
 
     /// When a key has to be read.
     fn read_due(&self) -> Instant {
-        if self.wanted().next().is_some() { self.due } else { Instant::END }
+        self.wanted().map(|key| self.known[key].not_before()).fold(Instant::END, Instant::min).max(self.due)
     }
 
     /// The indices of the two keys for which a heartbeat has room.
@@ -476,19 +476,11 @@ impl Agent<'_> {
         if self.watch.turn == UPDATES {
             self.watch.is_denied = error.is_denied();
         }
+        // Only this key waits. A missing right lasts, so a remote agent saves its traffic then.
+        let least = self.heartbeat_interval().filter(|_| error.is_denied()).unwrap_or(RETRY);
         let known = &mut self.watch.known[self.watch.turn];
-        (known.overdue_at, known.has_failed) = (now + RETRY, true);
-        // A key that the token may not read must not hold up a download, or a key whose change is known.
-        let has_changed = |key: usize| self.is_remote() && !self.watch.known[key].has_failed;
-        if self.watch.new_key().is_some() || self.watch.wanted().any(has_changed) {
-            return;
-        }
-        self.pause_watch(now);
-        if error.is_denied()
-            && let Some(interval) = self.heartbeat_interval()
-        {
-            self.watch.due = self.watch.due.max(now + interval);
-        }
+        (known.index, known.has_failed) = (0, true);
+        known.overdue_at = now + least + self.rng.up_to(RETRY);
     }
 
     fn pause_watch(&mut self, now: Instant) {

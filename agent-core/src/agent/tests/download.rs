@@ -153,7 +153,7 @@ fn a_refused_key_does_not_slow_it_down(mut download: Download<impl Board>) {
     let steps = (secs(60).as_micros() / STEP.as_micros()) as usize;
     assert!(chunks > steps * 9 / 10, "{chunks} chunks in {steps} steps");
     let refused = download.board.server().calls.iter().filter(|(_, args)| args["Key"] == "c").count();
-    assert!((3..=5).contains(&refused), "{refused} refused reads in a minute");
+    assert!((2..=5).contains(&refused), "{refused} refused reads in a minute");
 }
 
 #[test]

@@ -334,6 +334,8 @@ fn a_refused_key_does_not_hold_back_the_others() {
             site.run(5);
             assert_eq!(site.events.len(), 2, "without {denied}: {:?}", site.events);
         }
+        let calls = site.catalog.calls.len() + site.heartbeats.len();
+        assert!(calls < 120, "without {denied}: {calls} calls in 14 intervals");
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Known {
     pub is_current: bool,
     /// Its watch has begun, and its first read has not.
     pub is_new: bool,
-    /// The answer to its last read was an error.
+    /// The answer to its last read was an error, so it is not read again before `overdue_at`.
     pub has_failed: bool,
     /// From this time on, it goes before new keys.
     pub overdue_at: Instant,
@@ -31,6 +31,11 @@ impl Known {
     /// A key whose watch begins.
     pub fn new(now: Instant) -> Self {
         Known { is_new: true, overdue_at: now + SHARE, ..Known::default() }
+    }
+
+    /// The earliest time for its next read.
+    pub fn not_before(&self) -> Instant {
+        if self.has_failed { self.overdue_at } else { Instant::ZERO }
     }
 }
 
@@ -48,7 +53,8 @@ impl Watch<'_> {
     /// The key of the next read.
     pub(super) fn next_turn(&self, now: Instant) -> usize {
         let new = self.new_key();
-        let first = self.wanted().find(|key| new.is_none() || now >= self.known[*key].overdue_at);
+        let may_go = |known: &Known| now >= known.overdue_at || (new.is_none() && !known.has_failed);
+        let first = self.wanted().find(|key| may_go(&self.known[*key]));
         first.or(new).unwrap_or(self.turn)
     }
 
