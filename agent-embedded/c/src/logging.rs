@@ -69,9 +69,9 @@ impl Line {
     fn log(&mut self, level: c_int) {
         control::keep(level, &self.0);
         // `push` has left room.
-        let _ = self.0.push(0);
-        if let Ok(line) = core::ffi::CStr::from_bytes_until_nul(&self.0) {
-            port::log(level, line);
+        if self.0.push(0).is_ok() {
+            // SAFETY: the line ends with a zero.
+            port::log(level, unsafe { core::ffi::CStr::from_ptr(self.0.as_ptr().cast()) });
         }
     }
 }

@@ -37,7 +37,7 @@ unsafe extern "C" fn lictor_meta(key: *const c_char, value: *const c_char) -> c_
 }
 
 fn check_key(key: &str) -> Result<()> {
-    if key.len() > 128 || !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+    if key.len() > 128 || !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
         return Err(Error::Invalid.log(&[key, ": a key of metadata has up to 128 letters, digits, - and _"]));
     }
     let is_listed = RESERVED.as_bytes().split(|byte| *byte == b' ').any(|reserved| reserved == key.as_bytes());

@@ -74,7 +74,9 @@ impl Names {
         self.due = now + POLL;
         let Some(first) = self.waiting.first_mut() else { return Poll::Pending };
         let until = *first.until.get_or_insert(now + TIMEOUT);
-        match CStr::from_bytes_until_nul(&first.name).map_or(Err(Error::Invalid), port::resolve) {
+        // SAFETY: `ask` never writes the last byte, which is a zero.
+        let name = unsafe { CStr::from_ptr(first.name.as_ptr().cast()) };
+        match port::resolve(name) {
             Err(Error::Again) if now < until => Poll::Pending,
             found => Poll::Ready((self.waiting.remove(0).need, found.ok())),
         }
