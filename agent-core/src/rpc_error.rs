@@ -8,7 +8,9 @@ use crate::serf::filter::has;
 pub(crate) enum ErrorKind {
     /// The call has succeeded.
     None,
-    /// No leader can store the call at present, or the limit for calls is reached.
+    /// The server has no leader, or has lost it during the call.
+    NoLeader,
+    /// The disks are full, or the limit for calls is reached. Another server would not help.
     Later,
     /// The server knows a leader, but cannot call it.
     LeaderUnreachable,
@@ -31,23 +33,29 @@ pub(crate) enum ErrorKind {
 impl ErrorKind {
     /// Classifies the error of a reply, which is empty on success.
     pub(crate) fn of(error: &str) -> Self {
+        // The first match counts. A part must end within the 64 bytes that are stored, also behind a follower's prefix.
         const KNOWN: &[(&str, ErrorKind)] = &[
-            ("No cluster leader", ErrorKind::Later),
+            ("has disk space", ErrorKind::Later),
+            ("No cluster leader", ErrorKind::NoLeader),
             ("rate limit", ErrorKind::Later),
             ("ACL not found", ErrorKind::UnknownToken),
             ("Permission denied", ErrorKind::Denied),
             ("can't find method", ErrorKind::UnknownMethod),
             ("No path to datacenter", ErrorKind::NoDatacenter),
-            ("Missing service registration", ErrorKind::MissingService),
+            ("Missing service ", ErrorKind::MissingService),
             ("Unknown ", ErrorKind::UnknownEntry),
-            // The texts of Consul, and of Lictor before 0.4, during a failover.
-            ("leadership ", ErrorKind::Later),
-            ("not the leader", ErrorKind::Later),
-            ("leader not found", ErrorKind::Later),
-            ("raft is ", ErrorKind::Later),
-            ("timed out ", ErrorKind::Later),
-            ("error getting client", ErrorKind::LeaderUnreachable),
+            // The passing errors of Consul, and of Lictor before 0.4.
+            ("the disk of", ErrorKind::Later),
+            ("leadership ", ErrorKind::NoLeader),
+            ("not the leader", ErrorKind::NoLeader),
+            ("leader not found", ErrorKind::NoLeader),
+            ("raft is ", ErrorKind::NoLeader),
+            ("timed out ", ErrorKind::NoLeader),
+            ("getting client", ErrorKind::LeaderUnreachable),
             ("call: EOF", ErrorKind::LeaderUnreachable),
+            ("call: i/o ", ErrorKind::LeaderUnreachable),
+            ("call: connection ", ErrorKind::LeaderUnreachable),
+            ("session shutdown", ErrorKind::LeaderUnreachable),
             ("stream closed", ErrorKind::LeaderUnreachable),
         ];
         let unknown = if error.is_empty() { ErrorKind::None } else { ErrorKind::Other };
@@ -56,7 +64,7 @@ impl ErrorKind {
 
     /// Whether the error is about the servers' state, and not about the call.
     pub(crate) fn is_passing(self) -> bool {
-        matches!(self, ErrorKind::Later | ErrorKind::LeaderUnreachable)
+        matches!(self, ErrorKind::NoLeader | ErrorKind::Later | ErrorKind::LeaderUnreachable)
     }
 
     /// Whether the token was refused.

@@ -8,7 +8,7 @@ use crate::{
     config::Config,
     local::{
         Local,
-        sync::{Identity, Sync},
+        sync::{Call, Identity, Sync},
     },
     net::IpAddr,
     rpc::{Arrival, Candidate, Failure, Task},
@@ -92,7 +92,6 @@ impl Agent<'_> {
         if self.is_remote() && self.on_remote_arrival(now, arrival) {
             return;
         }
-        let members = self.pool.size();
         match arrival {
             Arrival::Nothing => {}
             Arrival::Closed => self.drop_connection(),
@@ -108,15 +107,7 @@ impl Agent<'_> {
                 self.stats.calls = self.stats.calls.wrapping_add(1);
                 let error = self.session.error();
                 match task {
-                    Task::Sync(call) => {
-                        self.sync.on_reply(now, &mut self.rng, members, call, error, &mut self.local);
-                        // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
-                        if ErrorKind::of(error).is_passing() && !self.is_remote() {
-                            self.servers.on_failure(self.session.server.address);
-                            self.session.close();
-                            self.drop_connection();
-                        }
-                    }
+                    Task::Sync(call) => self.on_sync_reply(now, call),
                     Task::LookUp(index) => self.dns.on_end(now, index, Some(error)),
                     Task::Watch => self.on_poll_end(now, true),
                     Task::Poll => self.on_polled(now, self.session.index()),
@@ -147,6 +138,22 @@ impl Agent<'_> {
                 self.drop_connection();
                 self.on_call_lost(now, task);
             }
+        }
+    }
+
+    fn on_sync_reply(&mut self, now: Instant, call: Call) {
+        let error = self.session.error();
+        self.sync.on_reply(now, &mut self.rng, self.pool.size(), call, error, &mut self.local);
+        match ErrorKind::of(error) {
+            // Lictor's servers say if the node was missing. Its other checks are then missing too (rpc.md §7).
+            ErrorKind::None if matches!(call, Call::Push(_)) && self.session.index() != 0 => self.sync.on_command(now),
+            // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
+            ErrorKind::NoLeader | ErrorKind::LeaderUnreachable if !self.is_remote() => {
+                self.servers.on_failure(self.session.server.address);
+                self.session.close();
+                self.drop_connection();
+            }
+            _ => {}
         }
     }
 
@@ -218,7 +225,11 @@ impl Agent<'_> {
         let (extra, start) = (self.extra_meta, self.start);
         let meta = extra.with(self.node.meta);
         let node = NodeSettings { meta: &meta, ..self.node };
-        let us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
+        let mut us = identity(self.config, &node, start.as_str(), self.pool.own_address().ip());
+        if self.is_remote() && call != Call::Node {
+            // Only a heartbeat can create a remote board's node, so the metadata would be useless traffic.
+            (us.node.meta, us.start.1) = (&[], "");
+        }
         let method = self.sync.method(call);
         self.call(Task::Sync(call), method, &|w, sync, local| sync.emit(w, call, &us, local));
     }

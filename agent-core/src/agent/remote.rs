@@ -260,7 +260,7 @@ impl Agent<'_> {
                 match ErrorKind::of(self.session.error()) {
                     ErrorKind::UnknownToken => SyncProblem::TokenRefused,
                     ErrorKind::Denied => SyncProblem::Denied,
-                    ErrorKind::Later | ErrorKind::LeaderUnreachable => SyncProblem::NoServer,
+                    kind if kind.is_passing() => SyncProblem::NoServer,
                     _ => SyncProblem::Rejected,
                 }
             }

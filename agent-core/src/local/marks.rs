@@ -26,7 +26,7 @@ impl Local<'_> {
     }
 
     /// Changes the flags of all slots that have one of the flags `of`.
-    fn change_flags(&mut self, of: u16, clear: u16, set: u16) {
+    pub(super) fn change_flags(&mut self, of: u16, clear: u16, set: u16) {
         for mut from in [0, CHECK] {
             while let Some(key) = self.slots.marked(from, of) {
                 self.change(key, clear, set);

@@ -320,8 +320,11 @@ impl Sync {
         local.dirty = true;
         self.step = match self.step {
             Step::Push(_) => return,
-            // Changes do not wait for a read that keeps failing.
-            Step::Services | Step::Checks if self.started => Step::Node,
+            // Changes do not wait for a read that keeps failing. The servers say if a service is missing after all.
+            Step::Services | Step::Checks if self.started => {
+                local.change_flags(flag::USED, 0, flag::SEEN);
+                Step::Node
+            }
             // If the servers reject the node, its name may belong to another one, which must not get our services.
             Step::Services | Step::Checks | Step::Node | Step::Rest => Step::Rest,
         };
@@ -448,6 +451,10 @@ impl Sync {
             }
             Call::Push(key) if done => {
                 if denied {
+                    if self.problem.is_none() && !self.full {
+                        // A service's token is also denied if the catalog has lost the node. A full sync finds that out.
+                        self.full_due = now;
+                    }
                     // An entry that has changed in the meantime is not marked as denied.
                     self.set_problem(self.denial);
                 } else {

@@ -9,6 +9,9 @@ use crate::wire::{
     rpc::fields,
 };
 
+/// As a follower returns it.
+const MISSING_SERVICE: &str = "rpc error making call: failed inserting check: Missing service registration";
+
 /// The content of the fake server, and the calls that it has answered.
 #[derive(Default)]
 pub(crate) struct Server {
@@ -57,7 +60,7 @@ impl Server {
         }
         let error = self.errors.iter().find(|(name, _)| method.ends_with(**name)).map(|(_, text)| text.clone());
         let error = error.or(self.denied_key.filter(|key| args["Key"] == *key).map(|_| "Permission denied".into()));
-        let error = error.or(self.lacks_service(&args).then(|| "Missing service registration".into()));
+        let error = error.or(self.lacks_service(&args).then(|| MISSING_SERVICE.into()));
         let reply = match &error {
             Some(_) => json!({}),
             None => self.call(&method, &args),
@@ -90,7 +93,8 @@ impl Server {
                 json!({"HealthChecks": self.checks.values().cloned().collect::<Vec<Value>>(), "Index": 7})
             }
             "Catalog.Register" => {
-                if args["SkipNodeUpdate"] != true || self.node.is_null() {
+                let was_lost = args["SkipNodeUpdate"] == true && self.node.is_null();
+                if args["SkipNodeUpdate"] != true || was_lost {
                     self.node = json!({"ID": args["ID"], "Node": args["Node"], "Address": args["Address"],
                         "TaggedAddresses": args["TaggedAddresses"], "Meta": args["NodeMeta"]});
                 }
@@ -105,7 +109,7 @@ impl Server {
                 for check in checks {
                     self.checks.insert(check["CheckID"].as_str().unwrap_or("").to_string(), check);
                 }
-                json!({})
+                if was_lost { json!({"Changed": 1}) } else { json!({}) }
             }
             "Catalog.Deregister" => {
                 if let Some(id) = args["ServiceID"].as_str() {

@@ -19,6 +19,8 @@ pub enum ErrorKind {
     Bootstrapped,
     /// The cluster has no leader.
     NoLeader,
+    /// The disks of the servers are full.
+    DiskFull,
     /// The client agent knows no server.
     NoServers,
     /// No server of that datacenter is known.
@@ -67,6 +69,8 @@ const KNOWN: &[(&str, ErrorKind)] = &[
     ("ACL not found", ErrorKind::UnknownToken),
     ("Permission denied", ErrorKind::Denied),
     ("ACL support disabled", ErrorKind::AclsOff),
+    // For agents, the catalog puts "No cluster leader" before it.
+    (": nothing is written until ", ErrorKind::DiskFull),
     ("No cluster leader", ErrorKind::NoLeader),
     ("No known Consul servers", ErrorKind::NoServers),
     ("No path to datacenter", ErrorKind::NoDatacenter),

@@ -163,7 +163,7 @@ fn extra_metadata_is_copied_and_never_blocks_the_registration() {
 #[test]
 fn a_failover_is_no_rejection_and_makes_the_agent_choose_a_server_again() {
     for (error, problem) in [
-        ("No cluster leader: the disk of this server's data_dir is full", None),
+        ("No cluster leader: raft is busy, try again", None),
         ("rpc error making call: raft apply failed: leadership lost while committing log", None),
         ("rpc error making call: node is not the leader", None),
         ("timed out enqueuing operation", None),
@@ -180,4 +180,29 @@ fn a_failover_is_no_rejection_and_makes_the_agent_choose_a_server_again() {
         assert!(world.server.checks.contains_key("c"), "{error}");
         assert_eq!(world.agent.sync_problem(), None, "{error}");
     }
+}
+
+#[test]
+fn a_full_disk_is_no_rejection_and_keeps_the_connection() {
+    for error in ["No cluster leader has disk space: the disk is full", "the disk of this server's data_dir is full"] {
+        let mut world = World::board();
+        world.server.errors.insert("Register", format!("rpc error making call: {error}"));
+        world.register(TTL);
+        world.run(secs(60));
+        assert_eq!((world.agent.sync_problem(), world.dialled), (None, 1), "{error}");
+        world.server.errors.clear();
+        world.run(secs(10));
+        assert!(world.server.checks.contains_key("c"), "{error}");
+    }
+}
+
+#[test]
+fn a_deleted_node_does_not_return_without_its_failing_check() {
+    let mut world = World::board();
+    world.register(TTL);
+    world.run(secs(1));
+    world.server = Server::default();
+    world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", 80))).unwrap();
+    world.run(Duration::ZERO);
+    assert_eq!(world.server.checks["c"]["Status"], "critical");
 }

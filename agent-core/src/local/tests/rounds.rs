@@ -151,6 +151,14 @@ fn a_rejected_change_of_a_service_does_not_hold_back_its_check() {
     node.report(WEB, Health::Warning, "");
     node.run();
     assert_eq!(node.server.checks[WEB]["Status"], "warning");
+
+    node.server.errors.insert("NodeServiceList", "No cluster leader".into());
+    node.sync.on_command(node.now);
+    node.report(WEB, Health::Critical, "");
+    node.run();
+    node.wait();
+    node.run();
+    assert_eq!(node.server.checks[WEB]["Status"], "critical", "also if the read fails");
 }
 
 #[test]
@@ -174,7 +182,22 @@ fn a_check_whose_service_is_denied_is_not_repeated_at_once() {
     node.local.register(node.now, &mut node.rng, &ServiceDef { token: "other", ..web() }).unwrap();
     let call = node.begin();
     node.end(call, "Permission denied");
+    node.server.errors.insert("Register", "Permission denied".into());
+    node.run();
+    assert_eq!(node.server.take_methods(), ["NodeServiceList", "NodeChecks", "Register"]);
+    node.server.errors.clear();
     node.report(WEB, Health::Warning, "");
     node.run();
     assert_eq!(node.server.take_methods(), ["Register"]);
+}
+
+#[test]
+fn a_denial_because_of_a_deleted_node_is_repaired_at_once() {
+    let mut node = Synced::new();
+    node.server = Server::default();
+    node.report(WEB, Health::Warning, "");
+    let call = node.begin();
+    node.end(call, "Permission denied");
+    node.run();
+    assert_eq!((&node.server.checks[WEB]["Status"], node.sync.problem()), (&json!("warning"), None));
 }

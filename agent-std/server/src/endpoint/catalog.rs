@@ -1,32 +1,42 @@
 //! The RPC methods of `Catalog`.
 
 use agent_base::{
+    error_kind::ErrorKind,
     log_seldom,
     metrics::by_service::{CATALOG, ServiceRead},
     site,
 };
+use agent_core::wire::rpc::heartbeat::CHANGED_NODE;
 use agent_store::state::command;
 
 use super::{permissions::Change, *};
 use crate::{
     board_writes::{self, is_board_token, node_id, quota},
     endpoint::sort_by_distance::by_distance,
-    leader::{with_new_address, with_node_fields},
+    leader::{is_for_lost_node, with_new_address, with_node_fields},
     server::Unanswered,
 };
+
+/// The reply to a registration that asks the agent for a full sync (rpc.md §7). Other callers ignore its field.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SyncRequest {
+    changed: u8,
+}
 
 pub(super) async fn register(call: Call<'_>) -> CallResult {
     let args: &RegisterRequest = &*call.value()?;
     let local = || async move {
         let request = checked(args, &call.shared.config.datacenter)?;
         let may = call.shared.authorizer(&args.token)?;
+        let was_lost = is_for_lost_node(args, &call.shared.config.store.state());
         if args.from_board || is_board_token(&call.shared.config.store.state(), &args.token, &*may) {
             Box::pin(register_for_board(call, request, &*may)).await?;
         } else {
             let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
             call.shared.propose_bytes(command).await?;
         }
-        Ok(Reply::new(Empty {}))
+        Ok(if was_lost { Reply::new(SyncRequest { changed: CHANGED_NODE }) } else { Reply::new(Empty {}) })
     };
     let answer = call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await;
     answer.map_err(mark_passing)
@@ -36,6 +46,10 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
 /// rejection of their node, also in released firmware.
 fn mark_passing(error: CallError) -> CallError {
     match error {
+        // Agents only store and log the beginning of an error.
+        CallError::Unavailable(why) if ErrorKind::of(&why) == ErrorKind::DiskFull => {
+            CallError::refused(format!("{} has disk space: {why}", RpcError::NoLeader))
+        }
         CallError::Unavailable(why) | CallError::Refused(RpcError::Broken(why)) => {
             CallError::refused(format!("{}: {why}", RpcError::NoLeader))
         }
@@ -49,6 +63,11 @@ async fn register_for_board(
     mut request: Cow<'_, RegisterRequest>,
     may: &dyn Authorizer,
 ) -> Result<(), Unanswered> {
+    let keeps_node = request.skip_node_update && call.shared.config.store.state().node(&request.node).is_some();
+    if keeps_node && board_writes::check_registration(&request).is_err() {
+        // A machine's service may have a board's token. The machine's own fields only come along for a missing node.
+        (request.to_mut().node_meta, request.to_mut().tagged_addresses) = (None, None);
+    }
     board_writes::check_registration(&request)?;
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.

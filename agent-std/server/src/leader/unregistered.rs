@@ -68,6 +68,12 @@ pub(crate) fn with_node_fields(request: &RegisterRequest, state: &State) -> Opti
     (is_own && is_placeholder(entry)).then(|| RegisterRequest { skip_node_update: false, ..request.clone() })
 }
 
+/// Whether an agent takes its node for registered, although the catalog has nothing from that agent.
+pub(crate) fn is_for_lost_node(request: &RegisterRequest, state: &State) -> bool {
+    let is_from_agent = request.skip_node_update && !request.id.is_empty() && request.node_meta.is_some();
+    is_from_agent && state.node(&request.node).is_none_or(|entry| is_placeholder(entry) && entry.services.is_empty())
+}
+
 /// Agents always send metadata, even if it is empty.
 fn lacks_own_meta(entry: &NodeEntry) -> bool {
     entry.node.meta.is_none() || is_marked(entry)

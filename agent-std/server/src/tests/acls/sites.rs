@@ -1,13 +1,12 @@
-//! What the token of a site sees of a node that a leader has created.
+//! The metadata that comes with an agent's services, and who sees a node without it.
 
 use super::*;
 
 const ID: &str = "6f1e2d3c-0000-4000-8000-000000000001";
 
-async fn token_of_site(rpc: &Rpc, site: &str) -> String {
-    let role = format!("lictor-site-{site}");
+async fn token_with_role(rpc: &Rpc, policy: &str, role: &str) -> String {
     ask(rpc, "ACL.RoleSet", MASTER, json!({"Role": {"Name": role}})).await;
-    let wanted = json!({"ACLToken": {"Policies": [{"Name": "reader"}], "Roles": [{"Name": role}]}, "Create": true});
+    let wanted = json!({"ACLToken": {"Policies": [{"Name": policy}], "Roles": [{"Name": role}]}, "Create": true});
     ask(rpc, "ACL.TokenSet", MASTER, wanted).await["SecretID"].as_str().unwrap().to_owned()
 }
 
@@ -16,7 +15,8 @@ async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_no
     let (rpc, server) = closed().await;
     token(&rpc, "reader", r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#).await;
     let of_service = token(&rpc, "mqtt", r#"service "mqtt" { policy = "write" }"#).await;
-    let [acme, rival] = [token_of_site(&rpc, "acme").await, token_of_site(&rpc, "rival").await];
+    let acme = token_with_role(&rpc, "reader", "lictor-site-acme").await;
+    let rival = token_with_role(&rpc, "reader", "lictor-site-rival").await;
     let finds = async |token: &str| {
         let reply = ask(&rpc, "Health.ServiceNodes", token, json!({"ServiceName": "mqtt"})).await;
         reply["Nodes"].as_array().is_some_and(|nodes| !nodes.is_empty())
@@ -31,8 +31,24 @@ async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_no
         let mut by_agent = node.clone();
         by_agent["NodeMeta"] = json!({"site": claimed});
         by_agent["Service"] = json!({"Service": "mqtt"});
-        assert_eq!(ask(&rpc, "Catalog.Register", token, by_agent).await, json!({}));
+        let reply = ask(&rpc, "Catalog.Register", token, by_agent).await;
+        assert_eq!(reply, if token == MASTER { json!({}) } else { json!({"Changed": 1}) }, "the first asks for a sync");
         assert_eq!(server.store().state().node("n1").unwrap().site(), stored);
         assert_eq!((finds(&acme).await, finds(&rival).await), (stored == "acme", false));
     }
+}
+
+#[tokio::test]
+async fn a_service_of_a_machine_may_have_the_token_of_a_board() {
+    let (rpc, server) = closed().await;
+    token(&rpc, "mqtt", r#"service "mqtt" { policy = "write" }"#).await;
+    let of_board = token_with_role(&rpc, "mqtt", "lictor-board").await;
+    let meta = json!({"consul-network-segment": "", "site": "acme"});
+    let mut request = json!({"Node": "n1", "ID": ID, "Address": "10.0.0.1", "SkipNodeUpdate": true, "NodeMeta": meta});
+    request["Token"] = MASTER.into();
+    // Callers that expect an empty reply can read the one for a lost node.
+    let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
+    request["Service"] = json!({"Service": "mqtt"});
+    assert_eq!(ask(&rpc, "Catalog.Register", &of_board, request).await, json!({}));
+    assert_eq!(server.store().state().node("n1").unwrap().site(), "acme");
 }
