@@ -2,7 +2,7 @@
 
 use super::{CheckRun, Health, host};
 use crate::{
-    local::{CheckType, HTTP, TCP, due::Due, state::Output},
+    local::{CheckSlot, CheckType, HTTP, TCP, due::Due, state::Output},
     time::Duration,
 };
 
@@ -33,7 +33,7 @@ impl CheckRun<'_, '_> {
             Some(Due::Run) => match check_type {
                 CheckType::Tcp | CheckType::Http if TCP => Work::Connect,
                 CheckType::Host => {
-                    self.begin(host::GRACE);
+                    self.started();
                     self.local.ask(self.index);
                     Work::None
                 }
@@ -60,27 +60,32 @@ impl CheckRun<'_, '_> {
         }
     }
 
-    /// A connection is being opened.
+    /// The run begins: a connection is being opened, or the host is asked.
     pub(crate) fn started(&mut self) {
-        self.begin(Duration::ZERO);
-    }
-
-    fn begin(&mut self, grace: Duration) {
-        if let Some(timeout) = self.slot().map(|slot| slot.timeout) {
-            self.local.begin_run(self.index, self.now + timeout + grace);
+        if let Some(limit) = self.slot().map(|slot| time_limit(slot)) {
+            self.local.begin_run(self.index, self.now + limit);
         }
     }
 
     /// Counts a finished run. Its result and output are reported only if enough consecutive runs agree.
     pub(super) fn finish(&mut self, health: Health, output: &Output<'_>) {
+        let is_running = self.local.is_running(self.index);
         let Some(slot) = self.local.live_check(self.index) else { return };
         let is_first = (slot.good, slot.bad) == (0, 0);
         // Programs often register a service shortly before it answers, so a failed first run is soon repeated.
         let is_retried = is_first && health == Health::Critical;
         // Checks that were started together must not stay in step.
         let is_spread = core::mem::take(&mut slot.is_hastened);
-        let wait = if is_retried || is_spread { self.rng.up_to(slot.interval) } else { slot.interval };
-        let due = self.now + wait;
+        let jitter = if is_retried || is_spread {
+            slot.interval
+        } else if is_running {
+            // Checks that delay each other, for example at a resolver with a rate limit, move apart.
+            let taken = time_limit(slot) - slot.due.saturating_since(self.now);
+            taken.min(slot.interval)
+        } else {
+            Duration::ZERO
+        };
+        let due = self.now + (slot.interval - self.rng.up_to(jitter));
         slot.hops = 0;
         let (runs, others, enough) = match health {
             Health::Passing | Health::Warning => (&mut slot.good, &mut slot.bad, slot.success_before_passing),
@@ -93,4 +98,9 @@ impl CheckRun<'_, '_> {
         }
         self.local.schedule(self.index, due);
     }
+}
+
+/// Time after which the agent ends a run.
+fn time_limit(slot: &CheckSlot) -> Duration {
+    if slot.check_type == CheckType::Host { slot.timeout + host::GRACE } else { slot.timeout }
 }

@@ -194,7 +194,7 @@ fn is_seed(seed: &str) -> bool {
     let mut parts = seed.as_bytes().splitn(2, |byte| *byte == b':');
     let is_host = |host: &[u8]| {
         (1..=HOST).contains(&host.len())
-            && host.iter().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(byte))
+            && host.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
     };
     let is_port = |port| str::from_utf8(port).is_ok_and(|port| port.parse().is_ok_and(|port: u16| port != 0));
     parts.next().is_some_and(is_host) && parts.next().is_none_or(is_port)

@@ -249,6 +249,32 @@ fn checks_that_are_started_together_do_not_stay_in_step() {
 }
 
 #[test]
+fn checks_that_delay_each_other_after_a_pause_move_apart() {
+    let mut world = World::new(false);
+    for key in 0..8 {
+        let kind = CheckKind::Host { key, label: "", interval: secs(10), timeout: secs(8) };
+        world.agent.command(world.now, Command::RegisterCheck(&CheckDef::new(&key.to_string(), kind))).unwrap();
+    }
+    // Only `limit` runs per second get a result. The others time out.
+    let run = |world: &mut World, limit: usize| {
+        for _ in 0..60 {
+            let mut left = limit;
+            for _ in 0..100 {
+                world.run(Duration::from_millis(10));
+                for (id, _) in world.asked.drain(..).take(left) {
+                    left -= 1;
+                    world.agent.handle_check(world.now, id, Health::Passing, "");
+                }
+            }
+        }
+    };
+    run(&mut world, 8);
+    world.now += secs(12);
+    run(&mut world, 2);
+    assert!(world.agent.local().checks().all(|check| check.health() == Health::Passing));
+}
+
+#[test]
 fn host_checks_that_are_always_due_take_turns_and_let_the_driver_run() {
     let mut world = World::new(false);
     for key in 0..3 {
