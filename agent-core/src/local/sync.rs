@@ -118,6 +118,8 @@ pub(crate) struct Sync {
     has_retried: bool,
     /// A call of the sync under way has failed, so its end does not end the problem.
     has_failed: bool,
+    /// Why the servers have refused an entry in the sync under way. Its flags do not show that if it has changed since.
+    refusal: Option<SyncProblem>,
     /// The catalog has the current fields of our node.
     node_in_sync: bool,
     /// The catalog has an old address or old metadata of our node. A read cannot tell, because addresses are not
@@ -176,6 +178,7 @@ impl Sync {
             not_before: now,
             has_retried: false,
             has_failed: false,
+            refusal: None,
             node_in_sync: false,
             moved: false,
             moved_since: false,
@@ -199,7 +202,6 @@ impl Sync {
     /// Notes why a call has failed.
     pub(crate) fn set_problem(&mut self, problem: SyncProblem) {
         self.problem = Some(problem);
-        self.has_failed = true;
     }
 
     /// When [`Sync::next`] has a call to make.
@@ -258,7 +260,7 @@ impl Sync {
         if self.step == Step::Rest {
             self.full = !self.started || self.full_due <= now || local.revived;
             self.step = if self.full { Step::Services } else { Step::Node };
-            self.has_failed = false;
+            (self.has_failed, self.refusal) = (false, None);
             if self.held_until <= now {
                 self.held_until = NEVER;
                 local.clear_flags(flag::HELD);
@@ -303,7 +305,7 @@ impl Sync {
         } else if local.has_marked(flag::HELD) {
             self.problem = Some(SyncProblem::Rejected);
         } else if !self.has_failed {
-            self.problem = None;
+            self.problem = self.refusal;
         }
         if self.full {
             self.full_due = now + self.every + some_of(self.every, rng, members);
@@ -455,8 +457,7 @@ impl Sync {
                         // A service's token is also denied if the catalog has lost the node. A full sync finds that out.
                         self.full_due = now;
                     }
-                    // An entry that has changed in the meantime is not marked as denied.
-                    self.set_problem(self.denial);
+                    self.refusal = Some(self.denial);
                 } else {
                     local.change(key, 0, flag::SEEN);
                 }
@@ -484,7 +485,7 @@ impl Sync {
                 (local.revived, local.dirty) = (true, true);
             }
             Call::Push(key) | Call::Drop(key) => {
-                self.set_problem(SyncProblem::Rejected);
+                self.refusal.get_or_insert(SyncProblem::Rejected);
                 self.held_until = self.held_until.min(retry_at(now, RETRY, rng, members));
                 local.change(key, 0, flag::HELD);
             }

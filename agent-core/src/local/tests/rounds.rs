@@ -187,6 +187,8 @@ fn a_check_whose_service_is_denied_is_not_repeated_at_once() {
     assert_eq!(node.server.take_methods(), ["NodeServiceList", "NodeChecks", "Register"]);
     node.server.errors.clear();
     node.report(WEB, Health::Warning, "");
+    assert!(super::call(node.now, &mut node.sync, &mut node.local, &mut node.rng, &mut node.server));
+    assert_eq!(node.sync.problem(), Some(SyncProblem::Denied), "a heartbeat may report it before the round ends");
     node.run();
     assert_eq!(node.server.take_methods(), ["Register"]);
 }

@@ -93,7 +93,11 @@ impl Caller<'_> {
         require(heartbeat.id.eq_ignore_ascii_case(&request.id))?;
         // The registration would create a node that nobody monitors.
         let is_monitored = is_remote(&shared.config.store.state(), &request.node);
-        if is_monitored { Ok(()) } else { Err(CallError::Fatal("the node is gone: send a heartbeat".into())) }
+        if is_monitored {
+            return Ok(());
+        }
+        // With these first words, boards do not report a rejection.
+        Err(CallError::Fatal(format!("{} monitors this node: send a heartbeat", RpcError::NoLeader)))
     }
 
     fn admit_write(self, shared: &Shared, scope: &Scope, id: &str) -> Result<(), CallError> {

@@ -218,7 +218,10 @@ async fn a_remote_board_keeps_to_its_token_and_cannot_escape_its_deadline() {
         assert_eq!(board.call("Catalog.Deregister", removal).await, "Permission denied", "{check}");
     }
     assert_eq!(board.call(BEAT, heartbeat(json!({"Leaving": true, "Wait": true}))).await, json!({}));
-    assert_eq!(board.call("Catalog.Register", own(json!({}))).await, "the node is gone: send a heartbeat");
+    assert_eq!(
+        board.call("Catalog.Register", own(json!({}))).await,
+        "No cluster leader monitors this node: send a heartbeat"
+    );
     assert!(site.server.store().state().node("oven").is_none());
 }
 
