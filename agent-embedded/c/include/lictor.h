@@ -17,7 +17,7 @@ extern "C" {
 #define LICTOR_VERSION "0.4.0" /* of this library; since 0.2 */
 
 enum { /* Results. The log has the reasons. */
-    LICTOR_STALE = 1,    /* lictor_find: no server answers, so this is the last known instance, or our own */
+    LICTOR_STALE = 1,    /* lictor_find: no answer in time (1.8 s for a known service): the last known instance, or our own */
     LICTOR_OK = 0,
     LICTOR_AGAIN = -1,   /* not now: no address yet, no server, or the same call is under way */
     LICTOR_INVALID = -2, /* an argument or a setting is wrong */

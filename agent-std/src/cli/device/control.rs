@@ -117,8 +117,10 @@ impl Target {
             });
             if ended.recv_timeout(NOTICE_AFTER) == Err(RecvTimeoutError::Timeout) {
                 let minutes = MAX_REQUEST_WAIT_SECS / 60;
-                context
-                    .complain(&format!("Waiting for the next connection of {}, at most {minutes} minutes", self.name));
+                context.complain(&format!(
+                    "Waiting for a slow link or the next connection of {}, at most {minutes} minutes",
+                    self.name
+                ));
             }
             running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
