@@ -146,7 +146,9 @@ impl Agent<'_> {
         self.sync.on_reply(now, &mut self.rng, self.pool.size(), call, error, &mut self.local);
         match ErrorKind::of(error) {
             // Lictor's servers say if the node was missing. Its other checks are then missing too (rpc.md §7).
-            ErrorKind::None if matches!(call, Call::Push(_)) && self.session.index() != 0 => self.sync.on_command(now),
+            ErrorKind::None if matches!(call, Call::Node | Call::Push(_)) && self.session.index() != 0 => {
+                self.sync.on_node_lost(now);
+            }
             // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
             ErrorKind::NoLeader | ErrorKind::LeaderUnreachable if !self.is_remote() => {
                 self.servers.on_failure(self.session.server.address);

@@ -232,6 +232,14 @@ impl Sync {
         self.full = false;
     }
 
+    /// The catalog may have lost the node with all its entries, so a full sync follows. A full sync never causes another
+    /// one in this way, because it might get the same reply for ever.
+    pub(crate) fn on_node_lost(&mut self, now: Instant) {
+        if !self.full {
+            self.full_due = now;
+        }
+    }
+
     /// The next call need not wait any longer after a failure.
     pub(crate) fn end_pause(&mut self, now: Instant) {
         self.not_before = self.not_before.min(now);
@@ -453,9 +461,9 @@ impl Sync {
             }
             Call::Push(key) if done => {
                 if denied {
-                    if self.problem.is_none() && !self.full {
-                        // A service's token is also denied if the catalog has lost the node. A full sync finds that out.
-                        self.full_due = now;
+                    if local.flags_of(key) & flag::DENIED == 0 {
+                        // A service's token is also denied if the catalog has lost the node.
+                        self.on_node_lost(now);
                     }
                     self.refusal = Some(self.denial);
                 } else {

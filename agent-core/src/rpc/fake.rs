@@ -93,7 +93,7 @@ impl Server {
                 json!({"HealthChecks": self.checks.values().cloned().collect::<Vec<Value>>(), "Index": 7})
             }
             "Catalog.Register" => {
-                let was_lost = args["SkipNodeUpdate"] == true && self.node.is_null();
+                let was_lost = self.node.is_null();
                 if args["SkipNodeUpdate"] != true || was_lost {
                     self.node = json!({"ID": args["ID"], "Node": args["Node"], "Address": args["Address"],
                         "TaggedAddresses": args["TaggedAddresses"], "Meta": args["NodeMeta"]});

@@ -206,3 +206,23 @@ fn a_deleted_node_does_not_return_without_its_failing_check() {
     world.run(Duration::ZERO);
     assert_eq!(world.server.checks["c"]["Status"], "critical");
 }
+
+#[test]
+fn new_metadata_brings_back_the_checks_of_a_deleted_node() {
+    let mut world = World::board();
+    world.register(TTL);
+    world.run(secs(1));
+    world.server = Server::default();
+    world.agent.set_meta(world.now, &[("rack", "7")]);
+    world.run(Duration::ZERO);
+    assert_eq!(world.server.checks["c"]["Status"], "critical");
+}
+
+#[test]
+fn a_node_that_stays_lost_causes_only_one_full_sync() {
+    let mut world = World::board();
+    world.server.canned.insert("Register", json!({"Changed": 1}));
+    world.register(TTL);
+    world.run(secs(1));
+    assert_eq!(world.server.take_methods(), ["Register", "NodeServiceList", "NodeChecks", "Register"]);
+}

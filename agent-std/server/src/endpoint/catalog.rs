@@ -63,10 +63,9 @@ async fn register_for_board(
     mut request: Cow<'_, RegisterRequest>,
     may: &dyn Authorizer,
 ) -> Result<(), Unanswered> {
-    let keeps_node = request.skip_node_update && call.shared.config.store.state().node(&request.node).is_some();
     let has_entries = request.service.is_some() || request.checks.as_ref().is_some_and(|checks| !checks.is_empty());
-    if keeps_node && has_entries && board_writes::check_registration(&request).is_err() {
-        // A machine's service may have a board's token. The machine's own fields only come along for a missing node.
+    if request.skip_node_update && has_entries && board_writes::check_registration(&request).is_err() {
+        // A machine's service may have a board's token. The machine registers its own fields with another token.
         (request.to_mut().node_meta, request.to_mut().tagged_addresses) = (None, None);
     }
     board_writes::check_registration(&request)?;

@@ -30,6 +30,7 @@ async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_no
     for (token, claimed, stored) in [(&*of_service, "acme", ""), (MASTER, "acme", "acme"), (MASTER, "rival", "acme")] {
         let mut by_agent = node.clone();
         by_agent["NodeMeta"] = json!({"site": claimed});
+        by_agent["Checks"] = json!([]);
         by_agent["Service"] = json!({"Service": "mqtt"});
         let reply = ask(&rpc, "Catalog.Register", token, by_agent).await;
         assert_eq!(reply, if token == MASTER { json!({}) } else { json!({"Changed": 1}) }, "the first asks for a sync");
@@ -45,6 +46,7 @@ async fn a_service_of_a_machine_may_have_the_token_of_a_board() {
     let of_board = token_with_role(&rpc, "mqtt", "lictor-board").await;
     let meta = json!({"consul-network-segment": "", "site": "acme"});
     let mut request = json!({"Node": "n1", "ID": ID, "Address": "10.0.0.1", "SkipNodeUpdate": true, "NodeMeta": meta});
+    request["Checks"] = json!([]);
     request["Token"] = MASTER.into();
     // Callers that expect an empty reply can read the one for a lost node.
     let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
