@@ -404,6 +404,8 @@ impl Browser {
     pub fn ends_well(&self, agent: &Client, expected: &[&str]) -> Result<()> {
         let mut complaints = self.complaints()?;
         complaints.retain(|line| !expected.iter().any(|known| line.contains(known)));
+        // The leader records a new node or service within a second, and a page may ask for its history sooner.
+        complaints.retain(|line| !(line.contains("/v1/health/history?") && line.contains("status of 404")));
         wait::check(complaints.is_empty(), || format!("{complaints:?}"))?;
         let asked = self.run(
             "return [...new Set(performance.getEntriesByType('resource').map((one) => new URL(one.name).host))]",
