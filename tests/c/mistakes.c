@@ -286,7 +286,7 @@ static void wrong_calls(char *memory, size_t size) {
     CHECK(rude_lines == 1);
     CHECK(runs[0] == 0 && runs[2] == 0);
     CHECK(runs[1] >= 4); /* a first run that fails is repeated early */
-    CHECK(runs[3] == 4);
+    CHECK(runs[3] == 4 || runs[3] == 5); /* the second run is at a random point of the interval */
     EXPECT(LICTOR_UNKNOWN, "gone", lictor_remove_check("gone"));
 
     EXPECT(LICTOR_INVALID, "no name of a service", lictor_find("tag.a", found, &result));

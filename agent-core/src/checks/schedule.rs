@@ -75,7 +75,7 @@ impl CheckRun<'_, '_> {
         // Programs often register a service shortly before it answers, so a failed first run is soon repeated.
         let is_retried = is_first && health == Health::Critical;
         // Checks that were started together must not stay in step.
-        let is_spread = core::mem::take(&mut slot.is_hastened);
+        let is_spread = core::mem::take(&mut slot.is_hastened) && is_running;
         let jitter = if is_retried || is_spread {
             slot.interval
         } else if is_running {

@@ -59,9 +59,9 @@ pub unsafe fn check_id<'a>(given: *const c_char) -> Result<&'a str> {
 }
 
 /// The items of a list, without the spaces around them. `None`: there are more than `N`.
-#[expect(clippy::manual_contains, reason = "`contains` links Rust's memchr, which takes flash")]
 pub fn list<'a, const N: usize>(text: &'a str, separators: &[u8]) -> Option<Vec<&'a str, N>> {
     let mut items = Vec::new();
+    // `contains` would link Rust's memchr, which takes flash.
     for item in
         text.as_bytes().split(|byte| separators.iter().any(|separator| separator == byte)).map(<[u8]>::trim_ascii)
     {
