@@ -67,8 +67,14 @@ async fn register_for_board(
     if request.skip_node_update && has_entries && board_writes::check_registration(&request).is_err() {
         // A machine's service may have a board's token. The machine registers its own fields with another token.
         (request.to_mut().node_meta, request.to_mut().tagged_addresses) = (None, None);
+        board_writes::check_registration(&request)?;
+        if call.shared.config.store.state().node(&request.node).is_none() {
+            // The node would be created without its site.
+            return Err(CallError::refused("Permission denied").into());
+        }
+    } else {
+        board_writes::check_registration(&request)?;
     }
-    board_writes::check_registration(&request)?;
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.
     call.shared.may_read(Freshness::Default).await?;

@@ -42,15 +42,17 @@ async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_no
 #[tokio::test]
 async fn a_service_of_a_machine_may_have_the_token_of_a_board() {
     let (rpc, server) = closed().await;
-    token(&rpc, "mqtt", r#"service "mqtt" { policy = "write" }"#).await;
+    token(&rpc, "mqtt", r#"service "mqtt" { policy = "write" } node "n1" { policy = "write" }"#).await;
     let of_board = token_with_role(&rpc, "mqtt", "lictor-board").await;
     let meta = json!({"consul-network-segment": "", "site": "acme"});
     let mut request = json!({"Node": "n1", "ID": ID, "Address": "10.0.0.1", "SkipNodeUpdate": true, "NodeMeta": meta});
     request["Checks"] = json!([]);
+    request["Service"] = json!({"Service": "mqtt"});
+    let too_early = ask(&rpc, "Catalog.Register", &of_board, request.clone()).await;
+    assert_eq!(too_early, "Permission denied", "the node would lack its site");
     request["Token"] = MASTER.into();
     // Callers that expect an empty reply can read the one for a lost node.
     let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
-    request["Service"] = json!({"Service": "mqtt"});
     assert_eq!(ask(&rpc, "Catalog.Register", &of_board, request).await, json!({}));
     assert_eq!(server.store().state().node("n1").unwrap().site(), "acme");
 }
