@@ -145,10 +145,7 @@ impl Agent<'_> {
         let error = self.session.error();
         self.sync.on_reply(now, &mut self.rng, self.pool.size(), call, error, &mut self.local);
         match ErrorKind::of(error) {
-            // Lictor's servers say if the node was missing. Its other checks are then missing too (rpc.md §7).
-            ErrorKind::None if matches!(call, Call::Node | Call::Push(_)) && self.session.index() != 0 => {
-                self.sync.on_node_lost(now);
-            }
+            ErrorKind::None if self.session.index() != 0 => self.sync.on_changed(call),
             // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
             ErrorKind::NoLeader | ErrorKind::LeaderUnreachable if !self.is_remote() => {
                 self.servers.on_failure(self.session.server.address);

@@ -138,6 +138,10 @@ pub(crate) struct Sync {
     /// The sync under way has removed an entry from the catalog, and its slot is free again. If there was no slot for
     /// other entries that must be removed, the next full sync follows at once.
     dropped: bool,
+    /// A reply suggests that the catalog has lost the node with all its entries, so a full sync must follow.
+    may_be_lost: bool,
+    /// Such a full sync does not begin before this time, because it might get the same reply again.
+    repair_after: Instant,
     /// When entries that the server refused are tried again.
     held_until: Instant,
     /// Why the servers last refused a call for lack of rights.
@@ -187,6 +191,8 @@ impl Sync {
             old_servers: false,
             full: false,
             dropped: false,
+            may_be_lost: false,
+            repair_after: Instant::ZERO,
             held_until: NEVER,
             denial: SyncProblem::Denied,
             node_denied: false,
@@ -232,12 +238,14 @@ impl Sync {
         self.full = false;
     }
 
-    /// The catalog may have lost the node with all its entries, so a full sync follows. A full sync never causes another
-    /// one in this way, because it might get the same reply for ever.
-    pub(crate) fn on_node_lost(&mut self, now: Instant) {
-        if !self.full {
-            self.full_due = now;
-        }
+    /// The reply to `call` has `Changed`, by which Lictor's servers say that they had nothing of our node (rpc.md §7).
+    pub(crate) fn on_changed(&mut self, call: Call) {
+        self.may_be_lost |= match call {
+            Call::Push(_) => true,
+            // A full sync has just read what is missing.
+            Call::Node => !self.full,
+            Call::Services | Call::Checks | Call::Drop(_) => false,
+        };
     }
 
     /// The next call need not wait any longer after a failure.
@@ -274,6 +282,9 @@ impl Sync {
                 local.clear_flags(flag::HELD);
             }
             if self.full {
+                if core::mem::take(&mut self.may_be_lost) {
+                    self.repair_after = now + RETRY;
+                }
                 self.node_seen = false;
                 self.dropped = false;
                 local.revived = false;
@@ -317,6 +328,9 @@ impl Sync {
         }
         if self.full {
             self.full_due = now + self.every + some_of(self.every, rng, members);
+        }
+        if self.may_be_lost {
+            self.hasten(self.repair_after);
         }
         if local.strays_left && self.dropped {
             self.full_due = now;
@@ -461,10 +475,8 @@ impl Sync {
             }
             Call::Push(key) if done => {
                 if denied {
-                    if local.flags_of(key) & flag::DENIED == 0 {
-                        // A service's token is also denied if the catalog has lost the node.
-                        self.on_node_lost(now);
-                    }
+                    // A service's token is also denied if the catalog has lost the node.
+                    self.may_be_lost |= !self.node_denied && local.flags_of(key) & flag::DENIED == 0;
                     self.refusal = Some(self.denial);
                 } else {
                     local.change(key, 0, flag::SEEN);

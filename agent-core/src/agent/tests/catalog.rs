@@ -219,10 +219,12 @@ fn new_metadata_brings_back_the_checks_of_a_deleted_node() {
 }
 
 #[test]
-fn a_node_that_stays_lost_causes_only_one_full_sync() {
+fn a_node_that_stays_lost_causes_a_full_sync_every_15_seconds() {
     let mut world = World::board();
     world.server.canned.insert("Register", json!({"Changed": 1}));
     world.register(TTL);
     world.run(secs(1));
     assert_eq!(world.server.take_methods(), ["Register", "NodeServiceList", "NodeChecks", "Register"]);
+    world.run(secs(30));
+    assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 2);
 }
