@@ -185,7 +185,8 @@ fn compile_bitcode(object: &Path) -> Result<()> {
     // This saves 1.5 KB. With 0 or 30, the code is larger than without the option.
     link.arg("--mllvm=-inline-threshold=15");
     // These save 0.7 KB. The last list of passes counts.
-    link.arg(format!("--lto-newpm-passes={LINKER_PASSES},default<O2>,mergefunc")).arg("--mllvm=-disable-machine-cse");
+    link.arg(format!("--lto-newpm-passes={LINKER_PASSES},default<O2>,mergefunc"));
+    link.args(["--mllvm=-disable-machine-cse", "--mllvm=-disable-constant-hoisting"]);
     step_quietly("its machine code", link.arg(object).arg("-o").arg(object))
 }
 
