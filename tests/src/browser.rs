@@ -80,6 +80,17 @@ pub fn register(agent: &Client, node: &str, status: &str, output: &str) -> Resul
     agent.put("/v1/catalog/register", &body.to_string()).map(drop)
 }
 
+/// Waits until the leader has recorded a new node or service, such as `node=n1`. Before that, its page gets a 404 for the
+/// history, which the browser logs.
+///
+/// # Errors
+///
+/// When it has no history in time.
+pub fn wait_for_history(agent: &Client, query: &str) -> Result<()> {
+    let path = format!("/v1/health/history?{query}");
+    wait::until(&path, PAGE_TIMEOUT, || agent.get(&path)).map(drop)
+}
+
 /// A browser with one window. Dropping this value ends it.
 #[derive(Debug)]
 pub struct Browser {
@@ -404,8 +415,6 @@ impl Browser {
     pub fn ends_well(&self, agent: &Client, expected: &[&str]) -> Result<()> {
         let mut complaints = self.complaints()?;
         complaints.retain(|line| !expected.iter().any(|known| line.contains(known)));
-        // The leader records a new node or service within a second, and a page may ask for its history sooner.
-        complaints.retain(|line| !(line.contains("/v1/health/history?") && line.contains("status of 404")));
         wait::check(complaints.is_empty(), || format!("{complaints:?}"))?;
         let asked = self.run(
             "return [...new Set(performance.getEntriesByType('resource').map((one) => new URL(one.name).host))]",

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use agent_tests::{
-    browser::{Browser, register, server},
+    browser::{Browser, register, server, wait_for_history},
     clock::Clock,
     cluster::{Agent, Own, Role},
     keep_figures,
@@ -31,6 +31,7 @@ fn pages_change_with_the_cluster() {
         browser.sees(&["All checks pass."]).unwrap();
     }
     keep_figures("ui-live", &format!("web UI: a failing check is on the page after {times:.1?}\n")).unwrap();
+    wait_for_history(http, "node=n1").unwrap();
     // The history contains the output that the check had then. So many changes take one row at first.
     browser.open(http, "/ui/dc1/nodes/n1").unwrap();
     browser.sees(&["unstable: 6 changes in"]).unwrap();
@@ -92,6 +93,7 @@ fn back_leads_to_the_same_place() {
     browser.sees(&["2 of 2", "n120"]).unwrap();
     assert_eq!(browser.run("return history.length").unwrap(), steps, "no letter of a search is a step");
     browser.run("scrollTo(0, 400)").unwrap();
+    wait_for_history(http, "node=n120").unwrap();
     browser.click("n120").unwrap();
     browser
         .wait(
@@ -167,6 +169,7 @@ fn a_day_is_seen_at_a_glance() {
             "s1 ★ leader",
         ])
         .unwrap();
+    wait_for_history(&agent.http, "node=n15").unwrap();
     browser.open(&agent.http, "/ui/dc1/nodes/n15").unwrap();
     browser.sees(&["n15", "10 min", bad]).unwrap();
     // A bar has one segment for each period between two changes. The first one begins with the registration.

@@ -2,7 +2,7 @@
 //! the map of all nodes, rollouts and the search.
 
 use agent_tests::{
-    browser::{Browser, DOWN, ENTER, server},
+    browser::{Browser, DOWN, ENTER, server, wait_for_history},
     clock::Clock,
     cluster::{Agent, Own, Role},
     ports::Network,
@@ -101,6 +101,7 @@ fn the_search_answers_while_one_types() {
         http.put("/v1/catalog/register", &body.to_string()).unwrap();
     }
     http.put("/v1/kv/pi-settings/a", "1").unwrap();
+    wait_for_history(http, "node=pi-2").unwrap();
     let browser = Browser::start().unwrap();
     browser.open(http, "/ui/dc1/nodes").unwrap();
     browser.sees(&["4 nodes"]).unwrap();

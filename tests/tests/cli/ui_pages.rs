@@ -4,7 +4,7 @@
 use std::{process::Command, time::Duration};
 
 use agent_tests::{
-    browser::{Browser, CONTROL, server},
+    browser::{Browser, CONTROL, server, wait_for_history},
     cluster::{Agent, Role, SETTLE_TIMEOUT, Status},
     http::{Client, text},
     ports::Network,
@@ -274,6 +274,7 @@ fn pages_that_only_read_offer_no_change() {
     register(http, "critical", "gone").unwrap();
     http.put("/v1/kv/a", "1").unwrap();
     http.post("/v1/connect/intentions", r#"{"SourceName": "a", "DestinationName": "b", "Action": "deny"}"#).unwrap();
+    wait_for_history(http, "service=web").unwrap();
     let browser = Browser::start().unwrap();
     for (path, shown) in [
         ("intentions", "a → b"),
@@ -383,6 +384,7 @@ fn settings_stay_in_the_browser() {
     let agent = server(&json!({})).unwrap();
     let http = &agent.http;
     register(http, "passing", "").unwrap();
+    wait_for_history(http, "service=web").unwrap();
     let browser = Browser::start().unwrap();
     let open = |path: &str| browser.open(http, &format!("/ui/{path}")).unwrap();
     for (address, leads_to) in [

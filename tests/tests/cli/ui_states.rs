@@ -3,7 +3,7 @@
 use std::{fs, net::TcpStream};
 
 use agent_tests::{
-    browser::{Browser, register, server},
+    browser::{Browser, register, server, wait_for_history},
     cluster::{Agent, Role, START_TIMEOUT},
     ports::Network,
     subject::Program,
@@ -191,6 +191,7 @@ fn texts_of_others_stay_texts() {
         let operation = json!([{"KV": {"Verb": "set", "Key": format!("k{number} {text}"), "Value": ""}}]);
         http.put("/v1/txn", &operation.to_string()).unwrap();
     }
+    wait_for_history(http, "service=s4").unwrap();
     let browser = Browser::start().unwrap();
     browser.resize(320, 900).unwrap();
     for path in [
