@@ -260,7 +260,7 @@ fn a_board_that_requires_the_channel_never_sends_plain_text() {
         site.run(90);
         assert!(site.dialled.iter().all(|dial| *dial == (1, true)), "{manner:?}: {:?}", site.dialled);
         // Anti-entropy and the coordinate each try at most every 15 s, and the first retry is quick.
-        assert!(site.dialled.len() <= 13, "{manner:?}: no backoff");
+        assert!(site.dialled.len() <= 2 * (90 / 15) + 1, "{manner:?}: no backoff");
         assert!(!site.is_registered() && !site.has_revealed(TOKEN) && site.world.agent.stats().calls == 0);
         assert_eq!(site.problem(), Some(problem), "{manner:?}");
 

@@ -334,8 +334,12 @@ fn a_refused_key_does_not_hold_back_the_others() {
             site.run(5);
             assert_eq!(site.events.len(), 2, "without {denied}: {:?}", site.events);
         }
-        let calls = site.catalog.calls.len() + site.heartbeats.len();
-        assert!(calls < 120, "without {denied}: {calls} calls in 14 intervals");
+        let (intervals, changes) = (14, 4);
+        let reads = site.catalog.calls.iter().filter(|(_, args)| args["Key"] == denied).count();
+        assert!(reads <= intervals, "{denied} was read {reads} times");
+        // A heartbeat follows each series of reads: that of the refused key, that of the third key, and those of a change.
+        let heartbeats = site.heartbeats.len();
+        assert!(heartbeats <= 3 * (intervals + changes), "without {denied}: {heartbeats} heartbeats");
     }
 }
 
