@@ -185,6 +185,23 @@ impl Subject<'_> {
         Ok(())
     }
 
+    /// A UDP check, which tries only one address, takes a late IPv6 address if the IPv4 address has no route.
+    ///
+    /// # Errors
+    /// When its datagram does not arrive there.
+    pub fn sends_datagrams_to_an_address_with_a_route(self) -> Result<()> {
+        let switch = Switch::new()?;
+        let here = host(&switch, 1)?;
+        replace(&here, "resolv.conf", "nameserver 127.0.0.16")?;
+        serve_awkward_names(&here)?;
+        let target = here.inside(|| Ok(UdpSocket::bind("[::1]:7")?))?;
+        target.set_read_timeout(Some(TIMEOUT))?;
+        thread::spawn(move || target.send_to(b"here", target.recv_from(&mut [0])?.1));
+        let _agent = self.start(&here, &[])?;
+        let check = first_result(&here, json!({"udp": "late.lan:7", "timeout": "30s"}))?;
+        wait::check(text(&check, "Output").ends_with(": Success"), || check.to_string())
+    }
+
     /// While many checks wait for a silent DNS server, the agent has few threads, and registers and passes a check of a local name.
     ///
     /// # Errors

@@ -17,6 +17,11 @@ fn the_systems_resolver_finds_what_curl_finds() -> Result<()> {
 }
 
 #[test]
+fn a_udp_check_takes_an_address_with_a_route() -> Result<()> {
+    with("builtin", |subject| subject.sends_datagrams_to_an_address_with_a_route())
+}
+
+#[test]
 fn silent_dns_delays_only_the_lookups_of_the_builtin_resolver() -> Result<()> {
     with("builtin", |subject| subject.is_not_held_up_by_silent_dns())
 }
