@@ -79,6 +79,14 @@ fn wrong_calls_get_an_error_and_a_log_line() {
 }
 
 #[test]
+fn a_flood_of_datagrams_does_not_hold_back_a_lookup() {
+    let program = compile(&[source("flood.c")], &["posix.c", "sockets.c"]).unwrap();
+    let network = Network::free(1).unwrap();
+    let said = run(Command::new(program.path().join("program")).arg(network.address(1).to_string())).unwrap();
+    assert!(said.ends_with("all right\n"), "{said}");
+}
+
+#[test]
 fn the_example_joins_a_secure_cluster_and_one_of_consul() {
     let example = compile(&[ARCHIVE.join("example/thermometer.c")], &["posix.c", "sockets.c"]).unwrap();
     c_device::example_joins(&example.path().join("program")).unwrap();
