@@ -23,10 +23,22 @@ pub(crate) fn is_board_token(state: &State, secret: &str, may: &dyn Authorizer) 
     is_key(state, secret) && !may.allows(Access::Write, Resource::Node(""))
 }
 
+/// Whether this registers a service or check of a machine, which may have a board's token. Such a request only has the
+/// node's fields in case the catalog has lost the node.
+pub(crate) fn is_entry_of_machine(request: &RegisterRequest) -> bool {
+    let has_entries = request.service.is_some() || request.checks.as_ref().is_some_and(|checks| !checks.is_empty());
+    request.skip_node_update && has_entries && forbidden_meta(request).is_some()
+}
+
+/// Returns a key of the node's metadata that marks it as something other than a board.
+fn forbidden_meta(request: &RegisterRequest) -> Option<&str> {
+    let mut meta = request.node_meta.iter().flatten();
+    meta.find(|(key, value)| NodeKind::is_marked_by(key, value)).map(|(key, _)| key.as_str())
+}
+
 /// Refuses what only the leader, machines and gateways write.
 pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), RpcError> {
-    let mut meta = request.node_meta.iter().flatten();
-    if let Some((key, _)) = meta.find(|(key, value)| NodeKind::is_marked_by(key, value)) {
+    if let Some(key) = forbidden_meta(request) {
         return Err(RpcError::endpoint(format!("a board cannot have this node metadata: {key}")));
     }
     let mut names = request.service.iter().flat_map(|service| [&service.id, &service.service]);
@@ -57,6 +69,6 @@ pub(crate) fn check_removal(request: &DeregisterRequest) -> Result<(), RpcError>
     if is_node || request.check_id == SERF_HEALTH { Err(denied()) } else { Ok(()) }
 }
 
-fn denied() -> RpcError {
+pub(crate) fn denied() -> RpcError {
     RpcError::endpoint("Permission denied")
 }

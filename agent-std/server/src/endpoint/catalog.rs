@@ -63,21 +63,20 @@ async fn register_for_board(
     mut request: Cow<'_, RegisterRequest>,
     may: &dyn Authorizer,
 ) -> Result<(), Unanswered> {
-    let has_entries = request.service.is_some() || request.checks.as_ref().is_some_and(|checks| !checks.is_empty());
-    if request.skip_node_update && has_entries && board_writes::check_registration(&request).is_err() {
-        // A machine's service may have a board's token. The machine registers its own fields with another token.
-        (request.to_mut().node_meta, request.to_mut().tagged_addresses) = (None, None);
-        board_writes::check_registration(&request)?;
-        if call.shared.config.store.state().node(&request.node).is_none() {
-            // The node would be created without its site.
-            return Err(CallError::refused("Permission denied").into());
-        }
-    } else {
-        board_writes::check_registration(&request)?;
+    let is_from_machine = board_writes::is_entry_of_machine(&request);
+    if is_from_machine {
+        // The machine registers its own fields with another token.
+        request.to_mut().node_meta = None;
+        request.to_mut().tagged_addresses = None;
     }
+    board_writes::check_registration(&request)?;
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.
     call.shared.may_read(Freshness::Default).await?;
+    if is_from_machine && call.shared.config.store.state().node(&request.node).is_none() {
+        // The node would be created without its site.
+        return Err(board_writes::denied().into());
+    }
     let claimed = site::of(request.node_meta.as_ref());
     if let Some(required) = board_writes::site::required(&call.shared.config.store.state(), may)
         && claimed != required
