@@ -336,7 +336,9 @@ fn a_refused_key_does_not_hold_back_the_others() {
         }
         let (intervals, changes) = (14, 4);
         let reads = site.catalog.calls.iter().filter(|(_, args)| args["Key"] == denied).count();
-        assert!(reads <= intervals, "{denied} was read {reads} times");
+        assert!((intervals / 2..=intervals).contains(&reads), "{denied} was read {reads} times");
+        let all_reads = site.catalog.calls.len();
+        assert!(all_reads <= 3 * (intervals + changes), "without {denied}: {all_reads} reads");
         // A heartbeat follows each series of reads: that of the refused key, that of the third key, and those of a change.
         let heartbeats = site.heartbeats.len();
         assert!(heartbeats <= 3 * (intervals + changes), "without {denied}: {heartbeats} heartbeats");
