@@ -142,17 +142,16 @@ impl Agent<'_> {
     }
 
     fn on_sync_reply(&mut self, now: Instant, call: Call) {
+        if matches!(call, Call::Node | Call::Push(_)) {
+            self.sync.on_create_index(self.session.index() as u32, &mut self.local);
+        }
         let error = self.session.error();
         self.sync.on_reply(now, &mut self.rng, self.pool.size(), call, error, &mut self.local);
-        match ErrorKind::of(error) {
-            ErrorKind::None if self.session.index() != 0 => self.sync.on_changed(call),
-            // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
-            ErrorKind::NoLeader | ErrorKind::LeaderUnreachable if !self.is_remote() => {
-                self.servers.on_failure(self.session.server.address);
-                self.session.close();
-                self.drop_connection();
-            }
-            _ => {}
+        // The server may be cut off from the others. A remote agent leaves it when a heartbeat fails.
+        if matches!(ErrorKind::of(error), ErrorKind::NoLeader | ErrorKind::LeaderUnreachable) && !self.is_remote() {
+            self.servers.on_failure(self.session.server.address);
+            self.session.close();
+            self.drop_connection();
         }
     }
 

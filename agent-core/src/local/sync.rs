@@ -138,7 +138,9 @@ pub(crate) struct Sync {
     /// The sync under way has removed an entry from the catalog, and its slot is free again. If there was no slot for
     /// other entries that must be removed, the next full sync follows at once.
     dropped: bool,
-    /// A reply suggests that the catalog has lost the node with all its entries, so a full sync must follow.
+    /// The low bits of the index at which the catalog has created our node, or 0 until a server has sent it.
+    create_index: u32,
+    /// A denial suggests that the catalog has lost the node with all its entries, so a full sync must follow.
     may_be_lost: bool,
     /// Such a full sync does not begin before this time, because it might get the same reply again.
     repair_after: Instant,
@@ -191,6 +193,7 @@ impl Sync {
             old_servers: false,
             full: false,
             dropped: false,
+            create_index: 0,
             may_be_lost: false,
             repair_after: Instant::ZERO,
             held_until: NEVER,
@@ -238,14 +241,21 @@ impl Sync {
         self.full = false;
     }
 
-    /// The reply to `call` has `Changed`, by which Lictor's servers say that they had nothing of our node (rpc.md §7).
-    pub(crate) fn on_changed(&mut self, call: Call) {
-        self.may_be_lost |= match call {
-            Call::Push(_) => true,
-            // A full sync has just read what is missing.
-            Call::Node => !self.full,
-            Call::Services | Call::Checks | Call::Drop(_) => false,
-        };
+    /// Takes the `CreateIndex` of our node from the reply to a registration, before [`Sync::on_reply`]. If it is another one
+    /// than before, the node was deleted with all its entries in between (rpc.md §7). It is 0 if the server sends none.
+    pub(crate) fn on_create_index(&mut self, index: u32, local: &mut Local<'_>) {
+        if index == 0 || index == self.create_index {
+            return;
+        }
+        let is_first = core::mem::replace(&mut self.create_index, index) == 0;
+        if !is_first {
+            // A read could still show the entries, if it goes to a follower that lags behind.
+            local.clear_flags(flag::IN_SYNC | flag::SEEN);
+        }
+        // The first index cannot be compared, so it also needs a read, unless this sync began with one.
+        if !is_first || !self.full {
+            (local.revived, local.dirty) = (true, true);
+        }
     }
 
     /// The next call need not wait any longer after a failure.

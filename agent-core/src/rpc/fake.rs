@@ -15,6 +15,8 @@ const MISSING_SERVICE: &str = "rpc error making call: failed inserting check: Mi
 /// The content of the fake server, and the calls that it has answered.
 #[derive(Default)]
 pub(crate) struct Server {
+    /// Grows each time that the node is created.
+    pub(crate) create_index: u64,
     pub(crate) node: Value,
     pub(crate) services: BTreeMap<String, Value>,
     pub(crate) checks: BTreeMap<String, Value>,
@@ -70,6 +72,13 @@ impl Server {
         Some((whole.position(), [pack(&header), pack(&reply)].concat()))
     }
 
+    /// Deletes the node with all its entries.
+    pub(crate) fn delete_node(&mut self) {
+        self.node = Value::Null;
+        self.services.clear();
+        self.checks.clear();
+    }
+
     /// Whether a registration has a check whose service is neither in it nor in the catalog.
     fn lacks_service(&self, args: &Value) -> bool {
         let checks = args["Checks"].as_array().into_iter().flatten();
@@ -93,8 +102,9 @@ impl Server {
                 json!({"HealthChecks": self.checks.values().cloned().collect::<Vec<Value>>(), "Index": 7})
             }
             "Catalog.Register" => {
-                let was_lost = self.node.is_null();
-                if args["SkipNodeUpdate"] != true || was_lost {
+                let is_new = self.node.is_null();
+                self.create_index += u64::from(is_new);
+                if args["SkipNodeUpdate"] != true || is_new {
                     self.node = json!({"ID": args["ID"], "Node": args["Node"], "Address": args["Address"],
                         "TaggedAddresses": args["TaggedAddresses"], "Meta": args["NodeMeta"]});
                 }
@@ -109,7 +119,7 @@ impl Server {
                 for check in checks {
                     self.checks.insert(check["CheckID"].as_str().unwrap_or("").to_string(), check);
                 }
-                if was_lost { json!({"Changed": 1}) } else { json!({}) }
+                json!({"Index": self.create_index})
             }
             "Catalog.Deregister" => {
                 if let Some(id) = args["ServiceID"].as_str() {

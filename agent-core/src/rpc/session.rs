@@ -293,7 +293,7 @@ impl<'m> Session<'m> {
         self.request
     }
 
-    /// `Index` of the last answer, `Changed` if the call was a heartbeat or a registration, or `Request` if it was a poll.
+    /// `Index` of the last answer, `Changed` if the call was a heartbeat, or `Request` if it was a poll.
     pub(crate) fn index(&self) -> u64 {
         self.reply.index()
     }

@@ -15,7 +15,7 @@ mod unregistered;
 pub use autopilot::{Stability, succession};
 pub use conflict::Conflict;
 pub(crate) use conflict::with_new_address;
-pub(crate) use unregistered::{is_for_lost_node, is_placeholder, with_node_fields};
+pub(crate) use unregistered::{is_placeholder, with_node_fields};
 
 use std::{
     collections::HashSet,

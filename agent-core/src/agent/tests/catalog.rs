@@ -201,7 +201,7 @@ fn a_deleted_node_does_not_return_without_its_failing_check() {
     let mut world = World::board();
     world.register(TTL);
     world.run(secs(1));
-    world.server = Server::default();
+    world.server.delete_node();
     world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", 80))).unwrap();
     world.run(Duration::ZERO);
     assert_eq!(world.server.checks["c"]["Status"], "critical");
@@ -212,19 +212,47 @@ fn new_metadata_brings_back_the_checks_of_a_deleted_node() {
     let mut world = World::board();
     world.register(TTL);
     world.run(secs(1));
-    world.server = Server::default();
+    world.server.delete_node();
     world.agent.set_meta(world.now, &[("rack", "7")]);
     world.run(Duration::ZERO);
     assert_eq!(world.server.checks["c"]["Status"], "critical");
 }
 
 #[test]
-fn a_node_that_stays_lost_causes_a_full_sync_every_15_seconds() {
+fn a_deleted_node_gets_its_checks_back_although_a_follower_still_lists_them() {
     let mut world = World::board();
-    world.server.canned.insert("Register", json!({"Changed": 1}));
     world.register(TTL);
     world.run(secs(1));
-    assert_eq!(world.server.take_methods(), ["Register", "NodeServiceList", "NodeChecks", "Register"]);
-    world.run(secs(30));
-    assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 2);
+    world.server.canned.insert("NodeChecks", json!({"HealthChecks": [world.server.checks["c"]]}));
+    for port in 80..83 {
+        world.server.delete_node();
+        world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", port))).unwrap();
+        world.run(Duration::ZERO);
+        assert_eq!(world.server.checks["c"]["Status"], "critical");
+    }
+}
+
+#[test]
+fn the_first_create_index_after_an_upgrade_of_the_servers_is_followed_by_one_read() {
+    let mut world = World::new(true);
+    world.server.canned.insert("Register", json!({}));
+    world.meet_server();
+    world.run(secs(5));
+    world.server = Server::default();
+    for (port, calls) in [(80, &["Register", "NodeServiceList", "NodeChecks"][..]), (81, &["Register"])] {
+        world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", port))).unwrap();
+        world.run(Duration::ZERO);
+        assert_eq!(world.server.take_methods(), calls);
+    }
+}
+
+#[test]
+fn denials_cause_at_most_one_full_sync_in_15_seconds() {
+    let mut world = World::board();
+    world.server.errors.insert("Register", "Permission denied".into());
+    for port in 1..=40 {
+        world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", port))).unwrap();
+        world.run(secs(1));
+    }
+    assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 3);
 }

@@ -6,22 +6,22 @@ use agent_base::{
     metrics::by_service::{CATALOG, ServiceRead},
     site,
 };
-use agent_core::wire::rpc::heartbeat::CHANGED_NODE;
 use agent_store::state::command;
 
 use super::{permissions::Change, *};
 use crate::{
     board_writes::{self, is_board_token, node_id, quota},
     endpoint::sort_by_distance::by_distance,
-    leader::{is_for_lost_node, with_new_address, with_node_fields},
+    leader::{with_new_address, with_node_fields},
     server::Unanswered,
 };
 
-/// The reply to a registration that asks the agent for a full sync (rpc.md §7). Other callers ignore its field.
+/// The reply to an agent's registration. Consul's agents and our older ones ignore its field.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct SyncRequest {
-    changed: u8,
+struct Registered {
+    /// The node's `CreateIndex`, by which the agent notices that its node was deleted (rpc.md §7).
+    index: u64,
 }
 
 pub(super) async fn register(call: Call<'_>) -> CallResult {
@@ -29,14 +29,18 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
     let local = || async move {
         let request = checked(args, &call.shared.config.datacenter)?;
         let may = call.shared.authorizer(&args.token)?;
-        let was_lost = is_for_lost_node(args, &call.shared.config.store.state());
         if args.from_board || is_board_token(&call.shared.config.store.state(), &args.token, &*may) {
             Box::pin(register_for_board(call, request, &*may)).await?;
         } else {
             let command = command::registration(&*authorized(&call, request, &*may)?).map_err(RpcError::from)?;
             call.shared.propose_bytes(command).await?;
         }
-        Ok(if was_lost { Reply::new(SyncRequest { changed: CHANGED_NODE }) } else { Reply::new(Empty {}) })
+        // Lictor's agents always send these fields, even if they are empty.
+        let is_from_agent = !args.id.is_empty() && args.node_meta.is_some() && args.checks.is_some();
+        Ok(match call.shared.config.store.state().node(&args.node) {
+            Some(entry) if is_from_agent => Reply::new(Registered { index: entry.node.create_index }),
+            _ => Reply::new(Empty {}),
+        })
     };
     let answer = call.shared.answer(&args.datacenter, Freshness::Default, call.method, call.args, local).await;
     answer.map_err(mark_passing)
@@ -73,10 +77,6 @@ async fn register_for_board(
     let turn = call.shared.quotas.turn(&request.node).await;
     // A new leader may not have applied all registrations yet.
     call.shared.may_read(Freshness::Default).await?;
-    if is_from_machine && call.shared.config.store.state().node(&request.node).is_none() {
-        // The node would be created without its site.
-        return Err(board_writes::denied().into());
-    }
     let claimed = site::of(request.node_meta.as_ref());
     if let Some(required) = board_writes::site::required(&call.shared.config.store.state(), may)
         && claimed != required
@@ -91,7 +91,7 @@ async fn register_for_board(
         }
         board_writes::site::set(&mut request.to_mut().node_meta, required);
     }
-    let request = authorized(&call, request, may)?.into_owned();
+    let mut request = authorized(&call, request, may)?.into_owned();
     let state = call.shared.config.store.state();
     if let Err(refusal) = node_id::check(&state, &request.node, &request.id)
         && !node_id::is_from_gossip(&state, &request.node, &(call.shared.config.members)())
@@ -99,6 +99,12 @@ async fn register_for_board(
         return Err(refusal.into());
     }
     let is_allowed = quota::allows(&state, &request)?;
+    if is_from_machine {
+        // This token must not create the node, which would lack its site. If a deletion is already in the log, it does so
+        // all the same, and the stored metadata keeps the node at its site.
+        let entry = state.node(&request.node).ok_or_else(board_writes::denied)?;
+        request.node_meta = entry.node.meta.clone().or(request.node_meta);
+    }
     let command = if is_allowed {
         Some(Command::Register(Box::new(request)))
     } else {

@@ -68,13 +68,6 @@ pub(crate) fn with_node_fields(request: &RegisterRequest, state: &State) -> Opti
     (is_own && is_placeholder(entry)).then(|| RegisterRequest { skip_node_update: false, ..request.clone() })
 }
 
-/// Whether an agent registers something, and the catalog has nothing from that agent so far.
-pub(crate) fn is_for_lost_node(request: &RegisterRequest, state: &State) -> bool {
-    // Lictor's agents always send these fields, even if they are empty.
-    let is_from_agent = !request.id.is_empty() && request.node_meta.is_some() && request.checks.is_some();
-    is_from_agent && state.node(&request.node).is_none_or(|entry| is_placeholder(entry) && entry.services.is_empty())
-}
-
 /// Agents always send metadata, even if it is empty.
 fn lacks_own_meta(entry: &NodeEntry) -> bool {
     entry.node.meta.is_none() || is_marked(entry)

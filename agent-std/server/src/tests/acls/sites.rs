@@ -10,6 +10,10 @@ async fn token_with_role(rpc: &Rpc, policy: &str, role: &str) -> String {
     ask(rpc, "ACL.TokenSet", MASTER, wanted).await["SecretID"].as_str().unwrap().to_owned()
 }
 
+fn create_index(server: &Server) -> u64 {
+    server.store().state().node("n1").unwrap().node.create_index
+}
+
 #[tokio::test]
 async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_node() {
     let (rpc, server) = closed().await;
@@ -33,7 +37,7 @@ async fn no_other_site_sees_a_service_that_arrives_before_the_metadata_of_its_no
         by_agent["Checks"] = json!([]);
         by_agent["Service"] = json!({"Service": "mqtt"});
         let reply = ask(&rpc, "Catalog.Register", token, by_agent).await;
-        assert_eq!(reply, if token == MASTER { json!({}) } else { json!({"Changed": 1}) }, "the first asks for a sync");
+        assert_eq!(reply, json!({"Index": create_index(&server)}));
         assert_eq!(server.store().state().node("n1").unwrap().site(), stored);
         assert_eq!((finds(&acme).await, finds(&rival).await), (stored == "acme", false));
     }
@@ -51,8 +55,18 @@ async fn a_service_of_a_machine_may_have_the_token_of_a_board() {
     let too_early = ask(&rpc, "Catalog.Register", &of_board, request.clone()).await;
     assert_eq!(too_early, "Permission denied", "the node would lack its site");
     request["Token"] = MASTER.into();
-    // Callers that expect an empty reply can read the one for a lost node.
+    // Callers that expect an empty reply can read the one for agents.
     let _: Empty = rpc.call("Catalog.Register", &request).await.unwrap();
-    assert_eq!(ask(&rpc, "Catalog.Register", &of_board, request).await, json!({}));
+    let first = create_index(&server);
+    assert_eq!(ask(&rpc, "Catalog.Register", &of_board, request.clone()).await, json!({"Index": first}));
+    assert_eq!(server.store().state().node("n1").unwrap().site(), "acme");
+
+    // A board's write is proposed by another task, so this deletion comes between its checks and its commit.
+    let (reply, _) = tokio::join!(
+        ask(&rpc, "Catalog.Register", &of_board, request),
+        ask(&rpc, "Catalog.Deregister", MASTER, json!({"Node": "n1"})),
+    );
+    assert!(create_index(&server) > first);
+    assert_eq!(reply, json!({"Index": create_index(&server)}));
     assert_eq!(server.store().state().node("n1").unwrap().site(), "acme");
 }

@@ -165,7 +165,7 @@ async fn a_board_far_larger_than_the_examples_is_within_the_quota() {
     let report = json!({"CheckID": "board", "Status": PASSING, "Output": "x".repeat(256)});
     let meta: Map<String> = (0..20).map(|n| (format!("key-{n}"), "v".repeat(20))).collect();
     let node = own(json!({"SkipNodeUpdate": false, "NodeMeta": meta, "Checks": [report]}));
-    assert_eq!(board.call(REGISTER, node).await, json!({"Changed": 1}), "only a heartbeat had written the node");
+    assert!(board.call(REGISTER, node).await["Index"].is_u64());
     for n in 0..24 {
         let id = format!("thermo-{n}");
         let service = json!({"ID": id, "Service": "thermo", "Tags": vec!["some-tag"; 8]});
