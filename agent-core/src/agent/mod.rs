@@ -449,6 +449,18 @@ impl<'m> Agent<'m> {
         }
     }
 
+    /// Makes the TTL check called `name` expire at `latest`, unless it expires earlier or gets a report. For a report that
+    /// the application has stored over a restart. Other checks stay as they are.
+    pub fn expire_ttl_by(&mut self, now: Instant, name: &str, latest: Instant) {
+        let left = self.local.check(name).and_then(|check| check.ttl_left(now));
+        if let Some(index) = self.local.check_index(name)
+            && left.is_some_and(|left| latest.saturating_since(now) < left)
+        {
+            self.local.schedule(index, latest);
+            self.settle(now);
+        }
+    }
+
     /// Makes the check called `name` a warning after this many failed runs in a row, until there are enough of them for
     /// its `failures_before_critical`. 0 turns that off, and so does a new registration of the check. An unknown name
     /// has no effect.

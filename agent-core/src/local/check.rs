@@ -194,6 +194,11 @@ impl<'a> Check<'a> {
         self.slot.output_in(self.block)
     }
 
+    /// Time until a TTL check expires, which is zero once it has. `None`: it is of another type.
+    pub fn ttl_left(&self, now: Instant) -> Option<Duration> {
+        (self.slot.check_type == CheckType::Ttl).then(|| self.slot.due.saturating_since(now))
+    }
+
     /// Time between runs, or the TTL.
     pub fn interval(&self) -> Duration {
         self.slot.interval

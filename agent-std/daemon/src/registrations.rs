@@ -51,6 +51,7 @@ pub(crate) mod persisted;
 mod sidecar_ports;
 mod sidecars;
 pub(crate) mod tidy;
+mod ttl_reports;
 mod unsynced;
 
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
@@ -188,10 +189,7 @@ impl Local {
                 }
                 Entry::Check(check) => self.put_check(check).await,
                 Entry::Ttl(report) => {
-                    if let Some(health) = report.health() {
-                        // The check may have been removed, or replaced by one of another type.
-                        let _ = self.tell_ttl(report.id, health, report.output).await;
-                    }
+                    self.restore_report(report).await;
                     Ok(())
                 }
             };

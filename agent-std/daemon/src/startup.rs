@@ -229,6 +229,7 @@ impl Startup {
         }
         tasks.spawn(recursors::follow(local.clone()));
         tasks.spawn(local.clone().repeat_first_runs());
+        tasks.spawn(local.clone().store_reports());
         if !self.config.lictor.serf_only {
             tasks.spawn(local.clone().announce_unsynced());
         }

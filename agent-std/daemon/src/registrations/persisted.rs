@@ -80,6 +80,11 @@ impl Report {
         Report { id, output, status: health.as_str().to_owned(), until }
     }
 
+    /// Time until the TTL expires, by the wall clock.
+    pub fn time_left(&self) -> Duration {
+        Duration::from_secs(self.until).saturating_sub(unix_now())
+    }
+
     /// Returns the reported state, unless the TTL has expired.
     pub fn health(&self) -> Option<Health> {
         (unix_now().as_secs() < self.until).then(|| Health::from_catalog(&self.status))

@@ -96,6 +96,22 @@ async fn registrations_over_http_survive_a_restart() {
     assert_eq!(checks["m"].kind, "maintenance");
 }
 
+#[tokio::test]
+async fn a_restart_leaves_a_ttl_check_only_the_rest_of_its_time() {
+    // In minutes: what the stored report has left, and what the check gets.
+    for (stored, wanted) in [(10.0, 10), (0.7, 1), (600.0, 60)] {
+        let folder = tempfile::tempdir().unwrap();
+        let left = Duration::from_secs_f64(stored * 60.0);
+        let report = persisted::Report::new("job".into(), Health::Passing, String::new(), left);
+        persisted::begin_with(folder.path(), &[Entry::Ttl(report)]).unwrap();
+        let own = config(folder.path(), json!({ "checks": [{ "name": "job", "ttl": "1h" }] }));
+        let local = start(&own, &own).await;
+        let left = local.command(|agent, now| agent.local().check("job")?.ttl_left(now)).await.unwrap();
+        let left = left.unwrap().as_secs();
+        assert!((wanted * 60 - 15..=wanted * 60).contains(&left), "{left} s of {stored} minutes");
+    }
+}
+
 /// A service must not vanish until its check has run again.
 #[tokio::test]
 async fn checks_keep_their_result_over_a_short_restart() {
