@@ -73,6 +73,9 @@ const TOKEN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time between two checks whether a snapshot was restored.
 const RESTORE_INTERVAL: Duration = Duration::from_secs(2);
+/// After how many of these intervals agents are asked for a sync. An agent misses a request if its link is down for a few
+/// seconds. After a longer outage it syncs anyway, because it joins the servers again.
+const SYNCS_AFTER_RESTORE: [u32; 5] = [0, 5, 10, 20, 40];
 
 /// A running server.
 pub struct Running {
@@ -540,11 +543,14 @@ async fn announce_leader(raft: Raft, handle: Handle<AgentKind>, server: Server) 
 /// Makes all agents sync after a restore. The snapshot may have their former addresses, which only they may correct.
 async fn announce_restores(name: String, handle: Handle<AgentKind>, server: Server) {
     let mut seen = server.store().state().restored_index();
+    let mut intervals_since = u32::MAX;
     loop {
         sleep(RESTORE_INTERVAL).await;
         let index = server.store().state().restored_index();
-        let is_news = std::mem::replace(&mut seen, index) != index && server.consensus().view().is_leader;
-        if is_news && ask_for_sync(&handle, name.clone()).await.is_err() {
+        let is_news = std::mem::replace(&mut seen, index) != index;
+        intervals_since = if is_news { 0 } else { intervals_since.saturating_add(1) };
+        let is_due = SYNCS_AFTER_RESTORE.contains(&intervals_since) && server.consensus().view().is_leader;
+        if is_due && ask_for_sync(&handle, name.clone()).await.is_err() {
             return;
         }
     }
