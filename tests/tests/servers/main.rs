@@ -21,6 +21,7 @@ mod server_operations;
 mod server_recovery;
 #[cfg(feature = "long")]
 mod soak;
+mod stale_health;
 mod stolen_board;
 mod strangers;
 mod subscribe;

@@ -110,6 +110,7 @@ pub const MODULES: &[Module] = &[
     // It runs a cluster for 30 minutes.
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
     module("status", Cli, 40),
+    module("stale_health", Servers, 30),
     module("stolen_board", Servers, 80),
     module("strangers", Servers, 50),
     module("subscribe", Servers, 25),

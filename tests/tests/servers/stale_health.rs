@@ -1,0 +1,90 @@
+//! Neither a restart of an agent nor a restore makes a failed check healthy.
+
+use std::{fs, process::Command, time::Duration};
+
+use agent_tests::{
+    Result,
+    clock::Clock,
+    cluster::{Agent, Own, Role},
+    ports::Network,
+    subject::Program,
+    wait,
+};
+use serde_json::json;
+
+/// Shorter than the time between two periodic syncs.
+const TIMEOUT: Duration = Duration::from_secs(50);
+const HOUR_MILLIS: i64 = 3_600_000;
+
+/// A server with a clock of its own, and the check `backup`, which starts as passing.
+fn server(ttl: &str) -> Result<Agent> {
+    let own = Own { clock: Some(Clock::new()?), ..Own::default() };
+    let settings = json!({"node_name": "nas", "checks": [{"name": "backup", "ttl": ttl, "status": "passing"}]});
+    let mut agent = Agent::start_by(own, Network::free(1)?, 1, Program::Lictor, Role::Server(1), &settings)?;
+    agent.ready()?;
+    Ok(agent)
+}
+
+/// Waits until the agent has stored a report with this status.
+fn has_stored(agent: &Agent, status: &str) -> Result<()> {
+    wait::until("the stored report", TIMEOUT, || {
+        let file = fs::read_dir(agent.data("registered"))?.next().ok_or("no file")??.path();
+        let text = fs::read_to_string(&file)?;
+        wait::check(file.extension() == Some("json".as_ref()) && text.contains(status), || text)
+    })
+}
+
+/// Kills the agent, starts it with its clock ahead by `hours`, and returns the status of its check.
+fn status_after_power_cut(agent: &mut Agent, hours: i64) -> Result<serde_json::Value> {
+    agent.kill()?;
+    agent.set_clock(hours * HOUR_MILLIS)?;
+    agent.restart()?;
+    agent.ready()?;
+    Ok(agent.http.get("/v1/agent/checks")?["backup"]["Status"].take())
+}
+
+#[test]
+fn a_job_that_never_reports_fails_although_the_agent_restarts() -> Result<()> {
+    let mut agent = server("25h")?;
+    has_stored(&agent, "passing")?;
+    assert_eq!(status_after_power_cut(&mut agent, 24)?, "passing");
+    assert_eq!(status_after_power_cut(&mut agent, 26)?, "critical");
+    Ok(())
+}
+
+#[test]
+fn an_expired_ttl_stays_expired_if_the_clock_goes_back() -> Result<()> {
+    let mut agent = server("1h")?;
+    agent.http.put("/v1/agent/check/pass/backup", "")?;
+    assert_eq!(status_after_power_cut(&mut agent, 2)?, "critical");
+    has_stored(&agent, "critical")?;
+    assert_eq!(status_after_power_cut(&mut agent, -2)?, "critical");
+    agent.http.put("/v1/agent/check/pass/backup", "")?;
+    assert_eq!(status_after_power_cut(&mut agent, -2)?, "passing");
+    Ok(())
+}
+
+#[test]
+fn agents_are_asked_for_a_sync_more_than_once_after_a_restore() -> Result<()> {
+    let agent = server("1h")?;
+    let shows = |status| wait::until(status, TIMEOUT, || agent.shows_check("nas", "backup", status));
+    let snapshot = agent.data("backup.snap").display().to_string();
+    shows("passing")?;
+    let run = |action| -> Result<()> {
+        let address = format!("-http-addr={}", agent.http.address());
+        let output =
+            Command::new(Program::Lictor.program()?).args(["snapshot", action, &address, &snapshot]).output()?;
+        wait::check(output.status.success(), || format!("{output:?}"))
+    };
+    run("save")?;
+    agent.http.put("/v1/agent/check/fail/backup", "")?;
+    shows("critical")?;
+    run("restore")?;
+    // The catalog is as wrong again as if the agent had missed the request. The start of a server also causes syncs.
+    let stale = json!({"Node": "nas", "SkipNodeUpdate": true, "Check": {"Name": "backup", "Status": "passing"}});
+    for _ in 0..2 {
+        shows("critical")?;
+        agent.http.put("/v1/catalog/register", &stale.to_string())?;
+    }
+    shows("critical")
+}
