@@ -242,18 +242,15 @@ impl Sync {
     }
 
     /// Takes the `CreateIndex` of our node from the reply to a registration, before [`Sync::on_reply`]. If it is another one
-    /// than before, the node was deleted with all its entries in between (rpc.md §7). It is 0 if the server sends none.
+    /// than before, the node was deleted or restored in between (rpc.md §7). It is 0 if the server sends none.
     pub(crate) fn on_create_index(&mut self, index: u32, local: &mut Local<'_>) {
         if index == 0 || index == self.create_index {
             return;
         }
         let is_first = core::mem::replace(&mut self.create_index, index) == 0;
-        if !is_first {
-            // A read could still show the entries, if it goes to a follower that lags behind.
-            local.clear_flags(flag::IN_SYNC | flag::SEEN);
-        }
-        // The first index cannot be compared, so it also needs a read, unless this sync began with one.
+        // The first index cannot be compared, so it counts as another one, unless this sync began with a read.
         if !is_first || !self.full {
+            local.change_flags(flag::USED, 0, flag::STALE);
             (local.revived, local.dirty) = (true, true);
         }
     }

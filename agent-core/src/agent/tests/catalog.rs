@@ -223,6 +223,11 @@ fn a_deleted_node_gets_its_checks_back_although_a_follower_still_lists_them() {
     let mut world = World::board();
     world.register(TTL);
     world.run(secs(1));
+    // As after a restart, the agent finds the catalog up to date, and has no index until its first write.
+    world.agent.sync = crate::local::sync::Sync::new(world.now, secs(60));
+    world.server.calls.clear();
+    world.run(secs(1));
+    assert_eq!(world.server.take_methods(), ["NodeServiceList", "NodeChecks"]);
     world.server.canned.insert("NodeChecks", json!({"HealthChecks": [world.server.checks["c"]]}));
     for port in 80..83 {
         world.server.delete_node();
@@ -244,6 +249,20 @@ fn the_first_create_index_after_an_upgrade_of_the_servers_is_followed_by_one_rea
         world.run(Duration::ZERO);
         assert_eq!(world.server.take_methods(), calls);
     }
+}
+
+#[test]
+fn a_restored_node_keeps_its_overridden_tags() {
+    let mut world = World::board();
+    let service = ServiceDef { tags: &["replica"], enable_tag_override: true, ..ServiceDef::new("db", 5432) };
+    world.agent.command(world.now, Command::Register(&service)).unwrap();
+    world.run(secs(1));
+    world.server.create_index += 7;
+    world.server.services.get_mut("db").unwrap()["Tags"] = json!(["primary"]);
+    world.register(TTL);
+    world.run(secs(1));
+    assert!(world.server.take_methods().contains(&"NodeServiceList".into()));
+    assert_eq!(world.server.services["db"]["Tags"], json!(["primary"]));
 }
 
 #[test]
