@@ -66,10 +66,8 @@ impl Local<'_> {
             // Other tags may stay if overriding is enabled, and a deferred output may differ.
             false => (overrides || slot.flags & flag::DEFERRED != 0) && ours.fields == digest.fields,
         };
-        // A registration would replace overridden tags, so only the read decides about such a service.
-        let is_stale = slot.flags & flag::STALE != 0 && !overrides;
         // A follower's answer may be older than our last write, so it does not prove that a change needs no call.
-        let must_be_sent = is_stale || (has_written && slot.marks() & flag::PENDING != 0);
+        let must_be_sent = slot.flags & flag::STALE != 0 || (has_written && slot.marks() & flag::PENDING != 0);
         let same = same && slot.is_live() && !must_be_sent;
         if same {
             // For example, a denied check has the state again that the catalog has.

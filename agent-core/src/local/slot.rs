@@ -27,8 +27,8 @@ pub(super) mod flag {
     pub const DEFERRED: u16 = 256;
     /// The host must be asked to run it.
     pub const ASK: u16 = 512;
-    /// A read does not prove that the catalog is up to date. A check may have an old name or old tags of its service
-    /// there, and a follower that lags behind still lists the entries of a deleted node.
+    /// The catalog's copy of the check may have an old name or old tags of its service. Reading the catalog does not
+    /// show this.
     pub const STALE: u16 = 1024;
     /// The servers refused the current version, because its token lacks the right. The catalog has an old version or
     /// none.

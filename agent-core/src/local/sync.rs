@@ -140,6 +140,8 @@ pub(crate) struct Sync {
     dropped: bool,
     /// The low bits of the index at which the catalog has created our node, or 0 until a server has sent it.
     create_index: u32,
+    /// A follower may answer the next reads. If it lags behind, it still lists the entries of a deleted node.
+    allows_stale: bool,
     /// A denial suggests that the catalog has lost the node with all its entries, so a full sync must follow.
     may_be_lost: bool,
     /// Such a full sync does not begin before this time, because it might get the same reply again.
@@ -194,6 +196,7 @@ impl Sync {
             full: false,
             dropped: false,
             create_index: 0,
+            allows_stale: true,
             may_be_lost: false,
             repair_after: Instant::ZERO,
             held_until: NEVER,
@@ -250,7 +253,7 @@ impl Sync {
         let is_first = core::mem::replace(&mut self.create_index, index) == 0;
         // The first index cannot be compared, so it counts as another one, unless this sync began with a read.
         if !is_first || !self.full {
-            local.change_flags(flag::USED, 0, flag::STALE);
+            self.allows_stale = false;
             (local.revived, local.dirty) = (true, true);
         }
     }
@@ -381,7 +384,7 @@ impl Sync {
     /// Writes the arguments of `call` and marks the entries that they carry.
     pub(crate) fn emit(&self, w: &mut Writer<'_>, call: Call, us: &Identity<'_>, local: &mut Local<'_>) {
         match call {
-            Call::Services | Call::Checks => request::of_node(w, &us.scope(""), us.node.name),
+            Call::Services | Call::Checks => request::of_node_with(w, &us.scope(""), us.node.name, self.allows_stale),
             Call::Node | Call::Push(_) => {
                 let key = if let Call::Push(key) = call { key } else { SPARE };
                 local.mark_sent(key);
@@ -472,6 +475,7 @@ impl Sync {
             Call::Checks => {
                 local.forget_unseen();
                 self.started = true;
+                self.allows_stale = true;
                 self.step = Step::Node;
             }
             Call::Node => {

@@ -219,7 +219,7 @@ fn new_metadata_brings_back_the_checks_of_a_deleted_node() {
 }
 
 #[test]
-fn a_deleted_node_gets_its_checks_back_although_a_follower_still_lists_them() {
+fn only_the_repair_of_a_deleted_node_reads_from_the_leader() {
     let mut world = World::board();
     world.register(TTL);
     world.run(secs(1));
@@ -228,13 +228,18 @@ fn a_deleted_node_gets_its_checks_back_although_a_follower_still_lists_them() {
     world.server.calls.clear();
     world.run(secs(1));
     assert_eq!(world.server.take_methods(), ["NodeServiceList", "NodeChecks"]);
-    world.server.canned.insert("NodeChecks", json!({"HealthChecks": [world.server.checks["c"]]}));
+    let take_allow_stale = |world: &mut World| -> Vec<bool> {
+        world.server.calls.drain(..).filter_map(|(_, args)| args["AllowStale"].as_bool()).collect()
+    };
     for port in 80..83 {
         world.server.delete_node();
         world.agent.command(world.now, Command::Register(&ServiceDef::new("shop", port))).unwrap();
         world.run(Duration::ZERO);
         assert_eq!(world.server.checks["c"]["Status"], "critical");
+        assert_eq!(take_allow_stale(&mut world), [false, false]);
     }
+    world.run(secs(120));
+    assert_eq!(take_allow_stale(&mut world), [true, true]);
 }
 
 #[test]
@@ -261,7 +266,7 @@ fn a_restored_node_keeps_its_overridden_tags() {
     world.server.services.get_mut("db").unwrap()["Tags"] = json!(["primary"]);
     world.register(TTL);
     world.run(secs(1));
-    assert!(world.server.take_methods().contains(&"NodeServiceList".into()));
+    assert_eq!(world.server.take_methods(), ["Register", "Register", "NodeServiceList", "NodeChecks"]);
     assert_eq!(world.server.services["db"]["Tags"], json!(["primary"]));
 }
 

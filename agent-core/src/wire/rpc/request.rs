@@ -66,8 +66,13 @@ pub fn ping(w: &mut Writer<'_>) {
 
 /// Arguments of Catalog.NodeServiceList, Catalog.NodeServices and Health.NodeChecks for anti-entropy and look-ups.
 pub fn of_node(w: &mut Writer<'_>, scope: &Scope<'_>, node: &str) {
+    of_node_with(w, scope, node, true);
+}
+
+/// Like [`of_node`]. Without `allows_stale`, only the leader answers.
+pub(crate) fn of_node_with(w: &mut Writer<'_>, scope: &Scope<'_>, node: &str, allows_stale: bool) {
     let mut entries = Entries::new(w, keys!("AllowStale", "Datacenter", "MaxStaleDuration", "Node", "Token"));
-    entries.bool(true).text(scope.datacenter).uint(MAX_STALE_NS).text(node).text(scope.token);
+    entries.bool(allows_stale).text(scope.datacenter).uint(MAX_STALE_NS).text(node).text(scope.token);
 }
 
 /// Arguments of Health.ServiceNodes. An empty tag means any.
