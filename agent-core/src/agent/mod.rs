@@ -449,14 +449,13 @@ impl<'m> Agent<'m> {
         }
     }
 
-    /// Makes the TTL check called `name` expire at `latest`, unless it expires earlier or gets a report. For a report that
-    /// the application has stored over a restart. Other checks stay as they are.
-    pub fn expire_ttl_by(&mut self, now: Instant, name: &str, latest: Instant) {
-        let left = self.local.check(name).and_then(|check| check.ttl_left(now));
+    /// Makes the TTL check called `name` expire now. For a report that the application has stored over a restart. Other
+    /// checks stay as they are.
+    pub fn expire_ttl(&mut self, now: Instant, name: &str) {
         if let Some(index) = self.local.check_index(name)
-            && left.is_some_and(|left| latest.saturating_since(now) < left)
+            && self.local.check_at(index).is_some_and(|check| check.expires_at().is_some())
         {
-            self.local.schedule(index, latest);
+            self.local.schedule(index, now);
             self.settle(now);
         }
     }

@@ -194,9 +194,9 @@ impl<'a> Check<'a> {
         self.slot.output_in(self.block)
     }
 
-    /// Time until a TTL check expires, which is zero once it has. `None`: it is of another type.
-    pub fn ttl_left(&self, now: Instant) -> Option<Duration> {
-        (self.slot.check_type == CheckType::Ttl).then(|| self.slot.due.saturating_since(now))
+    /// When a TTL check expires, or any time in the past once it has. `None`: it is of another type.
+    pub fn expires_at(&self) -> Option<Instant> {
+        (self.slot.check_type == CheckType::Ttl).then_some(self.slot.due)
     }
 
     /// Time between runs, or the TTL.

@@ -189,7 +189,7 @@ impl Local {
                 }
                 Entry::Check(check) => self.put_check(check).await,
                 Entry::Ttl(report) => {
-                    self.restore_report(report).await;
+                    self.restore_report(report, ttl_reports::GRACE).await;
                     Ok(())
                 }
             };

@@ -44,21 +44,26 @@ fn status_after_power_cut(agent: &mut Agent, hours: i64) -> Result<serde_json::V
 }
 
 #[test]
-fn a_job_that_never_reports_fails_although_the_agent_restarts() -> Result<()> {
+#[ignore = "it waits for the five minutes of grace after a start"]
+fn a_job_that_never_reports_fails_although_the_agent_restarts_with_wrong_clocks() -> Result<()> {
     let mut agent = server("25h")?;
     has_stored(&agent, "passing")?;
-    assert_eq!(status_after_power_cut(&mut agent, 24)?, "passing");
-    assert_eq!(status_after_power_cut(&mut agent, 26)?, "critical");
-    Ok(())
+    for hours in [24, 9000, -9000] {
+        assert_eq!(status_after_power_cut(&mut agent, hours)?, "passing");
+    }
+    agent.set_clock(26 * HOUR_MILLIS)?;
+    wait::until("the expiry", Duration::from_secs(300) + TIMEOUT, || agent.shows_check("nas", "backup", "critical"))
 }
 
 #[test]
-fn an_expired_ttl_stays_expired_if_the_clock_goes_back() -> Result<()> {
-    let mut agent = server("1h")?;
+fn an_expired_ttl_stays_expired_until_its_next_report() -> Result<()> {
+    let mut agent = server("1s")?;
     agent.http.put("/v1/agent/check/pass/backup", "")?;
-    assert_eq!(status_after_power_cut(&mut agent, 2)?, "critical");
     has_stored(&agent, "critical")?;
-    assert_eq!(status_after_power_cut(&mut agent, -2)?, "critical");
+    agent.set(&json!({"checks": [{"name": "backup", "ttl": "25h", "status": "passing"}]}))?;
+    for hours in [2, -2] {
+        assert_eq!(status_after_power_cut(&mut agent, hours)?, "critical");
+    }
     agent.http.put("/v1/agent/check/pass/backup", "")?;
     assert_eq!(status_after_power_cut(&mut agent, -2)?, "passing");
     Ok(())

@@ -109,8 +109,8 @@ pub const MODULES: &[Module] = &[
     module("sleeping_mqtt", Peers, 80),
     // It runs a cluster for 30 minutes.
     Module { name: "soak", area: Servers, seconds: 1830, alone: false, long: true },
-    module("status", Cli, 40),
     module("stale_health", Servers, 30),
+    module("status", Cli, 40),
     module("stolen_board", Servers, 80),
     module("strangers", Servers, 50),
     module("subscribe", Servers, 25),
@@ -244,7 +244,9 @@ impl Module {
             "site" | "stolen_board" => Some(1200),
             "interop_join" | "strangers" => Some(900),
             "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" => Some(600),
-            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
+            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" | "stale_health" => {
+                Some(300)
+            }
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" => Some(100),
             "ui_access" | "ui_acls" | "ui_history" | "ui_overview" | "ui_states" => Some(60),

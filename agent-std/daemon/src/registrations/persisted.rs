@@ -80,9 +80,9 @@ impl Report {
         Report { id, output, status: health.as_str().to_owned(), until }
     }
 
-    /// Time until the TTL expires, by the wall clock.
-    pub fn time_left(&self) -> Duration {
-        Duration::from_secs(self.until).saturating_sub(unix_now())
+    /// Whether the check had failed, by this report or by its expiry.
+    pub fn is_critical(&self) -> bool {
+        Health::from_catalog(&self.status) == Health::Critical
     }
 
     /// Returns the reported state, unless the TTL has expired.

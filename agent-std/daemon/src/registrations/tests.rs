@@ -97,19 +97,25 @@ async fn registrations_over_http_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_restart_leaves_a_ttl_check_only_the_rest_of_its_time() {
-    // In minutes: what the stored report has left, and what the check gets.
-    for (stored, wanted) in [(10.0, 10), (0.7, 1), (600.0, 60)] {
-        let folder = tempfile::tempdir().unwrap();
-        let left = Duration::from_secs_f64(stored * 60.0);
-        let report = persisted::Report::new("job".into(), Health::Passing, String::new(), left);
-        persisted::begin_with(folder.path(), &[Entry::Ttl(report)]).unwrap();
-        let own = config(folder.path(), json!({ "checks": [{ "name": "job", "ttl": "1h" }] }));
-        let local = start(&own, &own).await;
-        let left = local.command(|agent, now| agent.local().check("job")?.ttl_left(now)).await.unwrap();
-        let left = left.unwrap().as_secs();
-        assert!((wanted * 60 - 15..=wanted * 60).contains(&left), "{left} s of {stored} minutes");
+async fn a_restored_report_ends_at_its_deadline_unless_it_is_renewed() {
+    let folder = tempfile::tempdir().unwrap();
+    let reports = [("renewed", 0), ("valid", 600), ("overdue", 0), ("soon", 3)];
+    let checks = reports.map(|(name, _)| json!({ "name": name, "ttl": "1h", "status": "passing" }));
+    let own = config(folder.path(), json!({ "checks": checks }));
+    let local = start(&own, &own).await;
+    for (name, left) in reports {
+        let report = persisted::Report::new(name.into(), Health::Passing, String::new(), Duration::from_secs(left));
+        local.restore_report(report, Duration::ZERO).await;
     }
+    local.update_ttl("renewed".into(), Health::Passing, String::new()).await.unwrap();
+    let expiry = async {
+        while local.checks().await["soon"].output != "TTL expired" {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(TIMEOUT, expiry).await.unwrap();
+    let checks = local.checks().await;
+    assert_eq!(reports.map(|(name, _)| &*checks[name].status), ["passing", "passing", "critical", "critical"]);
 }
 
 /// A service must not vanish until its check has run again.

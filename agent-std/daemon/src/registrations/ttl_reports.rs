@@ -1,82 +1,106 @@
-//! Carries the time that a TTL check has left over a restart, so that a restart does not count as a report.
+//! Carries TTL checks over a restart, which must not count as a report.
 //!
-//! The core's timer decides when a check expires. The stored report follows it, because its own time is only as good as
-//! the wall clock, and because a check with an initial `status` may never get a report.
+//! The core gives each check a whole TTL after a start. The stored deadline ends it sooner. That deadline is never
+//! computed again, because the wall clock may be wrong after a boot.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use agent_base::log_seldom;
 use agent_core::{
     agent::{Agent, Command},
     checks::Health,
-    time::{self as core_time, Instant},
+    time::Instant,
 };
+use tokio::time::{sleep, timeout};
 
 use super::persisted::{Entry, EntryKind, Report};
-use crate::local::Local;
+use crate::{
+    driver::{AgentKind, Handle},
+    local::Local,
+};
 
-/// After a start, a valid report lasts at least this long, or its TTL if that is shorter. Its owner could not report while
-/// the agent was down.
-const GRACE: Duration = Duration::from_secs(60);
-/// Time between two comparisons of the stored reports with the core.
+/// Time after a start before a stored deadline counts. The check's owner could not report while the agent was down, and NTP
+/// may still have to set the clock.
+pub(super) const GRACE: Duration = Duration::from_secs(300);
+/// Time between two looks at the wall clock, and at the checks.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 impl Local {
     /// Gives a check its stored report, unless it was removed or is no TTL check any more.
-    pub(super) async fn restore_report(&self, report: Report) {
+    pub(super) async fn restore_report(&self, report: Report, grace: Duration) {
+        let stored = report.clone();
         let restore = move |agent: &mut Agent<'_>, now: Instant| {
-            let Report { id, output, .. } = &report;
-            let (health, left) = match report.health() {
-                Some(health) => (health, report.time_left().max(GRACE)),
-                // It waits for its first report, like a new check.
-                None if agent.local().check(id).is_some_and(|check| check.health() == Health::Critical) => return,
-                None => (Health::Critical, Duration::ZERO),
-            };
-            if agent.command(now, Command::UpdateTtl { id, health, output }).is_ok() {
-                agent.expire_ttl_by(now, id, now + core_time::Duration::from_secs(left.as_secs()));
+            let Report { id, output, .. } = &stored;
+            // An initial `status` must not end a failure, however old it is.
+            let is_hidden = stored.is_critical() && agent.local().check(id)?.health() != Health::Critical;
+            if let Some(health) = stored.health().or(is_hidden.then_some(Health::Critical)) {
+                agent.command(now, Command::UpdateTtl { id, health, output }).ok()?;
             }
+            let check = agent.local().check(id).filter(|check| check.health() != Health::Critical)?;
+            Some((check.expires_at()?, Duration::from_micros(check.interval().as_micros())))
         };
-        // It only fails if the agent stops.
-        let _ = self.command(restore).await;
+        if let Ok(Some((timer, ttl))) = self.command(restore).await {
+            tokio::spawn(timeout(ttl, expire_at_deadline(self.handle.clone(), report, timer, grace)));
+        }
     }
 
-    /// Keeps the stored reports up to date until the driver stops.
+    /// Stores what no report says, until the driver stops: that a check has expired, and the deadline of an initial `status`.
     pub async fn store_reports(self: Arc<Self>) {
-        let mut stored: BTreeMap<String, Report> = BTreeMap::new();
+        let mut stored_expiries = BTreeSet::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            sleep(INTERVAL).await;
             let mut persisted = self.shared.persisted.lock().await;
             let Ok(reports) = self.handle.with(|agent, now| current_reports(agent, now)).await else { return };
-            let mut earlier = std::mem::take(&mut stored);
+            let mut expired = BTreeSet::new();
             for report in reports {
                 let has_file = persisted.has(&(EntryKind::Ttl, report.id.clone()));
-                let unchanged = earlier.remove(&report.id).filter(|old| has_file && is_equivalent(old, &report));
-                if unchanged.is_none() {
-                    persisted.put(Entry::Ttl(report.clone()));
+                let is_news = if report.is_critical() {
+                    expired.insert(report.id.clone());
+                    has_file && !stored_expiries.contains(&report.id)
+                } else {
+                    !has_file
+                };
+                if is_news {
+                    persisted.put(Entry::Ttl(report));
                 }
-                stored.insert(report.id.clone(), unchanged.unwrap_or(report));
             }
+            stored_expiries.retain(|id| expired.contains(id));
             let written = persisted.commit();
             drop(persisted);
-            if let Err(error) = written.await {
-                log_seldom!(warn, "{error}");
-                stored.clear();
+            match written.await {
+                Ok(()) => stored_expiries = expired,
+                Err(error) => log_seldom!(warn, "{error}"),
             }
         }
     }
 }
 
-/// Returns the states of the TTL checks that have expired, or are valid for longer than [`GRACE`]. If the grace itself was
-/// stored, frequent restarts would extend it for ever.
-fn current_reports(agent: &Agent<'_>, now: Instant) -> Vec<Report> {
-    let reports = agent.local().checks().filter_map(|check| {
-        let left = Duration::from_micros(check.ttl_left(now)?.as_micros());
-        let is_stored = left.is_zero() || (left > GRACE && check.health() != Health::Critical);
-        is_stored.then(|| Report::new(check.id().to_owned(), check.health(), check.output().to_owned(), left))
-    });
-    reports.collect()
+/// Lets a check expire with its stored report, unless its `timer` was renewed by a report or a registration.
+async fn expire_at_deadline(handle: Handle<AgentKind>, report: Report, timer: Instant, grace: Duration) {
+    sleep(grace).await;
+    // One reading of the clock may be wrong.
+    loop {
+        let had_expired = report.health().is_none();
+        sleep(INTERVAL).await;
+        if had_expired && report.health().is_none() {
+            break;
+        }
+    }
+    let expire = move |agent: &mut Agent<'_>, now: Instant| {
+        if agent.local().check(&report.id).and_then(|check| check.expires_at()) == Some(timer) {
+            agent.expire_ttl(now, &report.id);
+        }
+    };
+    // It only fails if the agent stops.
+    let _ = handle.with(expire).await;
 }
 
-fn is_equivalent(old: &Report, new: &Report) -> bool {
-    old.health() == new.health() && old.time_left().abs_diff(new.time_left()) < GRACE
+/// Returns the states of the TTL checks that have expired, and of those that are healthy for longer than [`GRACE`].
+fn current_reports(agent: &Agent<'_>, now: Instant) -> Vec<Report> {
+    let reports = agent.local().checks().filter_map(|check| {
+        let left = Duration::from_micros(check.expires_at()?.saturating_since(now).as_micros());
+        let matters = if check.health() == Health::Critical { left.is_zero() } else { left > GRACE };
+        matters.then(|| Report::new(check.id().to_owned(), check.health(), check.output().to_owned(), left))
+    });
+    reports.collect()
 }
