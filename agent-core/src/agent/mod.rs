@@ -449,15 +449,16 @@ impl<'m> Agent<'m> {
         }
     }
 
-    /// Makes the TTL check called `name` expire now. For a report that the application has stored over a restart. Other
-    /// checks stay as they are.
+    /// Makes the TTL check called `name` expire now. For a report that the application has stored over a restart. Its
+    /// service is deregistered no sooner than without this call, because its owner may still report in time. Other checks,
+    /// and critical ones, stay as they are.
     pub fn expire_ttl(&mut self, now: Instant, name: &str) {
-        if let Some(index) = self.local.check_index(name)
-            && self.local.check_at(index).is_some_and(|check| check.expires_at().is_some())
-        {
-            self.local.schedule(index, now);
-            self.settle(now);
-        }
+        let Some(index) = self.local.check_index(name) else { return };
+        let healthy = self.local.check_at(index).filter(|check| check.health() != Health::Critical);
+        let Some(regular_expiry) = healthy.and_then(|check| check.expires_at()) else { return };
+        self.local.schedule(index, now);
+        self.settle(now);
+        self.local.count_critical_from(index, regular_expiry);
     }
 
     /// Makes the check called `name` a warning after this many failed runs in a row, until there are enough of them for

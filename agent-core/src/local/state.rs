@@ -71,6 +71,14 @@ impl Local<'_> {
         }
     }
 
+    /// Sets the time from which `deregister_critical_after` counts for the check in slot `index`.
+    pub(crate) fn count_critical_from(&mut self, index: usize, since: Instant) {
+        self.next_due = None;
+        if let Some(check) = self.live_check(index) {
+            check.critical_since = since;
+        }
+    }
+
     /// Removes the check in slot `index` from the schedule.
     pub(crate) fn unschedule(&mut self, index: usize) {
         self.plan(index, 0, Instant::ZERO);

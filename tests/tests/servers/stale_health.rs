@@ -14,6 +14,8 @@ use serde_json::json;
 
 /// Shorter than the time between two periodic syncs.
 const TIMEOUT: Duration = Duration::from_secs(50);
+/// Time after a start before the agent stores or applies the deadline of a TTL check.
+const GRACE: Duration = Duration::from_secs(300);
 const HOUR_MILLIS: i64 = 3_600_000;
 
 /// A server with a clock of its own, and the check `backup`, which starts as passing.
@@ -26,8 +28,8 @@ fn server(ttl: &str) -> Result<Agent> {
 }
 
 /// Waits until the agent has stored a report with this status.
-fn has_stored(agent: &Agent, status: &str) -> Result<()> {
-    wait::until("the stored report", TIMEOUT, || {
+fn has_stored(agent: &Agent, status: &str, limit: Duration) -> Result<()> {
+    wait::until("the stored report", limit, || {
         let file = fs::read_dir(agent.data("registered"))?.next().ok_or("no file")??.path();
         let text = fs::read_to_string(&file)?;
         wait::check(file.extension() == Some("json".as_ref()) && text.contains(status), || text)
@@ -44,22 +46,22 @@ fn status_after_power_cut(agent: &mut Agent, hours: i64) -> Result<serde_json::V
 }
 
 #[test]
-#[ignore = "it waits for the five minutes of grace after a start"]
+#[ignore = "it waits twice for the five minutes of grace after a start"]
 fn a_job_that_never_reports_fails_although_the_agent_restarts_with_wrong_clocks() -> Result<()> {
     let mut agent = server("25h")?;
-    has_stored(&agent, "passing")?;
+    has_stored(&agent, "passing", GRACE + TIMEOUT)?;
     for hours in [24, 9000, -9000] {
         assert_eq!(status_after_power_cut(&mut agent, hours)?, "passing");
     }
     agent.set_clock(26 * HOUR_MILLIS)?;
-    wait::until("the expiry", Duration::from_secs(300) + TIMEOUT, || agent.shows_check("nas", "backup", "critical"))
+    wait::until("the expiry", GRACE + TIMEOUT, || agent.shows_check("nas", "backup", "critical"))
 }
 
 #[test]
 fn an_expired_ttl_stays_expired_until_its_next_report() -> Result<()> {
     let mut agent = server("1s")?;
     agent.http.put("/v1/agent/check/pass/backup", "")?;
-    has_stored(&agent, "critical")?;
+    has_stored(&agent, "critical", TIMEOUT)?;
     agent.set(&json!({"checks": [{"name": "backup", "ttl": "25h", "status": "passing"}]}))?;
     for hours in [2, -2] {
         assert_eq!(status_after_power_cut(&mut agent, hours)?, "critical");

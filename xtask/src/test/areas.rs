@@ -243,10 +243,9 @@ impl Module {
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
             "interop_join" | "strangers" => Some(900),
-            "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" => Some(600),
-            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" | "stale_health" => {
-                Some(300)
-            }
+            "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
+            | "stale_health" => Some(600),
+            "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" => Some(100),
             "ui_access" | "ui_acls" | "ui_history" | "ui_overview" | "ui_states" => Some(60),

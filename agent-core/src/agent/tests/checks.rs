@@ -348,3 +348,19 @@ fn a_watch_does_not_keep_the_last_connection_slot_from_checks() {
     world.run(secs(10));
     assert_eq!(world.watched.last(), Some(&(Some("new".into()), 3)));
 }
+
+#[test]
+fn an_early_expiry_does_not_deregister_the_service_sooner() {
+    let mut world = World::board();
+    let job = CheckDef::ttl("job", secs(600));
+    let checks = [CheckDef { id: "job", status: Health::Passing, deregister_critical_after: secs(60), ..job }];
+    let service = ServiceDef { checks: &checks, ..ServiceDef::new("backup", 0) };
+    world.agent.command(world.now, Command::Register(&service)).unwrap();
+    world.agent.expire_ttl(world.now, "job");
+    for wait in [1, 658] {
+        world.run(secs(wait));
+        assert_eq!(world.server.checks["job"]["Status"], "critical");
+    }
+    world.run(secs(2));
+    assert!(world.server.services.is_empty());
+}

@@ -46,6 +46,7 @@ impl Local {
 
     /// Stores what no report says, until the driver stops: that a check has expired, and the deadline of an initial `status`.
     pub async fn store_reports(self: Arc<Self>) {
+        let started = tokio::time::Instant::now();
         let mut stored_expiries = BTreeSet::new();
         loop {
             sleep(INTERVAL).await;
@@ -58,7 +59,9 @@ impl Local {
                     expired.insert(report.id.clone());
                     has_file && !stored_expiries.contains(&report.id)
                 } else {
-                    !has_file
+                    // A check that came over HTTP does not get its initial `status` again.
+                    let is_from_config = !persisted.has(&(EntryKind::Check, report.id.clone()));
+                    !has_file && is_from_config && started.elapsed() >= GRACE
                 };
                 if is_news {
                     persisted.put(Entry::Ttl(report));
@@ -95,11 +98,11 @@ async fn expire_at_deadline(handle: Handle<AgentKind>, report: Report, timer: In
     let _ = handle.with(expire).await;
 }
 
-/// Returns the states of the TTL checks that have expired, and of those that are healthy for longer than [`GRACE`].
+/// Returns the states of the TTL checks that have expired, and of the healthy ones.
 fn current_reports(agent: &Agent<'_>, now: Instant) -> Vec<Report> {
     let reports = agent.local().checks().filter_map(|check| {
         let left = Duration::from_micros(check.expires_at()?.saturating_since(now).as_micros());
-        let matters = if check.health() == Health::Critical { left.is_zero() } else { left > GRACE };
+        let matters = check.health() != Health::Critical || left.is_zero();
         matters.then(|| Report::new(check.id().to_owned(), check.health(), check.output().to_owned(), left))
     });
     reports.collect()
