@@ -451,11 +451,11 @@ impl<'m> Agent<'m> {
 
     /// Makes the TTL check called `name` expire now. For a report that the application has stored over a restart. Its
     /// service is deregistered no sooner than without this call, because its owner may still report in time. Other checks,
-    /// and critical ones, stay as they are.
+    /// and expired ones, stay as they are.
     pub fn expire_ttl(&mut self, now: Instant, name: &str) {
         let Some(index) = self.local.check_index(name) else { return };
-        let healthy = self.local.check_at(index).filter(|check| check.health() != Health::Critical);
-        let Some(regular_expiry) = healthy.and_then(|check| check.expires_at()) else { return };
+        let expiry = self.local.check_at(index).and_then(|check| check.expires_at());
+        let Some(regular_expiry) = expiry.filter(|expiry| *expiry > now) else { return };
         self.local.schedule(index, now);
         self.settle(now);
         self.local.count_critical_from(index, regular_expiry);

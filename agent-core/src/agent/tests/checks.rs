@@ -351,16 +351,18 @@ fn a_watch_does_not_keep_the_last_connection_slot_from_checks() {
 
 #[test]
 fn an_early_expiry_does_not_deregister_the_service_sooner() {
-    let mut world = World::board();
-    let job = CheckDef::ttl("job", secs(600));
-    let checks = [CheckDef { id: "job", status: Health::Passing, deregister_critical_after: secs(60), ..job }];
-    let service = ServiceDef { checks: &checks, ..ServiceDef::new("backup", 0) };
-    world.agent.command(world.now, Command::Register(&service)).unwrap();
-    world.agent.expire_ttl(world.now, "job");
-    for wait in [1, 658] {
-        world.run(secs(wait));
-        assert_eq!(world.server.checks["job"]["Status"], "critical");
+    for status in [Health::Passing, Health::Critical] {
+        let mut world = World::board();
+        let job = CheckDef::ttl("job", secs(600));
+        let checks = [CheckDef { id: "job", status, deregister_critical_after: secs(60), ..job }];
+        let service = ServiceDef { checks: &checks, ..ServiceDef::new("backup", 0) };
+        world.agent.command(world.now, Command::Register(&service)).unwrap();
+        for wait in [1, 658] {
+            world.agent.expire_ttl(world.now, "job");
+            world.run(secs(wait));
+            assert_eq!(world.server.checks["job"]["Status"], "critical");
+        }
+        world.run(secs(2));
+        assert!(world.server.services.is_empty());
     }
-    world.run(secs(2));
-    assert!(world.server.services.is_empty());
 }

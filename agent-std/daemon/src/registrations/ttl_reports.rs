@@ -31,10 +31,12 @@ impl Local {
         let stored = report.clone();
         let restore = move |agent: &mut Agent<'_>, now: Instant| {
             let Report { id, output, .. } = &stored;
-            // An initial `status` must not end a failure, however old it is.
-            let is_hidden = stored.is_critical() && agent.local().check(id)?.health() != Health::Critical;
-            if let Some(health) = stored.health().or(is_hidden.then_some(Health::Critical)) {
+            if let Some(health) = stored.health() {
                 agent.command(now, Command::UpdateTtl { id, health, output }).ok()?;
+            } else if stored.is_critical() && agent.local().check(id)?.health() != Health::Critical {
+                // An initial `status` must not end a failure, however old it is.
+                agent.command(now, Command::UpdateTtl { id, health: Health::Critical, output }).ok()?;
+                agent.expire_ttl(now, id);
             }
             let check = agent.local().check(id).filter(|check| check.health() != Health::Critical)?;
             Some((check.expires_at()?, Duration::from_micros(check.interval().as_micros())))
@@ -47,7 +49,10 @@ impl Local {
     /// Stores what no report says, until the driver stops: that a check has expired, and the deadline of an initial `status`.
     pub async fn store_reports(self: Arc<Self>) {
         let started = tokio::time::Instant::now();
-        let mut stored_expiries = BTreeSet::new();
+        // The expiries so far come from the files.
+        let Ok(restored) = self.handle.with(|agent, now| current_reports(agent, now)).await else { return };
+        let expiries = restored.into_iter().filter(Report::is_critical);
+        let mut stored_expiries: BTreeSet<String> = expiries.map(|report| report.id).collect();
         loop {
             sleep(INTERVAL).await;
             let mut persisted = self.shared.persisted.lock().await;
