@@ -76,7 +76,8 @@ impl Entry {
 
 impl Report {
     pub fn new(id: String, health: Health, output: String, ttl: Duration) -> Self {
-        let until = (unix_now() + ttl).as_secs();
+        // An expired report must stay expired if the clock is behind at the next start.
+        let until = if ttl.is_zero() { 0 } else { (unix_now() + ttl).as_secs() };
         Report { id, output, status: health.as_str().to_owned(), until }
     }
 
@@ -449,5 +450,6 @@ mod tests {
     fn a_report_holds_as_long_as_its_ttl() {
         let report = |ttl| Report::new("a".into(), Health::Passing, String::new(), Duration::from_secs(ttl));
         assert_eq!((report(3600).health(), report(0).health()), (Some(Health::Passing), None));
+        assert_eq!(report(0).until, 0, "no clock makes it valid again");
     }
 }
