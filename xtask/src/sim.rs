@@ -9,7 +9,7 @@ pub const SEEDS: u64 = 1000;
 /// The test that simulates groups of servers.
 const SERVERS_TEST: &str = "raft::sim::every_seed_keeps_its_promises";
 /// The modules with the tests of [`sites`].
-pub const SITE_TESTS: [&str; 2] = ["notify::simulation::", "sim::"];
+pub const SITE_TESTS: [&str; 2] = ["alerts::simulation::", "sim::"];
 
 /// Runs the task. The simulator of gossip is a program that reads the options itself; those of raft and of rollouts
 /// are tests, which read them from their environment.
@@ -77,7 +77,7 @@ pub fn rollouts(first: u64, seeds: u64) -> Result<()> {
 /// When a seed has failed. Its number has been printed.
 pub fn sites() -> Result<()> {
     let mut command = cargo(&["test", "--profile", "sim", "--locked", "--lib", "--no-fail-fast"]);
-    command.args(["--package", "agent-daemon", "--package", "agent-devices"]);
+    command.args(["--package", "agent-monitor", "--package", "agent-devices"]);
     command.args(["--", "--include-ignored"]).args(SITE_TESTS);
     step("simulation of sites", command.env("LICTOR_LONG", "1"))
 }

@@ -1,45 +1,19 @@
-//! Alerts: servers send a message when a problem begins, and one when it ends. `docs/alerts.md` is the manual.
-//!
-//! ```text
-//! symptoms ─> tracker (when) ─> backlog (unconfirmed) ─> sender (what next) ─> format (how) ─> deliver (where)
-//!             └─────────────── outbox: no clock, no I/O ────────────────────┘
-//! ```
-//!
-//! A server has two [`Outbox`]es:
-//!
-//! - That of the [`cluster`] belongs to the leader, and is stored by raft. A change is stored before it is sent, and removed
-//!   when the receiver confirms it. So the next leader loses none.
-//! - Its own one is for what no leader can report: that there is none, or that it has no receiver. It is stored in a file.
-//!   Every server sends these itself. Choosing one would need gossip, which any member can forge.
+//! Delivers the messages of [`agent_monitor::alerts`], and calls `heartbeat_url`. `docs/alerts.md` is the manual.
 
-mod alert;
-mod alertmanager;
-mod backlog;
-mod cluster;
 mod deliver;
-mod format;
 mod heartbeat;
-mod links;
-mod outbox;
-mod record;
-mod sender;
 mod shown;
-#[cfg(test)]
-mod simulation;
-mod sites;
-mod symptoms;
-mod tracker;
 
-use std::{future::poll_fn, path::PathBuf, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use agent_base::{
-    clock::{self, Clock},
+    clock::{self, Clock, Now},
     long_work::GivingWay,
     time::unix_millis,
-    whole_file,
 };
 use agent_config::{Notify, Receiver, Settings};
-use agent_health::{Absence, Announced, Delivery, DeliveryError, Finding, Health, ProblemKind, Symptom};
+use agent_health::{Announced, Delivery, DeliveryError, Finding, ProblemKind};
+use agent_monitor::alerts::{ClusterAlerts, Delivered, Failure, LOG, Outbox, OwnAlerts, Style, is_confirmed};
 use agent_rpc::tls::Security;
 use agent_server::server::Server;
 use agent_store::raft::Raft;
@@ -49,14 +23,6 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use self::{
-    alert::{Alert, Now},
-    cluster::{ClusterAlerts, is_confirmed},
-    format::Style,
-    outbox::{Delivered, Outbox},
-    record::Record,
-    sender::Failure,
-};
 pub(crate) use self::{deliver::test, shown::alerts};
 use crate::{
     announcer::Announcer,
@@ -65,18 +31,12 @@ use crate::{
     missing_leader,
 };
 
-/// The name in the log.
-const LOG: &str = "agent.notify";
 /// Time between two looks at the symptoms.
 const TICK: Duration = Duration::from_millis(500);
 /// A delivery of the cluster's alerts is given up if no majority has answered for this long.
 const LONGEST_ABSENCE: Duration = Duration::from_secs(5);
-/// The longest time for which a server that has found a leader again waits for the history of its absence.
-const CATCH_UP: Duration = Duration::from_secs(10);
 /// The same cause of failed deliveries is logged once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
-/// The file of the server's own outbox in `data_dir`.
-const FILE: &str = "alerts.json";
 
 /// The parts of a server that alerts need.
 #[derive(Clone)]
@@ -101,11 +61,9 @@ struct Notifier<'a> {
     parts: Parts,
     clock: Clock<'a>,
     cluster: ClusterAlerts,
-    own: Outbox,
+    own: OwnAlerts,
     /// The receiver that has got the alerts so far.
     receiver: Option<Receiver>,
-    /// When this server last had no leader.
-    leaderless_at: Duration,
     /// At most one delivery.
     sending: JoinSet<Delivered>,
     /// The style of the last delivery, and the ID of its message unless that is a repeat.
@@ -116,14 +74,12 @@ struct Notifier<'a> {
 
 impl<'a> Notifier<'a> {
     fn new(parts: Parts, clock: Clock<'a>) -> Self {
-        let stored = file(&parts).and_then(|file| std::fs::read(file).ok());
         Notifier {
             cluster: ClusterAlerts::new(parts.server.clone()),
-            own: Outbox::new(Record::read(stored.as_deref(), FILE)),
+            own: OwnAlerts::open(parts.server.clone(), parts.config.data_dir.as_deref()),
             parts,
             clock,
             receiver: None,
-            leaderless_at: Duration::ZERO,
             sending: JoinSet::new(),
             sent: None,
             logged: None,
@@ -135,7 +91,7 @@ impl<'a> Notifier<'a> {
     }
 
     fn outboxes(&mut self) -> impl Iterator<Item = &mut Outbox> {
-        self.cluster.outbox().into_iter().chain([&mut self.own])
+        self.cluster.outbox().into_iter().chain([self.own.outbox()])
     }
 
     async fn run(mut self, mut settings: watch::Receiver<Arc<Settings>>, is_failing: watch::Sender<bool>) {
@@ -196,7 +152,6 @@ impl<'a> Notifier<'a> {
         let mut outage = String::new();
         let found = match &status.leader {
             None => {
-                self.leaderless_at = now.elapsed;
                 let (mut finding, servers) = (Finding::no_leader(), missing_leader::found(config, raft, members));
                 finding.text = format!("{}. Seen by {}: {servers}", finding.text, config.node_name);
                 // Servers that cannot reach each other report the same outage, with the same ID.
@@ -213,31 +168,7 @@ impl<'a> Notifier<'a> {
             }
             Some(_) => Vec::new(),
         };
-        let health = Health::new(&[], found, false);
-        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.clone(), ..Alert::new(symptom, now.unix_millis) };
-        let present = health.symptoms().iter().map(alert).collect();
-        self.own.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
-        self.own.advance(now, after);
-        if self.unsent_outage().is_some_and(|since| unrecorded_time(server, since).is_some_and(|time| time < after)) {
-            // Only this server was cut off, and the leader has reported that.
-            self.own = Outbox::new(Record::default());
-            self.own.set_changed(true);
-        }
-        if self.own.is_changed()
-            && let Some(file) = file(&self.parts)
-        {
-            let bytes = self.own.record().encode(now.unix_millis);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
-                log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
-            }
-        }
-        self.own.set_changed(false);
-    }
-
-    /// If this server has a leader again, and could not report that it had none: since when, in Unix milliseconds.
-    fn unsent_outage(&self) -> Option<u64> {
-        let outage = self.own.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
-        (self.own.is_unsent() && self.parts.raft.status().leader.is_some()).then_some(outage.since)
+        self.own.follow(found, &outage, after, now).await;
     }
 
     /// Begins the next delivery, unless one is under way.
@@ -247,9 +178,7 @@ impl<'a> Notifier<'a> {
         }
         let server = self.parts.server.clone();
         let now = self.now();
-        let is_undecided = self.unsent_outage().is_some_and(|since| unrecorded_time(&server, since).is_none());
-        let own =
-            if is_undecided && now.elapsed < self.leaderless_at + CATCH_UP { None } else { self.own.next(&style, now) };
+        let own = self.own.next(&style, now);
         let is_own = own.is_some();
         let message = if is_own { own } else { self.cluster.next(&style, self.clock).await };
         let Some(message) = message else { return };
@@ -292,17 +221,4 @@ async fn while_leading(server: &Server, delivery: impl Future<Output = Delivered
         Poll::Ready(Err(Failure { cause: DeliveryError::Unknown, text, is_sent: false, retry_after: None }))
     })
     .await
-}
-
-/// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
-fn unrecorded_time(server: &Server, since: u64) -> Option<Duration> {
-    let state = server.store().state();
-    let timeline = state.history().timeline();
-    let lengths =
-        timeline.gaps().iter().map(|gap| timeline.shown(gap.end).saturating_sub(timeline.shown(gap.start).max(since)));
-    (state.history().term() == server.consensus().view().term).then(|| Duration::from_millis(lengths.sum()))
-}
-
-fn file(parts: &Parts) -> Option<PathBuf> {
-    parts.config.data_dir.as_ref().map(|folder| folder.join(FILE))
 }

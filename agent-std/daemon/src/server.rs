@@ -271,7 +271,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     tasks.spawn(agent_server::remote::run(server.clone()));
     let disk = raft.clone();
     let data_dir = config.data_dir.clone();
-    tasks.spawn(agent_server::history::run(server.clone(), data_dir, move || disk.is_disk_full()));
+    tasks.spawn(agent_monitor::history::run(server.clone(), data_dir, move || disk.is_disk_full()));
     let flaps = Arc::<AtomicU32>::default();
     tasks.spawn(leader::run(server.clone(), config.node_name.clone(), all, news, flaps.clone()));
     tasks.spawn(super::missing_leader::log(config.clone(), raft.clone(), members.clone()));

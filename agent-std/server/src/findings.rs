@@ -3,13 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use agent_base::{model::GoTime, sync::lock};
-use agent_health::{Finding, ProblemKind, updates::WantedReleases};
-use agent_store::state::{Nodes, State};
+use agent_health::{Finding, ProblemKind, restarts, updates::WantedReleases};
+use agent_store::state::{NodeKey, Nodes, State};
 
-use crate::{
-    observer::NodeKey,
-    server::{Server, Shared},
-};
+use crate::server::{Server, Shared};
 
 /// The boards that lag behind their wanted release. Only nodes that have changed are read again.
 #[derive(Default)]
@@ -38,7 +35,7 @@ impl Shared {
     fn verified_findings(&self, unix_millis: u64) -> Vec<Finding> {
         let mut found = (self.config.findings)();
         let state = self.config.store.state();
-        found.extend(crate::history::restarting(&state, unix_millis));
+        found.extend(restarting(&state, unix_millis));
         found.extend(lock(&self.lagging).find(&state));
         found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
         found.extend(self.late_boards(&state));
@@ -71,4 +68,17 @@ fn root_certificate(state: &State, now: GoTime) -> Option<Finding> {
     let mut finding = Finding::certificate(ProblemKind::Root, "", "the root", end, now)?;
     finding.text += ". `lictor connect ca set-config` replaces it";
     Some(finding)
+}
+
+/// Returns a finding for each board that keeps restarting. `now` is in Unix milliseconds.
+fn restarting(state: &State, now: u64) -> Vec<Finding> {
+    let table = state.history();
+    let found = table.restarted_boards().filter_map(|record| {
+        let marks = record.board.as_deref()?;
+        let times: Vec<u64> = marks.restarts.iter().map(|time| table.timeline().shown(*time)).collect();
+        let mut finding = restarts::finding(&times, &marks.reason, now)?;
+        finding.node.clone_from(&state.node(&record.name)?.node.node);
+        Some(finding)
+    });
+    found.collect()
 }

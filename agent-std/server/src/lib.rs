@@ -9,11 +9,10 @@ pub mod endpoint;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_consensus;
 mod findings;
-pub mod history;
 pub mod leader;
 pub mod listener;
-pub mod observer;
 pub mod primary_tokens;
+mod recorded;
 pub mod remote;
 pub mod server;
 pub mod session_expiry;
@@ -27,4 +26,3 @@ mod tests;
 mod tls_tests;
 
 pub use channel::port as board_port;
-pub use endpoint::check_since;

@@ -30,7 +30,7 @@ use agent_health::{
     remote::{self, RemoteRecord},
 };
 use agent_rpc::Rpc;
-use agent_store::state::{CheckRecord, NodeEntry, Nodes, State};
+use agent_store::state::{CheckRecord, NodeEntry, NodeKey, Nodes, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::{
@@ -38,10 +38,7 @@ use self::{
     messages::{LateReply, LateRequest},
     refused::{MAX_REFUSED, Refused},
 };
-use crate::{
-    observer::NodeKey,
-    server::{Server, Shared},
-};
+use crate::server::{Server, Shared};
 
 /// Time between two questions to the leader about late boards, and the timeout of one.
 const LATE_INTERVAL: Duration = Duration::from_secs(3);

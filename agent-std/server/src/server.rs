@@ -281,6 +281,11 @@ impl Server {
         keys.iter().filter_map(|key| coordinates.remove(key)).collect()
     }
 
+    /// This server as gossip knows it.
+    pub fn own_member(&self) -> Option<MemberInfo> {
+        (self.shared.config.own_member)()
+    }
+
     /// When sessions expire. Used on the leader only.
     pub fn sessions(&self) -> &SessionExpiry {
         &self.shared.sessions

@@ -30,12 +30,13 @@ use Area::{Boards, Cli, Core, Lints, Peers, Servers, Simulations};
 pub const SERVER_CRATES: [&str; 3] = ["agent-base", "agent-server", "agent-store"];
 
 /// All other crates of the program. Their tests belong to [`Area::Cli`].
-pub const OTHER_CRATES: [&str; 8] = [
+pub const OTHER_CRATES: [&str; 9] = [
     "agent-api",
     "agent-config",
     "agent-daemon",
     "agent-devices",
     "agent-health",
+    "agent-monitor",
     "agent-rollout",
     "agent-rpc",
     "agent-std",

@@ -64,7 +64,10 @@ impl Built {
         match (self.module, self.title.as_str()) {
             (Some(module), _) => module.seconds,
             (None, WAITING_CRATE) => 100,
-            (None, "agent-core" | "agent-daemon" | "agent-devices" | "agent-embedded" | "agent-server") => 40,
+            (
+                None,
+                "agent-core" | "agent-daemon" | "agent-devices" | "agent-embedded" | "agent-monitor" | "agent-server",
+            ) => 40,
             (None, "agent-core vectors") => 30,
             (None, _) => 10,
         }

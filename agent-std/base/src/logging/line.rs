@@ -103,7 +103,7 @@ fn module(target: &str) -> Cow<'static, str> {
         ("agent_api" | "agent_store", module) | ("agent_daemon", module @ "watches") => {
             return format!("agent.{module}").into();
         }
-        ("agent_base" | "agent_config" | "agent_core" | "agent_daemon" | "agent_std", _) => "agent",
+        ("agent_base" | "agent_config" | "agent_core" | "agent_daemon" | "agent_monitor" | "agent_std", _) => "agent",
         _ => return target.to_owned().into(),
     };
     own.into()

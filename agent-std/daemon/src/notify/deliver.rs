@@ -8,20 +8,17 @@ use std::{
 use agent_base::{dial, text::one_line};
 use agent_config::{AlertFormat, Receiver, Settings, Webhook, secret::Secret};
 use agent_health::DeliveryError;
+use agent_monitor::alerts::{
+    Alert, Body, Delivered, Failure, Message, Style, Topic,
+    alertmanager::{self, Clocks},
+};
 use agent_rpc::tls::Security;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{HeaderMap, Method, Request, Response, body::Incoming, header};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{
-    alert::{Alert, Message, Topic},
-    alertmanager::{self, Clocks},
-    format::{Body, Style},
-    outbox::Delivered,
-    sender::Failure,
-    unix_millis,
-};
+use super::unix_millis;
 use crate::{
     child,
     http_client::{address_of, talk},

@@ -5,13 +5,9 @@ use std::{net::IpAddr, path::Path};
 use agent_api::http::local::{Alerts, OpenAlert};
 use agent_config::{AlertFormat, Receiver, Settings, Webhook};
 use agent_health::Severity;
+use agent_monitor::alerts::{Alert, Record, Status};
 use agent_rpc::authorizer::ALERTS_KEY;
 use agent_store::state::State;
-
-use super::{
-    alert::{Alert, Status},
-    record::Record,
-};
 
 /// Returns this server's settings, and the alerts that the leader has stored.
 pub(crate) fn alerts(settings: &Settings, state: &State) -> Alerts {
@@ -73,7 +69,7 @@ fn host(webhook: &Webhook) -> String {
 mod tests {
     use agent_config::secret::Secret;
 
-    use super::{super::record::tests::FIRST, *};
+    use super::*;
 
     #[test]
     fn a_receiver_is_shown_without_its_secrets() {
@@ -92,7 +88,8 @@ mod tests {
 
     #[test]
     fn an_undelivered_end_is_no_open_alert() {
-        let open = open(Record::decode(FIRST.as_bytes()).unwrap());
+        let alert = |node: &str| Alert { node: node.to_owned(), ..Alert::default() };
+        let open = open(Record::new(vec![alert("oven")], &[alert("lamp")], &[]));
         assert_eq!(Vec::from_iter(open.iter().map(|alert| (&*alert.node, alert.undelivered))), [("oven", false)]);
     }
 }

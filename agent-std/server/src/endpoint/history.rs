@@ -63,7 +63,7 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
 
 /// Returns what a token may read of the history that a request names. `now` is a stored time, and so is `gap_since`, which is
 /// set if nobody records now.
-pub(crate) fn select(
+pub fn select(
     state: &State,
     may: &dyn Authorizer,
     args: &HistoryRequest,
@@ -222,7 +222,7 @@ pub(super) fn open_since(state: &State, node: &str, kind: ProblemKind) -> Option
 }
 
 /// Counts the nodes that had problems in the last 24 hours, as far as a token may read them.
-pub(crate) fn day(state: &State, may: &dyn Authorizer, unix_millis: u64) -> Day {
+pub fn day(state: &State, may: &dyn Authorizer, unix_millis: u64) -> Day {
     let table = state.history();
     let timeline = table.timeline();
     let since = timeline.shown_before(table.now(unix_millis), DAY);

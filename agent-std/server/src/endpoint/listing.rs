@@ -64,16 +64,9 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
 }
 
 /// Returns since when a check has its status.
-pub fn since(state: &State, check: CheckView<'_>) -> Since {
-    state.node(check.node()).map_or_else(Since::default, |node| since_of(node, check.id()))
-}
-
-/// The same for a check of `node`. The time is 0 if there is no such check.
-pub(crate) fn since_of(node: &NodeEntry, check_id: &str) -> Since {
-    match node.transitions(check_id).last() {
-        Some(change) => Since { unix_millis: change.unix_millis, registered: false },
-        None => Since { unix_millis: node.checks.get(check_id).map_or(0, |check| check.registered), registered: true },
-    }
+fn since(state: &State, check: CheckView<'_>) -> Since {
+    let Some(node) = state.node(check.node()) else { return Since::default() };
+    Since { unix_millis: node.status_since(check.id()), registered: node.transitions(check.id()).is_empty() }
 }
 
 /// Returns what the caller may read of a node. `None` if the caller may not even read the node itself. Sets `is_partial`

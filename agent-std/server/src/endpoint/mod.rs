@@ -13,7 +13,7 @@ mod coordinate;
 mod discovery_chain;
 mod health;
 mod heartbeats;
-pub(crate) mod history;
+pub mod history;
 mod intention;
 mod intention_entry;
 mod internal;
@@ -60,8 +60,6 @@ pub(crate) use acl_filter::sees_instance;
 pub(crate) use catalog::{matching_instances, service_interests};
 pub(crate) use intention::by_default as default_verdict;
 pub(crate) use intention_entry::command as intention_entry_command;
-pub use listing::since as check_since;
-pub(crate) use listing::since_of;
 use unsupported::EmptyField;
 
 use super::server::{CallError, Freshness, Lock, Shared};

@@ -22,8 +22,11 @@ const NODE_BYTES: usize = 1000;
 #[derive(Clone, Debug, Default)]
 pub struct Nodes(OrdMap<Name, Arc<NodeEntry>>);
 
-/// The name of a node in lower case, and its new version. `None`: it was removed.
-pub type NodeVersion = (Arc<str>, Option<Arc<NodeEntry>>);
+/// The name of a node in lower case.
+pub type NodeKey = Arc<str>;
+
+/// A node and its new version. `None`: it was removed.
+pub type NodeVersion = (NodeKey, Option<Arc<NodeEntry>>);
 
 impl Nodes {
     /// Moves on to the nodes of `state`, and returns those that differ.

@@ -56,7 +56,7 @@ pub use authority::AuthorityChange;
 use bytes::Bytes;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
-pub use journal::{CatalogStep, NodeVersion, Nodes};
+pub use journal::{CatalogStep, NodeKey, NodeVersion, Nodes};
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
 pub use restore::RestorePiece;

@@ -34,6 +34,14 @@ impl NodeEntry {
         self.transitions.get(check_id).map_or(&[], |all| &all[..])
     }
 
+    /// Since when a check has its status, in Unix milliseconds. It is 0 if that is unknown.
+    pub fn status_since(&self, check_id: &str) -> u64 {
+        match self.transitions(check_id).last() {
+            Some(change) => change.unix_millis,
+            None => self.checks.get(check_id).map_or(0, |check| check.registered),
+        }
+    }
+
     /// Whether any check of the node has changed its status since it was registered.
     pub fn has_changed(&self) -> bool {
         !self.transitions.is_empty()

@@ -1,0 +1,168 @@
+//! The outbox of the cluster. It belongs to the leader, and Raft stores it.
+
+use std::{collections::HashSet, time::Duration};
+
+use agent_base::{
+    clock::{Clock, Now},
+    log_seldom, long_work,
+    model::{ByteString, DirEntry, KvsRequest},
+};
+use agent_config::AlertFormat;
+use agent_health::ProblemKind;
+use agent_rpc::authorizer::ALERTS_KEY;
+use agent_server::server::Server;
+use agent_store::state::{Interest, State, Topic, command::Command};
+use tokio::time::timeout;
+
+use super::{alert::Message, format::Style, outbox::Outbox, record::Record, symptoms::Symptoms};
+
+/// Timeout for a write or a barrier of Raft.
+const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Follows all symptoms while its server leads.
+pub struct ClusterAlerts {
+    server: Server,
+    leading: Option<Leading>,
+}
+
+struct Leading {
+    outbox: Outbox,
+    symptoms: Symptoms,
+    term: u64,
+    /// The index of the key when it was last read or written. 0 if it did not exist.
+    index: u64,
+    /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
+    may_send: bool,
+}
+
+impl ClusterAlerts {
+    pub fn new(server: Server) -> Self {
+        ClusterAlerts { server, leading: None }
+    }
+
+    /// The outbox, while this server leads.
+    pub fn outbox(&mut self) -> Option<&mut Outbox> {
+        self.leading.as_mut().map(|leading| &mut leading.outbox)
+    }
+
+    /// Forgets the outbox, because there is no receiver.
+    pub fn stop(&mut self) {
+        self.leading = None;
+    }
+
+    /// Observes the symptoms, lets the time pass, and stores what has changed.
+    pub async fn follow(&mut self, format: AlertFormat, after: Duration, clock: Clock<'_>) {
+        let server = &self.server;
+        let view = server.consensus().view();
+        self.leading.take_if(|leading| !view.is_leader || leading.term != view.term);
+        if self.leading.is_none() && view.is_leader && is_confirmed(server).await {
+            server.store().give_way(&[Interest::Topic(Topic::Checks)]).await;
+            self.leading = Some(Leading::take_over(server, view.term, format, after, clock()));
+        }
+        let Some(leading) = &mut self.leading else { return };
+        let now = clock();
+        let state = server.store().state();
+        leading.observe(server, &state, now).await;
+        leading.outbox.advance(now, after);
+        if leading.outbox.is_changed() {
+            // Alerts that have ended make room for those above the limit.
+            leading.symptoms.repeat();
+        }
+        // A user may have replaced the key. What this leader has sent is still true.
+        if index(&state) != leading.index {
+            leading.outbox.set_changed(true);
+        }
+        let history_time = state.history().now(now.unix_millis);
+        drop(state);
+        leading.may_send = !leading.outbox.is_changed() || leading.store(server, history_time, now).await;
+    }
+
+    /// Returns the message to send now. A server that was paused may still believe that it leads, so it makes sure.
+    pub async fn next(&mut self, style: &Style, clock: Clock<'_>) -> Option<Message> {
+        let leading = self.leading.as_mut().filter(|leading| leading.may_send)?;
+        let message = leading.outbox.next(style, clock())?;
+        let consensus = self.server.consensus();
+        let leads = matches!(timeout(RAFT_TIMEOUT, consensus.lease_read()).await, Ok(Ok(())));
+        if !leads || consensus.view().term != leading.term {
+            leading.outbox.cancel();
+            return None;
+        }
+        Some(message)
+    }
+}
+
+impl Leading {
+    /// Continues the stored outbox, and the problems that the previous leader has seen but not reported.
+    fn take_over(server: &Server, term: u64, format: AlertFormat, after: Duration, now: Now) -> Self {
+        let state = server.store().state();
+        let record = stored(&state);
+        let stored_at = record.history_time;
+        let mut outbox = Outbox::new(record);
+        // The server that has reported a lost quorum may be gone. Only Alertmanager takes a reset silently.
+        if format == AlertFormat::Alertmanager {
+            outbox.start_over(now);
+        }
+        let mut symptoms = Symptoms::default();
+        symptoms.update(&state, server.findings(now.unix_millis), now);
+        outbox.observe(|tracker| symptoms.pass_to(tracker, &state, now));
+        let mut earlier = symptoms.earlier(&state, server.recorded_until(&state), stored_at, now);
+        // The alert of their site has stood for the boards that have just returned.
+        let offline: HashSet<&str> = outbox.tracker.open().filter(|it| it.is_of_site()).map(|it| &*it.site).collect();
+        earlier
+            .retain(|it| !it.has_ended || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site));
+        outbox.tracker.take_over(earlier, after);
+        symptoms.repeat();
+        Leading { outbox, symptoms, term, index: index(&state), may_send: false }
+    }
+
+    async fn observe(&mut self, server: &Server, state: &State, now: Now) {
+        if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
+            long_work::begins().await;
+            self.symptoms = Symptoms::default();
+        }
+        if self.symptoms.update(state, server.findings(now.unix_millis), now) {
+            // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
+            self.outbox.set_changed(true);
+        }
+        if self.symptoms.work() >= long_work::LONG {
+            long_work::begins().await;
+        }
+        self.outbox.observe(|tracker| self.symptoms.pass_to(tracker, state, now));
+    }
+
+    /// Returns whether messages may be sent.
+    async fn store(&mut self, server: &Server, history_time: u64, now: Now) -> bool {
+        let record = Record { history_time: Some(history_time), ..self.outbox.record() };
+        let value = Some(ByteString(record.encode(now.unix_millis)));
+        let dir_ent = DirEntry { key: ALERTS_KEY.to_owned(), value, ..DirEntry::default() };
+        let command = Command::Kvs(KvsRequest { op: "set".to_owned(), dir_ent, ..KvsRequest::default() });
+        // A server that was paused may lead again, after another one has changed the record.
+        if server.consensus().view().term != self.term {
+            return false;
+        }
+        if let Ok(Ok(_)) = timeout(RAFT_TIMEOUT, server.propose(command)).await {
+            self.index = index(&server.store().state());
+            self.outbox.set_changed(false);
+            return true;
+        }
+        let leads = is_confirmed(server).await;
+        if leads {
+            // The disks are full, for example, and somebody must be told.
+            log_seldom!(warn, "alerts cannot be stored, so a change of leader may repeat them with other IDs");
+        }
+        leads
+    }
+}
+
+/// Whether a majority follows this server, and its store has all that earlier leaders have written.
+pub async fn is_confirmed(server: &Server) -> bool {
+    matches!(timeout(RAFT_TIMEOUT, server.consensus().read_barrier()).await, Ok(Ok(())))
+}
+
+fn index(state: &State) -> u64 {
+    state.kv(ALERTS_KEY).1.map_or(0, |entry| entry.modify_index)
+}
+
+fn stored(state: &State) -> Record {
+    Record::read(state.kv(ALERTS_KEY).1.and_then(|entry| Some(&entry.value.as_ref()?.0[..])), ALERTS_KEY)
+}

@@ -1,0 +1,95 @@
+//! A server's own outbox, for what no leader can report. It is stored in a file.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use agent_base::{clock::Now, whole_file};
+use agent_health::{Absence, Finding, Health, ProblemKind, Symptom};
+use agent_server::server::Server;
+
+use super::{Alert, LOG, Message, Outbox, Record, Style};
+
+/// The file in `data_dir`.
+const FILE: &str = "alerts.json";
+/// The longest time for which a server that has found a leader again waits for the history of its absence.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+/// Reports that there is no leader, or that the leader has no receiver.
+pub struct OwnAlerts {
+    server: Server,
+    outbox: Outbox,
+    file: Option<PathBuf>,
+    has_leader: bool,
+    /// When this server last had no leader.
+    leaderless_at: Duration,
+}
+
+impl OwnAlerts {
+    /// Continues what is stored in `data_dir`.
+    pub fn open(server: Server, data_dir: Option<&Path>) -> Self {
+        let file = data_dir.map(|folder| folder.join(FILE));
+        let stored = file.as_ref().and_then(|file| std::fs::read(file).ok());
+        let outbox = Outbox::new(Record::read(stored.as_deref(), FILE));
+        OwnAlerts { server, outbox, file, has_leader: false, leaderless_at: Duration::ZERO }
+    }
+
+    /// The outbox, which takes the results of deliveries.
+    pub fn outbox(&mut self) -> &mut Outbox {
+        &mut self.outbox
+    }
+
+    /// Takes the present findings, lets the time pass, and stores what has changed. For `outage`, see [`Alert::outage`].
+    pub async fn follow(&mut self, found: Vec<Finding>, outage: &str, after: Duration, now: Now) {
+        self.has_leader = found.iter().all(|finding| finding.kind != ProblemKind::NoLeader);
+        if !self.has_leader {
+            self.leaderless_at = now.elapsed;
+        }
+        let health = Health::new(&[], found, false);
+        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.to_owned(), ..Alert::new(symptom, now.unix_millis) };
+        let present = health.symptoms().iter().map(alert).collect();
+        self.outbox.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
+        self.outbox.advance(now, after);
+        if let Some(since) = self.unsent_outage()
+            && unrecorded_time(&self.server, since).is_some_and(|time| time < after)
+        {
+            // Only this server was cut off, and the leader has reported that.
+            self.outbox = Outbox::new(Record::default());
+            self.outbox.set_changed(true);
+        }
+        if self.outbox.is_changed()
+            && let Some(file) = self.file.clone()
+        {
+            let bytes = self.outbox.record().encode(now.unix_millis);
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
+                log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
+            }
+        }
+        self.outbox.set_changed(false);
+    }
+
+    /// Returns the message to send now.
+    pub fn next(&mut self, style: &Style, now: Now) -> Option<Message> {
+        let is_undecided = self.unsent_outage().is_some_and(|since| unrecorded_time(&self.server, since).is_none());
+        if is_undecided && now.elapsed < self.leaderless_at + CATCH_UP {
+            return None;
+        }
+        self.outbox.next(style, now)
+    }
+
+    /// If this server has a leader again, and could not report that it had none: since when, in Unix milliseconds.
+    fn unsent_outage(&self) -> Option<u64> {
+        let outage = self.outbox.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
+        (self.outbox.is_unsent() && self.has_leader).then_some(outage.since)
+    }
+}
+
+/// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
+fn unrecorded_time(server: &Server, since: u64) -> Option<Duration> {
+    let state = server.store().state();
+    let timeline = state.history().timeline();
+    let lengths =
+        timeline.gaps().iter().map(|gap| timeline.shown(gap.end).saturating_sub(timeline.shown(gap.start).max(since)));
+    (state.history().term() == server.consensus().view().term).then(|| Duration::from_millis(lengths.sum()))
+}

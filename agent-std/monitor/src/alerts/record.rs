@@ -1,0 +1,146 @@
+//! The format in which alerts are stored: JSON with the field `format`.
+//!
+//! The receiver has confirmed `open`, except for the beginnings and ends in `queue`. Earlier releases send `queue` message
+//! by message, and ignore the fields that they lack. So either release continues the other one's record.
+
+use agent_base::model::is_zero;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    LOG,
+    alert::{Alert, Message, Status, Topic},
+};
+
+/// The version of the stored format.
+const FORMAT: u32 = 1;
+/// Maximum size of a record in bytes. One entry of raft's log holds 2 MiB.
+const MAX_RECORD: usize = 1536 * 1024;
+/// Maximum number of alerts in an entry of `queue`, which an earlier release sends as one message.
+const MAX_BATCH: usize = 250;
+
+/// What must survive a restart or a change of leader.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub format: u32,
+    /// The alerts that have begun and not ended. They have no output.
+    pub open: Vec<Alert>,
+    /// The beginnings and ends that the receiver has not confirmed.
+    pub queue: Vec<Batch>,
+    /// Number of skipped beginnings and ends that no message has counted yet.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
+    /// Since when a [`Topic::Reset`] is due, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset: Option<u64>,
+    /// The store's index of its last restore, when this was written. Another one shows that this is from a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<u64>,
+    /// The history's own time when this was written. What has ended later is not in this record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_time: Option<u64>,
+}
+
+/// Beginnings or ends.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    id: String,
+    pub status: Status,
+    /// In Unix milliseconds.
+    pub time: u64,
+    pub alerts: Vec<Alert>,
+    /// Number of messages before this one that an earlier release has dropped from its full queue.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub dropped: u64,
+}
+
+impl Record {
+    /// `ends` and `beginnings` are what the receiver has not confirmed.
+    pub fn new(open: Vec<Alert>, ends: &[Alert], beginnings: &[Alert]) -> Self {
+        let mut queue = Vec::new();
+        for (topic, alerts) in [(Topic::Recovered, ends), (Topic::Firing, beginnings)] {
+            queue.extend(alerts.chunks(MAX_BATCH).map(|alerts| {
+                let message = Message::new(topic, alerts.to_vec(), 0);
+                let (id, status) = (message.id(), topic.status());
+                Batch { id, status, time: message.time, alerts: message.alerts, dropped: 0 }
+            }));
+        }
+        let open = open.into_iter().map(|alert| Alert { output: String::new(), ..alert }).collect();
+        Record { format: FORMAT, open, queue, ..Record::default() }
+    }
+
+    /// Returns at most [`MAX_RECORD`] bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
+    /// the leader that reads it sends a reset.
+    pub fn encode(mut self, unix_millis: u64) -> Vec<u8> {
+        let mut has_outputs = true;
+        loop {
+            let bytes = serde_json::to_vec(&self).unwrap_or_default();
+            if bytes.len() <= MAX_RECORD {
+                return bytes;
+            }
+            if std::mem::take(&mut has_outputs) {
+                self.queue.iter_mut().flat_map(|batch| &mut batch.alerts).for_each(|alert| alert.output.clear());
+            } else {
+                self.queue.truncate(self.queue.len() / 2);
+                self.open.truncate(self.open.len() / 2);
+                self.reset = Some(unix_millis);
+            }
+        }
+    }
+
+    /// Reads what was stored in `place`. Alerts go on without it if it cannot be read.
+    pub fn read(stored: Option<&[u8]>, place: &str) -> Self {
+        stored.map(Record::decode).transpose().map(Option::unwrap_or_default).unwrap_or_else(|why| {
+            log::error!(target: LOG, "{place} is replaced, and open alerts are sent again: {why}");
+            Record::default()
+        })
+    }
+
+    /// # Errors
+    /// It is damaged, or from a later version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        match serde_json::from_slice::<Record>(bytes) {
+            Ok(record) if record.format == FORMAT => Ok(record),
+            Ok(record) => Err(format!("it has format {}, of a later version", record.format)),
+            Err(_) => Err("it is damaged, or of a later version".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// Format 1. Never rewrite this text.
+    pub const FIRST: &str = r#"{"format":1,"open":[{"kind":"failed","node":"oven","name":"no answer","is_critical":true,"since":5}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"check","node":"n","check":"c","service":"web","name":"HTTP","output":"500","is_critical":true,"since":7,"was_warning":true,"is_flapping":true,"is_removed":true}],"dropped":2}]}"#;
+    /// Format 1 with all fields that were added to it. Never rewrite this text.
+    const SECOND: &str = r#"{"format":1,"open":[{"kind":"alerts","node":"","name":"too many problems","is_critical":true,"since":5,"changed":6,"hidden":3}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"no-leader","node":"","name":"no leader","is_critical":true,"since":7,"is_missed":true,"changed":9,"outage":"x"}]}],"skipped":2,"reset":8,"restored":40}"#;
+    /// Format 1 with a silenced alert, and the duration of an end. Never rewrite this text.
+    const THIRD: &str = r#"{"format":1,"open":[{"kind":"restarts","node":"oven","name":"keeps restarting","is_critical":false,"since":5,"is_silenced":true}],"queue":[{"id":"a","status":"resolved","time":9,"alerts":[{"kind":"failed","node":"n","name":"no answer","is_critical":true,"since":7,"lasted":750,"changed":9}]}]}"#;
+    /// Format 1 with the history's time. Never rewrite this text.
+    const FOURTH: &str = r#"{"format":1,"open":[{"kind":"clock","node":"s1","name":"clock","is_critical":false,"since":5}],"queue":[],"restored":0,"history_time":8}"#;
+    /// Format 1 with sites. Never rewrite this text.
+    const FIFTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"","site":"acme","check":"site:acme","name":"no answer","is_critical":true,"since":5},{"kind":"failed","node":"oven","site":"rival","name":"no answer","is_critical":true,"since":5}],"queue":[]}"#;
+
+    #[test]
+    fn stored_records_are_read_whole() {
+        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
+            assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
+        }
+        let later = FIRST.replace(r#""format":1"#, r#""format":2"#);
+        assert!(Record::decode(later.as_bytes()).unwrap_err().contains("format 2"));
+        assert!(Record::decode(b"{").is_err());
+    }
+
+    #[test]
+    fn a_record_that_is_too_large_loses_outputs_and_then_asks_for_a_reset() {
+        let stored = |check: usize| {
+            let alert = Alert { check: "c".repeat(check), output: "o".repeat(1000), ..Alert::default() };
+            let all = vec![alert; 1600];
+            Record::decode(&Record::new(all.clone(), &[], &all).encode(9)).unwrap()
+        };
+        let record = stored(1);
+        assert_eq!((record.open.len(), record.queue[0].alerts[0].output.len(), record.reset), (1600, 0, None));
+        let record = stored(600);
+        assert_eq!((record.open.len(), record.reset), (800, Some(9)));
+    }
+}

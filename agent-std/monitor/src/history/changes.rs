@@ -1,0 +1,268 @@
+//! Turns each change of the catalog and of the findings into entries of the history. It has no clock and no I/O.
+//!
+//! All times are stored times, see [`agent_store::state::history::Timeline`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use agent_base::model::{CRITICAL, Effect, EntryType, HistoryEntry, SERF_HEALTH, is_maintenance};
+use agent_health::{Finding, ProblemKind, Severity, Symptom};
+use agent_store::state::{
+    HasId as _, NodeEntry, NodeVersion, Nodes, State,
+    history::{HistoryTable, Scope, Update},
+};
+
+use super::{boards, drafts::Drafts, services::Services};
+use crate::observer::{FIRST_RESULT, Moment, NodeKey, Observer, key_of};
+
+/// Longer causes lose their middle, because errors often end with what matters. In bytes.
+const MAX_CAUSE: usize = 240;
+/// The same for the names and IDs of checks.
+const MAX_NAME: usize = 128;
+/// Each change of a node reads all its checks and services. One pass reads about this many of them, and leaves out changes in
+/// between if there would be more.
+const MAX_READS: usize = 20_000;
+
+/// What one command has done to the catalog, and when.
+pub(super) struct Step {
+    pub time: u64,
+    pub nodes: Vec<NodeVersion>,
+}
+
+/// When the changes have happened that are being recorded.
+#[derive(Clone, Copy)]
+pub(super) struct When {
+    pub now: u64,
+    /// They may be as old as this. Then the times of their checks decide.
+    earliest: u64,
+}
+
+/// What the leader knows of the present stretch.
+#[derive(Default)]
+pub(super) struct Changes {
+    observer: Observer,
+    services: Services,
+}
+
+impl Changes {
+    /// Compares the whole catalog with the history, after a gap that has begun at `gap_start`.
+    pub fn begin(state: &State, findings: Vec<Finding>, gap_start: u64, now: u64) -> (Self, Vec<Update>) {
+        let table = state.history();
+        let mut changes = Changes::default();
+        let mut drafts = Drafts::new(table);
+        let moment = Moment { time: now, first_unix_millis: Some(now.saturating_sub(table.lag())) };
+        changes.set_nodes(Nodes::default().advance(state), moment, &mut drafts);
+        changes.observer.set_findings(findings);
+        // What is only in the history has been removed.
+        let mut nodes = changes.observer.take_changed();
+        for record in table.records().filter(|record| record.removed_since().is_none()) {
+            match record.scope {
+                Scope::Service => changes.services.mark(&record.name),
+                Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name)),
+            }
+        }
+        changes.record(nodes, When { now, earliest: gap_start.min(now) }, &mut drafts);
+        (changes, drafts.finish())
+    }
+
+    /// Returns what has changed since the last call. `table` has all earlier updates.
+    pub fn follow(&mut self, table: &HistoryTable, steps: Vec<Step>, findings: Vec<Finding>, now: u64) -> Vec<Update> {
+        let mut drafts = Drafts::new(table);
+        for Step { time, nodes } in thin_out(steps) {
+            self.set_nodes(nodes, Moment { time, first_unix_millis: None }, &mut drafts);
+            self.record_changed(When { now: time, earliest: time }, &mut drafts);
+        }
+        self.observer.set_findings(findings);
+        self.services.mark_due(table, &self.observer, now);
+        self.record_changed(When { now, earliest: now }, &mut drafts);
+        // A check that never got a result has failed from the start.
+        self.observer.expire_waits(now);
+        self.record_changed(When { now, earliest: now.saturating_sub(2 * FIRST_RESULT) }, &mut drafts);
+        drafts.finish()
+    }
+
+    fn set_nodes(&mut self, nodes: Vec<NodeVersion>, moment: Moment, drafts: &mut Drafts<'_>) {
+        for (key, entry) in nodes {
+            let earlier = self.observer.set_node(&key, entry.clone(), moment);
+            if let Some(entry) = entry {
+                let update = drafts.of(Scope::Node, &entry.node.node, moment.time);
+                boards::follow(&entry, earlier.as_deref(), update, moment.time);
+                if let Some(earlier) = earlier {
+                    self.note_removed_checks(&earlier, &entry, drafts.table().lag());
+                }
+            }
+        }
+    }
+
+    /// The entries of a node with very many problems do not name each check, so its versions are compared.
+    fn note_removed_checks(&mut self, earlier: &NodeEntry, node: &NodeEntry, lag: u64) {
+        let critical =
+            earlier.checks.iter().filter(|check| check.status() == CRITICAL && !check.service_id().is_empty());
+        for check in critical.filter(|check| !is_maintenance(check.id()) && !node.checks.contains(check.id())) {
+            let name = if check.name().is_empty() { check.id() } else { check.name() };
+            let symptom = Symptom::of(ProblemKind::Check, Severity::Critical, &**check, name, "");
+            let since = earlier.status_since(check.id()).saturating_add(lag);
+            self.services.note_removed(&node.node.node, problem(&symptom, since));
+        }
+    }
+
+    fn record_changed(&mut self, when: When, drafts: &mut Drafts<'_>) {
+        let nodes = self.observer.take_changed();
+        self.record(nodes, when, drafts);
+    }
+
+    fn record(&mut self, nodes: BTreeSet<NodeKey>, when: When, drafts: &mut Drafts<'_>) {
+        for key in nodes {
+            self.record_node(&key, when, drafts);
+        }
+        self.services.record(&self.observer, when, drafts);
+    }
+
+    fn record_node(&mut self, key: &NodeKey, when: When, drafts: &mut Drafts<'_>) {
+        let node = self.observer.node(key);
+        let lag = drafts.table().lag();
+        let changed = |check_id: &str| {
+            let since = node.map_or(0, |node| node.status_since(check_id));
+            if since == 0 { when.now } else { since.saturating_add(lag).clamp(when.earliest, when.now) }
+        };
+        let mut name = node.map(|node| node.node.node.clone());
+        let mut problems = self.observer.with_health(key, |health| {
+            self.services.set_instances(key, &health, &self.observer);
+            let mut symptoms = health.symptoms();
+            symptoms.retain(|symptom| symptom.kind != ProblemKind::NoLeader);
+            symptoms.retain(|symptom| !symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id())));
+            name = name.take().or_else(|| Some(symptoms.first()?.node.to_owned()));
+            let start = |symptom: &Symptom<'_>| symptom.check.map_or(when.now, |check| changed(check.id()));
+            symptoms.iter().map(|symptom| problem(symptom, start(symptom))).collect::<Vec<_>>()
+        });
+        let scope = if key.is_empty() { Scope::Cluster } else { Scope::Node };
+        if scope == Scope::Node && name.is_none() {
+            if !drafts.exists(scope, key) {
+                return;
+            }
+            problems.push(removed(when.now));
+        }
+        limit(&mut problems, drafts.table().share() / 2);
+        let update = drafts.of(scope, name.as_deref().unwrap_or(key), when.now);
+        for entry in replace_open(update, problems, |entry| changed(&entry.check)) {
+            if node.is_some_and(|node| is_removed_check(&entry, node)) {
+                self.services.note_removed(&update.name, entry);
+            }
+        }
+    }
+}
+
+/// Whether `entry` is about a critical check of a service, and `node` no longer has that check.
+fn is_removed_check(entry: &HistoryEntry, node: &NodeEntry) -> bool {
+    entry.status == Severity::Critical && !entry.service.is_empty() && !node.checks.contains(entry.check.as_str())
+}
+
+/// Leaves out versions of the nodes that are too large for the number of their changes. The last one always stays.
+fn thin_out(mut steps: Vec<Step>) -> Vec<Step> {
+    let mut reads: BTreeMap<NodeKey, usize> = BTreeMap::new();
+    for (key, entry) in steps.iter().flat_map(|step| &step.nodes) {
+        *reads.entry(key.clone()).or_default() += entry.as_ref().map_or(0, |it| it.checks.len() + it.services.len());
+    }
+    let mut later: BTreeMap<NodeKey, usize> = BTreeMap::new();
+    for step in steps.iter_mut().rev() {
+        step.nodes.retain(|(key, _)| {
+            let every = reads.get(key).map_or(1, |reads| reads.div_ceil(MAX_READS));
+            if every <= 1 {
+                return true;
+            }
+            let count = later.entry(key.clone()).or_default();
+            *count += 1;
+            (*count - 1).is_multiple_of(every)
+        });
+    }
+    steps
+}
+
+/// Ends the open entries that are not among the `problems`, and opens those that are new. Returns those that have ended.
+pub(super) fn replace_open(
+    update: &mut Update,
+    problems: Vec<HistoryEntry>,
+    end_of: impl Fn(&HistoryEntry) -> u64,
+) -> Vec<HistoryEntry> {
+    let is_among = |all: &[HistoryEntry], entry: &HistoryEntry| all.iter().any(|it| identity(it) == identity(entry));
+    let mut ended: Vec<HistoryEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
+    let mut covered_until = 0;
+    for entry in &mut ended {
+        entry.end = end_of(entry).max(entry.start);
+        if entry.what == EntryType::Removed || entry.check == SERF_HEALTH {
+            covered_until = covered_until.max(entry.end);
+        }
+    }
+    for problem in problems {
+        if !is_among(&update.open, &problem) {
+            // A failed node has explained its checks until now.
+            let start = if problem.check.is_empty() { problem.start } else { problem.start.max(covered_until) };
+            update.open.push(HistoryEntry { start, ..problem });
+        }
+    }
+    update.ended.extend(ended.iter().filter(|entry| entry.end > entry.start).cloned());
+    ended
+}
+
+/// What tells problems apart. Outputs change too often for that.
+fn identity(entry: &HistoryEntry) -> (EntryType, &str, Severity, Effect, [&str; 3]) {
+    (entry.what, &entry.kind, entry.status, entry.effect, [&entry.node, &entry.service, &entry.check])
+}
+
+/// Keeps the most important entries that fit into `room` bytes. One more entry stands for all others.
+fn limit(entries: &mut Vec<HistoryEntry>, mut room: usize) {
+    entries.sort_by_key(|entry| std::cmp::Reverse((entry.effect, entry.status)));
+    let is_too_large = |entry: &mut HistoryEntry| room.checked_sub(entry.size()).map(|left| room = left).is_none();
+    let first = entries.extract_if(.., is_too_large).reduce(|first, _| first);
+    if let Some(HistoryEntry { status, effect, start, end, .. }) = first {
+        let (kind, name, cause) = ("more", "more problems", "there were too many at once to record each");
+        entries.push(HistoryEntry { kind, status, effect, name, cause, start, end, ..<_>::default() }.owned());
+    }
+}
+
+fn problem(symptom: &Symptom<'_>, start: u64) -> HistoryEntry {
+    let effect = match (symptom.kind, symptom.status) {
+        _ if !symptom.service.is_empty() => Effect::Up,
+        (_, Severity::Maintenance) => Effect::Planned,
+        (ProblemKind::Failed | ProblemKind::Check, Severity::Critical) => Effect::Down,
+        (ProblemKind::Late | ProblemKind::Unheard | ProblemKind::NeverJoined, _) => Effect::Unknown,
+        _ => Effect::Up,
+    };
+    HistoryEntry {
+        kind: symptom.kind.name(),
+        status: symptom.status,
+        effect,
+        name: shorten(symptom.name, MAX_NAME),
+        service: symptom.service.to_owned(),
+        check: stored_id(symptom.check.map_or("", |check| check.id())),
+        cause: shorten(symptom.output, MAX_CAUSE),
+        start,
+        ..HistoryEntry::default()
+    }
+}
+
+/// The entry of a node or service that is not in the catalog.
+pub(super) fn removed(start: u64) -> HistoryEntry {
+    HistoryEntry {
+        what: EntryType::Removed,
+        status: Severity::Warning,
+        effect: Effect::Unknown,
+        name: "not in the catalog".to_owned(),
+        start,
+        ..HistoryEntry::default()
+    }
+}
+
+/// Returns the ID of a check as entries have it.
+pub fn stored_id(id: &str) -> String {
+    shorten(id, MAX_NAME)
+}
+
+/// Trims a text, and removes its middle if it has more than about `limit` bytes.
+pub(super) fn shorten(text: &str, limit: usize) -> String {
+    let text = text.trim();
+    if text.len() <= limit {
+        return text.to_owned();
+    }
+    let (head, tail) = (text.floor_char_boundary(limit / 2), text.ceil_char_boundary(text.len() - limit / 2));
+    format!("{}…{}", &text[..head], &text[tail..])
+}

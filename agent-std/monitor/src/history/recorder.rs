@@ -1,0 +1,164 @@
+//! The leader's passes: it takes the catalog's journal, and writes what differs from the history.
+//!
+//! A pass that cannot follow the last one begins a new stretch: after an election, a restore, a failed write, a pause, or a step
+//! of the clock. Only then is the whole catalog read.
+
+use std::time::Duration;
+
+use agent_base::{
+    clock::{Clock, Now, TOLERANCE},
+    log_seldom, long_work,
+    model::Recorded,
+};
+use agent_server::server::Server;
+use agent_store::state::{
+    CatalogStep, Interest, Topic,
+    command::Command,
+    history::{FORMAT, HistoryChange, Update},
+};
+use tokio::time::timeout;
+
+use super::{
+    LOG,
+    changes::{Changes, Step},
+    drafts::batches,
+};
+
+/// A longer time between two passes is a gap: the server was paused, or had no quorum.
+const LONGEST_STEP: Duration = Duration::from_secs(5);
+/// Timeout for a write or a barrier of Raft.
+const RAFT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Records the history while its server leads. Call [`Recorder::step`] every second.
+pub struct Recorder {
+    server: Server,
+    /// `None` unless the last pass has succeeded.
+    stretch: Option<Stretch>,
+}
+
+struct Stretch {
+    changes: Changes,
+    /// The last pass, and its stored time.
+    last: Now,
+    recorded: Recorded,
+    /// The latest time for the next pass.
+    next_until: Duration,
+}
+
+impl Recorder {
+    /// Creates one that has not recorded yet.
+    pub fn new(server: Server) -> Self {
+        Recorder { server, stretch: None }
+    }
+
+    /// Records if this server leads, and notes how far the history is complete.
+    pub async fn step(&mut self, clock: Clock<'_>) {
+        let view = self.server.consensus().view();
+        let stretch = self.stretch.take().filter(|stretch| stretch.recorded.term == view.term);
+        if view.is_leader && matches!(timeout(RAFT_TIMEOUT, self.server.consensus().lease_read()).await, Ok(Ok(()))) {
+            self.stretch = match self.follow(stretch, clock).await {
+                Some(stretch) => Some(stretch),
+                None => self.begin(view.term, clock).await,
+            };
+        }
+        if self.stretch.is_none() {
+            self.server.store().end_journal();
+        }
+        // A leader of 0.2.0 does not say how far it has recorded, so this server's own clock must do. One before it does not
+        // write its term.
+        let state = self.server.store().state();
+        let history = state.history();
+        let has_old_leader = !view.is_leader && history.is_format_1() && history.term() == view.term && view.term > 0;
+        if let Some(age) = view.last_contact.filter(|_| has_old_leader && self.server.clock_error().is_none()) {
+            let until = clock().unix_millis.saturating_sub(age.as_millis() as u64);
+            self.server.set_recorded(Recorded { term: view.term, restored: state.restored_index(), until });
+        }
+    }
+
+    /// Continues a stretch. `None`: it has ended.
+    async fn follow(&self, stretch: Option<Stretch>, clock: Clock<'_>) -> Option<Stretch> {
+        let Stretch { mut changes, last, mut recorded, next_until } = stretch?;
+        let (steps, state) = self.server.store().take_journal()?;
+        let now = clock();
+        let passed = now.millis_since(last);
+        if now.elapsed > next_until || state.history().term() != recorded.term {
+            return None;
+        }
+        let has_stepped = now.has_stepped_since(last);
+        let start = recorded.until;
+        recorded.until = if has_stepped { start + passed } else { state.history().now(now.unix_millis).max(start) };
+
+        if steps.len() >= long_work::LONG / 10 {
+            long_work::begins().await;
+        }
+        let mut time = start;
+        let dated = |CatalogStep { unix_millis, nodes }| {
+            // If the clock has stepped during this pass, the reading applies that fits. If it has also returned, none does.
+            let since_last = unix_millis.checked_sub(last.unix_millis).filter(|it| has_stepped && *it <= passed);
+            let until_now = now.unix_millis.saturating_sub(unix_millis);
+            let by_now = (unix_millis <= now.unix_millis + TOLERANCE).then(|| recorded.until.saturating_sub(until_now));
+            time = since_last.map(|since| start + since).or(by_now).unwrap_or(time).clamp(time, recorded.until);
+            Step { time, nodes }
+        };
+        let steps = steps.into_iter().map(dated).collect();
+        let updates = changes.follow(state.history(), steps, self.server.findings(now.unix_millis), recorded.until);
+        drop(state);
+        self.write(updates, recorded).await?;
+        if has_stepped {
+            let seconds = (now.unix_millis as i64 - (last.unix_millis + passed) as i64) / 1000;
+            log::warn!(target: LOG, "this server's clock has stepped by {seconds:+} s, or the machine was suspended");
+            return None;
+        }
+        Some(Stretch { changes, last: now, recorded, next_until: now.elapsed + LONGEST_STEP })
+    }
+
+    /// Writes a gap, and compares the whole catalog with the history.
+    async fn begin(&self, term: u64, clock: Clock<'_>) -> Option<Stretch> {
+        let store = self.server.store();
+        let state = store.state();
+        let restored = state.restored_index();
+        let before = clock();
+        let mut gap_start = self.server.recorded_until(&state);
+        if state.history().is_format_1() {
+            // It may be from a time when this server's clock was ahead.
+            gap_start = gap_start.min(before.unix_millis);
+        }
+        drop(state);
+        self.propose(HistoryChange { format: FORMAT, term, restored, gap_since: Some(gap_start), ..<_>::default() })
+            .await?;
+        store.give_way(&[Interest::Topic(Topic::Checks)]).await;
+
+        let state = store.begin_journal();
+        let now = clock();
+        if now.has_stepped_since(before) || state.history().term() != term {
+            return None;
+        }
+        let recorded = Recorded { term, restored, until: state.history().now(now.unix_millis) };
+        let (changes, updates) =
+            Changes::begin(&state, self.server.findings(now.unix_millis), gap_start, recorded.until);
+        drop(state);
+        self.write(updates, recorded).await?;
+        // The journal has followed the catalog meanwhile, however long the comparison took.
+        Some(Stretch { changes, last: now, recorded, next_until: clock().elapsed + LONGEST_STEP })
+    }
+
+    /// Writes the updates of one pass, which has `recorded` everything until its time.
+    async fn write(&self, updates: Vec<Update>, recorded: Recorded) -> Option<()> {
+        let Recorded { term, restored, until } = recorded;
+        for updates in batches(updates) {
+            self.propose(HistoryChange { format: FORMAT, term, restored, until, updates, ..<_>::default() }).await?;
+        }
+        self.server.note_recorded(recorded);
+        Some(())
+    }
+
+    async fn propose(&self, change: HistoryChange) -> Option<()> {
+        let why = match timeout(RAFT_TIMEOUT, self.server.propose(Command::History(Box::new(change)))).await {
+            Ok(Ok(_)) => return Some(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "timeout".to_owned(),
+        };
+        log_seldom!(warn, "the history cannot be written, so this time will be shown as unknown: {why}");
+        None
+    }
+}

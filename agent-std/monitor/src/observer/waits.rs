@@ -1,0 +1,104 @@
+//! The one rule for a check that waits for its first result. Such a check is critical and has no output, but has not failed.
+
+use std::{cell::LazyCell, collections::BTreeMap};
+
+use agent_base::{
+    listed::NodeView,
+    model::{CRITICAL, SERF_HEALTH, is_maintenance},
+};
+use agent_health::{NodeKind, restarts::Start};
+use agent_store::state::{CheckRecord, HasId as _, NodeEntry};
+
+/// The longest wait, in milliseconds. After it, the check has failed.
+pub const FIRST_RESULT: u64 = 30_000;
+
+/// When a node is observed.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// In milliseconds, by any clock that does not step.
+    pub time: u64,
+    /// Only when the observation begins: the time of day, which says how old the checks are.
+    pub first_unix_millis: Option<u64>,
+}
+
+/// The waits of one node.
+#[derive(Default)]
+pub(super) struct Waits {
+    /// When each ends, by the ID of its check.
+    ends: BTreeMap<Box<str>, u64>,
+    /// Until this time, its agent has only just started.
+    starting_until: u64,
+}
+
+impl Waits {
+    /// Continues the waits of the `earlier` version of a node, and begins new ones.
+    pub fn new(entry: &NodeEntry, earlier: Option<(&NodeEntry, &Waits)>, moment: Moment) -> Self {
+        let kind = LazyCell::new(|| NodeKind::of(&entry.into()));
+        let starting_until = match earlier {
+            Some((earlier, waits)) if !has_started(entry, earlier) => waits.starting_until,
+            // A server's own start is followed by an election.
+            None if moment.first_unix_millis.is_some() && *kind != NodeKind::Server => 0,
+            _ => moment.time + FIRST_RESULT,
+        };
+        let may_wait = |check: &CheckRecord| lacks_result(entry, *kind, check, moment.time < starting_until);
+        let end = |check: &CheckRecord| match earlier.and_then(|(it, waits)| Some((it.checks.get(check.id())?, waits)))
+        {
+            Some((known, waits)) if known.status() == CRITICAL => waits.ends.get(check.id()).copied(),
+            _ if !may_wait(check) => None,
+            _ => {
+                let since = entry.status_since(check.id());
+                let age = moment.first_unix_millis.map_or(0, |now| now.abs_diff(since));
+                (age < FIRST_RESULT).then(|| moment.time + FIRST_RESULT - age)
+            }
+        };
+        let silent = entry.checks.iter().filter(|check| is_silent(check));
+        Waits { ends: silent.filter_map(|check| Some((check.id().into(), end(check)?))).collect(), starting_until }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    pub fn has(&self, check_id: &str) -> bool {
+        self.ends.contains_key(check_id)
+    }
+
+    /// Returns whether any has ended.
+    pub fn expire(&mut self, time: u64) -> bool {
+        let count = self.ends.len();
+        self.ends.retain(|_, end| time < *end);
+        self.ends.len() < count
+    }
+}
+
+fn is_silent(check: &CheckRecord) -> bool {
+    check.status() == CRITICAL && check.output().is_empty() && check.id() != SERF_HEALTH && !is_maintenance(check.id())
+}
+
+/// Whether a check that has become critical without an output has no result yet.
+fn lacks_result(entry: &NodeEntry, kind: NodeKind, check: &CheckRecord, is_starting: bool) -> bool {
+    let is_new = entry.transitions(check.id()).is_empty();
+    match check.kind() {
+        // Each result of these has an output.
+        "http" | "tcp" | "udp" | "grpc" | "h2ping" | "alias" => true,
+        // A program may fail without one.
+        "script" | "docker" => is_new || is_starting,
+        // So may a report. Only boards forget those when they restart.
+        _ if kind == NodeKind::Board => is_new || is_starting,
+        // No agent runs a check without a type, so its status is what somebody has written.
+        other => is_new && !other.is_empty(),
+    }
+}
+
+/// Whether the node's agent has started since its `earlier` version.
+fn has_started(entry: &NodeEntry, earlier: &NodeEntry) -> bool {
+    let answers = |entry: &NodeEntry| entry.checks.get(SERF_HEALTH).is_some_and(|check| check.status() != CRITICAL);
+    if answers(entry) && !answers(earlier) {
+        return true;
+    }
+    let [node, earlier] = [entry, earlier].map(NodeView::from);
+    match Start::of(&node) {
+        Some(start) => Start::of(&earlier).is_none_or(|earlier| earlier.id != start.id),
+        None => Start::by_uptime(&earlier, &node).is_some(),
+    }
+}
