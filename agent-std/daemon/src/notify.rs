@@ -9,7 +9,6 @@ use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 use agent_base::{
     clock::{self, Clock, Now},
     long_work::GivingWay,
-    time::unix_millis,
 };
 use agent_config::{Notify, Receiver, Settings};
 use agent_health::{Announced, Delivery, DeliveryError, Finding, ProblemKind};
@@ -164,7 +163,7 @@ impl<'a> Notifier<'a> {
             }
             Some(leader) if lacks_receiver(&leader.name) => {
                 let is_it = |it: &Finding| it.kind == ProblemKind::Alerts && it.node == leader.name;
-                server.findings(now.unix_millis).into_iter().filter(is_it).collect()
+                server.findings(now.unix).into_iter().filter(is_it).collect()
             }
             Some(_) => Vec::new(),
         };

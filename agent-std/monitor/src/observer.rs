@@ -8,6 +8,7 @@ mod waits;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use agent_base::{listed::NodeView, name_case::fold};
@@ -89,7 +90,7 @@ impl Observer {
     }
 
     /// Ends the waits for a first result that have lasted too long at this [`Moment::time`].
-    pub fn expire_waits(&mut self, time: u64) {
+    pub fn expire_waits(&mut self, time: Duration) {
         self.waiting.retain(|key| {
             let Some(node) = self.nodes.get_mut(key) else { return false };
             if node.waits.expire(time) {

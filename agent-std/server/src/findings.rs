@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::{model::GoTime, sync::lock};
+use agent_base::{clock::UnixTime, model::GoTime, sync::lock};
 use agent_health::{Finding, ProblemKind, restarts, updates::WantedReleases};
 use agent_store::state::{NodeKey, Nodes, State};
 
@@ -17,9 +17,9 @@ pub(crate) struct Lagging {
 }
 
 impl Server {
-    /// Returns the problems that no check shows, at the time `unix_millis`, for alerts and the history.
-    pub fn findings(&self, unix_millis: u64) -> Vec<Finding> {
-        self.shared.verified_findings(unix_millis)
+    /// Returns the problems that no check shows, for alerts and the history.
+    pub fn findings(&self, now: UnixTime) -> Vec<Finding> {
+        self.shared.verified_findings(now.0)
     }
 }
 
@@ -75,7 +75,7 @@ fn restarting(state: &State, now: u64) -> Vec<Finding> {
     let table = state.history();
     let found = table.restarted_boards().filter_map(|record| {
         let marks = record.board.as_deref()?;
-        let times: Vec<u64> = marks.restarts.iter().map(|time| table.timeline().shown(*time)).collect();
+        let times: Vec<u64> = marks.restarts.iter().map(|time| table.timeline().shown(*time).0).collect();
         let mut finding = restarts::finding(&times, &marks.reason, now)?;
         finding.node.clone_from(&state.node(&record.name)?.node.node);
         Some(finding)

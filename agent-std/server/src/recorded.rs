@@ -1,7 +1,7 @@
 //! What a server knows of the time: how far the history is recorded, and whether its clock is wrong. `agent-monitor` finds
 //! out both.
 
-use agent_base::{model::Recorded, sync::lock};
+use agent_base::{clock::StoredTime, model::Recorded, sync::lock};
 use agent_store::state::State;
 
 use crate::server::{Server, Shared};
@@ -19,7 +19,7 @@ impl Server {
     }
 
     /// The stored time until which the history in `state` is complete.
-    pub fn recorded_until(&self, state: &State) -> u64 {
+    pub fn recorded_until(&self, state: &State) -> StoredTime {
         self.shared.recorded_until(state)
     }
 
@@ -50,7 +50,7 @@ impl Shared {
     }
 
     /// See [`Server::recorded_until`].
-    pub(crate) fn recorded_until(&self, state: &State) -> u64 {
+    pub(crate) fn recorded_until(&self, state: &State) -> StoredTime {
         let mut known = self.recorded();
         // The file of 0.2.0 names no term.
         if known.term == 0 && state.history().is_format_1() {

@@ -3,7 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{QueryOptions, catalog::replies, common::QueryMeta, is_zero};
-use crate::{severity::Severity, site};
+use crate::{
+    clock::{StoredTime, UnixTime},
+    severity::Severity,
+    site,
+};
 
 /// What a history entry is about. The positions of the variants are stored, so new ones go at the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,8 +47,12 @@ pub enum Effect {
 
 /// A problem or an event. The order of the fields is stored, and `S` is `&str` for one that is read in place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase", bound(deserialize = "S: Default + Deserialize<'de>"))]
-pub struct HistoryEntry<S = String> {
+#[serde(
+    default,
+    rename_all = "PascalCase",
+    bound(deserialize = "S: Default + Deserialize<'de>, T: Default + Deserialize<'de>")
+)]
+pub struct HistoryEntry<S = String, T = u64> {
     #[serde(rename = "Type")]
     pub what: EntryType,
     /// The kind of a problem, as in alerts.
@@ -61,13 +69,31 @@ pub struct HistoryEntry<S = String> {
     pub check: S,
     /// The first output of the check, the reason of a restart, and the like.
     pub cause: S,
-    /// In Unix milliseconds. A stored entry has the history's own time, which never goes back.
-    pub start: u64,
+    /// In an answer, it is in Unix milliseconds.
+    pub start: T,
     /// 0 while it goes on, and the same as `start` for an event.
-    pub end: u64,
+    pub end: T,
 }
 
-impl HistoryEntry {
+/// An entry in the store.
+pub type StoredEntry<S = String> = HistoryEntry<S, StoredTime>;
+
+impl<S> StoredEntry<S> {
+    /// Whether it goes on.
+    pub fn is_open(&self) -> bool {
+        self.end == StoredTime::ZERO
+    }
+
+    /// Returns the entry for an answer. `shown` converts its times.
+    pub fn shown(self, shown: impl Fn(StoredTime) -> UnixTime) -> HistoryEntry<S> {
+        let start = shown(self.start).0;
+        let end = if self.is_open() { 0 } else { shown(self.end).0 };
+        let HistoryEntry { what, kind, status, effect, name, node, service, check, cause, .. } = self;
+        HistoryEntry { what, kind, status, effect, name, node, service, check, cause, start, end }
+    }
+}
+
+impl StoredEntry {
     /// Approximately the memory that it takes, in bytes. It is the same on all processors.
     pub fn size(&self) -> usize {
         const FIELDS: usize = 168;
@@ -76,16 +102,16 @@ impl HistoryEntry {
     }
 
     /// Borrows its texts.
-    pub fn as_ref(&self) -> HistoryEntry<&str> {
+    pub fn as_ref(&self) -> StoredEntry<&str> {
         let HistoryEntry { what, kind, status, effect, name, node, service, check, cause, start, end } = self;
         let (what, status, effect, start, end) = (*what, *status, *effect, *start, *end);
         HistoryEntry { what, kind, status, effect, name, node, service, check, cause, start, end }
     }
 }
 
-impl HistoryEntry<&str> {
+impl StoredEntry<&str> {
     /// Copies its texts.
-    pub fn owned(self) -> HistoryEntry {
+    pub fn owned(self) -> StoredEntry {
         let HistoryEntry { what, kind, status, effect, name, node, service, check, cause, start, end } = self;
         let [kind, name, node, service, check, cause] = [kind, name, node, service, check, cause].map(str::to_owned);
         HistoryEntry { what, kind, status, effect, name, node, service, check, cause, start, end }

@@ -3,7 +3,7 @@
 use agent_core::pool::MemberStatus;
 use serde::{Deserialize, Serialize};
 
-use crate::member::MemberInfo;
+use crate::{clock::StoredTime, member::MemberInfo};
 
 /// `Status.RaftStats`, which servers ask each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,8 +56,8 @@ pub struct Recorded {
     pub term: u64,
     /// The index of the last restore before it.
     pub restored: u64,
-    /// In the history's own time, in milliseconds.
-    pub until: u64,
+    /// The time of its last pass.
+    pub until: StoredTime,
 }
 
 /// `Status.TokenIndex`, which only Lictor's servers ask each other.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use agent_base::{dial, text::one_line};
+use agent_base::{clock::UnixTime, dial, text::one_line};
 use agent_config::{AlertFormat, Receiver, Settings, Webhook, secret::Secret};
 use agent_health::DeliveryError;
 use agent_monitor::alerts::{
@@ -18,7 +18,6 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{HeaderMap, Method, Request, Response, body::Incoming, header};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::unix_millis;
 use crate::{
     child,
     http_client::{address_of, talk},
@@ -37,7 +36,7 @@ const MAX_LIST: usize = 32 * 1024 * 1024;
 /// # Errors
 /// Why the receiver has not taken the message.
 pub(super) async fn send(receiver: &Receiver, style: &Style, message: &Message, security: &Security) -> Delivered {
-    let (clocks, deadline) = (Clocks::same(unix_millis()), Instant::now() + TIMEOUT);
+    let (clocks, deadline) = (Clocks::same(UnixTime::now()), Instant::now() + TIMEOUT);
     let is_alertmanager = style.format == AlertFormat::Alertmanager;
     match receiver {
         // Its format has no such message, and a program cannot be queried.
@@ -52,7 +51,7 @@ pub(super) async fn send(receiver: &Receiver, style: &Style, message: &Message, 
             let post = |clocks| request(webhook, Some(style.body(message, clocks)), security, deadline);
             let date = date(post(clocks).await?.headers()).and_then(|date| date.duration_since(UNIX_EPOCH).ok());
             let date = date.filter(|_| is_alertmanager).and_then(|date| u64::try_from(date.as_millis()).ok());
-            if let Some(clocks) = date.and_then(|date| clocks.corrected(date)) {
+            if let Some(clocks) = date.and_then(|date| clocks.corrected(UnixTime(date))) {
                 post(clocks).await?;
             }
         }
@@ -217,7 +216,7 @@ pub(crate) async fn test(settings: &Settings, security: &Security) -> Result<Vec
     let mut results = Vec::new();
     if let Some(receiver) = &notify.receiver {
         let (name, output) = ("notify test".to_owned(), "alerts of this server arrive here".to_owned());
-        let since = unix_millis();
+        let since = UnixTime::now();
         let alert = Alert { node: node.clone(), name, output, since, changed: since, ..Alert::default() };
         let message = Message::new(Topic::Test, vec![alert], 0);
         let style = Style::new(notify.format, settings);

@@ -34,7 +34,7 @@ fn open(record: Record) -> Vec<OpenAlert> {
         undelivered: undelivered.contains(&alert.key()),
         status: if alert.is_critical { Severity::Critical } else { Severity::Warning },
         silenced: alert.is_silenced,
-        since: alert.since,
+        since: alert.since.0,
         node: alert.node,
         site: alert.site,
         service: alert.service,

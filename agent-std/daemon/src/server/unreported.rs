@@ -25,7 +25,7 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
 /// A device that signs off has no node either, which is no problem. Only the history remembers that it had one.
 fn has_left(state: &State, name: &str, added: GoTime) -> bool {
     let Some(record) = state.history().record(Scope::Node, name) else { return false };
-    match record.removed_since().map(|since| state.history().timeline().shown(since)) {
+    match record.removed_since().map(|since| state.history().timeline().shown(since).0) {
         // Otherwise it was an earlier device with this name.
         Some(removed) => added.since(GoTime::from_unix(Duration::from_millis(removed))).duration().is_zero(),
         None => record.open.iter().all(|entry| entry.kind != ProblemKind::NeverJoined.name()),

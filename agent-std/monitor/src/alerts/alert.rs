@@ -1,8 +1,8 @@
 //! Alerts, and the messages that report them.
 
-pub use agent_base::clock::Now;
 use agent_base::{
-    model::{HistoryEntry, is_zero},
+    clock::UnixTime,
+    model::{StoredEntry, is_zero},
     name_case::fold,
     site,
     text::hex,
@@ -36,8 +36,8 @@ pub struct Alert {
     pub output: String,
     /// Otherwise it is a warning.
     pub is_critical: bool,
-    /// When it began, in Unix milliseconds.
-    pub since: u64,
+    /// When it began.
+    pub since: UnixTime,
     /// An earlier message has reported it as a warning.
     #[serde(skip_serializing_if = "is_zero")]
     pub was_warning: bool,
@@ -56,9 +56,9 @@ pub struct Alert {
     /// For an end: how long the problem has lasted, in seconds. 0 if that is unknown.
     #[serde(skip_serializing_if = "is_zero")]
     pub lasted: u64,
-    /// When its latest beginning or end became due, in Unix milliseconds.
+    /// When its latest beginning or end became due.
     #[serde(skip_serializing_if = "is_zero")]
-    pub changed: u64,
+    pub changed: UnixTime,
     /// For the alert about too many problems: the number of critical ones that it stands for.
     #[serde(skip_serializing_if = "is_zero")]
     pub hidden: usize,
@@ -77,7 +77,7 @@ pub struct Alert {
 pub type Key = (ProblemKind, String, String);
 
 impl Alert {
-    pub fn new(symptom: &Symptom<'_>, since: u64) -> Self {
+    pub fn new(symptom: &Symptom<'_>, since: UnixTime) -> Self {
         let check = symptom.check.filter(|_| symptom.kind == ProblemKind::Check);
         Alert {
             kind: symptom.kind,
@@ -95,7 +95,7 @@ impl Alert {
     }
 
     /// Creates one from an entry of the history, which began at the Unix time `since`.
-    pub fn recorded(kind: ProblemKind, node: &str, entry: HistoryEntry<&str>, since: u64) -> Self {
+    pub fn recorded(kind: ProblemKind, node: &str, entry: StoredEntry<&str>, since: UnixTime) -> Self {
         Alert {
             kind,
             node: node.to_owned(),
@@ -206,8 +206,8 @@ impl Topic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     pub topic: Topic,
-    /// When the last thing happened that it reports, in Unix milliseconds.
-    pub time: u64,
+    /// When the last thing happened that it reports.
+    pub time: UnixTime,
     pub alerts: Vec<Alert>,
     /// Number of beginnings and ends that were skipped, and that no earlier message has counted.
     pub dropped: u64,
@@ -217,12 +217,12 @@ pub struct Message {
 
 impl Message {
     pub fn new(topic: Topic, alerts: Vec<Alert>, dropped: u64) -> Self {
-        let time = alerts.iter().map(|alert| alert.changed).max().unwrap_or(0);
+        let time = alerts.iter().map(|alert| alert.changed).max().unwrap_or_default();
         Message { alerts, ..Message::notice(topic, time, dropped) }
     }
 
     /// Creates one without alerts.
-    pub fn notice(topic: Topic, time: u64, dropped: u64) -> Self {
+    pub fn notice(topic: Topic, time: UnixTime, dropped: u64) -> Self {
         Message { topic, time, alerts: Vec::new(), dropped, is_repeat: false }
     }
 
@@ -269,11 +269,12 @@ mod tests {
     #[test]
     fn the_id_follows_what_is_reported() {
         let id = |topic, alert: &Alert| Message::new(topic, vec![alert.clone()], 0).id();
-        let alert = Alert { node: "a".into(), output: "500".into(), changed: 7, ..Alert::default() };
+        let alert = Alert { node: "a".into(), output: "500".into(), changed: UnixTime(7), ..Alert::default() };
         assert_eq!(id(Topic::Firing, &alert), id(Topic::Firing, &Alert { output: String::new(), ..alert.clone() }));
         assert_ne!(id(Topic::Firing, &alert), id(Topic::Recovered, &alert));
-        assert_ne!(id(Topic::Firing, &alert), id(Topic::Firing, &Alert { changed: 8, ..alert.clone() }));
-        let [own, other] = [1, 2].map(|changed| Alert { outage: "x".into(), changed, ..Alert::default() });
+        assert_ne!(id(Topic::Firing, &alert), id(Topic::Firing, &Alert { changed: UnixTime(8), ..alert.clone() }));
+        let [own, other] =
+            [1, 2].map(UnixTime).map(|changed| Alert { outage: "x".into(), changed, ..Alert::default() });
         assert_eq!(id(Topic::Firing, &own), "2d711642-b726-b044-0162-7ca9fbac32f5");
         assert_eq!(id(Topic::Recovered, &own), id(Topic::Recovered, &other));
         assert_ne!(id(Topic::Recovered, &own), id(Topic::Firing, &own));

@@ -3,9 +3,9 @@
 //! Alertmanager tells alerts apart by their labels, and ends one only if `endsAt` has passed on its own clock. It merges an
 //! earlier `endsAt` that is still in its future into the later one, and so keeps firing.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use agent_base::text::one_line;
+use agent_base::{clock::UnixTime, text::one_line};
 use agent_health::{ProblemKind, Severity};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,41 +16,41 @@ use super::{
     format::{REMOVED, Style, at_site, severity, subject, time, with_link},
 };
 
-/// Alertmanager ends an alert by itself at this time after it was last sent, in milliseconds. Its default of five minutes
+/// Alertmanager ends an alert by itself at this time after it was last sent. Its default of five minutes
 /// would resolve all alerts of a site that goes dark.
-const VALIDITY: u64 = 30 * 24 * 3600 * 1000;
+const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The same for a test and for a notice.
-const NOTICE_VALIDITY: u64 = 5 * 60 * 1000;
-/// Its clock may be this far ahead, in milliseconds, before a message is sent again with its time.
-const TOLERANCE: u64 = 60 * 1000;
+const NOTICE_VALIDITY: Duration = Duration::from_secs(5 * 60);
+/// Its clock may be this far ahead before a message is sent again with its time.
+const TOLERANCE: Duration = Duration::from_secs(60);
 const PROBLEM: &str = "LictorProblem";
 
-/// The current time in Unix milliseconds, by this server's clock and by Alertmanager's.
+/// The current time, by this server's clock and by Alertmanager's.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
-    pub own: u64,
-    pub receiver: u64,
+    pub own: UnixTime,
+    pub receiver: UnixTime,
 }
 
 impl Clocks {
     /// Assumes that both are the same.
-    pub fn same(unix_millis: u64) -> Self {
-        Clocks { own: unix_millis, receiver: unix_millis / 1000 * 1000 }
+    pub fn same(now: UnixTime) -> Self {
+        Clocks { own: now, receiver: UnixTime(now.0 / 1000 * 1000) }
     }
 
     /// Takes the header `Date` of a response. Returns the clocks with which the message must be sent again, if any.
-    pub fn corrected(self, date: u64) -> Option<Self> {
+    pub fn corrected(self, date: UnixTime) -> Option<Self> {
         (!(self.receiver..self.receiver + TOLERANCE).contains(&date)).then_some(Clocks { receiver: date, ..self })
     }
 
     /// Converts a time of the past. One in the future is from another leader's clock.
-    fn convert(self, own: u64) -> u64 {
-        self.receiver.saturating_sub(self.own.saturating_sub(own))
+    fn convert(self, own: UnixTime) -> UnixTime {
+        self.receiver - self.own.since(own)
     }
 }
 
 pub fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
-    let one = |name: &str, alert: &Alert, is_critical, end: u64| {
+    let one = |name: &str, alert: &Alert, is_critical, end: UnixTime| {
         let mut labels = json!({
             "alertname": name, "datacenter": style.datacenter, "kind": alert.kind, "severity": severity(is_critical),
         });
@@ -86,7 +86,7 @@ pub fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
             _ => (PROBLEM, changed),
         };
         // The severity is a label, so the warning is another alert.
-        let is_long_over = message.is_repeat && clocks.own.abs_diff(alert.changed) > REPEAT_ENDS;
+        let is_long_over = message.is_repeat && clocks.own.distance(alert.changed) > REPEAT_ENDS;
         if alert.was_warning && alert.is_critical && !is_long_over {
             all.push(one(name, alert, false, changed));
         }

@@ -3,17 +3,22 @@
 //! Each alert has at most one beginning and one end here, however long the receiver is away. A change stays until the
 //! receiver confirms it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use agent_base::clock::{Now, UnixTime};
 
 use super::{
-    alert::{Alert, Key, Now, Status, Topic},
+    alert::{Alert, Key, Status, Topic},
     record::Batch,
 };
 
 /// Maximum number of ends that wait: as many as there can be open alerts.
 pub const MAX_ENDS: usize = 2 * super::tracker::MAX_WARNINGS + 1;
-/// Alertmanager gets an end again for this long, in milliseconds, as it does from Prometheus.
-pub const REPEAT_ENDS: u64 = 15 * 60 * 1000;
+/// Alertmanager gets an end again for this long, as it does from Prometheus.
+pub const REPEAT_ENDS: Duration = Duration::from_secs(15 * 60);
 
 /// What tells changes apart.
 pub type Id = (Status, Key);
@@ -56,8 +61,8 @@ pub struct Backlog {
     pub held: BTreeSet<Key>,
     /// Number of changes that were given up, and that no message has counted yet.
     pub skipped: u64,
-    /// Since when the receiver may have open alerts that are unknown here, in Unix milliseconds.
-    pub reset: Option<u64>,
+    /// Since when the receiver may have open alerts that are unknown here.
+    pub reset: Option<UnixTime>,
     /// Whether it differs from what is stored, by more than confirmations.
     pub is_changed: bool,
     /// Whether what is stored has changes that the receiver has confirmed since.
@@ -69,8 +74,10 @@ impl Backlog {
     pub fn load(&mut self, queue: Vec<Batch>) {
         for Batch { status, time, alerts, dropped, .. } in queue {
             // Earlier releases only store the time of the batch.
-            let dated =
-                |alert: Alert| Alert { changed: if alert.changed == 0 { time } else { alert.changed }, ..alert };
+            let dated = |alert: Alert| Alert {
+                changed: if alert.changed == UnixTime::ZERO { time } else { alert.changed },
+                ..alert
+            };
             self.add(status, alerts.into_iter().map(dated), time);
             self.skipped += dropped;
             self.reset = self.reset.or((dropped > 0).then_some(time));
@@ -78,7 +85,7 @@ impl Backlog {
     }
 
     /// Adds beginnings or ends.
-    pub fn add(&mut self, status: Status, alerts: impl IntoIterator<Item = Alert>, unix_millis: u64) {
+    pub fn add(&mut self, status: Status, alerts: impl IntoIterator<Item = Alert>, now: UnixTime) {
         for alert in alerts {
             self.recent.remove(&alert.key());
             self.set_aside.remove(&alert.key());
@@ -92,7 +99,7 @@ impl Backlog {
         for id in ends.iter().skip(MAX_ENDS).map(|change| change.id()).collect::<Vec<_>>() {
             self.skip(&id);
             // Even a missed beginning may have arrived, if only its confirmation was lost.
-            self.reset = Some(unix_millis);
+            self.reset = Some(now);
         }
     }
 
@@ -155,7 +162,7 @@ impl Backlog {
 
     /// Forgets the ends that need no repeat any more.
     pub fn expire(&mut self, now: Now) {
-        self.recent.retain(|_, alert| now.unix_millis.abs_diff(alert.changed) < REPEAT_ENDS);
+        self.recent.retain(|_, alert| now.unix.distance(alert.changed) < REPEAT_ENDS);
     }
 
     /// Removes the changes that the receiver has confirmed. Those that were replaced in the meantime stay.
@@ -244,7 +251,7 @@ mod tests {
     /// Returns the topic, the severity and `was_warning` of all that is sent after these changes of one alert.
     fn after(changes: &[(Status, bool)]) -> Vec<(Topic, bool, bool)> {
         let (mut backlog, mut sent) = (Backlog::default(), Vec::new());
-        changes.iter().for_each(|(status, is_critical)| backlog.add(*status, [alert("a", *is_critical)], 0));
+        changes.iter().for_each(|(status, is_critical)| backlog.add(*status, [alert("a", *is_critical)], UnixTime(0)));
         loop {
             let Some((status, alert)) = backlog.sorted().next().map(|it| (it.status, it.alert.clone())) else {
                 return sent;
@@ -266,8 +273,8 @@ mod tests {
     #[test]
     fn an_alert_that_ends_while_its_beginning_is_under_way_is_not_missed() {
         let mut backlog = Backlog::default();
-        backlog.add(Firing, [alert("a", true)], 0);
-        backlog.add(Resolved, [alert("a", true)], 0);
+        backlog.add(Firing, [alert("a", true)], UnixTime(0));
+        backlog.add(Resolved, [alert("a", true)], UnixTime(0));
         backlog.confirm(Firing, &[alert("a", true)]);
         assert_eq!(backlog.sorted().map(Change::topic).collect::<Vec<_>>(), [Topic::Recovered]);
     }
@@ -276,11 +283,11 @@ mod tests {
     fn a_refused_change_is_retried_until_it_is_confirmed_or_out_of_date() {
         let mut backlog = Backlog::default();
         for (status, node) in [(Firing, "a"), (Resolved, "b"), (Resolved, "c")] {
-            backlog.add(status, [alert(node, true)], 0);
+            backlog.add(status, [alert(node, true)], UnixTime(0));
             backlog.refuse(&(status, alert(node, true).key()));
         }
         assert_eq!((backlog.is_empty(), backlog.skipped), (true, 3));
-        backlog.add(Firing, [alert("c", true)], 0);
+        backlog.add(Firing, [alert("c", true)], UnixTime(0));
         backlog.confirm(Firing, &[alert("c", true)]);
         backlog.retry_refused();
         let retried: Vec<_> = backlog.sorted().map(|it| (it.status, it.alert.clone())).collect();
@@ -293,11 +300,11 @@ mod tests {
     #[test]
     fn an_overflow_drops_missed_warnings_first_and_asks_for_a_reset() {
         let mut backlog = Backlog::default();
-        backlog.add(Resolved, [alert("door", false)], 1);
+        backlog.add(Resolved, [alert("door", false)], UnixTime(1));
         for status in [Firing, Resolved] {
-            backlog.add(status, (0..MAX_ENDS + 5).map(|n| alert(n, n == 999)), 2);
+            backlog.add(status, (0..MAX_ENDS + 5).map(|n| alert(n, n == 999)), UnixTime(2));
         }
-        assert_eq!((backlog.skipped, backlog.reset, backlog.sorted().count()), (6, Some(2), MAX_ENDS));
+        assert_eq!((backlog.skipped, backlog.reset, backlog.sorted().count()), (6, Some(UnixTime(2)), MAX_ENDS));
         assert_eq!(backlog.sorted().take(2).map(|it| it.alert.node.as_str()).collect::<Vec<_>>(), ["999", "door"]);
     }
 }

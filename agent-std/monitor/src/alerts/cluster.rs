@@ -3,7 +3,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use agent_base::{
-    clock::{Clock, Now},
+    clock::{Clock, Now, StoredTime},
     log_seldom, long_work,
     model::{ByteString, DirEntry, KvsRequest},
 };
@@ -72,7 +72,7 @@ impl ClusterAlerts {
         if index(&state) != leading.index {
             leading.outbox.set_changed(true);
         }
-        let history_time = state.history().now(now.unix_millis);
+        let history_time = state.history().now(now.unix);
         drop(state);
         leading.may_send = !leading.outbox.is_changed() || leading.store(server, history_time, now).await;
     }
@@ -103,7 +103,7 @@ impl Leading {
             outbox.start_over(now);
         }
         let mut symptoms = Symptoms::default();
-        symptoms.update(&state, server.findings(now.unix_millis), now);
+        symptoms.update(&state, server.findings(now.unix), now);
         outbox.observe(|tracker| symptoms.pass_to(tracker, &state, now));
         let mut earlier = symptoms.earlier(&state, server.recorded_until(&state), stored_at, now);
         // The alert of their site has stood for the boards that have just returned.
@@ -120,7 +120,7 @@ impl Leading {
             long_work::begins().await;
             self.symptoms = Symptoms::default();
         }
-        if self.symptoms.update(state, server.findings(now.unix_millis), now) {
+        if self.symptoms.update(state, server.findings(now.unix), now) {
             // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
             self.outbox.set_changed(true);
         }
@@ -131,9 +131,9 @@ impl Leading {
     }
 
     /// Returns whether messages may be sent.
-    async fn store(&mut self, server: &Server, history_time: u64, now: Now) -> bool {
+    async fn store(&mut self, server: &Server, history_time: StoredTime, now: Now) -> bool {
         let record = Record { history_time: Some(history_time), ..self.outbox.record() };
-        let value = Some(ByteString(record.encode(now.unix_millis)));
+        let value = Some(ByteString(record.encode(now.unix)));
         let dir_ent = DirEntry { key: ALERTS_KEY.to_owned(), value, ..DirEntry::default() };
         let command = Command::Kvs(KvsRequest { op: "set".to_owned(), dir_ent, ..KvsRequest::default() });
         // A server that was paused may lead again, after another one has changed the record.

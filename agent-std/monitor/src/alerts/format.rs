@@ -6,6 +6,7 @@ use std::{
 };
 
 use agent_base::{
+    clock::UnixTime,
     model::{CRITICAL, WARNING},
     text::one_line,
     time::span,
@@ -245,8 +246,8 @@ fn as_json(alert: &Alert) -> Value {
 }
 
 /// Returns a time in RFC 3339.
-pub fn time(unix_millis: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_millis.min(LAST_TIME))).to_string()
+pub fn time(unix: UnixTime) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix.0.min(LAST_TIME))).to_string()
 }
 
 #[cfg(test)]
@@ -262,12 +263,12 @@ mod tests {
     }
 
     fn body(format: AlertFormat, topic: Topic, alerts: Vec<Alert>) -> Body {
-        style(format).body(&Message::new(topic, alerts, 0), Clocks::same(60_000))
+        style(format).body(&Message::new(topic, alerts, 0), Clocks::same(UnixTime(60_000)))
     }
 
     fn check(node: &str, output: &str) -> Alert {
         let [node, check, service, name, output] = [node, "c", "web", "HTTP", output].map(str::to_owned);
-        Alert { node, check, service, name, output, is_critical: true, changed: 60_000, ..Alert::default() }
+        Alert { node, check, service, name, output, is_critical: true, changed: UnixTime(60_000), ..Alert::default() }
     }
 
     #[test]
@@ -317,7 +318,8 @@ mod tests {
         assert!(!slack.fits(&message(500), usize::MAX));
         assert!(json.fits(&message(500), usize::MAX));
         let text =
-            serde_json::from_str::<Value>(&slack.body(&message(500), Clocks::same(0)).text).unwrap()["text"].take();
+            serde_json::from_str::<Value>(&slack.body(&message(500), Clocks::same(UnixTime(0))).text).unwrap()["text"]
+                .take();
         let text = text.as_str().unwrap();
         assert!(text.len() < 2000, "{text}");
         assert!(text.contains("and 452 more causes"), "{text}");
@@ -336,7 +338,7 @@ mod tests {
     #[test]
     fn alertmanager_gets_the_end_of_a_silenced_alert() {
         let body = body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { is_silenced: true, ..check("a", "") }]);
-        assert_eq!(serde_json::from_str::<Value>(&body.text).unwrap()[0]["endsAt"], time(60_000));
+        assert_eq!(serde_json::from_str::<Value>(&body.text).unwrap()[0]["endsAt"], time(UnixTime(60_000)));
     }
 
     #[test]
@@ -351,7 +353,8 @@ mod tests {
     fn alertmanager_ends_the_warning_of_an_alert_that_is_critical_now() {
         let body = body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { was_warning: true, ..check("a", "") }]);
         let alerts: Value = serde_json::from_str(&body.text).unwrap();
-        let shown = [0, 1].map(|at| (alerts[at]["labels"]["severity"].as_str(), alerts[at]["endsAt"] == time(60_000)));
+        let shown = [0, 1]
+            .map(|at| (alerts[at]["labels"]["severity"].as_str(), alerts[at]["endsAt"] == time(UnixTime(60_000))));
         assert_eq!(shown, [(Some(WARNING), true), (Some(CRITICAL), false)]);
     }
 }

@@ -41,6 +41,7 @@ impl Style {
 
 #[cfg(test)]
 mod tests {
+    use agent_base::clock::UnixTime;
     use agent_config::AlertFormat;
     use serde_json::Value;
 
@@ -88,7 +89,7 @@ mod tests {
     #[test]
     fn each_format_has_the_link() {
         let link = format!("{PAGES}nodes/oven");
-        let body = |format| style(format).body(&message(&[("oven", "")]), Clocks::same(0));
+        let body = |format| style(format).body(&message(&[("oven", "")]), Clocks::same(UnixTime(0)));
         let json = |format| serde_json::from_str::<Value>(&body(format).text).unwrap();
         assert!(body(AlertFormat::Text).headers.contains(&("Click", link.clone())));
         assert_eq!(body(AlertFormat::Text).text.lines().nth(1), Some(&*link));
@@ -102,7 +103,7 @@ mod tests {
     fn a_long_text_leaves_room_for_its_link() {
         let one = |number| Alert { node: "n".repeat(200), name: format!("check {number}"), ..Alert::default() };
         let message = Message::new(Topic::Missed, (0..500).map(one).collect(), 4);
-        let text = style(AlertFormat::Text).body(&message, Clocks::same(0)).text;
+        let text = style(AlertFormat::Text).body(&message, Clocks::same(UnixTime(0))).text;
         assert!(text.contains("/nodes/nnn"), "{text}");
         assert!(text.len() < 1950, "{text}");
     }

@@ -5,12 +5,15 @@ use std::{
     time::Duration,
 };
 
-use agent_base::backoff::Backoff;
+use agent_base::{
+    backoff::Backoff,
+    clock::{Elapsed, Now, UnixTime},
+};
 use agent_config::AlertFormat;
 
 use super::{
     LOG,
-    alert::{Alert, Key, Message, Now, Status, Topic},
+    alert::{Alert, Key, Message, Status, Topic},
     backlog::Backlog,
     format::Style,
     record::Record,
@@ -38,14 +41,14 @@ pub struct Outbox {
     backlog: Backlog,
     /// The message that is under way.
     sending: Option<Message>,
-    repeat_at: Duration,
+    repeat_at: Elapsed,
     /// When skipped alerts are offered again.
-    retry_at: Duration,
+    retry_at: Elapsed,
     backoff: Backoff,
     /// See [`Record::restored`].
     restored: Option<u64>,
     /// When confirmations are stored at the latest.
-    store_at: Option<Duration>,
+    store_at: Option<Elapsed>,
     /// Whether the receiver may have seen one of the open alerts.
     may_have_arrived: bool,
 }
@@ -64,8 +67,8 @@ impl Outbox {
             sender: Sender::default(),
             backlog,
             sending: None,
-            repeat_at: Duration::ZERO,
-            retry_at: Duration::ZERO,
+            repeat_at: Elapsed::ZERO,
+            retry_at: Elapsed::ZERO,
             backoff: RETRY_REFUSED,
             restored: record.restored,
         }
@@ -84,7 +87,7 @@ impl Outbox {
             queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
             self.backlog.load(queue);
             self.tracker.adopt(open);
-            self.backlog.reset = Some(now.unix_millis);
+            self.backlog.reset = Some(now.unix);
         }
         is_restored
     }
@@ -97,7 +100,7 @@ impl Outbox {
         // The next leader must repeat such an alert after the silence, and Alertmanager must end it now.
         if silenced(&self.tracker) > before {
             self.backlog.is_changed = true;
-            self.repeat_at = Duration::ZERO;
+            self.repeat_at = Elapsed::ZERO;
         }
     }
 
@@ -107,7 +110,7 @@ impl Outbox {
         self.backlog.held.extend(beginnings.iter().map(Alert::key));
         for (status, alerts) in [(Status::Resolved, ends), (Status::Firing, beginnings)] {
             if !alerts.is_empty() {
-                self.backlog.add(status, alerts, now.unix_millis);
+                self.backlog.add(status, alerts, now.unix);
             }
         }
         if !is_waiting {
@@ -150,12 +153,12 @@ impl Outbox {
     /// Ends all waits, because the receiver may be another one now.
     pub fn restart(&mut self) {
         self.sender.restart();
-        (self.repeat_at, self.retry_at) = (Duration::ZERO, Duration::ZERO);
+        (self.repeat_at, self.retry_at) = (Elapsed::ZERO, Elapsed::ZERO);
     }
 
     /// Sends a reset, because the receiver may have other open alerts than this outbox.
     pub fn start_over(&mut self, now: Now) {
-        self.backlog.reset = Some(now.unix_millis);
+        self.backlog.reset = Some(now.unix);
     }
 
     /// Returns the message to send now, unless one is under way.
@@ -208,12 +211,12 @@ impl Outbox {
     }
 
     /// Begins all open alerts again, and ends those that only the receiver has.
-    fn reset(&mut self, time: u64, listed: &[Alert], now: Now) {
+    fn reset(&mut self, time: UnixTime, listed: &[Alert], now: Now) {
         self.backlog.reset.take_if(|due| *due == time);
         self.backlog.is_changed = true;
         // A new time gives them a new ID. The receiver would drop a message whose ID it knows.
         let renewed = |alert: &Alert| {
-            let changed = if alert.changed == now.unix_millis { now.unix_millis + 1 } else { now.unix_millis };
+            let changed = if alert.changed == now.unix { now.unix + Duration::from_millis(1) } else { now.unix };
             Alert { changed, ..alert.clone() }
         };
         let open = self.tracker.open().filter(|alert| !alert.is_silenced);
@@ -225,10 +228,10 @@ impl Outbox {
                 stale
                     .entry(alert.key())
                     .and_modify(both)
-                    .or_insert_with(|| Alert { since: now.unix_millis, ..renewed(alert) });
+                    .or_insert_with(|| Alert { since: now.unix, ..renewed(alert) });
             }
         }
-        self.backlog.add(Status::Resolved, stale.into_values(), now.unix_millis);
-        self.backlog.add(Status::Firing, open.into_values().map(renewed), now.unix_millis);
+        self.backlog.add(Status::Resolved, stale.into_values(), now.unix);
+        self.backlog.add(Status::Firing, open.into_values().map(renewed), now.unix);
     }
 }

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{clock::Now, whole_file};
+use agent_base::{
+    clock::{Elapsed, Now, UnixTime},
+    whole_file,
+};
 use agent_health::{Absence, Finding, Health, ProblemKind, Symptom};
 use agent_server::server::Server;
 
@@ -23,7 +26,7 @@ pub struct OwnAlerts {
     file: Option<PathBuf>,
     has_leader: bool,
     /// When this server last had no leader.
-    leaderless_at: Duration,
+    leaderless_at: Elapsed,
 }
 
 impl OwnAlerts {
@@ -32,7 +35,7 @@ impl OwnAlerts {
         let file = data_dir.map(|folder| folder.join(FILE));
         let stored = file.as_ref().and_then(|file| std::fs::read(file).ok());
         let outbox = Outbox::new(Record::read(stored.as_deref(), FILE));
-        OwnAlerts { server, outbox, file, has_leader: false, leaderless_at: Duration::ZERO }
+        OwnAlerts { server, outbox, file, has_leader: false, leaderless_at: Elapsed::ZERO }
     }
 
     /// The outbox, which takes the results of deliveries.
@@ -47,9 +50,9 @@ impl OwnAlerts {
             self.leaderless_at = now.elapsed;
         }
         let health = Health::new(&[], found, false);
-        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.to_owned(), ..Alert::new(symptom, now.unix_millis) };
+        let alert = |symptom: &Symptom<'_>| Alert { outage: outage.to_owned(), ..Alert::new(symptom, now.unix) };
         let present = health.symptoms().iter().map(alert).collect();
-        self.outbox.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
+        self.outbox.tracker.observe(present, now.unix, |_| Absence::Recovered);
         self.outbox.advance(now, after);
         if let Some(since) = self.unsent_outage()
             && unrecorded_time(&self.server, since).is_some_and(|time| time < after)
@@ -61,7 +64,7 @@ impl OwnAlerts {
         if self.outbox.is_changed()
             && let Some(file) = self.file.clone()
         {
-            let bytes = self.outbox.record().encode(now.unix_millis);
+            let bytes = self.outbox.record().encode(now.unix);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
                 log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
             }
@@ -78,18 +81,17 @@ impl OwnAlerts {
         self.outbox.next(style, now)
     }
 
-    /// If this server has a leader again, and could not report that it had none: since when, in Unix milliseconds.
-    fn unsent_outage(&self) -> Option<u64> {
+    /// If this server has a leader again, and could not report that it had none: since when.
+    fn unsent_outage(&self) -> Option<UnixTime> {
         let outage = self.outbox.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
         (self.outbox.is_unsent() && self.has_leader).then_some(outage.since)
     }
 }
 
 /// Returns for how long no leader has recorded since this Unix time. `None`: this server's history is not up to date yet.
-fn unrecorded_time(server: &Server, since: u64) -> Option<Duration> {
+fn unrecorded_time(server: &Server, since: UnixTime) -> Option<Duration> {
     let state = server.store().state();
     let timeline = state.history().timeline();
-    let lengths =
-        timeline.gaps().iter().map(|gap| timeline.shown(gap.end).saturating_sub(timeline.shown(gap.start).max(since)));
-    (state.history().term() == server.consensus().view().term).then(|| Duration::from_millis(lengths.sum()))
+    let lengths = timeline.gaps().iter().map(|gap| timeline.shown(gap.end).since(timeline.shown(gap.start).max(since)));
+    (state.history().term() == server.consensus().view().term).then(|| lengths.sum())
 }

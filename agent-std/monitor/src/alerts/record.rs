@@ -3,7 +3,10 @@
 //! The receiver has confirmed `open`, except for the beginnings and ends in `queue`. Earlier releases send `queue` message
 //! by message, and ignore the fields that they lack. So either release continues the other one's record.
 
-use agent_base::model::is_zero;
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::is_zero,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -29,15 +32,15 @@ pub struct Record {
     /// Number of skipped beginnings and ends that no message has counted yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub skipped: u64,
-    /// Since when a [`Topic::Reset`] is due, in Unix milliseconds.
+    /// Since when a [`Topic::Reset`] is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reset: Option<u64>,
+    pub reset: Option<UnixTime>,
     /// The store's index of its last restore, when this was written. Another one shows that this is from a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<u64>,
     /// The history's own time when this was written. What has ended later is not in this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub history_time: Option<u64>,
+    pub history_time: Option<StoredTime>,
 }
 
 /// Beginnings or ends.
@@ -45,8 +48,7 @@ pub struct Record {
 pub struct Batch {
     id: String,
     pub status: Status,
-    /// In Unix milliseconds.
-    pub time: u64,
+    pub time: UnixTime,
     pub alerts: Vec<Alert>,
     /// Number of messages before this one that an earlier release has dropped from its full queue.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -70,7 +72,7 @@ impl Record {
 
     /// Returns at most [`MAX_RECORD`] bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
     /// the leader that reads it sends a reset.
-    pub fn encode(mut self, unix_millis: u64) -> Vec<u8> {
+    pub fn encode(mut self, now: UnixTime) -> Vec<u8> {
         let mut has_outputs = true;
         loop {
             let bytes = serde_json::to_vec(&self).unwrap_or_default();
@@ -82,7 +84,7 @@ impl Record {
             } else {
                 self.queue.truncate(self.queue.len() / 2);
                 self.open.truncate(self.open.len() / 2);
-                self.reset = Some(unix_millis);
+                self.reset = Some(now);
             }
         }
     }
@@ -124,7 +126,7 @@ pub mod tests {
     #[test]
     fn stored_records_are_read_whole() {
         for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
-            assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(0), stored.as_bytes());
+            assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(UnixTime(0)), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);
         assert!(Record::decode(later.as_bytes()).unwrap_err().contains("format 2"));
@@ -136,11 +138,11 @@ pub mod tests {
         let stored = |check: usize| {
             let alert = Alert { check: "c".repeat(check), output: "o".repeat(1000), ..Alert::default() };
             let all = vec![alert; 1600];
-            Record::decode(&Record::new(all.clone(), &[], &all).encode(9)).unwrap()
+            Record::decode(&Record::new(all.clone(), &[], &all).encode(UnixTime(9))).unwrap()
         };
         let record = stored(1);
         assert_eq!((record.open.len(), record.queue[0].alerts[0].output.len(), record.reset), (1600, 0, None));
         let record = stored(600);
-        assert_eq!((record.open.len(), record.reset), (800, Some(9)));
+        assert_eq!((record.open.len(), record.reset), (800, Some(UnixTime(9))));
     }
 }

@@ -13,11 +13,14 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use agent_base::backoff::Backoff;
+use agent_base::{
+    backoff::Backoff,
+    clock::{Elapsed, Now},
+};
 use agent_health::DeliveryError;
 
 use super::{
-    alert::{Alert, Message, Now, Topic},
+    alert::{Alert, Message, Topic},
     backlog::{Backlog, Change, Id},
     format::Style,
 };
@@ -81,10 +84,10 @@ pub struct Sender {
     backoff: Backoff,
     /// Whether the last attempt has failed.
     has_failed: bool,
-    retry_at: Duration,
+    retry_at: Elapsed,
     /// When a notice may be sent next by itself, and as a probe.
-    notice_at: Duration,
-    probe_notice_at: Duration,
+    notice_at: Elapsed,
+    probe_notice_at: Elapsed,
     failing: Option<DeliveryError>,
 }
 
@@ -95,9 +98,9 @@ impl Default for Sender {
             limit: None,
             backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
             has_failed: false,
-            retry_at: Duration::ZERO,
-            notice_at: Duration::ZERO,
-            probe_notice_at: Duration::ZERO,
+            retry_at: Elapsed::ZERO,
+            notice_at: Elapsed::ZERO,
+            probe_notice_at: Elapsed::ZERO,
             failing: None,
         }
     }
@@ -151,7 +154,7 @@ impl Sender {
                 self.start_over();
                 None
             }
-            Step::Notice(_) => Some(Message::notice(Topic::Skipped, now.unix_millis, backlog.skipped + 1)),
+            Step::Notice(_) => Some(Message::notice(Topic::Skipped, now.unix, backlog.skipped + 1)),
             _ => alone(suspect, suspect.alert.short()),
         }
     }
@@ -181,7 +184,7 @@ impl Sender {
     fn notice(&self, backlog: &Backlog, now: Now) -> Option<Message> {
         match backlog.reset {
             _ if now.elapsed < self.notice_at => None,
-            _ if backlog.skipped > 0 => Some(Message::notice(Topic::Skipped, now.unix_millis, backlog.skipped)),
+            _ if backlog.skipped > 0 => Some(Message::notice(Topic::Skipped, now.unix, backlog.skipped)),
             time => Some(Message::notice(Topic::Reset, time?, 0)),
         }
     }

@@ -14,13 +14,14 @@ use std::{
     time::Duration,
 };
 
+use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_config::AlertFormat;
 use agent_health::{Absence, DeliveryError};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use self::receiver::{Mood, POISON, Receiver};
 use super::{
-    alert::{Alert, Now},
+    alert::Alert,
     format::Style,
     outbox::{Delivered, Outbox},
     record::{self, Record},
@@ -76,14 +77,13 @@ impl World {
 
     fn now(&self) -> Now {
         let unix_millis = (EPOCH + self.second * 1000).saturating_add_signed(self.ahead);
-        Now { elapsed: Duration::from_secs(self.second), unix_millis }
+        Now { elapsed: Elapsed(self.second * 1000), unix: UnixTime(unix_millis) }
     }
 
     /// Lets a check fail as critical or as a warning, or recover.
     fn set(&mut self, node: &str, is_critical: Option<bool>, output: &str) {
         let (check, name, output) = ("c".to_owned(), format!("check of {node}"), output.to_owned());
-        let alert =
-            Alert { node: node.to_owned(), check, name, output, since: self.now().unix_millis, ..Alert::default() };
+        let alert = Alert { node: node.to_owned(), check, name, output, since: self.now().unix, ..Alert::default() };
         match is_critical {
             Some(is_critical) => self.store.catalog.insert(node.to_owned(), Alert { is_critical, ..alert }),
             None => self.store.catalog.remove(node),
@@ -116,16 +116,16 @@ impl World {
         self.outbox.follow_restores(self.store.restored, || self.store.record(), now);
         if !std::mem::replace(&mut self.is_observed, true) {
             let present = self.store.catalog.values().cloned().collect();
-            self.outbox.tracker.observe(present, now.unix_millis, |_| Absence::Recovered);
+            self.outbox.tracker.observe(present, now.unix, |_| Absence::Recovered);
         }
         self.outbox.advance(now, AFTER);
         if self.outbox.is_changed() {
-            self.store.record = Some(self.outbox.record().encode(now.unix_millis));
+            self.store.record = Some(self.outbox.record().encode(now.unix));
             self.outbox.set_changed(false);
             self.critical.extend(self.outbox.tracker.open().filter(|it| it.is_critical).map(|it| it.node.clone()));
         }
         if let Some(message) = self.outbox.next(&self.style, now) {
-            let (seconds, delivered) = self.receiver.take(&self.style, &message, self.second, now.unix_millis);
+            let (seconds, delivered) = self.receiver.take(&self.style, &message, self.second, now.unix);
             self.sending = Some((self.second + seconds, delivered));
         }
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::site;
+use agent_base::{clock::Elapsed, site};
 use agent_health::{
     Absence, ProblemKind,
     sites::{LEAST_SILENT, Presence},
@@ -29,7 +29,7 @@ pub struct Sites {
     boards: BTreeMap<NodeKey, (String, Presence)>,
     sites: BTreeMap<String, Attendance>,
     /// The sites with an open alert at which a board is heard again, and until when the others may return.
-    returning: BTreeMap<String, Duration>,
+    returning: BTreeMap<String, Elapsed>,
 }
 
 /// The boards of a site.
@@ -70,13 +70,13 @@ impl Sites {
         true
     }
 
-    /// Whether the time for the boards of a site to return is over. `now` is on the monotonic clock.
-    pub fn has_overdue_return(&self, now: Duration) -> bool {
+    /// Whether the time for the boards of a site to return is over.
+    pub fn has_overdue_return(&self, now: Elapsed) -> bool {
         self.returning.values().any(|until| *until <= now)
     }
 
     /// Adds the alerts of offline sites to `present`, and marks those that they cover. An open alert is never covered.
-    pub fn cover(&mut self, present: &mut Vec<Alert>, tracker: &Tracker, now: Duration) {
+    pub fn cover(&mut self, present: &mut Vec<Alert>, tracker: &Tracker, now: Elapsed) {
         let open: BTreeSet<Key> = tracker.open().filter(|it| it.kind == ProblemKind::Failed).map(Alert::key).collect();
         let mut failed: BTreeMap<String, Vec<&mut Alert>> = BTreeMap::new();
         for alert in present.iter_mut().filter(|it| it.kind == ProblemKind::Failed && !it.site.is_empty()) {
@@ -151,7 +151,9 @@ impl Attendance {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::alert::Now, *};
+    use agent_base::clock::{Now, UnixTime};
+
+    use super::*;
 
     const AFTER: Duration = Duration::from_secs(30);
 
@@ -162,7 +164,7 @@ mod tests {
         let mut tracker = Tracker::default();
         let mut messages = Vec::new();
         for second in 0..600 {
-            let now = Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 };
+            let now = Now { elapsed: Elapsed(second * 1000), unix: UnixTime(second * 1000) };
             let mut present = Vec::new();
             for (node, letter) in ["a", "b", "c"].into_iter().zip(state(second).chars()) {
                 let presence = match letter {
@@ -178,7 +180,7 @@ mod tests {
             sites.cover(&mut present, &tracker, now.elapsed);
             let absence =
                 |alert: &Alert| if alert.is_of_site() { sites.absence(&alert.site) } else { Absence::Recovered };
-            tracker.observe(present, now.unix_millis, absence);
+            tracker.observe(present, now.unix, absence);
             let due = tracker.advance(now, AFTER);
             for (word, alerts) in [("begins", due.beginnings), ("ends", due.ends)] {
                 messages.extend(alerts.iter().map(|alert| format!("{second} {}{} {word}", alert.node, alert.check)));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_base::{
-    clock::Now,
+    clock::{Elapsed, Now, StoredTime, UnixTime},
     model::{EntryType, PASSING, Silence},
     site,
 };
@@ -33,7 +33,7 @@ use crate::{
 const QUIET: [ProblemKind; 5] =
     [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined, ProblemKind::Late, ProblemKind::Nat];
 /// The previous leader may have missed what has ended in this much recorded time before the election, in milliseconds.
-const HANDOVER: u64 = 10_000;
+const HANDOVER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Symptoms {
@@ -61,15 +61,15 @@ impl Symptoms {
     /// Takes the present state and findings. Returns whether other silences apply than before.
     pub fn update(&mut self, state: &State, findings: Vec<Finding>, now: Now) -> bool {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
-        let time = now.elapsed.as_millis() as u64;
-        let moment = Moment { time, first_unix_millis: is_first.then_some(now.unix_millis) };
+        let time = now.elapsed.since(Elapsed::ZERO);
+        let moment = Moment { time, first_unix: is_first.then_some(now.unix) };
         for (key, entry) in self.nodes.advance(state) {
             self.observer.set_node(&key, entry, moment);
         }
         self.observer.set_findings(findings);
         self.observer.expire_waits(time);
         let mut changed = self.observer.take_changed();
-        let has_other_silences = self.update_silences(state, now.unix_millis);
+        let has_other_silences = self.update_silences(state, now.unix);
         if has_other_silences {
             changed.extend(self.by_node.keys().cloned());
         }
@@ -140,7 +140,7 @@ impl Symptoms {
                         _ if alert.is_of_site() => {
                             self.sites.absence(site::of_selector(&alert.check).unwrap_or_default())
                         }
-                        Absence::Removed if newest.get(&*alert.service).is_some_and(|time| *time >= alert.since) => {
+                        Absence::Removed if newest.get(&*alert.service).is_some_and(|time| *time >= alert.since.0) => {
                             Absence::Recovered
                         }
                         absence => absence,
@@ -150,24 +150,23 @@ impl Symptoms {
             });
         }
         self.absent = missing.into_keys().collect();
-        tracker
-            .observe(present, now.unix_millis, |alert| absences.get(&alert.key()).map_or(Absence::Recovered, |it| *it));
+        tracker.observe(present, now.unix, |alert| absences.get(&alert.key()).map_or(Absence::Recovered, |it| *it));
     }
 
     /// Returns what a new leader takes over from the history: the problems that go on, and those that have ended too late for
     /// the previous leader. `recorded` and `stored` are stored times: until when the history is complete, and when that leader
     /// last stored its alerts.
-    pub fn earlier(&self, state: &State, recorded: u64, stored: Option<u64>, now: Now) -> Vec<Earlier> {
+    pub fn earlier(&self, state: &State, recorded: StoredTime, stored: Option<StoredTime>, now: Now) -> Vec<Earlier> {
         let table = state.history();
         let timeline = table.timeline();
-        let ended_after = stored.map_or(u64::MAX, |stored| stored.max(timeline.recorded_before(recorded, HANDOVER)));
+        let ended_after =
+            stored.map_or(StoredTime::MAX, |stored| stored.max(timeline.recorded_before(recorded, HANDOVER)));
         let all_silences = Silences::new(table.stored_silences().to_vec());
         // The history may not have its gap for this election yet.
-        let present =
-            Some(table.now(now.unix_millis)).filter(|now| now.abs_diff(recorded) <= ELECTION).unwrap_or(recorded);
+        let present = Some(table.now(now.unix)).filter(|now| now.distance(recorded) <= ELECTION).unwrap_or(recorded);
         let mut found = Vec::new();
-        let lasted = |start: u64, end: u64, silenced_until: u64| {
-            Duration::from_millis(timeline.lasted(start..end).min(timeline.shown(end).saturating_sub(silenced_until)))
+        let lasted = |start: StoredTime, end: StoredTime, silenced_until: u64| {
+            timeline.lasted(start..end).min(timeline.shown(end).since(UnixTime(silenced_until)))
         };
         for entry in table.lost_services().filter_map(|record| record.lost_instance()) {
             let alert = Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), timeline.shown(entry.start));
@@ -185,7 +184,7 @@ impl Symptoms {
                 let alert = at_its_site(Alert::recorded(kind, node, entry, since), state);
                 let id = if kind == ProblemKind::Check { entry.check } else { entry.kind };
                 let silence = all_silences.until_of_removed(node, &alert.site, entry.service, id, entry.name);
-                let end = if entry.end == 0 { present } else { entry.end };
+                let end = if entry.is_open() { present } else { entry.end };
                 let lasted = lasted(entry.start, end, silence);
                 let is_it = |it: &&Alert| {
                     it.kind == kind && (kind != ProblemKind::Check || stored_id(&it.check) == entry.check)
@@ -206,14 +205,14 @@ impl Symptoms {
     }
 
     /// Returns whether other silences apply than before.
-    fn update_silences(&mut self, state: &State, unix_millis: u64) -> bool {
+    fn update_silences(&mut self, state: &State, now: UnixTime) -> bool {
         let stored = state.history().stored_silences();
-        let count = stored.iter().filter(|silence| silence.until > unix_millis).count();
+        let count = stored.iter().filter(|silence| silence.until > now.0).count();
         if Arc::ptr_eq(stored, &self.stored_silences) && count == self.silences.all().len() {
             return false;
         }
         self.stored_silences = Arc::clone(stored);
-        self.silences = Silences::new(state.history().silences(unix_millis));
+        self.silences = Silences::new(state.history().silences(now.0));
         true
     }
 
@@ -221,7 +220,7 @@ impl Symptoms {
     fn alerts_of(&self, key: &NodeKey, state: &State, now: Now) -> (Vec<Alert>, Option<(String, Presence)>) {
         let alert = |symptom: &Symptom<'_>| {
             let since = symptom.check.and_then(|check| Some(state.node(check.node())?.status_since(check.id())));
-            let since = since.filter(|since| *since > 0).unwrap_or(now.unix_millis);
+            let since = since.filter(|since| *since > 0).map_or(now.unix, UnixTime);
             let is_waiting = symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id()));
             Alert { is_waiting, ..Alert::new(symptom, since) }
         };
@@ -256,7 +255,7 @@ fn at_its_site(alert: Alert, state: &State) -> Alert {
     Alert { site: site_name(state.node(&alert.node).map_or("", NodeEntry::site)), ..alert }
 }
 
-/// Returns when the newest passing check of each service on a node was registered, in Unix milliseconds. Such a check has
+/// Returns when the newest passing check of each service on a node was registered. Such a check has
 /// replaced a removed one that failed before.
 fn newest_passing(node: &NodeEntry) -> BTreeMap<&str, u64> {
     let mut newest = BTreeMap::new();
@@ -280,7 +279,7 @@ fn may_be_lost(alert: &Alert, state: &State, now: Now) -> bool {
         None => record.lost_instance().is_none() && record.is_down(),
         Some(removed) => {
             let is_from_that_removal = table.timeline().shown(removed) <= alert.changed + HANDOVER;
-            alert.is_removed && is_from_that_removal && now.unix_millis < alert.changed + LOST_FOR
+            alert.is_removed && is_from_that_removal && now.unix < alert.changed + LOST_FOR
         }
     }
 }

@@ -17,9 +17,10 @@ use std::{
     time::Duration,
 };
 
+use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_health::{Absence, ProblemKind};
 
-use super::alert::{Alert, Key, Now, Status};
+use super::alert::{Alert, Key, Status};
 use crate::observer::FIRST_RESULT;
 
 /// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many. One more
@@ -27,8 +28,8 @@ use crate::observer::FIRST_RESULT;
 pub const MAX_WARNINGS: usize = 2000;
 /// A longer time between two steps does not count, because nothing was observed in it.
 const LONGEST_STEP: Duration = Duration::from_secs(5);
-/// An end names no longer duration than this, in milliseconds, unless this leader has measured it. One of the clocks was wrong.
-const MAX_LASTED: u64 = 364 * 24 * 3600 * 1000;
+/// An end names no longer duration than this, unless this leader has measured it. One of the clocks was wrong.
+const MAX_LASTED: Duration = Duration::from_secs(364 * 24 * 3600);
 /// A symptom that returns within this multiple of `after` is flapping.
 const MEMORY: u32 = 20;
 /// From this number of due symptoms on, a message waits for all that have begun. Gossip finds failed members one by one.
@@ -41,7 +42,7 @@ pub struct Tracker {
     entries: BTreeMap<Key, Entry>,
     last_step: Option<Now>,
     /// Since when a message about beginnings waits, and one about ends.
-    waiting: [Option<Duration>; 2],
+    waiting: [Option<Elapsed>; 2],
 }
 
 /// What one step has found.
@@ -139,7 +140,7 @@ impl Entry {
 
     /// For how much longer its check may wait for a first result.
     fn wait_left(&self) -> Duration {
-        let longest = if self.alert.is_waiting { Duration::from_millis(FIRST_RESULT) } else { Duration::ZERO };
+        let longest = if self.alert.is_waiting { FIRST_RESULT } else { Duration::ZERO };
         longest.saturating_sub(self.waited)
     }
 
@@ -159,8 +160,8 @@ impl Entry {
         }
     }
 
-    /// Opens its alert, or repeats it. `changed` is the time, in Unix milliseconds.
-    fn begin(&mut self, changed: u64) -> Alert {
+    /// Opens its alert, or repeats it. `changed` is the time.
+    fn begin(&mut self, changed: UnixTime) -> Alert {
         let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
         alert.is_critical |= std::mem::take(&mut self.was_critical);
         if let Some(reported) = self.reported.take() {
@@ -177,9 +178,9 @@ impl Entry {
         alert
     }
 
-    fn end(&mut self, changed: u64) -> Option<Alert> {
+    fn end(&mut self, changed: UnixTime) -> Option<Alert> {
         let alert = self.reported.take()?;
-        let by_clocks = || changed.checked_sub(alert.since).filter(|age| *age < MAX_LASTED).map(Duration::from_millis);
+        let by_clocks = || Some(changed.since(alert.since)).filter(|age| *age < MAX_LASTED);
         let lasted = self.age.take().or_else(by_clocks).unwrap_or_default().saturating_sub(self.absent_for);
         self.lasted = Duration::ZERO;
         self.absent_for = Duration::ZERO;
@@ -195,12 +196,12 @@ impl Entry {
     }
 
     /// Its symptom is there, at the Unix time `now`.
-    fn see(&mut self, alert: Alert, now: u64) {
+    fn see(&mut self, alert: Alert, now: UnixTime) {
         let goes_on = self.reported.is_some() || self.is_due || !self.lasted.is_zero();
         let since = if goes_on { self.alert.since } else { alert.since };
         if !goes_on && (self.is_new || self.absence.is_some()) {
             // The start of an older symptom may be from another clock.
-            self.age = Some(Duration::from_millis(now.abs_diff(since))).filter(|age| *age <= LONGEST_STEP);
+            self.age = Some(now.distance(since)).filter(|age| *age <= LONGEST_STEP);
         }
         if let Some(reported) = &mut self.reported {
             reported.output.clone_from(&alert.output);
@@ -221,10 +222,10 @@ impl Entry {
         self.absence = Some(if has_recovered { Absence::Recovered } else { absence });
     }
 
-    /// Dates its beginning by the clock that now shows `unix_millis`. Returns whether that changes an open alert.
-    fn follow_clock(&mut self, unix_millis: u64) -> bool {
+    /// Dates its beginning by the clock that now shows `now`. Returns whether that changes an open alert.
+    fn follow_clock(&mut self, now: UnixTime) -> bool {
         let Some(age) = self.age else { return false };
-        self.alert.since = unix_millis.saturating_sub(age.as_millis() as u64);
+        self.alert.since = now - age;
         self.reported.as_mut().map(|reported| reported.since = self.alert.since).is_some()
     }
 }
@@ -301,7 +302,7 @@ impl Tracker {
     }
 
     /// Takes all symptoms that exist now. For an earlier one, `absence` says why it is not there.
-    pub fn observe(&mut self, present: Vec<Alert>, unix_millis: u64, absence: impl Fn(&Alert) -> Absence) {
+    pub fn observe(&mut self, present: Vec<Alert>, now: UnixTime, absence: impl Fn(&Alert) -> Absence) {
         let mut present: BTreeMap<Key, Alert> = present.into_iter().map(|alert| (alert.key(), alert)).collect();
         self.follow_services(&mut present, &absence);
         present.retain(|key, alert| {
@@ -311,15 +312,12 @@ impl Tracker {
             }
             !is_quiet
         });
-        self.limit(&mut present, unix_millis);
+        self.limit(&mut present, now);
         for (_, entry) in self.entries.iter_mut().filter(|(key, _)| !present.contains_key(key)) {
             entry.miss(absence(&entry.alert));
         }
         for (key, alert) in present {
-            self.entries
-                .entry(key)
-                .or_insert_with(|| Entry { is_new: true, ..Entry::default() })
-                .see(alert, unix_millis);
+            self.entries.entry(key).or_insert_with(|| Entry { is_new: true, ..Entry::default() }).see(alert, now);
         }
     }
 
@@ -356,9 +354,9 @@ impl Tracker {
     }
 
     /// Replaces the symptoms above the limits by one that counts them. Open alerts always stay.
-    fn limit(&self, present: &mut BTreeMap<Key, Alert>, unix_millis: u64) {
+    fn limit(&self, present: &mut BTreeMap<Key, Alert>, now: UnixTime) {
         let is_open = |key: &Key| self.entries.get(key).is_some_and(|entry| entry.reported.is_some());
-        let mut rest = Alert { kind: ProblemKind::Alerts, since: unix_millis, ..Alert::default() };
+        let mut rest = Alert { kind: ProblemKind::Alerts, since: now, ..Alert::default() };
         let (mut count, all) = (self.open().count() - usize::from(is_open(&rest.key())), present.len());
         for (is_critical, limit) in [(true, 2 * MAX_WARNINGS), (false, MAX_WARNINGS)] {
             present.retain(|key, alert| {
@@ -381,14 +379,14 @@ impl Tracker {
     /// Lets the time pass until `now`, and returns the ends and the beginnings that are due.
     pub fn advance(&mut self, now: Now, after: Duration) -> Due {
         let last = self.last_step.replace(now).unwrap_or(now);
-        let time = now.elapsed.saturating_sub(last.elapsed);
+        let time = now.elapsed.since(last.elapsed);
         let has_stepped = now.has_stepped_since(last);
         let mut has_moved = false;
         self.entries.retain(|_, entry| {
             if !entry.is_new {
                 entry.age = entry.age.map(|age| age + time);
             }
-            has_moved |= has_stepped && entry.follow_clock(now.unix_millis);
+            has_moved |= has_stepped && entry.follow_clock(now.unix);
             entry.pass(time.min(LONGEST_STEP), after);
             let is_remembered = entry.absent_for < if entry.ends > 0 { after * MEMORY } else { after };
             entry.absence.is_none()
@@ -400,10 +398,10 @@ impl Tracker {
         let mut ends = Vec::new();
         if !self.must_wait(Status::Resolved, now, after) {
             let due = self.entries.values_mut().filter(|it| it.due_in(Status::Resolved, after) == Some(Duration::ZERO));
-            ends.extend(due.filter_map(|entry| entry.end(now.unix_millis)));
+            ends.extend(due.filter_map(|entry| entry.end(now.unix)));
         }
         let due = self.entries.values_mut().filter(|entry| entry.is_due);
-        let beginnings = due.map(|entry| entry.begin(now.unix_millis)).collect();
+        let beginnings = due.map(|entry| entry.begin(now.unix)).collect();
         let is_waiting = self.must_wait(Status::Firing, now, after);
         if !is_waiting {
             self.entries.values_mut().for_each(|entry| entry.is_held = false);

@@ -2,8 +2,9 @@
 //! add short entries to its own record.
 
 use agent_base::{
+    clock::StoredTime,
     listed::NodeView,
-    model::{EntryType, HistoryEntry},
+    model::{EntryType, StoredEntry},
 };
 use agent_embedded::update::Status;
 use agent_health::{
@@ -22,10 +23,10 @@ use super::changes::shorten;
 const MAX_VALUE: usize = 96;
 
 /// Adds the events of a node to `update`, and brings its marks up to date. `earlier` is its version before.
-pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mut Update, now: u64) {
+pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mut Update, now: StoredTime) {
     let (node, mut marks) = (NodeView::from(entry), update.board.take().unwrap_or_default());
     let mut add = |what, name, status, cause: &str| {
-        update.ended.push(HistoryEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());
+        update.ended.push(StoredEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());
     };
     if let Some(awaited) = Awaited::of_node(&node) {
         *marks = BoardMarks { is_replaced: awaited == Awaited::Spare, ..BoardMarks::default() };

@@ -1,10 +1,11 @@
 //! Turns each change of the catalog and of the findings into entries of the history. It has no clock and no I/O.
-//!
-//! All times are stored times, see [`agent_store::state::history::Timeline`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent_base::model::{CRITICAL, Effect, EntryType, HistoryEntry, SERF_HEALTH, is_maintenance};
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::{CRITICAL, Effect, EntryType, SERF_HEALTH, StoredEntry, is_maintenance},
+};
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
     HasId as _, NodeEntry, NodeVersion, Nodes, State,
@@ -24,16 +25,16 @@ const MAX_READS: usize = 20_000;
 
 /// What one command has done to the catalog, and when.
 pub(super) struct Step {
-    pub time: u64,
+    pub time: StoredTime,
     pub nodes: Vec<NodeVersion>,
 }
 
 /// When the changes have happened that are being recorded.
 #[derive(Clone, Copy)]
 pub(super) struct When {
-    pub now: u64,
+    pub now: StoredTime,
     /// They may be as old as this. Then the times of their checks decide.
-    earliest: u64,
+    earliest: StoredTime,
 }
 
 /// What the leader knows of the present stretch.
@@ -45,12 +46,11 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Compares the whole catalog with the history, after a gap that has begun at `gap_start`.
-    pub fn begin(state: &State, findings: Vec<Finding>, gap_start: u64, now: u64) -> (Self, Vec<Update>) {
+    pub fn begin(state: &State, findings: Vec<Finding>, gap_start: StoredTime, now: StoredTime) -> (Self, Vec<Update>) {
         let table = state.history();
         let mut changes = Changes::default();
         let mut drafts = Drafts::new(table);
-        let moment = Moment { time: now, first_unix_millis: Some(now.saturating_sub(table.lag())) };
-        changes.set_nodes(Nodes::default().advance(state), moment, &mut drafts);
+        changes.set_nodes(Nodes::default().advance(state), now, Some(table.timeline().shown(now)), &mut drafts);
         changes.observer.set_findings(findings);
         // What is only in the history has been removed.
         let mut nodes = changes.observer.take_changed();
@@ -65,42 +65,55 @@ impl Changes {
     }
 
     /// Returns what has changed since the last call. `table` has all earlier updates.
-    pub fn follow(&mut self, table: &HistoryTable, steps: Vec<Step>, findings: Vec<Finding>, now: u64) -> Vec<Update> {
+    pub fn follow(
+        &mut self,
+        table: &HistoryTable,
+        steps: Vec<Step>,
+        findings: Vec<Finding>,
+        now: StoredTime,
+    ) -> Vec<Update> {
         let mut drafts = Drafts::new(table);
         for Step { time, nodes } in thin_out(steps) {
-            self.set_nodes(nodes, Moment { time, first_unix_millis: None }, &mut drafts);
+            self.set_nodes(nodes, time, None, &mut drafts);
             self.record_changed(When { now: time, earliest: time }, &mut drafts);
         }
         self.observer.set_findings(findings);
         self.services.mark_due(table, &self.observer, now);
         self.record_changed(When { now, earliest: now }, &mut drafts);
         // A check that never got a result has failed from the start.
-        self.observer.expire_waits(now);
-        self.record_changed(When { now, earliest: now.saturating_sub(2 * FIRST_RESULT) }, &mut drafts);
+        self.observer.expire_waits(now.since(StoredTime::ZERO));
+        self.record_changed(When { now, earliest: now - 2 * FIRST_RESULT }, &mut drafts);
         drafts.finish()
     }
 
-    fn set_nodes(&mut self, nodes: Vec<NodeVersion>, moment: Moment, drafts: &mut Drafts<'_>) {
+    fn set_nodes(
+        &mut self,
+        nodes: Vec<NodeVersion>,
+        time: StoredTime,
+        first_unix: Option<UnixTime>,
+        drafts: &mut Drafts<'_>,
+    ) {
+        let moment = Moment { time: time.since(StoredTime::ZERO), first_unix };
         for (key, entry) in nodes {
             let earlier = self.observer.set_node(&key, entry.clone(), moment);
             if let Some(entry) = entry {
-                let update = drafts.of(Scope::Node, &entry.node.node, moment.time);
-                boards::follow(&entry, earlier.as_deref(), update, moment.time);
+                let update = drafts.of(Scope::Node, &entry.node.node, time);
+                boards::follow(&entry, earlier.as_deref(), update, time);
                 if let Some(earlier) = earlier {
-                    self.note_removed_checks(&earlier, &entry, drafts.table().lag());
+                    self.note_removed_checks(&earlier, &entry, drafts.table());
                 }
             }
         }
     }
 
     /// The entries of a node with very many problems do not name each check, so its versions are compared.
-    fn note_removed_checks(&mut self, earlier: &NodeEntry, node: &NodeEntry, lag: u64) {
+    fn note_removed_checks(&mut self, earlier: &NodeEntry, node: &NodeEntry, table: &HistoryTable) {
         let critical =
             earlier.checks.iter().filter(|check| check.status() == CRITICAL && !check.service_id().is_empty());
         for check in critical.filter(|check| !is_maintenance(check.id()) && !node.checks.contains(check.id())) {
             let name = if check.name().is_empty() { check.id() } else { check.name() };
             let symptom = Symptom::of(ProblemKind::Check, Severity::Critical, &**check, name, "");
-            let since = earlier.status_since(check.id()).saturating_add(lag);
+            let since = table.stored(UnixTime(earlier.status_since(check.id())));
             self.services.note_removed(&node.node.node, problem(&symptom, since));
         }
     }
@@ -119,10 +132,10 @@ impl Changes {
 
     fn record_node(&mut self, key: &NodeKey, when: When, drafts: &mut Drafts<'_>) {
         let node = self.observer.node(key);
-        let lag = drafts.table().lag();
+        let table = drafts.table();
         let changed = |check_id: &str| {
             let since = node.map_or(0, |node| node.status_since(check_id));
-            if since == 0 { when.now } else { since.saturating_add(lag).clamp(when.earliest, when.now) }
+            if since == 0 { when.now } else { table.stored(UnixTime(since)).clamp(when.earliest, when.now) }
         };
         let mut name = node.map(|node| node.node.node.clone());
         let mut problems = self.observer.with_health(key, |health| {
@@ -152,7 +165,7 @@ impl Changes {
 }
 
 /// Whether `entry` is about a critical check of a service, and `node` no longer has that check.
-fn is_removed_check(entry: &HistoryEntry, node: &NodeEntry) -> bool {
+fn is_removed_check(entry: &StoredEntry, node: &NodeEntry) -> bool {
     entry.status == Severity::Critical && !entry.service.is_empty() && !node.checks.contains(entry.check.as_str())
 }
 
@@ -180,12 +193,12 @@ fn thin_out(mut steps: Vec<Step>) -> Vec<Step> {
 /// Ends the open entries that are not among the `problems`, and opens those that are new. Returns those that have ended.
 pub(super) fn replace_open(
     update: &mut Update,
-    problems: Vec<HistoryEntry>,
-    end_of: impl Fn(&HistoryEntry) -> u64,
-) -> Vec<HistoryEntry> {
-    let is_among = |all: &[HistoryEntry], entry: &HistoryEntry| all.iter().any(|it| identity(it) == identity(entry));
-    let mut ended: Vec<HistoryEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
-    let mut covered_until = 0;
+    problems: Vec<StoredEntry>,
+    end_of: impl Fn(&StoredEntry) -> StoredTime,
+) -> Vec<StoredEntry> {
+    let is_among = |all: &[StoredEntry], entry: &StoredEntry| all.iter().any(|it| identity(it) == identity(entry));
+    let mut ended: Vec<StoredEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
+    let mut covered_until = StoredTime::ZERO;
     for entry in &mut ended {
         entry.end = end_of(entry).max(entry.start);
         if entry.what == EntryType::Removed || entry.check == SERF_HEALTH {
@@ -196,7 +209,7 @@ pub(super) fn replace_open(
         if !is_among(&update.open, &problem) {
             // A failed node has explained its checks until now.
             let start = if problem.check.is_empty() { problem.start } else { problem.start.max(covered_until) };
-            update.open.push(HistoryEntry { start, ..problem });
+            update.open.push(StoredEntry { start, ..problem });
         }
     }
     update.ended.extend(ended.iter().filter(|entry| entry.end > entry.start).cloned());
@@ -204,22 +217,22 @@ pub(super) fn replace_open(
 }
 
 /// What tells problems apart. Outputs change too often for that.
-fn identity(entry: &HistoryEntry) -> (EntryType, &str, Severity, Effect, [&str; 3]) {
+fn identity(entry: &StoredEntry) -> (EntryType, &str, Severity, Effect, [&str; 3]) {
     (entry.what, &entry.kind, entry.status, entry.effect, [&entry.node, &entry.service, &entry.check])
 }
 
 /// Keeps the most important entries that fit into `room` bytes. One more entry stands for all others.
-fn limit(entries: &mut Vec<HistoryEntry>, mut room: usize) {
+fn limit(entries: &mut Vec<StoredEntry>, mut room: usize) {
     entries.sort_by_key(|entry| std::cmp::Reverse((entry.effect, entry.status)));
-    let is_too_large = |entry: &mut HistoryEntry| room.checked_sub(entry.size()).map(|left| room = left).is_none();
+    let is_too_large = |entry: &mut StoredEntry| room.checked_sub(entry.size()).map(|left| room = left).is_none();
     let first = entries.extract_if(.., is_too_large).reduce(|first, _| first);
-    if let Some(HistoryEntry { status, effect, start, end, .. }) = first {
+    if let Some(StoredEntry { status, effect, start, end, .. }) = first {
         let (kind, name, cause) = ("more", "more problems", "there were too many at once to record each");
-        entries.push(HistoryEntry { kind, status, effect, name, cause, start, end, ..<_>::default() }.owned());
+        entries.push(StoredEntry { kind, status, effect, name, cause, start, end, ..<_>::default() }.owned());
     }
 }
 
-fn problem(symptom: &Symptom<'_>, start: u64) -> HistoryEntry {
+fn problem(symptom: &Symptom<'_>, start: StoredTime) -> StoredEntry {
     let effect = match (symptom.kind, symptom.status) {
         _ if !symptom.service.is_empty() => Effect::Up,
         (_, Severity::Maintenance) => Effect::Planned,
@@ -227,7 +240,7 @@ fn problem(symptom: &Symptom<'_>, start: u64) -> HistoryEntry {
         (ProblemKind::Late | ProblemKind::Unheard | ProblemKind::NeverJoined, _) => Effect::Unknown,
         _ => Effect::Up,
     };
-    HistoryEntry {
+    StoredEntry {
         kind: symptom.kind.name(),
         status: symptom.status,
         effect,
@@ -236,19 +249,19 @@ fn problem(symptom: &Symptom<'_>, start: u64) -> HistoryEntry {
         check: stored_id(symptom.check.map_or("", |check| check.id())),
         cause: shorten(symptom.output, MAX_CAUSE),
         start,
-        ..HistoryEntry::default()
+        ..StoredEntry::default()
     }
 }
 
 /// The entry of a node or service that is not in the catalog.
-pub(super) fn removed(start: u64) -> HistoryEntry {
-    HistoryEntry {
+pub(super) fn removed(start: StoredTime) -> StoredEntry {
+    StoredEntry {
         what: EntryType::Removed,
         status: Severity::Warning,
         effect: Effect::Unknown,
         name: "not in the catalog".to_owned(),
         start,
-        ..HistoryEntry::default()
+        ..StoredEntry::default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use agent_base::model::HistoryEntry;
+use agent_base::{clock::StoredTime, model::StoredEntry};
 use agent_store::state::history::{HistoryTable, Scope, Update};
 
 use crate::observer::{NodeKey, key_of};
@@ -37,7 +37,7 @@ impl<'a> Drafts<'a> {
     }
 
     /// Returns the update of a record. If there is none, recording begins `now`.
-    pub fn of(&mut self, scope: Scope, name: &str, now: u64) -> &mut Update {
+    pub fn of(&mut self, scope: Scope, name: &str, now: StoredTime) -> &mut Update {
         self.updates.entry((scope, key_of(name))).or_insert_with(|| match self.table.record(scope, name) {
             Some(record) => Update {
                 scope,
@@ -65,7 +65,7 @@ pub(super) fn batches(updates: Vec<Update>) -> Vec<Vec<Update>> {
     let mut all: Vec<Vec<Update>> = Vec::new();
     let mut bytes = BATCH_BYTES;
     for update in updates.into_iter().flat_map(split) {
-        let entries: usize = update.open.iter().chain(&update.ended).map(HistoryEntry::size).sum();
+        let entries: usize = update.open.iter().chain(&update.ended).map(StoredEntry::size).sum();
         let size = UPDATE_BYTES + update.name.len() + entries + if update.board.is_some() { MARKS_BYTES } else { 0 };
         bytes += size;
         match all.last_mut() {

@@ -3,10 +3,10 @@
 //! A pass that cannot follow the last one begins a new stretch: after an election, a restore, a failed write, a pause, or a step
 //! of the clock. Only then is the whole catalog read.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use agent_base::{
-    clock::{Clock, Now, TOLERANCE},
+    clock::{Clock, Elapsed, Now, StoredTime, TOLERANCE, UnixTime},
     log_seldom, long_work,
     model::Recorded,
 };
@@ -42,7 +42,30 @@ struct Stretch {
     last: Now,
     recorded: Recorded,
     /// The latest time for the next pass.
-    next_until: Duration,
+    next_until: Elapsed,
+}
+
+/// The time from the last pass to this one.
+struct Pass {
+    last: Now,
+    now: Now,
+    stored: Range<StoredTime>,
+}
+
+impl Pass {
+    /// Returns the stored time of a log entry from this pass, which the leader's clock has dated `unix`.
+    fn date(&self, unix: UnixTime) -> StoredTime {
+        let Pass { last, now, .. } = *self;
+        let by_former_clock = last.unix..=last.unix + now.elapsed.since(last.elapsed);
+        if now.has_stepped_since(last) && by_former_clock.contains(&unix) {
+            return self.stored.start + unix.since(last.unix);
+        }
+        if unix <= now.unix + TOLERANCE {
+            return self.stored.end - now.unix.since(unix);
+        }
+        // The clock has stepped and returned within this pass.
+        self.stored.start
+    }
 }
 
 impl Recorder {
@@ -70,7 +93,7 @@ impl Recorder {
         let history = state.history();
         let has_old_leader = !view.is_leader && history.is_format_1() && history.term() == view.term && view.term > 0;
         if let Some(age) = view.last_contact.filter(|_| has_old_leader && self.server.clock_error().is_none()) {
-            let until = clock().unix_millis.saturating_sub(age.as_millis() as u64);
+            let until = history.stored(clock().unix - age);
             self.server.set_recorded(Recorded { term: view.term, restored: state.restored_index(), until });
         }
     }
@@ -80,32 +103,29 @@ impl Recorder {
         let Stretch { mut changes, last, mut recorded, next_until } = stretch?;
         let (steps, state) = self.server.store().take_journal()?;
         let now = clock();
-        let passed = now.millis_since(last);
+        let passed = now.elapsed.since(last.elapsed);
         if now.elapsed > next_until || state.history().term() != recorded.term {
             return None;
         }
         let has_stepped = now.has_stepped_since(last);
         let start = recorded.until;
-        recorded.until = if has_stepped { start + passed } else { state.history().now(now.unix_millis).max(start) };
+        recorded.until = if has_stepped { start + passed } else { state.history().now(now.unix).max(start) };
 
         if steps.len() >= long_work::LONG / 10 {
             long_work::begins().await;
         }
+        let pass = Pass { last, now, stored: start..recorded.until };
         let mut time = start;
         let dated = |CatalogStep { unix_millis, nodes }| {
-            // If the clock has stepped during this pass, the reading applies that fits. If it has also returned, none does.
-            let since_last = unix_millis.checked_sub(last.unix_millis).filter(|it| has_stepped && *it <= passed);
-            let until_now = now.unix_millis.saturating_sub(unix_millis);
-            let by_now = (unix_millis <= now.unix_millis + TOLERANCE).then(|| recorded.until.saturating_sub(until_now));
-            time = since_last.map(|since| start + since).or(by_now).unwrap_or(time).clamp(time, recorded.until);
+            time = pass.date(UnixTime(unix_millis)).clamp(time, recorded.until);
             Step { time, nodes }
         };
         let steps = steps.into_iter().map(dated).collect();
-        let updates = changes.follow(state.history(), steps, self.server.findings(now.unix_millis), recorded.until);
+        let updates = changes.follow(state.history(), steps, self.server.findings(now.unix), recorded.until);
         drop(state);
         self.write(updates, recorded).await?;
         if has_stepped {
-            let seconds = (now.unix_millis as i64 - (last.unix_millis + passed) as i64) / 1000;
+            let seconds = (now.unix.0 as i64 - (last.unix + passed).0 as i64) / 1000;
             log::warn!(target: LOG, "this server's clock has stepped by {seconds:+} s, or the machine was suspended");
             return None;
         }
@@ -121,7 +141,7 @@ impl Recorder {
         let mut gap_start = self.server.recorded_until(&state);
         if state.history().is_format_1() {
             // It may be from a time when this server's clock was ahead.
-            gap_start = gap_start.min(before.unix_millis);
+            gap_start = gap_start.min(state.history().stored(before.unix));
         }
         drop(state);
         self.propose(HistoryChange { format: FORMAT, term, restored, gap_since: Some(gap_start), ..<_>::default() })
@@ -133,9 +153,8 @@ impl Recorder {
         if now.has_stepped_since(before) || state.history().term() != term {
             return None;
         }
-        let recorded = Recorded { term, restored, until: state.history().now(now.unix_millis) };
-        let (changes, updates) =
-            Changes::begin(&state, self.server.findings(now.unix_millis), gap_start, recorded.until);
+        let recorded = Recorded { term, restored, until: state.history().now(now.unix) };
+        let (changes, updates) = Changes::begin(&state, self.server.findings(now.unix), gap_start, recorded.until);
         drop(state);
         self.write(updates, recorded).await?;
         // The journal has followed the catalog meanwhile, however long the comparison took.

@@ -9,9 +9,15 @@
 //! | has only other ones | `down` |
 //! | has none | not in the catalog. It is *lost*, and stays `down`, if the last one was removed while it failed |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use agent_base::model::{CRITICAL, Effect, HistoryEntry};
+use agent_base::{
+    clock::StoredTime,
+    model::{CRITICAL, Effect, StoredEntry},
+};
 use agent_health::{Health, Item, ListingKind, Severity};
 use agent_store::state::{
     HasId as _,
@@ -26,9 +32,9 @@ use crate::observer::{FIRST_RESULT, NodeKey, Observer, key_of};
 
 /// `deregister_critical_service_after` is at least a minute, of which the catalog may have seen a little less. A service that
 /// was critical for fewer milliseconds was deregistered on purpose.
-const DEREGISTERED_AFTER: u64 = 45_000;
-/// A service counts as lost for this much recorded time, in milliseconds, because nothing else may ever end that.
-pub const LOST_FOR: u64 = DAY;
+const DEREGISTERED_AFTER: Duration = Duration::from_secs(45);
+/// A service counts as lost for this much recorded time, because nothing else may ever end that.
+pub const LOST_FOR: Duration = Duration::from_millis(DAY);
 /// Maximum number of lost services: as many as there can be alerts. Further ones are only not in the catalog.
 const MAX_LOST: usize = 4000;
 /// The name of the entry of a service that waits for its first result.
@@ -55,22 +61,22 @@ pub(super) struct Services {
     /// The services that have waited for a first result since they were last up.
     waits: BTreeMap<ServiceKey, Wait>,
     /// The critical checks that have just been removed, with their nodes.
-    removed: BTreeMap<ServiceKey, HistoryEntry>,
+    removed: BTreeMap<ServiceKey, StoredEntry>,
     lost: BTreeSet<ServiceKey>,
 }
 
 /// The waits of one service add up, because each instance of a restart loop may end before its first result.
 #[derive(Clone, Copy, Default)]
 struct Wait {
-    /// The milliseconds that it has waited until the time `at`.
-    total: u64,
-    at: u64,
+    /// How long it has waited until the time `at`.
+    total: Duration,
+    at: StoredTime,
     goes_on: bool,
 }
 
 impl Wait {
-    fn total(self, now: u64) -> u64 {
-        self.total + if self.goes_on { now.saturating_sub(self.at) } else { 0 }
+    fn total(self, now: StoredTime) -> Duration {
+        self.total + if self.goes_on { now.since(self.at) } else { Duration::ZERO }
     }
 }
 
@@ -120,7 +126,7 @@ impl Services {
     }
 
     /// Marks the services that have waited or been lost for too long, and the lost ones whose node is gone.
-    pub fn mark_due(&mut self, table: &HistoryTable, observer: &Observer, now: u64) {
+    pub fn mark_due(&mut self, table: &HistoryTable, observer: &Observer, now: StoredTime) {
         self.waits.retain(|_, wait| wait.goes_on || now < wait.at + 2 * FIRST_RESULT);
         let overdue = self.waits.iter().filter(|(_, wait)| wait.goes_on && wait.total(now) >= FIRST_RESULT);
         self.changed.extend(overdue.map(|(key, _)| key.clone()));
@@ -132,10 +138,10 @@ impl Services {
     }
 
     /// A critical check has been removed from `node`, which is still in the catalog.
-    pub fn note_removed(&mut self, node: &str, check: HistoryEntry) {
+    pub fn note_removed(&mut self, node: &str, check: StoredEntry) {
         let key = key_of(&check.service);
         if self.removed.get(&key).is_none_or(|other| check.start < other.start) {
-            self.removed.insert(key, HistoryEntry { node: node.to_owned(), ..check });
+            self.removed.insert(key, StoredEntry { node: node.to_owned(), ..check });
         }
     }
 
@@ -181,10 +187,10 @@ impl Services {
         self.removed.clear();
     }
 
-    /// Takes the new state of a service. Returns for how many milliseconds it has waited since it was last up.
-    fn follow_wait(&mut self, key: &ServiceKey, standing: Option<Standing>, now: u64) -> u64 {
+    /// Takes the new state of a service. Returns for how long it has waited since it was last up.
+    fn follow_wait(&mut self, key: &ServiceKey, standing: Option<Standing>, now: StoredTime) -> Duration {
         let earlier = self.waits.remove(key);
-        let total = earlier.map_or(0, |wait| wait.total(now));
+        let total = earlier.map_or(Duration::ZERO, |wait| wait.total(now));
         let goes_on = standing == Some(Standing::Waiting);
         if goes_on || earlier.is_some() && matches!(standing, None | Some(Standing::Down)) {
             self.waits.insert(key.clone(), Wait { total, at: now, goes_on });
@@ -196,13 +202,13 @@ impl Services {
     fn loss(
         &self,
         key: &ServiceKey,
-        down: Option<&HistoryEntry>,
+        down: Option<&StoredEntry>,
         table: &HistoryTable,
-        now: u64,
-    ) -> Option<HistoryEntry> {
+        now: StoredTime,
+    ) -> Option<StoredEntry> {
         let check = self.removed.get(key).filter(|_| self.lost.len() < MAX_LOST)?;
         let since = check.start.min(down?.start);
-        (table.timeline().lasted(since..now) >= DEREGISTERED_AFTER).then(|| HistoryEntry {
+        (table.timeline().lasted(since..now) >= DEREGISTERED_AFTER).then(|| StoredEntry {
             name: check.name.clone(),
             node: check.node.clone(),
             check: check.check.clone(),
@@ -212,7 +218,7 @@ impl Services {
     }
 }
 
-fn is_still_lost(entry: &HistoryEntry, table: &HistoryTable, observer: &Observer, now: u64) -> bool {
+fn is_still_lost(entry: &StoredEntry, table: &HistoryTable, observer: &Observer, now: StoredTime) -> bool {
     observer.node(&key_of(&entry.node)).is_some() && entry.start > table.timeline().recorded_before(now, LOST_FOR)
 }
 
@@ -238,7 +244,7 @@ fn standing(item: &Item<'_>, failing: Option<&BTreeSet<&str>>) -> Standing {
 }
 
 /// Returns the entry of a service that is not up.
-fn outage(standing: Standing, service: &str, start: u64) -> HistoryEntry {
+fn outage(standing: Standing, service: &str, start: StoredTime) -> StoredEntry {
     let (kind, status, effect) = match standing {
         Standing::Planned => ("maintenance", Severity::Maintenance, Effect::Planned),
         Standing::Down => ("down", Severity::Critical, Effect::Down),
@@ -250,5 +256,5 @@ fn outage(standing: Standing, service: &str, start: u64) -> HistoryEntry {
         Standing::Waiting => (WAITING, "its checks have no result yet"),
         Standing::Up | Standing::Unknown => (kind, "the states of its instances cannot be updated"),
     };
-    HistoryEntry { kind, status, effect, name, service, cause, start, ..HistoryEntry::default() }.owned()
+    StoredEntry { kind, status, effect, name, service, cause, start, ..StoredEntry::default() }.owned()
 }

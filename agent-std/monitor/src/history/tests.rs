@@ -1,9 +1,16 @@
 use std::sync::Arc;
 
-use agent_base::model::{DeregisterRequest, History, HistoryRequest, RegisterRequest};
+use agent_base::{
+    clock::{Elapsed, StoredTime, UnixTime},
+    model::{DeregisterRequest, History, HistoryRequest, RegisterRequest},
+};
 use agent_health::{Awaited, Finding};
 use agent_rpc::authorizer::{Access, AllowAll, Authorizer, Resource};
-use agent_server::{fake_consensus, server::ServerConfig};
+use agent_server::{
+    endpoint::history::{day, select},
+    fake_consensus,
+    server::ServerConfig,
+};
 use agent_store::state::{
     Store,
     command::Command,
@@ -69,18 +76,19 @@ impl Site {
 
     fn findings(&self, unix_millis: u64) -> Vec<Finding> {
         let config = fake_consensus::beside(&fake_consensus::server().0, Arc::new(AllowAll));
-        Server::new(ServerConfig { store: Arc::clone(&self.store), ..config }).findings(unix_millis)
+        Server::new(ServerConfig { store: Arc::clone(&self.store), ..config }).findings(UnixTime(unix_millis))
     }
 
     /// Returns the number of batches.
     fn pass(&mut self, second: u64) -> usize {
-        let now = second * 1000;
+        let now = StoredTime(second * 1000);
         self.second = second;
         let change = HistoryChange { format: FORMAT, term: 1, until: now, ..HistoryChange::default() };
-        let findings = self.findings(now);
+        let findings = self.findings(now.0);
         let updates = if let Some(changes) = &mut self.changes {
             let (steps, state) = self.store.take_journal().unwrap();
-            let steps = steps.into_iter().map(|step| Step { time: step.unix_millis, nodes: step.nodes }).collect();
+            let steps =
+                steps.into_iter().map(|step| Step { time: StoredTime(step.unix_millis), nodes: step.nodes }).collect();
             changes.follow(state.history(), steps, findings, now)
         } else {
             let gap_start = self.store.state().history().until();
@@ -99,7 +107,7 @@ impl Site {
 
     fn read(&self, name: &str, may: &dyn Authorizer) -> Option<History> {
         let request = HistoryRequest { node: name.into(), service_name: name.into(), ..<_>::default() };
-        agent_server::endpoint::history::select(&self.store.state(), may, &request, self.second * 1000, None)
+        select(&self.store.state(), may, &request, StoredTime(self.second * 1000), None)
     }
 
     /// The entries, the oldest first.
@@ -138,8 +146,7 @@ fn problems_have_the_times_of_their_transitions_and_a_failed_node_covers_its_che
     assert_eq!(site.lines("pi")[3..], ["150-160 pi warning http: 429 again", "160-0 pi warning not in the catalog: "]);
     assert_eq!(site.times("pi").0, 40_000);
     let recent = HistoryRequest { within: 10_000, ..HistoryRequest::default() };
-    let recent =
-        agent_server::endpoint::history::select(&site.store.state(), &AllowAll, &recent, 200_000, None).unwrap();
+    let recent = select(&site.store.state(), &AllowAll, &recent, StoredTime(200_000), None).unwrap();
     assert_eq!(recent.entries, [], "the removal is no news any more");
 }
 
@@ -161,9 +168,8 @@ fn a_timeline_has_the_worst_of_each_half_hour() {
 
     // Nobody has recorded for the last ten minutes.
     let request = HistoryRequest { node: "pi".into(), ..<_>::default() };
-    let now = site.second * 1000;
-    let read =
-        agent_server::endpoint::history::select(&site.store.state(), &AllowAll, &request, now, Some(now - 600_000));
+    let now = StoredTime(site.second * 1000);
+    let read = select(&site.store.state(), &AllowAll, &request, now, Some(now - Duration::from_secs(600)));
     assert!(read.unwrap().timelines[0].ends_with("uuduw?"));
 }
 
@@ -196,8 +202,7 @@ fn a_filter_selects_by_site_words_type_and_time() {
         (HistoryFilter { from: 115_000, until: 125_000, ..<_>::default() }, "a"),
     ] {
         let request = HistoryRequest { filter, ..<_>::default() };
-        let found =
-            agent_server::endpoint::history::select(&site.store.state(), &AllowAll, &request, 140_000, None).unwrap();
+        let found = select(&site.store.state(), &AllowAll, &request, StoredTime(140_000), None).unwrap();
         assert_eq!(found.entries.iter().map(|entry| &*entry.node).collect::<String>(), nodes, "{request:?}");
     }
 }
@@ -234,7 +239,7 @@ fn a_service_that_is_removed_while_it_fails_stays_down_for_a_day_and_in_the_char
         let mut site = Site::default();
         site.check(100, "pi", "http", "critical", "500").pass(100);
         site.deregister(100 + failed_for, "web").pass(100 + failed_for);
-        let day = agent_server::endpoint::history::day(&site.store.state(), &AllowAll, (100 + failed_for) * 1000);
+        let day = day(&site.store.state(), &AllowAll, (100 + failed_for) * 1000);
         assert_eq!(
             serde_json::to_value(day).unwrap()["Critical"].as_array().unwrap().iter().filter(|it| **it == 1).count(),
             1
@@ -377,7 +382,7 @@ async fn the_present_is_unknown_while_nobody_records_and_the_file_keeps_the_last
     let folder = tempfile::tempdir().unwrap();
     let file = TimeFile::open(folder.path(), server.clone());
     for second in [100, 103] {
-        recorder.step(&|| clock::Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 }).await;
+        recorder.step(&|| clock::Now { elapsed: Elapsed(second * 1000), unix: UnixTime(second * 1000) }).await;
     }
     drop(file);
     assert_eq!(std::fs::read_to_string(folder.path().join("history-time")).unwrap(), "1 0 103000\n");

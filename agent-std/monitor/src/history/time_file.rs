@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use agent_base::{model::Recorded, time::unix_millis};
+use agent_base::{clock::StoredTime, model::Recorded, time::unix_millis};
 use agent_server::server::Server;
 
 const NAME: &str = "history-time";
@@ -21,9 +21,11 @@ impl TimeFile {
         let path = data_dir.join(NAME);
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         match text.split_whitespace().map(str::parse).collect::<Result<Vec<u64>, _>>().as_deref() {
-            Ok(&[term, restored, until]) => server.note_recorded(Recorded { term, restored, until }),
+            Ok(&[term, restored, until]) => server.note_recorded(Recorded { term, restored, until: StoredTime(until) }),
             // 0.2.0 has only stored its clock. A time in the future is from a wrong one.
-            Ok(&[until]) if until <= unix_millis() => server.note_recorded(Recorded { until, ..<_>::default() }),
+            Ok(&[until]) if until <= unix_millis() => {
+                server.note_recorded(Recorded { until: StoredTime(until), ..<_>::default() })
+            }
             _ => {}
         }
         TimeFile { path, server }
@@ -38,7 +40,7 @@ impl TimeFile {
 
     fn text(&self) -> String {
         let Recorded { term, restored, until } = self.server.recorded();
-        format!("{term} {restored} {until}\n")
+        format!("{term} {restored} {}\n", until.0)
     }
 }
 

@@ -1,33 +1,34 @@
 //! The one rule for a check that waits for its first result. Such a check is critical and has no output, but has not failed.
 
-use std::{cell::LazyCell, collections::BTreeMap};
+use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 
 use agent_base::{
+    clock::UnixTime,
     listed::NodeView,
     model::{CRITICAL, SERF_HEALTH, is_maintenance},
 };
 use agent_health::{NodeKind, restarts::Start};
 use agent_store::state::{CheckRecord, HasId as _, NodeEntry};
 
-/// The longest wait, in milliseconds. After it, the check has failed.
-pub const FIRST_RESULT: u64 = 30_000;
+/// The longest wait. After it, the check has failed.
+pub const FIRST_RESULT: Duration = Duration::from_secs(30);
 
 /// When a node is observed.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
-    /// In milliseconds, by any clock that does not step.
-    pub time: u64,
+    /// Since the start of any clock that does not step.
+    pub time: Duration,
     /// Only when the observation begins: the time of day, which says how old the checks are.
-    pub first_unix_millis: Option<u64>,
+    pub first_unix: Option<UnixTime>,
 }
 
 /// The waits of one node.
 #[derive(Default)]
 pub(super) struct Waits {
     /// When each ends, by the ID of its check.
-    ends: BTreeMap<Box<str>, u64>,
+    ends: BTreeMap<Box<str>, Duration>,
     /// Until this time, its agent has only just started.
-    starting_until: u64,
+    starting_until: Duration,
 }
 
 impl Waits {
@@ -37,7 +38,7 @@ impl Waits {
         let starting_until = match earlier {
             Some((earlier, waits)) if !has_started(entry, earlier) => waits.starting_until,
             // A server's own start is followed by an election.
-            None if moment.first_unix_millis.is_some() && *kind != NodeKind::Server => 0,
+            None if moment.first_unix.is_some() && *kind != NodeKind::Server => Duration::ZERO,
             _ => moment.time + FIRST_RESULT,
         };
         let may_wait = |check: &CheckRecord| lacks_result(entry, *kind, check, moment.time < starting_until);
@@ -47,7 +48,7 @@ impl Waits {
             _ if !may_wait(check) => None,
             _ => {
                 let since = entry.status_since(check.id());
-                let age = moment.first_unix_millis.map_or(0, |now| now.abs_diff(since));
+                let age = moment.first_unix.map_or(Duration::ZERO, |now| now.distance(UnixTime(since)));
                 (age < FIRST_RESULT).then(|| moment.time + FIRST_RESULT - age)
             }
         };
@@ -64,7 +65,7 @@ impl Waits {
     }
 
     /// Returns whether any has ended.
-    pub fn expire(&mut self, time: u64) -> bool {
+    pub fn expire(&mut self, time: Duration) -> bool {
         let count = self.ends.len();
         self.ends.retain(|_, end| time < *end);
         self.ends.len() < count

@@ -1,8 +1,11 @@
 //! `Internal.History`: the problems, restarts and updates of a node, a service or the cluster.
 
-use std::{cmp::Reverse, collections::HashSet};
+use std::{cmp::Reverse, collections::HashSet, time::Duration};
 
-use agent_base::{product::VERSION, time::unix_millis};
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    product::VERSION,
+};
 use agent_health::{Day, Field, ProblemKind, Search, Searched};
 use agent_store::state::history::{DAY, MAX_AGE, Record, Scope};
 
@@ -10,31 +13,31 @@ use super::{timelines::Period, *};
 
 /// Maximum number of entries in one answer.
 const MOST: usize = 5000;
-/// If no leader is known to have recorded for longer than this, in milliseconds, the present is unknown.
-const LONGEST_PAUSE: u64 = 15_000;
+/// If no leader is known to have recorded for longer than this, the present is unknown.
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// A shorter gap, in milliseconds, is not drawn in the chart. An election would make a quarter of an hour unknown.
 pub(super) const CHARTED_GAP: u64 = 60_000;
 
-/// The end of the history, in stored times.
+/// The end of the history.
 #[derive(Clone, Copy)]
 pub(crate) struct Present {
-    pub now: u64,
+    pub now: StoredTime,
     /// It is set if nobody records now.
-    pub gap_since: Option<u64>,
+    pub gap_since: Option<StoredTime>,
 }
 
 impl Present {
     pub(super) fn of(context: &ReadContext<'_>) -> Self {
         let view = context.shared.view();
-        let now = context.state.history().now(unix_millis());
+        let now = context.state.history().now(UnixTime::now());
         let recorded = context.shared.recorded_until(context.state);
         let has_leader = view.is_leader || view.leader.is_some();
-        let is_recording = has_leader && now.saturating_sub(recorded) <= LONGEST_PAUSE;
+        let is_recording = has_leader && now.since(recorded) <= LONGEST_PAUSE;
         Present { now, gap_since: (!is_recording).then_some(recorded) }
     }
 
     /// Nothing is known after this time.
-    pub fn recorded(self) -> u64 {
+    pub fn recorded(self) -> StoredTime {
         self.gap_since.map_or(self.now, |since| since.min(self.now))
     }
 }
@@ -61,18 +64,18 @@ pub(super) async fn read(call: Call<'_>) -> CallResult {
     .await
 }
 
-/// Returns what a token may read of the history that a request names. `now` is a stored time, and so is `gap_since`, which is
-/// set if nobody records now.
+/// Returns what a token may read of the history that a request names. `gap_since` is set if nobody records now.
 pub fn select(
     state: &State,
     may: &dyn Authorizer,
     args: &HistoryRequest,
-    now: u64,
-    gap_since: Option<u64>,
+    now: StoredTime,
+    gap_since: Option<StoredTime>,
 ) -> Option<History> {
     let table = state.history();
     let timeline = table.timeline();
-    let since = timeline.shown_before(now, if args.within == 0 { MAX_AGE } else { args.within.min(MAX_AGE) });
+    let within = if args.within == 0 { MAX_AGE } else { Duration::from_millis(args.within).min(MAX_AGE) };
+    let since = timeline.shown_before(now, within);
     let is_readable = |record: &&Record| match record.scope {
         Scope::Cluster => true,
         Scope::Node => may.reads(Resource::Node(&record.name)),
@@ -87,18 +90,18 @@ pub fn select(
     let (scope, name) = (subject.scope, subject.name.as_str());
     let hosts = state.instances(if scope == Scope::Service { name } else { "" }).1;
     let hosts: HashSet<_> = hosts.map(|(node, _)| name_case::fold(&node.node.node)).collect();
-    let is_wanted = |record: &Record, entry: &HistoryEntry<&str>| match (scope, record.scope) {
+    let is_wanted = |record: &Record, entry: &StoredEntry<&str>| match (scope, record.scope) {
         // A gap that only separates two stretches.
         _ if entry.what == EntryType::Unknown && timeline.shown(entry.start) == timeline.shown(entry.end) => false,
         // No node shows that a service is lost.
-        (Scope::Cluster, Scope::Service) => entry.end == 0,
+        (Scope::Cluster, Scope::Service) => entry.is_open(),
         // The removal of a node is news once.
         (Scope::Cluster, _) => entry.what != EntryType::Removed || entry.start >= since,
         (_, Scope::Cluster) => entry.what == EntryType::Unknown && entry.end > subject.since,
         // An instance is also down while its node is.
         (Scope::Service, Scope::Node) if entry.service.is_empty() => {
             matches!(entry.effect, Effect::Down | Effect::Planned)
-                && (entry.end == 0 || entry.end > subject.since)
+                && (entry.is_open() || entry.end > subject.since)
                 && hosts.contains(&name_case::fold(&record.name))
         }
         (Scope::Service, _) => name_case::same(entry.service, name) || record.scope == Scope::Service,
@@ -110,20 +113,21 @@ pub fn select(
 
     let selection = Selection::new(state, &args.filter);
     let most = usize::try_from(args.limit).ok().filter(|limit| *limit > 0).map_or(MOST, |limit| limit.min(MOST));
-    let mut history = History { complete_since: timeline.shown_before(now, MAX_AGE), ..History::default() };
+    let mut history = History::default();
+    let mut complete_since = timeline.shown_before(now, MAX_AGE);
     let mut found = Vec::from_iter(gap_since.map(|start| table.open_gap(start)).filter(|gap| selection.has(gap)));
-    let mut oldest = 0;
+    let mut oldest = StoredTime::ZERO;
     for record in records.filter(|record| selection.has_site_of(record, scope)) {
         let (is_shown, node) = (is_readable(&record), if record.scope == Scope::Node { &*record.name } else { "" });
         // A node that was added later makes no history incomplete, but one that has lost entries does.
         if std::ptr::eq(record, subject) || record.complete_since > record.since && scope == Scope::Cluster {
-            history.complete_since = history.complete_since.max(record.complete_since);
+            complete_since = complete_since.max(record.complete_since);
         }
-        for entry in record.entries_after(since.saturating_sub(1)).filter(|entry| entry.start >= oldest) {
+        for entry in record.entries_after(since - Duration::from_millis(1)).filter(|entry| entry.start >= oldest) {
             if !is_wanted(record, &entry) {
                 continue;
             }
-            let entry = HistoryEntry { node, ..entry };
+            let entry = StoredEntry { node, ..entry };
             // The filter comes second, or a search would show what hidden entries contain.
             if !is_shown || !(entry.service.is_empty() || may.reads(Resource::Service(entry.service))) {
                 history.hidden = true;
@@ -133,18 +137,14 @@ pub fn select(
         }
         if found.len() > 2 * most {
             history.more |= keep_newest(&mut found, most);
-            oldest = found.last().map_or(0, |entry| entry.start);
+            oldest = found.last().map_or(StoredTime::ZERO, |entry| entry.start);
         }
     }
     history.more |= keep_newest(&mut found, most);
-    let shown = |entry: HistoryEntry<&str>| {
-        let end = if entry.end == 0 { 0 } else { timeline.shown(entry.end) };
-        HistoryEntry { start: timeline.shown(entry.start), end, ..entry }.owned()
-    };
-    history.entries = found.into_iter().map(shown).collect();
+    history.entries = found.into_iter().map(|entry| entry.owned().shown(|time| timeline.shown(time))).collect();
     history.site.clone_from(&args.filter.site);
-    history.now = timeline.shown(now);
-    history.complete_since = timeline.shown(history.complete_since);
+    history.now = timeline.shown(now).0;
+    history.complete_since = timeline.shown(complete_since).0;
     match scope {
         Scope::Cluster => return Some(history),
         Scope::Node => history.node = name.to_owned(),
@@ -182,27 +182,27 @@ impl<'a> Selection<'a> {
     }
 
     /// A problem of the cluster belongs to no site, but a time without data concerns all.
-    fn has_of_cluster(&self, entry: &HistoryEntry<&str>) -> bool {
+    fn has_of_cluster(&self, entry: &StoredEntry<&str>) -> bool {
         self.filter.site.is_empty() || entry.what == EntryType::Unknown
     }
 
     /// A time without data may have had what the request looks for, so only the range leaves it out.
-    fn has(&self, entry: &HistoryEntry<&str>) -> bool {
+    fn has(&self, entry: &StoredEntry<&str>) -> bool {
         let HistoryFilter { what, from, until, .. } = *self.filter;
         let timeline = self.state.history().timeline();
-        let is_too_early = from > 0 && entry.end > 0 && timeline.shown(entry.end) < from;
-        let is_too_late = until > 0 && timeline.shown(entry.start) >= until;
+        let is_too_early = from > 0 && !entry.is_open() && timeline.shown(entry.end).0 < from;
+        let is_too_late = until > 0 && timeline.shown(entry.start).0 >= until;
         let fits = || what.is_none_or(|what| what == entry.what) && self.search.matches(&Words(entry));
         !is_too_early && !is_too_late && (entry.what == EntryType::Unknown || fits())
     }
 }
 
 /// The texts of an entry.
-struct Words<'a>(&'a HistoryEntry<&'a str>);
+struct Words<'a>(&'a StoredEntry<&'a str>);
 
 impl Searched for Words<'_> {
     fn any(&self, field: &Field, test: &mut dyn FnMut(&str) -> bool) -> bool {
-        let HistoryEntry { kind, status, name, node, service, cause, .. } = *self.0;
+        let StoredEntry { kind, status, name, node, service, cause, .. } = *self.0;
         match field {
             Field::Any => [node, service, name, cause].into_iter().any(test),
             Field::Node => test(node),
@@ -218,15 +218,17 @@ impl Searched for Words<'_> {
 pub(super) fn open_since(state: &State, node: &str, kind: ProblemKind) -> Option<u64> {
     let record = state.history().record(if node.is_empty() { Scope::Cluster } else { Scope::Node }, node)?;
     let kind = kind.name();
-    record.open.iter().find(|entry| entry.kind == kind).map(|entry| state.history().timeline().shown(entry.start))
+    record.open.iter().find(|entry| entry.kind == kind).map(|entry| state.history().timeline().shown(entry.start).0)
 }
 
 /// Counts the nodes that had problems in the last 24 hours, as far as a token may read them.
 pub fn day(state: &State, may: &dyn Authorizer, unix_millis: u64) -> Day {
     let table = state.history();
     let timeline = table.timeline();
-    let since = timeline.shown_before(table.now(unix_millis), DAY);
-    let shown = |start: u64, end: u64| timeline.shown(start)..if end == 0 { u64::MAX } else { timeline.shown(end) };
+    let since = timeline.shown_before(table.now(UnixTime(unix_millis)), Duration::from_millis(DAY));
+    let shown = |start: StoredTime, end: StoredTime| {
+        timeline.shown(start).0..if end == StoredTime::ZERO { u64::MAX } else { timeline.shown(end).0 }
+    };
     let gaps = timeline.gaps().iter().filter(|gap| gap.end > since).map(|gap| shown(gap.start, gap.end));
     let mut day = Day::ending(unix_millis, gaps.filter(|gap| gap.end - gap.start >= CHARTED_GAP));
     let never_joined = ProblemKind::NeverJoined.name();
@@ -235,7 +237,7 @@ pub fn day(state: &State, may: &dyn Authorizer, unix_millis: u64) -> Day {
         let problems =
             record.entries_after(since).filter(|it| it.what == EntryType::Problem && it.kind != never_joined);
         let readable = problems.filter(|entry| entry.service.is_empty() || may.reads(Resource::Service(entry.service)));
-        let known = shown(record.since, record.removed_since().unwrap_or(0));
+        let known = shown(record.since, record.removed_since().unwrap_or_default());
         let dropped = shown(record.since, record.complete_since);
         day.add(known, dropped, readable.map(|entry| (shown(entry.start, entry.end), entry.status)));
     }
@@ -243,7 +245,7 @@ pub fn day(state: &State, may: &dyn Authorizer, unix_millis: u64) -> Day {
 }
 
 /// Returns whether it has dropped any.
-fn keep_newest(found: &mut Vec<HistoryEntry<&str>>, most: usize) -> bool {
+fn keep_newest(found: &mut Vec<StoredEntry<&str>>, most: usize) -> bool {
     found.sort_by_key(|entry| Reverse(entry.start));
     found.drain(most.min(found.len())..).next().is_some()
 }

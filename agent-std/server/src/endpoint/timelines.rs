@@ -1,5 +1,8 @@
 //! The availability and the timeline of a node or service.
 
+use std::time::Duration;
+
+use agent_base::clock::{StoredTime, millis};
 use agent_health::{ListingKind, ListingQuery, Past, Severity};
 use agent_store::state::history::{DAY, HistoryTable, Record, Scope};
 
@@ -19,13 +22,15 @@ pub(crate) struct Period<'a> {
     scope: Scope,
     days: u64,
     /// The stored times at which the slices begin, and at which the last one ends.
-    edges: Vec<u64>,
+    edges: Vec<StoredTime>,
 }
 
 impl<'a> Period<'a> {
     pub fn new(state: &'a State, may: &'a dyn Authorizer, present: Present, scope: Scope, days: u64) -> Self {
         let table = state.history();
-        let edge = |before| table.timeline().shown_before(present.now, before * days * DAY / SLICES);
+        let edge = |before: u64| {
+            table.timeline().shown_before(present.now, Duration::from_millis(before * days * DAY / SLICES))
+        };
         Period { table, may, present, scope, days, edges: (0..=SLICES).rev().map(edge).collect() }
     }
 
@@ -52,7 +57,7 @@ impl<'a> Period<'a> {
         let letters = slices.map(|(edges, is_troubled)| {
             let [up, down, planned] = record.spent(edges[0]..edges[1].min(self.present.recorded()), timeline);
             // The time before its first record does not make the first slice unknown.
-            let length = timeline.shown(edges[1]).saturating_sub(timeline.shown(edges[0].max(record.since)));
+            let length = millis(timeline.shown(edges[1]).since(timeline.shown(edges[0].max(record.since))));
             match () {
                 () if down > 0 => 'd',
                 () if planned > 0 => 'm',
@@ -67,12 +72,12 @@ impl<'a> Period<'a> {
     /// Returns for each slice whether it has a problem that has left the node available.
     fn troubled(&self, record: &Record) -> [bool; SLICES as usize] {
         let mut troubled = [false; SLICES as usize];
-        let slice = |time: u64| self.edges[1..SLICES as usize].partition_point(|edge| *edge <= time);
+        let slice = |time: StoredTime| self.edges[1..SLICES as usize].partition_point(|edge| *edge <= time);
         for entry in record.entries_after(self.edges[0]) {
             let is_trouble =
                 entry.effect == Effect::Up && matches!(entry.status, Severity::Warning | Severity::Critical);
             if is_trouble && (entry.service.is_empty() || self.may.reads(Resource::Service(entry.service))) {
-                let end = if entry.end == 0 { u64::MAX } else { entry.end.max(entry.start) };
+                let end = if entry.is_open() { StoredTime::MAX } else { entry.end.max(entry.start) };
                 troubled[slice(entry.start)..=slice(end)].fill(true);
             }
         }

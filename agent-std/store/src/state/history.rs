@@ -12,10 +12,11 @@ mod spans;
 mod tests;
 mod timeline;
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use agent_base::{
-    model::{Effect, EntryType, HistoryEntry, Recorded, Silence, is_zero},
+    clock::{StoredTime, UnixTime},
+    model::{Effect, EntryType, Recorded, Silence, StoredEntry, is_zero},
     severity::Severity,
 };
 use imbl::OrdMap;
@@ -34,14 +35,14 @@ use super::{
 
 /// A day in milliseconds.
 pub const DAY: u64 = 24 * 3600 * 1000;
-/// How long an entry is shown after its end, in milliseconds.
-pub const MAX_AGE: u64 = 30 * DAY;
+/// How long an entry is shown after its end.
+pub const MAX_AGE: Duration = Duration::from_millis(30 * DAY);
 /// The format in which stored times never go back, see [`Timeline`]. Format 1 has no number.
 pub const FORMAT: u8 = 2;
 /// Maximum number of silences.
 const MAX_SILENCES: usize = 1000;
-/// A silence that has ended is kept for this much recorded time, in milliseconds, because the clock may be ahead.
-const SILENCE_KEPT: u64 = DAY;
+/// A silence that has ended is kept for this much recorded time, because the clock may be ahead.
+const SILENCE_KEPT: Duration = Duration::from_millis(DAY);
 
 /// The scope of a record, and its name in lower case.
 type Key = (Scope, Name);
@@ -64,7 +65,7 @@ pub(super) struct Head {
     /// The Raft term of the last leader that has recorded. 0 after a restore.
     term: u64,
     /// Everything before this stored time is recorded, or is marked as a gap.
-    until: u64,
+    until: StoredTime,
     silences: Arc<Vec<Silence>>,
     /// That of the last batch.
     format: u8,
@@ -73,7 +74,7 @@ pub(super) struct Head {
     /// Whether nothing was recorded since a restore.
     is_restored: bool,
     /// When the limits were last applied to all records, and the bytes that were left.
-    swept: u64,
+    swept: StoredTime,
     swept_bytes: u64,
 }
 
@@ -90,9 +91,9 @@ pub struct HistoryChange {
     /// [`State::restored_index`] of the state that the updates were derived from. After another restore, they are ignored.
     pub restored: u64,
     /// Begins a new stretch at the time of this command: the last stored time until which a leader is known to have recorded.
-    pub gap_since: Option<u64>,
+    pub gap_since: Option<StoredTime>,
     /// The stored time of the pass that has found the updates.
-    pub until: u64,
+    pub until: StoredTime,
     pub updates: Vec<Update>,
 }
 
@@ -104,11 +105,11 @@ pub struct Update {
     pub name: String,
     /// When recording began, if it has no record yet. 0 means the time of the batch.
     #[serde(skip_serializing_if = "is_zero")]
-    pub since: u64,
+    pub since: StoredTime,
     /// Replaces the entries that go on.
-    pub open: Vec<HistoryEntry>,
+    pub open: Vec<StoredEntry>,
     /// Entries to add.
-    pub ended: Vec<HistoryEntry>,
+    pub ended: Vec<StoredEntry>,
     /// Replaces the record's marks.
     pub board: Option<Box<BoardMarks>>,
 }
@@ -148,18 +149,23 @@ impl HistoryTable {
     }
 
     /// The stored time until which the last batch has recorded.
-    pub fn until(&self) -> u64 {
+    pub fn until(&self) -> StoredTime {
         self.head.until
     }
 
     /// By how many milliseconds the leader's clock is behind the stored times.
-    pub fn lag(&self) -> u64 {
+    fn lag(&self) -> u64 {
         self.head.lags.last().map_or(0, |lag| lag.by)
     }
 
-    /// The stored time of the present, if the leader's clock shows `unix_millis`.
-    pub fn now(&self, unix_millis: u64) -> u64 {
-        let now = unix_millis.saturating_add(self.lag());
+    /// Converts a time of the present leader's clock.
+    pub fn stored(&self, unix: UnixTime) -> StoredTime {
+        StoredTime(unix.0.saturating_add(self.lag()))
+    }
+
+    /// The stored time of the present, if the leader's clock shows `unix`.
+    pub fn now(&self, unix: UnixTime) -> StoredTime {
+        let now = self.stored(unix);
         if self.is_format_1() { now } else { now.max(self.head.until) }
     }
 
@@ -169,19 +175,19 @@ impl HistoryTable {
     }
 
     /// Returns the gap that goes on if nobody has recorded after this stored time.
-    pub fn open_gap(&self, start: u64) -> HistoryEntry<&'static str> {
+    pub fn open_gap(&self, start: StoredTime) -> StoredEntry<&'static str> {
         let cause = match self.head.is_restored {
             true => "a backup of the earlier state was restored",
             false => "the cluster had no leader, or one that did not record",
         };
-        HistoryEntry {
+        StoredEntry {
             what: EntryType::Unknown,
             status: Severity::Warning,
             effect: Effect::Unknown,
             name: "no data",
             cause,
             start,
-            ..HistoryEntry::default()
+            ..StoredEntry::default()
         }
     }
 
@@ -248,12 +254,12 @@ impl HistoryTable {
         head.is_restored = true;
     }
 
-    /// Applies a batch of the leader. `unix_millis` is the time of its log entry.
-    fn apply(&mut self, change: HistoryChange, unix_millis: u64) {
-        let gap_since = change.gap_since.or(self.head.is_restored.then_some(0));
+    /// Applies a batch of the leader. `unix` is the time of its log entry.
+    fn apply(&mut self, change: HistoryChange, unix: UnixTime) {
+        let gap_since = change.gap_since.or(self.head.is_restored.then_some(StoredTime::ZERO));
         match gap_since {
-            _ if change.format < FORMAT => self.advance_format_1(gap_since, unix_millis),
-            Some(since) => self.begin_stretch(since, unix_millis),
+            _ if change.format < FORMAT => self.advance_format_1(gap_since, unix),
+            Some(since) => self.begin_stretch(since, unix),
             // Its leader was paused, and another one has recorded since.
             None if change.term != self.head.term => return,
             None => Arc::make_mut(&mut self.head).until = self.head.until.max(change.until),
@@ -265,9 +271,9 @@ impl HistoryTable {
 
         let mut changed = vec![self.create(Scope::Cluster, "", self.head.until)];
         for Update { scope, name, since, open, ended, board } in change.updates {
-            let key = self.create(scope, &name, if since > 0 { since } else { self.head.until });
+            let key = self.create(scope, &name, if since > StoredTime::ZERO { since } else { self.head.until });
             self.edit(&key, |record| {
-                record.append(ended.iter().map(HistoryEntry::as_ref));
+                record.append(ended.iter().map(StoredEntry::as_ref));
                 record.open = open;
                 record.board = board;
             });
@@ -276,15 +282,15 @@ impl HistoryTable {
         self.apply_limits(changed);
     }
 
-    /// Continues at the leader's time `unix_millis`, after a gap from the stored time `since` on.
-    fn begin_stretch(&mut self, since: u64, unix_millis: u64) {
+    /// Continues at the leader's time `unix`, after a gap from the stored time `since` on.
+    fn begin_stretch(&mut self, since: StoredTime, unix: UnixTime) {
         if self.is_format_1() {
-            self.migrate(unix_millis);
+            self.migrate(unix);
         }
         let start = since.max(self.head.until);
         // Even a clock that has gone back leaves a gap, which separates the stretches.
-        let end = unix_millis.max(start + 1);
-        let lag = Lag { from: end, by: end - unix_millis };
+        let end = StoredTime(unix.0.max(start.0 + 1));
+        let lag = Lag { from: end, by: end.0 - unix.0 };
         if lag.by != self.lag() {
             Arc::make_mut(&mut self.head).lags.push(lag);
         }
@@ -293,9 +299,9 @@ impl HistoryTable {
     }
 
     /// The time before the first batch needs no entry.
-    fn add_gap(&mut self, time: Range<u64>) {
-        if self.head.until > 0 {
-            let gap = HistoryEntry { end: time.end, ..self.open_gap(time.start) };
+    fn add_gap(&mut self, time: Range<StoredTime>) {
+        if self.head.until > StoredTime::ZERO {
+            let gap = StoredEntry { end: time.end, ..self.open_gap(time.start) };
             let key = self.create(Scope::Cluster, "", time.start);
             self.edit(&key, |record| record.append([gap]));
             self.update_timeline();
@@ -308,7 +314,7 @@ impl HistoryTable {
     }
 
     /// Creates a record unless it exists, and returns its key.
-    fn create(&mut self, scope: Scope, name: &str, since: u64) -> Key {
+    fn create(&mut self, scope: Scope, name: &str, since: StoredTime) -> Key {
         let key = (scope, fold(name));
         if !self.records.contains_key(&key) {
             self.insert(key.clone(), Arc::new(Record::new(scope, name, since)));
@@ -340,7 +346,7 @@ impl HistoryTable {
         let mut all = Vec::clone(&self.head.silences);
         all.retain(|known| !known.has_target_of(&silence));
         all.extend((silence.until > now).then_some(Silence { since: now, ..silence }));
-        let long_ago = self.timeline.shown(self.timeline.recorded_before(self.head.until, SILENCE_KEPT)).min(now);
+        let long_ago = self.timeline.shown(self.timeline.recorded_before(self.head.until, SILENCE_KEPT)).0.min(now);
         let ended_before = if all.len() > MAX_SILENCES { now } else { long_ago };
         all.retain(|known| known.until > ended_before);
         if all.len() > MAX_SILENCES {
@@ -358,14 +364,14 @@ impl State {
     }
 
     /// The stored time until which the history is complete. `known` counts if it is about the present stretch.
-    pub fn recorded_until(&self, known: Recorded) -> u64 {
+    pub fn recorded_until(&self, known: Recorded) -> StoredTime {
         let is_current = known.term == self.history.term() && known.restored == self.restored_index();
-        self.history.until().max(if is_current && known.term > 0 { known.until } else { 0 })
+        self.history.until().max(if is_current && known.term > 0 { known.until } else { StoredTime::ZERO })
     }
 
     /// Returns a copy for a backup, with the result of [`State::recorded_until`]. Otherwise all the time since the last change
     /// would be unknown after a restore.
-    pub fn with_recorded_until(&self, until: u64) -> State {
+    pub fn with_recorded_until(&self, until: StoredTime) -> State {
         let mut state = self.clone();
         Arc::make_mut(&mut state.history.head).until = until;
         state
@@ -379,7 +385,7 @@ impl Change {
         if let Some(silence) = change.silence.take() {
             table.set_silence(silence, self.unix_millis)?;
         } else if change.restored == self.state.indexes.restored {
-            table.apply(change, self.unix_millis);
+            table.apply(change, UnixTime(self.unix_millis));
         }
         Arc::make_mut(&mut table.head).index = self.index;
         self.touch(Topic::History);

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use agent_base::clock::UnixTime;
 use agent_config::AlertFormat;
 use agent_health::DeliveryError;
 use serde_json::{Value, json};
@@ -98,7 +99,7 @@ impl Receiver {
     }
 
     /// Does what `deliver::send` does. Returns the seconds until its result, and that result.
-    pub fn take(&mut self, style: &Style, message: &Message, second: u64, unix_millis: u64) -> (u64, Delivered) {
+    pub fn take(&mut self, style: &Style, message: &Message, second: u64, now: UnixTime) -> (u64, Delivered) {
         let fail = |cause, is_sent, retry_after: Option<u64>| {
             Err(Failure { cause, text: String::new(), is_sent, retry_after: retry_after.map(Duration::from_secs) })
         };
@@ -115,7 +116,7 @@ impl Receiver {
             }
             _ => self.requests.push_back(second),
         }
-        let (clocks, mut listed) = (Clocks::same(unix_millis), Vec::new());
+        let (clocks, mut listed) = (Clocks::same(now), Vec::new());
         let body = style.body(message, clocks).text;
         match self.format {
             _ if body.len() > self.max_size => return (0, fail(DeliveryError::Status(413), true, None)),
@@ -127,7 +128,7 @@ impl Receiver {
             AlertFormat::Alertmanager => {
                 self.put(&body, second);
                 let date = self.clock(second) / 1000 * 1000;
-                if let Some(clocks) = clocks.corrected(date).filter(|_| self.mood != Mood::Silent) {
+                if let Some(clocks) = clocks.corrected(UnixTime(date)).filter(|_| self.mood != Mood::Silent) {
                     self.put(&style.body(message, clocks).text, second);
                 }
             }

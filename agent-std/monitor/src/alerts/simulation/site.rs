@@ -11,6 +11,7 @@ mod workload;
 
 use std::{sync::Arc, thread, time::Duration};
 
+use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_config::AlertFormat;
 use agent_rpc::authorizer::AllowAll;
 use agent_server::{
@@ -32,7 +33,7 @@ use super::{
     seeds,
 };
 use crate::{
-    alerts::{alert::Now, cluster::ClusterAlerts, format::Style, outbox::Delivered},
+    alerts::{cluster::ClusterAlerts, format::Style, outbox::Delivered},
     history::Recorder,
 };
 
@@ -111,8 +112,7 @@ impl Site {
         let leader = self.network.leader().and_then(|leader| self.processes[leader].as_ref());
         let recorded = leader.map(|leader| leader.server.recorded());
         let Some(process) = self.processes[id].as_mut().filter(|_| !self.network.is_paused(id)) else { return };
-        let now =
-            Now { elapsed: Duration::from_millis(self.time - process.started), unix_millis: self.network.clock(id) };
+        let now = Now { elapsed: Elapsed(self.time - process.started), unix: UnixTime(self.network.clock(id)) };
         let clock = || now;
         if let Some(recorded) = recorded.filter(|_| self.time.is_multiple_of(2000)) {
             process.server.note_recorded(recorded);
@@ -135,7 +135,7 @@ impl Site {
                 && let Some(message) = process.alerts.next(&self.style, &clock).await
             {
                 assert_eq!(self.network.leader(), Some(id), "a server that does not lead sends {message:?}");
-                let (seconds, delivered) = self.receiver.take(&self.style, &message, self.time / 1000, now.unix_millis);
+                let (seconds, delivered) = self.receiver.take(&self.style, &message, self.time / 1000, now.unix);
                 if delivered.is_ok() {
                     self.seen.messages.push((self.time, message));
                 }

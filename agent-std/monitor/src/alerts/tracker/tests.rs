@@ -18,12 +18,12 @@ struct Waiting {
 
 impl Waiting {
     fn observe(&mut self, present: Vec<Alert>, second: u64, absence: impl Fn(&Alert) -> Absence) {
-        self.tracker.observe(present, second * 1000, absence);
+        self.tracker.observe(present, UnixTime(second * 1000), absence);
     }
 
     /// Returns the messages of this second.
     fn advance(&mut self, second: u64) -> Vec<(u64, Status, Vec<Alert>)> {
-        let now = Now { elapsed: Duration::from_secs(second), unix_millis: second * 1000 };
+        let now = Now { elapsed: Elapsed(second * 1000), unix: UnixTime(second * 1000) };
         let Due { ends, beginnings, is_waiting, .. } = self.tracker.advance(now, AFTER);
         self.held.extend(beginnings);
         let beginnings = if is_waiting { Vec::new() } else { std::mem::take(&mut self.held) };
@@ -124,8 +124,8 @@ fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is()
         let mut tracker = Tracker::default();
         (0..60).find(|second| {
             let present = (*second < waits_until).then(|| Alert { is_waiting: true, ..alert("a", true) });
-            tracker.observe(Vec::from_iter(present), 0, |_| Absence::Recovered);
-            let now = Now { elapsed: Duration::from_secs(*second), unix_millis: second * 1000 };
+            tracker.observe(Vec::from_iter(present), UnixTime::ZERO, |_| Absence::Recovered);
+            let now = Now { elapsed: Elapsed(second * 1000), unix: UnixTime(second * 1000) };
             !tracker.advance(now, Duration::from_secs(2)).beginnings.is_empty()
         })
     };
@@ -136,11 +136,11 @@ fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is()
 fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
     let mut tracker = Tracker::default();
     let ends = (0..200).flat_map(|second| {
-        let unix_millis = second * 1000 + if second >= 50 { 1_800_000_000_000 } else { 0 };
-        tracker.observe(Vec::from_iter((second < 100).then(|| alert("a", true))), unix_millis, |_| Absence::Recovered);
-        tracker.advance(Now { elapsed: Duration::from_secs(second), unix_millis }, AFTER).ends
+        let unix = UnixTime(second * 1000 + if second >= 50 { 1_800_000_000_000 } else { 0 });
+        tracker.observe(Vec::from_iter((second < 100).then(|| alert("a", true))), unix, |_| Absence::Recovered);
+        tracker.advance(Now { elapsed: Elapsed(second * 1000), unix }, AFTER).ends
     });
-    assert_eq!(ends.map(|alert| (alert.lasted, alert.since)).collect::<Vec<_>>(), [(99, 1_800_000_000_000)]);
+    assert_eq!(ends.map(|alert| (alert.lasted, alert.since.0)).collect::<Vec<_>>(), [(99, 1_800_000_000_000)]);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_service_that_restarts_with_new_ids_is_one_alert() {
         for second in 0..700 {
             let absence =
                 |it: &Alert| if *it.check == instance(last).check { Absence::Recovered } else { Absence::Removed };
-            let present = lives(second).map(|n| Alert { since: second * 1000, ..instance(n) }).collect();
+            let present = lives(second).map(|n| Alert { since: UnixTime(second * 1000), ..instance(n) }).collect();
             waiting.observe(present, second, absence);
             messages.extend(waiting.advance(second));
         }
@@ -204,7 +204,8 @@ fn a_new_id_at_every_observation_is_one_alert_too() {
 #[test]
 fn a_silence_holds_alerts_back_and_a_problem_that_outlasts_it_is_reported() {
     let messages = |fails: std::ops::Range<u64>, silence: std::ops::Range<u64>| -> Vec<_> {
-        let one = |second| Alert { is_silenced: silence.contains(&second), since: 10_000, ..alert("a", false) };
+        let one =
+            |second| Alert { is_silenced: silence.contains(&second), since: UnixTime(10_000), ..alert("a", false) };
         let present = |second| fails.contains(&second).then(|| one(second)).into_iter().collect();
         let all = run(present, |_| Absence::Recovered).into_iter();
         all.map(|(second, status, alerts)| (second, status, alerts[0].is_critical, alerts[0].lasted)).collect()

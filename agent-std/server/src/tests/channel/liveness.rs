@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, atomic::Ordering};
 
-use agent_base::member::MemberInfo;
+use agent_base::{clock::UnixTime, member::MemberInfo};
 use agent_core::pool::MemberStatus;
 use tokio::{sync::mpsc, time::sleep};
 
@@ -176,7 +176,7 @@ async fn the_leader_counts_each_unknown_key_of_all_servers_once_and_for_a_while(
     site.server.shared.remote.note_refused([3; 16]);
     pass(4).await;
     assert!(site.findings().await[0]["Text"].as_str().unwrap().starts_with("3 boards are refused"));
-    assert_eq!(site.server.findings(0), [], "alerts and the history ignore strangers");
+    assert_eq!(site.server.findings(UnixTime::ZERO), [], "alerts and the history ignore strangers");
     pass(160).await;
     assert_eq!(site.findings().await, json!([]));
 }

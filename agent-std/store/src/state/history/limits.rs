@@ -2,11 +2,12 @@
 //!
 //! Every server must drop the same entries, so sizes are constants and never depend on the processor or on `size_of`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use agent_base::clock::StoredTime;
 use imbl::OrdSet;
 
-use super::{DAY, HistoryTable, Key, MAX_AGE, Record, Scope};
+use super::{HistoryTable, Key, MAX_AGE, Record, Scope};
 use crate::state::tables::Name;
 
 /// The memory of the nodes and services in the catalog, in bytes. When it is full, each is cut to an equal share. So none can
@@ -18,8 +19,8 @@ const MIN_SHARE: usize = 1500;
 pub(super) const MAX_RECORD: usize = 64_000;
 /// The memory for those that were removed from the catalog, in bytes. The first to be removed are forgotten first.
 pub(super) const REMOVED_BYTES: u64 = 4_000_000;
-/// The longest time between two searches for old entries while batches arrive, in milliseconds.
-const SWEEP_INTERVAL: u64 = DAY / 24;
+/// The longest time between two searches for old entries while batches arrive.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// What would otherwise need a pass over all records. It follows from them, and is not stored.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -88,12 +89,12 @@ impl HistoryTable {
         }
         // Open entries cannot be dropped, so a sweep may leave more than the limit.
         let is_full = self.summary.live_bytes > LIVE_BYTES.max(self.head.swept_bytes * 17 / 16);
-        if is_full || self.summary.removed_bytes > REMOVED_BYTES || now.abs_diff(self.head.swept) >= SWEEP_INTERVAL {
+        if is_full || self.summary.removed_bytes > REMOVED_BYTES || now.distance(self.head.swept) >= SWEEP_INTERVAL {
             self.sweep(if is_full { self.share() } else { MAX_RECORD }, cutoff);
         }
     }
 
-    fn sweep(&mut self, share: usize, cutoff: u64) {
+    fn sweep(&mut self, share: usize, cutoff: StoredTime) {
         let share_of = |(scope, _): &Key| if *scope == Scope::Cluster { MAX_RECORD } else { share };
         let due = self.records.iter().filter(|(key, record)| record.exceeds(share_of(key), cutoff));
         for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
@@ -114,7 +115,7 @@ impl HistoryTable {
             }
         }
 
-        let begin = self.timeline.gaps().first().map_or(0, |gap| gap.end).max(cutoff);
+        let begin = self.timeline.gaps().first().map_or(StoredTime::ZERO, |gap| gap.end).max(cutoff);
         let head = Arc::make_mut(&mut self.head);
         let outdated = head.lags.partition_point(|lag| lag.from <= begin).saturating_sub(1);
         head.lags.drain(..outdated);
@@ -123,7 +124,7 @@ impl HistoryTable {
         self.update_timeline();
     }
 
-    fn trim(&mut self, key: Key, bytes: usize, cutoff: u64) {
+    fn trim(&mut self, key: Key, bytes: usize, cutoff: StoredTime) {
         if self.records.get(&key).is_some_and(|record| record.exceeds(bytes, cutoff)) {
             let kept = cutoff..self.head.until;
             let timeline = Arc::clone(&self.timeline);

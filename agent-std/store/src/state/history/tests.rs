@@ -1,4 +1,5 @@
 use agent_base::{
+    clock::millis,
     model::{Availability, DeregisterRequest},
     msgpack,
 };
@@ -13,12 +14,12 @@ const HOUR: u64 = DAY / 24;
 /// A midnight.
 const BEGIN: u64 = 20_000 * DAY;
 
-fn entry(kind: &str, effect: Effect, time: Range<u64>) -> HistoryEntry {
-    let (status, start, end) = (Severity::Critical, time.start, time.end);
-    HistoryEntry { kind, status, effect, name: "no answer", start, end, ..<_>::default() }.owned()
+fn entry(kind: &str, effect: Effect, time: Range<u64>) -> StoredEntry {
+    let (status, start, end) = (Severity::Critical, StoredTime(time.start), StoredTime(time.end));
+    StoredEntry { kind, status, effect, name: "no answer", start, end, ..<_>::default() }.owned()
 }
 
-fn node(name: &str, ended: Vec<HistoryEntry>) -> Update {
+fn node(name: &str, ended: Vec<StoredEntry>) -> Update {
     Update { scope: Scope::Node, name: name.to_owned(), ended, ..Update::default() }
 }
 
@@ -28,18 +29,26 @@ fn apply(store: &Store, now: u64, change: HistoryChange) {
 
 /// Writes a batch. The first one begins a stretch, as a leader's does.
 fn write(store: &Store, now: u64, gap_since: Option<u64>, updates: Vec<Update>) {
-    let gap_since = gap_since.or((store.state().history().term() == 0).then_some(0));
-    apply(store, now, HistoryChange { format: FORMAT, term: 2, gap_since, until: now, updates, ..<_>::default() });
+    let gap_since = gap_since.or((store.state().history().term() == 0).then_some(0)).map(StoredTime);
+    apply(
+        store,
+        now,
+        HistoryChange { format: FORMAT, term: 2, gap_since, until: StoredTime(now), updates, ..<_>::default() },
+    );
 }
 
 /// Writes one as a leader of 0.2.0 does.
 fn write_format_1(store: &Store, now: u64, gap_since: Option<u64>, updates: Vec<Update>) {
-    apply(store, now, HistoryChange { term: 2, gap_since, updates, ..HistoryChange::default() });
+    apply(
+        store,
+        now,
+        HistoryChange { term: 2, gap_since: gap_since.map(StoredTime), updates, ..HistoryChange::default() },
+    );
 }
 
 fn availability(state: &State, name: &str, days: u64, unix_millis: u64) -> Availability {
     let table = state.history();
-    let now = table.now(unix_millis);
+    let now = table.now(UnixTime(unix_millis));
     table.record(Scope::Node, name).unwrap().availability(days, now, now, table.timeline())
 }
 
@@ -54,7 +63,7 @@ fn time_before_the_recording_and_in_gaps_is_unknown_and_overlaps_count_once() {
         at(8),
         None,
         vec![Update {
-            open: vec![HistoryEntry { end: 0, ..entry("failed", Effect::Down, at(8)..at(9)) }],
+            open: vec![StoredEntry { end: StoredTime::ZERO, ..entry("failed", Effect::Down, at(8)..at(9)) }],
             ..node("oven", ended)
         }],
     );
@@ -76,8 +85,8 @@ fn a_flapping_check_pushes_out_neither_other_nodes_nor_outages_and_the_availabil
     }
     let state = store.state();
     let [calm, flaps] = ["calm", "flaps"].map(|name| state.history().record(Scope::Node, name).unwrap());
-    assert_eq!((calm.entries().count(), calm.complete_since), (1, BEGIN));
-    assert!(flaps.size() <= MAX_RECORD && flaps.complete_since > BEGIN + 8 * DAY, "{}", flaps.size());
+    assert_eq!((calm.entries().count(), calm.complete_since.0), (1, BEGIN));
+    assert!(flaps.size() <= MAX_RECORD && flaps.complete_since.0 > BEGIN + 8 * DAY, "{}", flaps.size());
     assert_eq!(flaps.entries().filter(|entry| entry.kind == "failed").count(), 1);
     let month = availability(&state, "flaps", 30, BEGIN + 10 * DAY);
     assert_eq!((month.up, month.down, month.unknown), (9 * DAY - 5, DAY + 5, 20 * DAY));
@@ -87,7 +96,7 @@ fn a_flapping_check_pushes_out_neither_other_nodes_nor_outages_and_the_availabil
 fn entries_and_removed_nodes_expire_and_many_removed_ones_take_no_room_from_others() {
     let store = Store::default();
     let removed = |name: String| {
-        let open = vec![HistoryEntry { what: EntryType::Removed, start: BEGIN, ..HistoryEntry::default() }];
+        let open = vec![StoredEntry { what: EntryType::Removed, start: StoredTime(BEGIN), ..StoredEntry::default() }];
         Update { open, ..node(&name, Vec::new()) }
     };
     write(&store, BEGIN, None, vec![node("oven", vec![entry("failed", Effect::Down, BEGIN..BEGIN + 5)])]);
@@ -95,15 +104,15 @@ fn entries_and_removed_nodes_expire_and_many_removed_ones_take_no_room_from_othe
     let size: usize = store.state().history().records().map(Record::size).sum();
     assert!((REMOVED_BYTES * 9 / 10..REMOVED_BYTES).contains(&(size as u64)), "{size}");
     assert_eq!(store.state().history().share(), MAX_RECORD);
-    write(&store, BEGIN + MAX_AGE + 6, None, Vec::new());
+    write(&store, BEGIN + millis(MAX_AGE) + 6, None, Vec::new());
     let state = store.state();
     let left: Vec<_> = state.history().records().map(|it| (&*it.name, it.entries().count())).collect();
     assert_eq!(left, [("", 0), ("oven", 0)]);
 }
 
 /// Outages of a second, with causes of 200 bytes.
-fn outages(count: u64) -> Vec<HistoryEntry> {
-    let outage = |n: u64| HistoryEntry {
+fn outages(count: u64) -> Vec<StoredEntry> {
+    let outage = |n: u64| StoredEntry {
         cause: "x".repeat(200),
         ..entry("check", Effect::Down, BEGIN + n * 2000..BEGIN + n * 2000 + 1000)
     };
@@ -150,16 +159,20 @@ fn a_history_of_format_1_with_a_gap_in_the_future_counts_its_outages_again() {
     let archive = include_bytes!("format-1-future-gap.archive");
     let mut table = State::read_consul(&mut &archive[..], 0).unwrap().0.history;
     let outage = table.record(Scope::Node, "oven").unwrap().entries().last().unwrap().owned();
-    let now = table.until() + 5000;
-    assert!(table.timeline().gaps().iter().any(|gap| gap.contains(&outage.start) && gap.end > now + 300 * DAY));
+    let now = table.until().0 + 5000;
+    assert!(table.timeline().gaps().iter().any(|gap| gap.contains(&outage.start) && gap.end.0 > now + 300 * DAY));
     let count = |table: &HistoryTable| table.records().flat_map(Record::entries).count();
     let before = count(&table);
 
-    table.apply(HistoryChange { format: FORMAT, term: 9, gap_since: Some(0), ..<_>::default() }, now);
+    table.apply(
+        HistoryChange { format: FORMAT, term: 9, gap_since: Some(StoredTime::ZERO), ..<_>::default() },
+        UnixTime(now),
+    );
     assert_eq!((table.lag(), count(&table)), (0, before + 1));
-    let day = table.record(Scope::Node, "oven").unwrap().availability(1, now + 1000, now + 1000, table.timeline());
-    assert_eq!(day.down, outage.end - outage.start);
-    assert!(table.records().flat_map(Record::times).all(|time| time <= now));
+    let later = StoredTime(now + 1000);
+    let day = table.record(Scope::Node, "oven").unwrap().availability(1, later, later, table.timeline());
+    assert_eq!(day.down, millis(outage.end.since(outage.start)));
+    assert!(table.records().flat_map(Record::times).all(|time| time.0 <= now));
 }
 
 #[test]
@@ -186,12 +199,31 @@ fn filled() -> Store {
     let store = Store::default();
     let (what, status, effect) = (EntryType::Restart, Severity::Warning, Effect::Planned);
     let [kind, name, node_name, service, check, cause] = ["k", "n", "", "web", "c", "brown-out"].map(str::to_owned);
-    let full =
-        HistoryEntry { what, kind, status, effect, name, node: node_name, service, check, cause, start: 7, end: 9 };
+    let full = StoredEntry {
+        what,
+        kind,
+        status,
+        effect,
+        name,
+        node: node_name,
+        service,
+        check,
+        cause,
+        start: StoredTime(7),
+        end: StoredTime(9),
+    };
     let [start, reason, update] = ["17", "pin", "3 trial"].map(str::to_owned);
-    let marks =
-        BoardMarks { start, started: 5, restarts: vec![4], reason, release: Some(0), update, is_replaced: true };
-    let (open, board) = (vec![HistoryEntry { end: 0, ..entry("failed", Effect::Down, 8..9) }], Some(Box::new(marks)));
+    let marks = BoardMarks {
+        start,
+        started: StoredTime(5),
+        restarts: vec![StoredTime(4)],
+        reason,
+        release: Some(0),
+        update,
+        is_replaced: true,
+    };
+    let (open, board) =
+        (vec![StoredEntry { end: StoredTime::ZERO, ..entry("failed", Effect::Down, 8..9) }], Some(Box::new(marks)));
     write_format_1(&store, 10, None, vec![Update { open, board, ..node("Oven", vec![full]) }]);
     write_format_1(&store, 20, Some(15), Vec::new());
     let silence = Silence { node: "oven".into(), until: 99, reason: "fuse".into(), ..Silence::default() };
@@ -217,7 +249,7 @@ fn the_files_of_format_1_are_read_whole() {
         let Head { index, term, until, silences, .. } = Head::clone(&table.head);
         expected.head = Arc::new(Head { index, term, until, silences, ..Head::default() });
         assert_eq!(table, expected);
-        assert_eq!((index, term, until), (3, 2, 20));
+        assert_eq!((index, term, until.0), (3, 2, 20));
         assert_eq!(
             table.silences(98).iter().map(|it| (&*it.node, it.since, &*it.reason)).collect::<Vec<_>>(),
             [("oven", 30, "fuse")]
@@ -229,8 +261,19 @@ fn the_files_of_format_1_are_read_whole() {
 #[test]
 fn snapshots_and_archives_have_the_history_and_those_of_format_2_are_read_whole() {
     let store = filled();
-    let lost = HistoryEntry { node: "oven".into(), check: "c".into(), end: 0, ..entry("down", Effect::Down, 8..9) };
-    let service = Update { scope: Scope::Service, name: "web".into(), since: 6, open: vec![lost], ..Update::default() };
+    let lost = StoredEntry {
+        node: "oven".into(),
+        check: "c".into(),
+        end: StoredTime::ZERO,
+        ..entry("down", Effect::Down, 8..9)
+    };
+    let service = Update {
+        scope: Scope::Service,
+        name: "web".into(),
+        since: StoredTime(6),
+        open: vec![lost],
+        ..Update::default()
+    };
     write(&store, 2 * HOUR, Some(40), vec![service]);
     write(&store, HOUR, Some(2 * HOUR + 9), Vec::new());
     let state = store.state();
@@ -263,10 +306,14 @@ fn older_versions_read_the_history_as_nothing() {
 
 #[test]
 fn the_time_between_a_backup_and_its_restore_is_unknown() {
-    let mut restored = filled().state().with_recorded_until(40).history;
+    let mut restored = filled().state().with_recorded_until(StoredTime(40)).history;
     restored.mark_restored();
-    restored.apply(HistoryChange { format: FORMAT, term: 1, gap_since: Some(0), ..<_>::default() }, 100);
-    assert_eq!(restored.timeline().gaps(), [0..10, 15..20, 40..100]);
+    restored.apply(
+        HistoryChange { format: FORMAT, term: 1, gap_since: Some(StoredTime::ZERO), ..<_>::default() },
+        UnixTime(100),
+    );
+    let gaps = restored.timeline().gaps().iter().map(|gap| gap.start.0..gap.end.0);
+    assert_eq!(Vec::from_iter(gaps), [0..10, 15..20, 40..100]);
     let gap = restored.record(Scope::Cluster, "").unwrap().entries().last().unwrap();
     assert_eq!(gap.cause, "a backup of the earlier state was restored");
 }

@@ -12,49 +12,49 @@
 //! shown   ├── 9 days ──┤├3 s┤├── present ──>
 //! ```
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
-use agent_base::clock::TOLERANCE;
+use agent_base::clock::{StoredTime, TOLERANCE, UnixTime, millis};
 use serde::{Deserialize, Serialize};
 
 use super::MAX_AGE;
 
-/// A gap of up to this many milliseconds is a change of leader, through which a problem most likely goes on.
-pub const ELECTION: u64 = 15_000;
+/// A gap of up to this length is a change of leader, through which a problem most likely goes on.
+pub const ELECTION: Duration = Duration::from_secs(15);
 
 /// From the stored time `from` on, the leader's clock is `by` milliseconds behind the stored times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Lag {
-    pub from: u64,
+    pub from: StoredTime,
     pub by: u64,
 }
 
-/// The recorded times, and the gaps between them. All numbers are milliseconds.
+/// The recorded times, and the gaps between them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     /// Sorted, and without overlaps.
-    gaps: Vec<Range<u64>>,
+    gaps: Vec<Range<StoredTime>>,
     /// The times between the gaps. The last one has no end.
     stretches: Vec<Stretch>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stretch {
-    stored: Range<u64>,
-    /// The Unix time at which its start is shown.
+    stored: Range<StoredTime>,
+    /// The Unix time at which its start is shown, in milliseconds. It may be before 1970.
     shown: i64,
 }
 
 impl Stretch {
     fn length(&self) -> u64 {
-        self.stored.end - self.stored.start
+        millis(self.stored.end.since(self.stored.start))
     }
 }
 
 impl Timeline {
     /// `lags` are sorted, and each begins at the end of a gap.
-    pub(super) fn new(mut gaps: Vec<Range<u64>>, lags: &[Lag]) -> Self {
+    pub(super) fn new(mut gaps: Vec<Range<StoredTime>>, lags: &[Lag]) -> Self {
         gaps.retain(|gap| !gap.is_empty());
         gaps.sort_by_key(|gap| gap.start);
         gaps.dedup_by(|next, gap| {
@@ -64,10 +64,10 @@ impl Timeline {
             }
             overlaps
         });
-        let ends = gaps.iter().skip(1).map(|gap| gap.start).chain([u64::MAX]);
-        let stretch = |(gap, end): (&Range<u64>, u64)| {
+        let ends = gaps.iter().skip(1).map(|gap| gap.start).chain([StoredTime::MAX]);
+        let stretch = |(gap, end): (&Range<StoredTime>, StoredTime)| {
             let lag = lags[..lags.partition_point(|lag| lag.from < end)].last().map_or(0, |lag| lag.by);
-            Stretch { stored: gap.end..end, shown: signed(gap.end) - signed(lag) }
+            Stretch { stored: gap.end..end, shown: signed(gap.end.0) - signed(lag) }
         };
         let mut stretches: Vec<Stretch> = gaps.iter().zip(ends).map(stretch).collect();
         if !lags.is_empty() {
@@ -77,50 +77,49 @@ impl Timeline {
     }
 
     /// The stored times in which nothing was recorded, or of which the gaps are forgotten.
-    pub fn gaps(&self) -> &[Range<u64>] {
+    pub fn gaps(&self) -> &[Range<StoredTime>] {
         &self.gaps
     }
 
     /// The Unix time at which a stored time is shown. It is never 0, which stands for an entry that goes on.
-    pub fn shown(&self, stored: u64) -> u64 {
+    pub fn shown(&self, stored: StoredTime) -> UnixTime {
         let next = self.stretches.partition_point(|stretch| stretch.stored.start <= stored);
-        let Some(own) = self.stretches.get(next.saturating_sub(1)) else { return stored.max(1) };
-        let time = own.shown.saturating_add(signed(stored) - signed(own.stored.start));
+        let Some(own) = self.stretches.get(next.saturating_sub(1)) else { return UnixTime(stored.0.max(1)) };
+        let time = own.shown.saturating_add(signed(stored.0) - signed(own.stored.start.0));
         // A gap may be shown shorter than it is stored.
         let latest = self.stretches.get(next).map_or(i64::MAX, |next| next.shown);
-        time.min(latest).max(1) as u64
+        UnixTime(time.min(latest).max(1) as u64)
     }
 
-    /// The stored time that is shown `millis` before the stored time `now`.
-    pub fn shown_before(&self, now: u64, millis: u64) -> u64 {
-        let Some(present) = self.stretches.last() else { return now.saturating_sub(millis) };
-        let time = present.shown + (signed(now) - signed(present.stored.start)) - signed(millis);
+    /// The stored time that is shown `length` before `now`.
+    pub fn shown_before(&self, now: StoredTime, length: Duration) -> StoredTime {
+        let Some(present) = self.stretches.last() else { return now - length };
+        let time = present.shown + (signed(now.0) - signed(present.stored.start.0)) - signed(millis(length));
         let next = self.stretches.partition_point(|stretch| stretch.shown <= time);
         let own = &self.stretches[next.saturating_sub(1)];
-        let stored = own.stored.start.saturating_add_signed(time - own.shown);
-        stored.min(self.stretches.get(next).map_or(u64::MAX, |next| next.stored.start))
+        let stored = StoredTime(own.stored.start.0.saturating_add_signed(time - own.shown));
+        stored.min(self.stretches.get(next).map_or(StoredTime::MAX, |next| next.stored.start))
     }
 
-    /// For how many milliseconds a problem is known to have lasted in this stored time. Gaps longer than an [`ELECTION`] do not
-    /// count.
-    pub fn lasted(&self, time: Range<u64>) -> u64 {
+    /// For how long a problem is known to have lasted in this time. Gaps longer than an [`ELECTION`] do not count.
+    pub fn lasted(&self, time: Range<StoredTime>) -> Duration {
         let later = &self.gaps[self.gaps.partition_point(|gap| gap.end <= time.start)..];
-        let long = later.iter().filter(|gap| gap.end - gap.start > ELECTION);
-        let unknown: u64 = long.map(|gap| gap.end.min(time.end).saturating_sub(gap.start.max(time.start))).sum();
-        time.end.saturating_sub(time.start) - unknown
+        let long = later.iter().filter(|gap| gap.end.since(gap.start) > ELECTION);
+        let unknown: Duration = long.map(|gap| gap.end.min(time.end).since(gap.start.max(time.start))).sum();
+        time.end.since(time.start) - unknown
     }
 
-    /// The stored time from which `millis` were recorded until `now`, or 0. Gaps do not count, so a wrong clock makes nothing
-    /// older.
-    pub fn recorded_before(&self, now: u64, mut millis: u64) -> u64 {
+    /// The time from which `length` was recorded until `now`, or zero. Gaps do not count, so a wrong clock makes nothing older.
+    pub fn recorded_before(&self, now: StoredTime, mut length: Duration) -> StoredTime {
         for Stretch { stored, .. } in self.stretches.iter().rev() {
             let end = stored.end.min(now);
-            match millis.checked_sub(end.saturating_sub(stored.start)) {
-                Some(left) if left > 0 => millis = left,
-                _ => return end.saturating_sub(millis),
+            let own = end.since(stored.start);
+            if length <= own {
+                return end - length;
             }
+            length -= own;
         }
-        0
+        StoredTime::ZERO
     }
 }
 
@@ -141,8 +140,8 @@ fn settle(stretches: &mut [Stretch]) {
     }
     // A stretch that would be too old to be shown has no say.
     let weight = |stretch: &Stretch| {
-        let is_recent = stretch.shown + signed(stretch.length()) >= present - signed(MAX_AGE);
-        if is_recent { stretch.length().min(MAX_AGE) } else { 0 }
+        let is_recent = stretch.shown + signed(stretch.length()) >= present - signed(millis(MAX_AGE));
+        if is_recent { stretch.length().min(millis(MAX_AGE)) } else { 0 }
     };
     let is_kept = heaviest_chain(&offsets, &stretches.iter().map(weight).collect::<Vec<_>>());
 
@@ -167,7 +166,7 @@ fn heaviest_chain(offsets: &[i64], weights: &[u64]) -> Vec<bool> {
     // For each offset: the weight of the best chain that ends with it, and the position before it in that chain.
     let mut chains: Vec<(u64, Option<usize>)> = Vec::new();
     for (at, offset) in offsets.iter().enumerate() {
-        let fitting = (0..at).filter(|earlier| offsets[*earlier] <= offset + signed(TOLERANCE));
+        let fitting = (0..at).filter(|earlier| offsets[*earlier] <= offset + signed(millis(TOLERANCE)));
         let best = fitting.filter(|earlier| weights[*earlier] > 0).max_by_key(|earlier| chains[*earlier].0);
         chains.push((weights[at] + best.map_or(0, |best| chains[best].0), best));
     }
@@ -185,6 +184,10 @@ mod tests {
     const START: u64 = 20_000 * DAY;
     const HOUR: u64 = DAY / 24;
 
+    fn stored(millis: Range<u64>) -> Range<StoredTime> {
+        StoredTime(millis.start)..StoredTime(millis.end)
+    }
+
     /// Takes the true start and the length of each stretch, and how far its clock was ahead. Returns by how much each is shown
     /// too late.
     fn errors(stretches: &[(u64, u64, i64)]) -> Vec<i64> {
@@ -194,13 +197,13 @@ mod tests {
         for (start, length, ahead) in stretches {
             let clock = (START + start).saturating_add_signed(*ahead);
             let from = clock.max(until + 1);
-            gaps.push(until..from);
-            lags.push(Lag { from, by: from - clock });
+            gaps.push(stored(until..from));
+            lags.push(Lag { from: StoredTime(from), by: from - clock });
             until = from + length;
         }
         let timeline = Timeline::new(gaps, &lags);
         let error =
-            |(lag, stretch): (&Lag, &(u64, u64, i64))| timeline.shown(lag.from) as i64 - (START + stretch.0) as i64;
+            |(lag, stretch): (&Lag, &(u64, u64, i64))| timeline.shown(lag.from).0 as i64 - (START + stretch.0) as i64;
         lags.iter().zip(stretches).map(error).collect()
     }
 
@@ -228,14 +231,19 @@ mod tests {
 
     #[test]
     fn a_problem_lasts_through_an_election_but_not_through_a_power_cut() {
-        let timeline = Timeline::new(vec![0..1000, 2000..9000, 10_000..90_000], &[]);
-        assert_eq!([1500..9500, 1500..50_000, 1500..91_000].map(|time| timeline.lasted(time)), [8000, 8500, 9500]);
+        let timeline = Timeline::new([0..1000, 2000..9000, 10_000..90_000].map(stored).into(), &[]);
+        assert_eq!(
+            [1500..9500, 1500..50_000, 1500..91_000].map(|time| millis(timeline.lasted(stored(time)))),
+            [8000, 8500, 9500]
+        );
     }
 
     #[test]
     fn gaps_make_nothing_older() {
-        let timeline = Timeline::new(vec![0..100, 200..9000], &[]);
-        assert_eq!([10, 60, 150, 151].map(|millis| timeline.recorded_before(9050, millis)), [9040, 190, 100, 0]);
-        assert_eq!([10, 60, 8900].map(|millis| timeline.shown_before(9050, millis)), [9040, 8990, 150]);
+        let timeline = Timeline::new([0..100, 200..9000].map(stored).into(), &[]);
+        let recorded_before = |millis| timeline.recorded_before(StoredTime(9050), Duration::from_millis(millis)).0;
+        let shown_before = |millis| timeline.shown_before(StoredTime(9050), Duration::from_millis(millis)).0;
+        assert_eq!([10, 60, 150, 151].map(recorded_before), [9040, 190, 100, 0]);
+        assert_eq!([10, 60, 8900].map(shown_before), [9040, 8990, 150]);
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::clock::TOLERANCE;
+use agent_base::clock::{StoredTime, TOLERANCE, UnixTime, millis};
 use agent_health::{ProblemKind, Severity};
 use agent_store::state::{
     State,
@@ -63,7 +63,7 @@ enum Subject {
 pub struct Observations {
     ticks: Vec<Tick>,
     /// By the stored start of each stretch: its true start, and whether its leader's clock was right.
-    stretches: BTreeMap<u64, (u64, bool)>,
+    stretches: BTreeMap<StoredTime, (u64, bool)>,
     /// What the receiver has accepted, and when.
     pub messages: Vec<(u64, Message)>,
 }
@@ -92,7 +92,7 @@ impl Observations {
         let states = [0, 1, 2].map(|id| network.store(id).state());
         assert!(states.iter().all(|state| state.history() == states[0].history()), "the servers' histories differ");
         let table = states[0].history();
-        let now = table.now(EPOCH + self.ticks.len() as u64 * TICK);
+        let now = table.now(UnixTime(EPOCH + self.ticks.len() as u64 * TICK));
         let is_recorded = self.recorded_ticks(table, now);
         self.judge_gaps(&is_recorded);
         let slack = self.unnoticed_steps(&is_recorded) * 1000;
@@ -135,7 +135,7 @@ impl Observations {
 
     /// Returns for each tick whether it is in a stretch. Those with a right clock are shown at their true times, unless they
     /// contradict a longer one with a wrong clock. Nobody could tell which of the two is right.
-    fn recorded_ticks(&self, table: &HistoryTable, now: u64) -> Vec<bool> {
+    fn recorded_ticks(&self, table: &HistoryTable, now: StoredTime) -> Vec<bool> {
         let timeline = table.timeline();
         let ends = timeline.gaps().iter().skip(1).map(|gap| gap.start).chain([now]);
         let mut is_recorded = vec![false; self.ticks.len()];
@@ -143,12 +143,13 @@ impl Observations {
         let mut moved = 0;
         for (start, end) in timeline.gaps().iter().map(|gap| gap.end).zip(ends) {
             let (time, is_clock_right) = self.stretches[&start];
+            let length = millis(end.since(start));
             if !is_clock_right {
-                wrong += end - start;
-            } else if timeline.shown(start).abs_diff(EPOCH + time) > TOLERANCE {
-                moved += end - start;
+                wrong += length;
+            } else if timeline.shown(start).distance(UnixTime(EPOCH + time)) > TOLERANCE {
+                moved += length;
             }
-            is_recorded[(time / TICK) as usize..((time + end - start) / TICK) as usize].fill(true);
+            is_recorded[(time / TICK) as usize..((time + length) / TICK) as usize].fill(true);
         }
         assert!(moved <= wrong, "{wrong} ms with a wrong clock have moved {moved} ms with a right one");
         is_recorded
@@ -324,16 +325,16 @@ impl Observations {
         // A later outage of the same check only stands in for this one if the message had to wait for the receiver.
         let next = &self.ticks[((start / TICK) as usize).saturating_sub(300)..][..900];
         let may_be_merged = next.iter().any(|tick| !tick.is_receiver_well) || self.has_wrong_clock();
-        let has_begun = |alert: &Alert| alert.since <= EPOCH + start + MARGIN as u64 * TICK || may_be_merged;
+        let has_begun = |alert: &Alert| alert.since.0 <= EPOCH + start + MARGIN as u64 * TICK || may_be_merged;
         self.open_at(start).into_values().filter(is_it).any(says_enough)
             || later.any(|it| (says_enough(it) || it.is_missed) && has_begun(it))
     }
 
     /// What a node or service has been over time, with the entries of its history in between.
     fn outages(&self, table: &HistoryTable, scope: Scope, name: &str, truth: &[Was]) -> String {
-        let true_time = |stored: u64| {
+        let true_time = |stored: StoredTime| {
             let stretch = self.stretches.range(..=stored).next_back();
-            stretch.map_or(0, |(start, (time, _))| time + stored - start)
+            stretch.map_or(0, |(start, (time, _))| time + millis(stored.since(*start)))
         };
         let mut lines = Vec::new();
         let mut last = String::new();
@@ -371,7 +372,7 @@ impl Observations {
         for (at, message) in self.messages.iter().filter(|(at, _)| *at < near.end + 60_000) {
             let own = message.alerts.iter().filter(|alert| alert.node == name(node));
             let line = |alert: &Alert| {
-                format!("{:?} {} critical={} since={}", message.topic, alert.check, alert.is_critical, alert.since)
+                format!("{:?} {} critical={} since={}", message.topic, alert.check, alert.is_critical, alert.since.0)
             };
             lines.extend(own.map(|alert| (*at, line(alert))));
         }
