@@ -66,6 +66,10 @@ impl ConsensusView {
 pub trait Consensus: Send + Sync + 'static {
     /// Proposes a command and waits until it has been carried out. Returns the store's answer.
     fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ConsensusError>>;
+    /// Like [`Consensus::propose`], but full disks take the command as long as their reserves allow it.
+    fn propose_urgent(&self, command: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ConsensusError>> {
+        self.propose(command)
+    }
     /// Waits until this leader's store contains everything that was committed before the call. Asks a majority whether
     /// this server still is the leader.
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), ConsensusError>>;
@@ -124,6 +128,10 @@ fn leader_address(own: SocketAddr, leader: Option<&Server>, is_self: bool) -> Op
 impl Consensus for Raft {
     fn propose(&self, command: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ConsensusError>> {
         Box::pin(async move { Ok(Raft::propose(self, command).await?) })
+    }
+
+    fn propose_urgent(&self, command: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ConsensusError>> {
+        Box::pin(async move { Ok(Raft::propose_urgent(self, command).await?) })
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {

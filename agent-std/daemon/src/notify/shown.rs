@@ -13,7 +13,8 @@ use agent_store::state::State;
 pub(crate) fn alerts(settings: &Settings, state: &State) -> Alerts {
     let stored = state.kv(ALERTS_KEY).1.and_then(|entry| entry.value.as_ref());
     let record = stored.map_or_else(|| Ok(Record::default()), |value| Record::decode(&value.0));
-    let mut alerts = Alerts { open: record.ok().map(open), ..Alerts::default() };
+    let record = record.ok().filter(|record| !record.is_placeholder());
+    let mut alerts = Alerts { open: record.map(open), ..Alerts::default() };
     let Some(notify) = &settings.notify else { return alerts };
     alerts.receiver = notify.receiver.as_ref().map(receiver);
     alerts.heartbeat = notify.heartbeat.as_ref().map(host);

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use agent_base::{
-    clock::{Clock, Now, StoredTime},
+    clock::{Clock, Elapsed, Now, StoredTime},
     log_seldom, long_work,
     model::{ByteString, DirEntry, KvsRequest},
 };
@@ -11,13 +11,18 @@ use agent_config::AlertFormat;
 use agent_health::ProblemKind;
 use agent_rpc::authorizer::ALERTS_KEY;
 use agent_server::server::Server;
-use agent_store::state::{Interest, State, Topic, command::Command};
+use agent_store::{
+    consensus::ConsensusError,
+    state::{Interest, State, Topic, command::Command},
+};
 use tokio::time::timeout;
 
 use super::{alert::Message, format::Style, outbox::Outbox, record::Record, symptoms::Symptoms};
 
 /// Timeout for a write or a barrier of Raft.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Messages wait this long for a write that keeps failing. An alert without an end is better than no alert.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
 
 /// Follows all symptoms while its server leads.
 pub struct ClusterAlerts {
@@ -33,6 +38,16 @@ struct Leading {
     index: u64,
     /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
     may_send: bool,
+    unstored: Option<Unstored>,
+}
+
+/// The outbox cannot be stored.
+#[derive(Clone, Copy)]
+enum Unstored {
+    /// The stored record has been out of date since this time.
+    Since(Elapsed),
+    /// A [`Record::placeholder`] is stored instead.
+    Replaced,
 }
 
 impl ClusterAlerts {
@@ -70,6 +85,7 @@ impl ClusterAlerts {
         }
         // A user may have replaced the key. What this leader has sent is still true.
         if index(&state) != leading.index {
+            leading.unstored.take_if(|unstored| matches!(unstored, Unstored::Replaced));
             leading.outbox.set_changed(true);
         }
         let history_time = state.history().now(now.unix);
@@ -112,7 +128,7 @@ impl Leading {
             .retain(|it| !it.has_ended || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site));
         outbox.tracker.take_over(earlier, after);
         symptoms.repeat();
-        Leading { outbox, symptoms, term, index: index(&state), may_send: false }
+        Leading { outbox, symptoms, term, index: index(&state), may_send: false, unstored: None }
     }
 
     async fn observe(&mut self, server: &Server, state: &State, now: Now) {
@@ -133,24 +149,41 @@ impl Leading {
     /// Returns whether messages may be sent.
     async fn store(&mut self, server: &Server, history_time: StoredTime, now: Now) -> bool {
         let record = Record { history_time: Some(history_time), ..self.outbox.record() };
+        let Err(error) = self.write(server, record, now).await else {
+            self.outbox.set_changed(false);
+            self.unstored = None;
+            return true;
+        };
+        let unstored = *self.unstored.get_or_insert(Unstored::Since(now.elapsed));
+        let Unstored::Since(since) = unstored else { return true };
+        // The reserves of full disks may still take a small record.
+        if matches!(error, ConsensusError::Unavailable(_))
+            && self.write(server, Record::placeholder(now.unix), now).await.is_ok()
+        {
+            log_seldom!(warn, "alerts cannot be stored, so they start over after a change of leader: {error}");
+            self.unstored = Some(Unstored::Replaced);
+            return true;
+        }
+        if now.elapsed.since(since) < LONGEST_WAIT || !is_confirmed(server).await {
+            return false;
+        }
+        log_seldom!(error, "alerts are sent without being stored, so the next leader cannot end them: {error}");
+        true
+    }
+
+    async fn write(&mut self, server: &Server, record: Record, now: Now) -> Result<(), ConsensusError> {
         let value = Some(ByteString(record.encode(now.unix)));
         let dir_ent = DirEntry { key: ALERTS_KEY.to_owned(), value, ..DirEntry::default() };
         let command = Command::Kvs(KvsRequest { op: "set".to_owned(), dir_ent, ..KvsRequest::default() });
+        let command = command.encode().map_err(|error| ConsensusError::Refused(error.to_string()))?;
         // A server that was paused may lead again, after another one has changed the record.
         if server.consensus().view().term != self.term {
-            return false;
+            return Err(ConsensusError::NotLeader);
         }
-        if let Ok(Ok(_)) = timeout(RAFT_TIMEOUT, server.propose(command)).await {
-            self.index = index(&server.store().state());
-            self.outbox.set_changed(false);
-            return true;
-        }
-        let leads = is_confirmed(server).await;
-        if leads {
-            // The disks are full, for example, and somebody must be told.
-            log_seldom!(warn, "alerts cannot be stored, so a change of leader may repeat them with other IDs");
-        }
-        leads
+        let written = timeout(RAFT_TIMEOUT, server.consensus().propose_urgent(command)).await;
+        written.map_err(|_| ConsensusError::Unclear("timeout".to_owned()))??;
+        self.index = index(&server.store().state());
+        Ok(())
     }
 }
 

@@ -1,6 +1,8 @@
 //! A server's own outbox, for what no leader can report. It is stored in a file.
 
 use std::{
+    fs::OpenOptions,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -16,6 +18,8 @@ use super::{Alert, LOG, Message, Outbox, Record, Style};
 
 /// The file in `data_dir`.
 const FILE: &str = "alerts.json";
+/// The file is padded to this many bytes, so that it can be overwritten on a full disk.
+const FILE_BYTES: usize = 8192;
 /// The longest time for which a server that has found a leader again waits for the history of its absence.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
@@ -34,7 +38,8 @@ impl OwnAlerts {
     pub fn open(server: Server, data_dir: Option<&Path>) -> Self {
         let file = data_dir.map(|folder| folder.join(FILE));
         let stored = file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let outbox = Outbox::new(Record::read(stored.as_deref(), FILE));
+        let mut outbox = Outbox::new(Record::read(stored.as_deref(), FILE));
+        outbox.set_changed(stored.is_none_or(|stored| stored.len() < FILE_BYTES));
         OwnAlerts { server, outbox, file, has_leader: false, leaderless_at: Elapsed::ZERO }
     }
 
@@ -65,7 +70,7 @@ impl OwnAlerts {
             && let Some(file) = self.file.clone()
         {
             let bytes = self.outbox.record().encode(now.unix);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || whole_file::write(&file, &bytes)).await {
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || write(&file, bytes)).await {
                 log::warn!(target: LOG, "{FILE} cannot be written, so a restart may lose or repeat an alert: {error}");
             }
         }
@@ -85,6 +90,20 @@ impl OwnAlerts {
     fn unsent_outage(&self) -> Option<UnixTime> {
         let outage = self.outbox.tracker.open().find(|alert| alert.kind == ProblemKind::NoLeader)?;
         (self.outbox.is_unsent() && self.has_leader).then_some(outage.since)
+    }
+}
+
+/// Replaces the file. If the disk has no room for a new one, it overwrites the file in place.
+fn write(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
+    json.resize(json.len().max(FILE_BYTES), b' ');
+    match whole_file::write(path, &json) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+            let mut file = OpenOptions::new().write(true).open(path).map_err(|_| error)?;
+            file.write_all(&json)?;
+            file.set_len(json.len() as u64)?;
+            file.sync_all()
+        }
+        result => result,
     }
 }
 

@@ -70,6 +70,16 @@ impl Record {
         Record { format: FORMAT, open, queue, ..Record::default() }
     }
 
+    /// Returns the record for an outbox that is too large for full disks. The leader that reads it sends a reset.
+    pub fn placeholder(now: UnixTime) -> Self {
+        Record { format: FORMAT, reset: Some(now), ..Record::default() }
+    }
+
+    /// Whether it is a [`Record::placeholder`], which does not say which alerts are open.
+    pub fn is_placeholder(&self) -> bool {
+        self.reset.is_some_and(|time| *self == Record::placeholder(time))
+    }
+
     /// Returns at most [`MAX_RECORD`] bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
     /// the leader that reads it sends a reset.
     pub fn encode(mut self, now: UnixTime) -> Vec<u8> {

@@ -25,6 +25,9 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(15);
 /// If no other server leads this long after an attempt, the attempt has failed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// An urgent command of up to this many bytes is still accepted when larger ones are refused.
+const SMALL_COMMAND: usize = 512;
+
 /// The error for a refused command.
 pub(super) const FULL: &str = "the disk of this server's data_dir is full: nothing is written until it has room again";
 /// The same if the disks of other servers are the reason.
@@ -71,12 +74,14 @@ pub(super) struct Room {
     was_left: bool,
     /// Whether the reserve has been filled since the start, and since the disk was last full.
     has_reserve: bool,
+    /// The bytes that urgent commands may have taken from the reserve of each server.
+    spent: u64,
     handed_over: Option<Instant>,
 }
 
 impl Room {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Room { disk, is_left: None, was_left: true, has_reserve: false, handed_over: None }
+        Room { disk, is_left: None, was_left: true, has_reserve: false, spent: 0, handed_over: None }
     }
 
     /// Returns the error for a command that a leader refuses because its own disk is full.
@@ -115,6 +120,24 @@ impl Room {
         }
         self.is_left = Some(is_left);
         is_left
+    }
+
+    /// Returns whether an urgent command of this many bytes may use the reserves. Enough must be left for elections.
+    pub(super) fn spend_reserve(&mut self, bytes: usize) -> bool {
+        let kept = if bytes <= SMALL_COMMAND { RESERVE_BYTES / 4 } else { RESERVE_BYTES / 2 };
+        let own = self.disk.room().unwrap_or(0).saturating_add(reserve::len(&*self.disk));
+        let of_followers = RESERVE_BYTES - self.spent;
+        let cost = reserve::cost(bytes);
+        if own.min(of_followers) < kept + cost {
+            return false;
+        }
+        self.spent += cost;
+        true
+    }
+
+    /// The disks have room again, so they refill their reserves.
+    pub(super) fn forget_spent_reserve(&mut self) {
+        self.spent = 0;
     }
 
     /// Whether to hand over the leadership now. Returns `true` at most once per [`HANDOVER_INTERVAL`].

@@ -1,7 +1,8 @@
 //! A file that only reserves disk space. When the disk is full, the log takes this space piece by piece.
 //!
 //! Reads need a leader, and an election must be written to the disks of a majority. A follower must also store the entries
-//! that a leader has accepted before it learned that the disk is full.
+//! that a leader has accepted before it learned that the disk is full. And the alert about a full disk must be stored, or
+//! it would never end.
 
 use std::io;
 
@@ -26,6 +27,18 @@ pub(super) fn fill(disk: &dyn Disk) -> io::Result<()> {
         file.write_at(&piece, at)?;
     }
     Ok(())
+}
+
+/// Returns the bytes that are left.
+pub(super) fn len(disk: &dyn Disk) -> u64 {
+    disk.open(NAME).and_then(|file| file.len()).unwrap_or(0)
+}
+
+/// Returns how much of the reserve a command of this many bytes may take, if each block of the disk takes a whole piece.
+pub(super) fn cost(bytes: usize) -> u64 {
+    const BLOCK: u64 = 4 << 10;
+    const HEADER: u64 = 64;
+    (bytes as u64 + HEADER) * (PIECE / BLOCK)
 }
 
 /// Frees a piece of the file. Returns `false` if there is none left.

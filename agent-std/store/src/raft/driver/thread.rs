@@ -161,6 +161,7 @@ impl<S: StateMachine> Thread<S> {
                 self.handle(*request)?;
             }
             Request::Propose(command, reply) => self.propose(command, reply),
+            Request::ProposeUrgent(command, reply) => self.propose_urgent(command, reply),
             Request::Barrier(reply) => self.node.read_barrier(reply),
             Request::AddServer(server, reply) => self.node.add_server(server, reply),
             Request::RemoveServer(id, reply) => self.node.remove_server(&id, reply),
@@ -198,6 +199,16 @@ impl<S: StateMachine> Thread<S> {
             Some(why) => drop(reply.send(Err(why))),
             None => self.commands.push((command, reply)),
         }
+    }
+
+    /// Takes a command, if the disks or their reserves have room for it.
+    fn propose_urgent(&mut self, command: Vec<u8>, reply: Reply<CommandAnswer>) {
+        match self.lack_of_room() {
+            Some(ProposeError::DiskFull(_)) if self.room.spend_reserve(command.len()) => {}
+            Some(why) => return drop(reply.send(Err(why))),
+            None => self.room.forget_spent_reserve(),
+        }
+        self.commands.push((command, reply));
     }
 
     /// Returns why a leader cannot store a command. If only others can, it hands its leadership over.

@@ -145,3 +145,24 @@ async fn a_leader_refuses_writes_that_its_followers_have_no_room_for() {
         running.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn urgent_commands_use_the_reserves_but_leave_room_for_an_election() {
+    let (mut servers, disks) = with_limited_disks().await;
+    disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
+    until(&servers, "a refusal", says_full).await;
+    let first = servers.remove(leader(&servers).await);
+    let large = format!("u={}", "x".repeat(20_000)).into_bytes();
+    let mut accepted = 0;
+    while first.raft.propose_urgent(large.clone()).await.is_ok() {
+        accepted += 1;
+    }
+    assert_eq!(accepted, 6);
+    first.raft.propose_urgent(b"u=small".to_vec()).await.expect("a small command still fits");
+    first.stop().await;
+    until(&servers, "a read of the next leader", async |raft| raft.read_barrier().await.is_ok()).await;
+    assert_eq!(servers[leader(&servers).await].value("u").as_deref(), Some("small"));
+    for running in servers {
+        running.stop().await;
+    }
+}
