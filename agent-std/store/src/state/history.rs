@@ -304,6 +304,7 @@ impl HistoryTable {
             let gap = StoredEntry { end: time.end, ..self.open_gap(time.start) };
             let key = self.create(Scope::Cluster, "", time.start);
             self.edit(&key, |record| record.append([gap]));
+            self.limit_gaps(&key);
             self.update_timeline();
         }
     }

@@ -4,7 +4,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use agent_base::clock::StoredTime;
+use agent_base::{
+    clock::StoredTime,
+    model::{EntryType, StoredEntry},
+};
 use imbl::OrdSet;
 
 use super::{HistoryTable, Key, MAX_AGE, Record, Scope};
@@ -17,6 +20,10 @@ pub(super) const LIVE_BYTES: u64 = 36_000_000;
 const MIN_SHARE: usize = 1500;
 /// The memory of one record, in bytes. It holds about 1,500 outages.
 pub(super) const MAX_RECORD: usize = 64_000;
+/// Maximum number of gaps. Releases up to 0.3.0 have stored about 770.
+pub(super) const MAX_GAPS: usize = 800;
+/// The memory of the cluster's record, in bytes. Its gaps take about 85 bytes each, and are never dropped to make room.
+const MAX_CLUSTER_RECORD: usize = MAX_RECORD + 100 * MAX_GAPS;
 /// The memory for those that were removed from the catalog, in bytes. The first to be removed are forgotten first.
 pub(super) const REMOVED_BYTES: u64 = 4_000_000;
 /// The longest time between two searches for old entries while batches arrive.
@@ -85,7 +92,8 @@ impl HistoryTable {
         let now = self.head.until;
         let cutoff = self.timeline.recorded_before(now, MAX_AGE);
         for key in changed {
-            self.trim(key, MAX_RECORD, cutoff);
+            let bytes = share_of(&key, MAX_RECORD);
+            self.trim(key, bytes, cutoff);
         }
         // Open entries cannot be dropped, so a sweep may leave more than the limit.
         let is_full = self.summary.live_bytes > LIVE_BYTES.max(self.head.swept_bytes * 17 / 16);
@@ -94,11 +102,28 @@ impl HistoryTable {
         }
     }
 
+    /// Joins the two closest gaps if there are too many. `key` is the key of the cluster's record.
+    pub(super) fn limit_gaps(&mut self, key: &Key) {
+        let Some(record) = self.records.get(key) else { return };
+        let gaps: Vec<_> = record.entries().filter(|entry| entry.what == EntryType::Unknown).collect();
+        if gaps.len() <= MAX_GAPS {
+            return;
+        }
+        let Some([first, second]) = gaps.windows(2).min_by_key(|pair| pair[1].start.since(pair[0].end)) else { return };
+        let joined =
+            StoredEntry { start: first.start.min(second.start), end: first.end.max(second.end), ..*second }.owned();
+        self.edit(key, |record| record.cover_gaps(joined.as_ref()));
+        // Of the lags that begin in a gap, only the last one applies to any time.
+        let lags = &mut Arc::make_mut(&mut self.head).lags;
+        let first = lags.partition_point(|lag| lag.from <= joined.start);
+        let last = lags.partition_point(|lag| lag.from <= joined.end).saturating_sub(1);
+        lags.drain(first..last.max(first));
+    }
+
     fn sweep(&mut self, share: usize, cutoff: StoredTime) {
-        let share_of = |(scope, _): &Key| if *scope == Scope::Cluster { MAX_RECORD } else { share };
-        let due = self.records.iter().filter(|(key, record)| record.exceeds(share_of(key), cutoff));
+        let due = self.records.iter().filter(|(key, record)| record.exceeds(share_of(key, share), cutoff));
         for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            let share = share_of(&key);
+            let share = share_of(&key, share);
             self.trim(key, share, cutoff);
         }
 
@@ -134,4 +159,9 @@ impl HistoryTable {
             }
         }
     }
+}
+
+/// The memory of a record in bytes, if nodes and services have this `share`.
+fn share_of((scope, _): &Key, share: usize) -> usize {
+    if *scope == Scope::Cluster { MAX_CLUSTER_RECORD } else { share }
 }

@@ -180,6 +180,16 @@ impl Record {
         gaps.map(|gap| gap.start..gap.end).chain(std::iter::once(StoredTime::ZERO..self.exact_since)).collect()
     }
 
+    /// For the record of the cluster: replaces the gaps within `joined` by that one.
+    pub(super) fn cover_gaps(&mut self, joined: StoredEntry<&str>) {
+        let ended = self.take_ended();
+        let mut replacement = Some(joined);
+        self.append(decode(&ended.0).filter_map(|(entry, _)| {
+            let is_covered = entry.what == EntryType::Unknown && joined.start <= entry.start && entry.end <= joined.end;
+            if is_covered { replacement.take() } else { Some(entry) }
+        }));
+    }
+
     pub(super) fn append<'a>(&mut self, entries: impl IntoIterator<Item = StoredEntry<&'a str>>) {
         let mut times = Vec::new();
         for entry in entries {
@@ -212,6 +222,10 @@ impl Record {
         let entries: Vec<_> = decode(&all.0).filter(|(entry, _)| entry.end >= kept.start).collect();
         let mut sorts: BTreeMap<_, (usize, VecDeque<usize>)> = BTreeMap::new();
         for (at, (entry, size)) in entries.iter().enumerate() {
+            // Without a gap, all time before it would be unknown.
+            if entry.what == EntryType::Unknown && self.scope == Scope::Cluster {
+                continue;
+            }
             let sort = sorts.entry((entry.what, entry.kind, entry.service)).or_default();
             sort.0 += size;
             sort.1.push_back(at);

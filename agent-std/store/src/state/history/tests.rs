@@ -5,7 +5,7 @@ use agent_base::{
 };
 
 use super::{
-    limits::{LIVE_BYTES, MAX_RECORD, REMOVED_BYTES},
+    limits::{LIVE_BYTES, MAX_GAPS, MAX_RECORD, REMOVED_BYTES},
     *,
 };
 use crate::state::{Store, command::Command, tables::Indexes};
@@ -133,6 +133,22 @@ fn records_are_only_cut_to_their_share_while_the_history_is_full() {
     write(&store, BEGIN + HOUR / 2, None, (0..600).map(|n| node(&format!("job-{n}"), outages(250))).collect());
     assert_eq!(kept(), (12, 3176));
     assert!(store.state().history().records().map(|it| it.size() as u64).sum::<u64>() < LIVE_BYTES);
+}
+
+#[test]
+fn any_number_of_gaps_only_makes_the_shortest_times_between_them_unknown() {
+    let store = Store::default();
+    write(&store, BEGIN, None, vec![node("oven", Vec::new())]);
+    write(&store, BEGIN + HOUR, None, vec![node("oven", outages(3))]);
+    // A gap of a second follows each 10 ms of recording.
+    for number in 0..2 * MAX_GAPS as u64 {
+        let start = BEGIN + HOUR + number * 1010;
+        write(&store, start + 1000, Some(start), Vec::new());
+    }
+    let state = store.state();
+    assert_eq!(state.history().record(Scope::Cluster, "").unwrap().entries().count(), MAX_GAPS);
+    let Availability { up, down, .. } = availability(&state, "oven", 1, state.history().until().0);
+    assert_eq!((up, down), (HOUR - 3000 + 10 * (MAX_GAPS as u64 - 1), 3000));
 }
 
 #[test]
