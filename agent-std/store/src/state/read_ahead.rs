@@ -64,6 +64,11 @@ impl ReadAhead {
         state.join().ok()?.ok()
     }
 
+    /// Forgets the archive.
+    pub fn discard(&self) {
+        *self.lock() = None;
+    }
+
     /// Whether a restore has begun, and is neither complete nor abandoned.
     pub fn is_arriving(&self, now: Instant) -> bool {
         self.lock().as_ref().is_some_and(|arriving| now < arriving.latest + PATIENCE)

@@ -3,7 +3,7 @@
 //!
 //! The leader sends a whole snapshot ([`State::write_snapshot`], compressed with gzip) in pieces that fit into one
 //! command each. The pieces stay in the files of their log entries, and are listed beside the tables, which do not
-//! change until the last piece has arrived. If a restore stops half way, the next one discards its pieces. Each server
+//! change until the last piece has arrived. If a restore stops half way, the leader discards its pieces. Each server
 //! also reads the pieces while they arrive ([`ReadAhead`]), so that the last one does not stop it for long.
 
 use std::{io::Read, sync::Arc};
@@ -34,6 +34,13 @@ pub struct RestorePiece<B: Default = Bytes> {
     pub octets: B,
 }
 
+impl RestorePiece {
+    /// Returns the piece that discards all earlier ones. Older servers do that too, because it looks like a new restore.
+    pub fn discarding() -> Self {
+        RestorePiece::default()
+    }
+}
+
 impl Change {
     /// Stores a piece. After the last one, the tables of the archive replace the current ones, and the result is
     /// `true`.
@@ -42,6 +49,11 @@ impl Change {
     /// [`CommandError::Unknown`]. Newer servers can read the archive, so refusing it here would leave this server with
     /// different tables.
     pub fn restore(&mut self, piece: RestorePiece, ahead: &ReadAhead) -> Result<Result<bool, Refusal>, CommandError> {
+        if piece == RestorePiece::discarding() {
+            ahead.discard();
+            self.state.staged = None;
+            return Ok(Ok(false));
+        }
         let mut staged = match &self.state.staged {
             Some(staged) if piece.number > 0 && staged.id == piece.id => (**staged).clone(),
             _ => Staged { id: piece.id, pieces: Vec::new() },
@@ -79,6 +91,11 @@ impl Change {
 }
 
 impl State {
+    /// Whether a restore has begun, and is not complete.
+    pub fn has_restore_pieces(&self) -> bool {
+        self.staged.is_some()
+    }
+
     /// The index at which an archive was last restored, or 0 if there was none.
     pub fn restored_index(&self) -> u64 {
         self.indexes.restored
