@@ -236,6 +236,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
         config_entries: config.config_entries.clone(),
         query_times: (config.default_query_time, config.max_query_time),
         session_ttl_min: config.session_ttl_min,
+        reconnect_timeout: Duration::from_millis(config.gossip.reconnect_timeout.as_millis()),
         keep_dead_boards: config.lictor.keep_dead_boards,
         acls,
         certificates: config.tls.auto_encrypt.allow_tls.then(|| security.clone()),

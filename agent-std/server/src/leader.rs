@@ -6,9 +6,9 @@ pub mod acl;
 pub mod authority;
 pub(crate) mod autopilot;
 mod conflict;
-mod dead_boards;
 mod denied;
 mod flap;
+mod forgotten;
 mod names;
 mod unregistered;
 
@@ -45,7 +45,7 @@ use agent_store::{
     consensus::ConsensusView,
     raft::{self, Suffrage},
     state::{
-        NodeEntry, State,
+        NodeEntry,
         command::{Command, Outcome},
     },
 };
@@ -178,8 +178,8 @@ pub async fn run(
             leader.look_after_servers().await;
             leader.reconcile_waiting().await;
             // Later, the full passes do this. After an error, the next call tries again.
-            if !leader.is_settled() {
-                let _ = leader.mark_dead_boards(&(leader.members)()).await;
+            if leader.gossiping_for() < 2 * RECONCILE_INTERVAL {
+                let _ = leader.reconcile_forgotten(&(leader.members)()).await;
             }
         }
         // If a session begins after this, we notice it at the next health check, long before the session expires.
@@ -238,8 +238,12 @@ impl Leader {
     /// Whether gossip has had time to find all live members. It knows none of them after a start, and may know only
     /// some of them after it was cut off. Without this wait, live members would lose their services and locks.
     fn is_settled(&self) -> bool {
-        let cut_off = *lock(&self.cut_off);
-        cut_off.unwrap_or(self.began).elapsed() >= RECONCILE_INTERVAL
+        self.gossiping_for() >= RECONCILE_INTERVAL
+    }
+
+    /// The time since the start, or since gossip was last cut off.
+    fn gossiping_for(&self) -> Duration {
+        lock(&self.cut_off).unwrap_or(self.began).elapsed()
     }
 
     /// Returns whether gossip has found none of the other `servers`, see [`is_cut_off`]. If so, the wait in
@@ -314,16 +318,8 @@ impl Leader {
         if is_cut_off && self.began.elapsed() >= RECONCILE_INTERVAL {
             log::warn!(target: LOG, "gossip has found no other server: nodes that it does not know stay for now");
         }
-        self.mark_dead_boards(&members).await?;
-        if !self.is_settled() {
-            return Ok(());
-        }
-        for name in forgotten(&self.server.store().state(), &members) {
-            if name != self.own_name && !self.keeps(&name) {
-                self.forget(&name, "reaped").await?;
-            }
-        }
-        Ok(())
+        self.server.discard_abandoned_restore().await;
+        self.reconcile_forgotten(&members).await
     }
 
     /// Reconciles the boards that had registered nothing, and the members with a [`Conflict`]. No member event says that
@@ -562,22 +558,12 @@ impl Leader {
 
 /// Whether gossip has not found any other server, for example because this one has a wrong key. One of several voters
 /// only leads while it is in contact with others, so they cannot all be gone. Without this check, such a leader would
-/// deregister all nodes.
+/// mark all nodes as failed.
 fn is_cut_off(servers: &[raft::Server], members: &[MemberInfo]) -> bool {
     let is_server = |member: &&MemberInfo| member.is_server() && member.status != MemberStatus::Left;
     let voters = servers.iter().filter(|server| server.suffrage == Suffrage::Voter).count();
     // One of the members is this server.
     voters > 1 && members.iter().filter(is_server).count() <= 1
-}
-
-/// Returns the nodes that gossip has forgotten while no leader was watching. Nodes without serfHealth have never been
-/// in gossip, and remote and awaited boards need not be.
-fn forgotten(state: &State, members: &[MemberInfo]) -> Vec<String> {
-    // There may be thousands of both, so do not compare each node with each member.
-    let known: HashSet<String> = members.iter().map(|member| member.name.to_ascii_lowercase()).collect();
-    let gossips = |entry: &&NodeEntry| entry.checks.contains(SERF_HEALTH) && remote::record(entry).is_none();
-    let nodes = state.nodes().filter(gossips).filter(|entry| !is_awaited(entry)).map(|entry| &entry.node.node);
-    nodes.filter(|name| !known.contains(&name.to_ascii_lowercase())).cloned().collect()
 }
 
 /// Whether the node waits for a board that was provisioned. Gossip about its former board does not change it.

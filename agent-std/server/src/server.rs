@@ -97,7 +97,9 @@ pub struct ServerConfig {
     pub query_times: (Duration, Duration),
     /// The minimum TTL of a session.
     pub session_ttl_min: Duration,
-    /// Whether boards that gossip has forgotten stay in the catalog: `lictor.keep_dead_boards`.
+    /// How long a failed node stays in the catalog.
+    pub reconnect_timeout: Duration,
+    /// Whether failed boards stay there for ever: `lictor.keep_dead_boards`.
     pub keep_dead_boards: bool,
     /// The tokens, if ACLs are on. [`ServerConfig::tokens`] must be the same ones.
     pub acls: Option<Arc<ServerTokens>>,
@@ -138,6 +140,8 @@ pub(super) struct Shared {
     pub snapshots: snapshot::SnapshotSlots,
     /// Tells the leader's task that this server has restored an archive.
     pub restored: tokio::sync::Notify,
+    /// Each restore holds it for reading while it proposes its pieces.
+    pub restoring: tokio::sync::RwLock<()>,
     /// How far a leader is known to have recorded the history.
     pub recorded: Mutex<Recorded>,
     /// See [`Server::clock_error`].
@@ -166,6 +170,7 @@ impl Server {
                 requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
                 snapshots: snapshot::SnapshotSlots::default(),
                 restored: tokio::sync::Notify::new(),
+                restoring: <_>::default(),
                 recorded: Mutex::default(),
                 clock_error: Mutex::default(),
                 lagging: Mutex::default(),

@@ -231,6 +231,7 @@ impl Server {
                 "restore: the snapshot has intentions or a CA, but the service mesh is off: set connect.enabled"
             );
         }
+        let _restoring = self.shared.restoring.read().await;
         let id = uuid();
         let piece =
             |number: usize, octets: Bytes, last| RestorePiece { id: id.clone(), number: number as u64, last, octets };
@@ -255,6 +256,19 @@ impl Server {
         log::info!("restored the archive {} of index {}", meta.id, meta.index);
         let index = self.store().state().restored_index();
         Ok(QueryMeta { index, known_leader: true, ..QueryMeta::default() })
+    }
+
+    /// Removes the pieces of a restore that was interrupted. Otherwise every Raft snapshot would contain them. Only the leader
+    /// calls this, so no other server can be restoring.
+    pub(crate) async fn discard_abandoned_restore(&self) {
+        let Ok(_no_restore) = self.shared.restoring.try_write() else { return };
+        if !self.store().state().has_restore_pieces() {
+            return;
+        }
+        match self.propose(Command::Restore(RestorePiece::discarding())).await {
+            Ok(_) => log::info!("restore: the data of an interrupted restore was discarded"),
+            Err(error) => log::warn!("restore: the data of an interrupted restore cannot be discarded yet: {error}"),
+        }
     }
 
     /// Proposes the last piece. Creating all tables from the pieces takes longer than Raft waits for an answer, and

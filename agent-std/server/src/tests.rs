@@ -384,6 +384,7 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
             config_entries: Vec::new(),
             query_times: (Duration::from_secs(300), Duration::from_secs(600)),
             session_ttl_min: Duration::from_secs(10),
+            reconnect_timeout: Duration::from_secs(3600),
             keep_dead_boards: false,
             acls: None,
             certificates: None,

@@ -2,7 +2,7 @@
 
 mod cannot_register;
 mod conflicts;
-mod dead_boards;
+mod forgotten_nodes;
 
 use std::sync::{Mutex, atomic::Ordering};
 
@@ -11,6 +11,7 @@ use agent_base::{
     model::{Coordinate, CoordinateRequest, Empty, Session, SessionRequest},
 };
 use agent_rpc::{Rpc, authorizer::AllowAll};
+use agent_store::state::RestorePiece;
 
 use super::*;
 use crate::{fake_consensus, server::ServerConfig, session_expiry::SESSIONS_PER_BATCH};
@@ -136,13 +137,12 @@ async fn the_catalog_follows_gossip_without_needless_writes() {
     // Gossip forgets the member and reports that, long before the next full pass.
     let (gone, told) = (list.lock().unwrap().remove(2), Instant::now());
     tell.send(MemberNews::Reaped(gone)).await.unwrap();
-    until(|| state().node("n2").is_none()).await;
+    until(|| status("n2").as_deref() == Some(CRITICAL)).await;
     assert!(told.elapsed() < Duration::from_secs(5));
-    // Gossip forgets the member without a report, so the next full pass notices it. This server itself is never
-    // removed.
+    // Gossip forgets all members without a report. That removes no node, and this server itself never fails.
     list.lock().unwrap().clear();
-    until(|| state().node("n1").is_none()).await;
-    assert!(state().node("s1").is_some());
+    tokio::time::sleep(2 * RECONCILE_INTERVAL).await;
+    assert_eq!(["s1", "n1"].map(|name| status(name).unwrap()), [PASSING, CRITICAL]);
     task.abort();
 }
 
@@ -168,7 +168,9 @@ async fn nodes_that_gossip_does_not_know_are_forgotten() {
         server.propose(Command::Register(Box::new(request))).await.unwrap();
     }
     let members = [member("WEB", "node", MemberStatus::Alive), member("other", "node", MemberStatus::Alive)];
-    assert_eq!(forgotten(&server.store().state(), &members), ["gone"]);
+    let state = server.store().state();
+    let names = forgotten::forgotten(&state, &members).into_iter().map(|entry| &entry.node.node);
+    assert_eq!(Vec::from_iter(names), ["gone"]);
 }
 
 fn three_voters() -> [raft::Server; 3] {
@@ -226,11 +228,6 @@ async fn no_node_is_removed_before_gossip_has_settled() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(is_there());
     }
-    task.abort();
-
-    // The member has gone while no server was running.
-    let (task, _tell) = begin(Duration::MAX);
-    until(|| !is_there()).await;
     task.abort();
 }
 
@@ -577,5 +574,19 @@ async fn the_catalog_says_which_registrations_an_agent_may_not_write() {
     assert!(check.status == PASSING && check.output.contains("may not write service:web"), "{}", check.output);
     tell.send(MemberNews::Changed(member("n1", "node", MemberStatus::Alive))).await.unwrap();
     until(|| health().is_some_and(|check| check.output == ALIVE)).await;
+    task.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pieces_of_a_restore_are_discarded_when_it_no_longer_runs() {
+    let (server, _) = fake_consensus::server();
+    let restoring = server.shared.restoring.read().await;
+    let piece = RestorePiece { id: "restore".into(), octets: vec![0; 100].into(), ..<_>::default() };
+    server.propose(Command::Restore(piece)).await.unwrap();
+    let (task, _tell) = cannot_register::lead(&server, &Arc::default());
+    tokio::time::sleep(5 * RECONCILE_INTERVAL).await;
+    assert!(server.store().state().has_restore_pieces());
+    drop(restoring);
+    until(|| !server.store().state().has_restore_pieces()).await;
     task.abort();
 }

@@ -101,6 +101,11 @@ impl NodeEntry {
         }
     }
 
+    /// Whether any session ends with this node.
+    pub fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
     /// The node's coordinate in a network segment.
     pub fn coordinate(&self, segment: &str) -> Option<&Coordinate> {
         self.coordinates.iter().find(|(own, _)| **own == *segment).map(|(_, coordinate)| &**coordinate)

@@ -1,18 +1,15 @@
 //! `/v1/agent/force-leave` (http.md §5): marks a failed member as left.
 //!
-//! The leader then removes its node. But servers with `lictor.keep_dead_boards` keep boards that their gossip has
-//! forgotten, and so they ignore a leave for them. The agent removes such a board from the catalog itself.
+//! The leader then removes its node. But it ignores a leave for a failed node that its gossip has forgotten. So the agent
+//! also removes a failed node from the catalog itself.
 
 use std::time::Duration;
 
 use agent_base::{
-    model::{
-        CRITICAL, DeregisterRequest, Empty, HealthChecksReply, NodeInfo, NodeRequest, NodeServicesReply, QueryOptions,
-        SERF_HEALTH,
-    },
+    model::{CRITICAL, DeregisterRequest, Empty, HealthChecksReply, NodeRequest, QueryOptions, SERF_HEALTH},
     url,
 };
-use agent_health::{Awaited, NodeKind, remote::RemoteRecord};
+use agent_health::{Awaited, remote::RemoteRecord};
 use agent_rpc::RpcError;
 use tokio::time::timeout;
 
@@ -25,7 +22,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// What the catalog has under a name.
 #[derive(PartialEq, Eq)]
 enum Found {
-    DeadBoard,
+    FailedNode,
     LiveRemoteBoard,
     Other,
 }
@@ -46,7 +43,7 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
         let text = format!("{node:?} is a remote board that still sends heartbeats: `lictor device remove` removes it");
         return Err(LocalError::Failed(text).into());
     }
-    if found == Ok(Ok(Found::DeadBoard)) {
+    if found == Ok(Ok(Found::FailedNode)) {
         let (datacenter, token) = (api.settings.datacenter.clone(), ask.token.clone());
         let request = DeregisterRequest { datacenter, node, token, ..DeregisterRequest::default() };
         match api.rpc.call::<_, Empty>("Catalog.Deregister", &request).await {
@@ -64,16 +61,10 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
 async fn look_up(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result<Found, RpcError> {
     let options = QueryOptions { token: ask.token.clone(), ..QueryOptions::default() };
     let request = NodeRequest { datacenter: api.settings.datacenter.clone(), node: node.to_owned(), options };
-    let found: NodeServicesReply = api.rpc.call("Catalog.NodeServices", &request).await?;
-    let Some(node) = found.node_services.map(NodeInfo::from) else { return Ok(Found::Other) };
     let found: HealthChecksReply = api.rpc.call("Health.NodeChecks", &request).await?;
-    let node = NodeInfo { checks: found.health_checks, ..node };
-    if NodeKind::of(&(&node).into()) != NodeKind::Board {
-        return Ok(Found::Other);
-    }
-    Ok(match node.checks.iter().flatten().find(|check| check.check_id == SERF_HEALTH) {
+    Ok(match found.health_checks.iter().flatten().find(|check| check.check_id == SERF_HEALTH) {
         // `device provision -replace` makes the former board leave, and its node must stay.
-        Some(check) if check.status == CRITICAL && Awaited::of(check) != Some(Awaited::Spare) => Found::DeadBoard,
+        Some(check) if check.status == CRITICAL && Awaited::of(check) != Some(Awaited::Spare) => Found::FailedNode,
         Some(check) if RemoteRecord::of(check).is_some() => Found::LiveRemoteBoard,
         _ => Found::Other,
     })

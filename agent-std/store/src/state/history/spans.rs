@@ -77,7 +77,7 @@ impl Spans {
 }
 
 /// Returns the milliseconds of `time` that are in none of the `gaps`.
-fn recorded(time: Range<StoredTime>, gaps: &[Range<StoredTime>]) -> u64 {
+pub(super) fn recorded(time: Range<StoredTime>, gaps: &[Range<StoredTime>]) -> u64 {
     let later = &gaps[gaps.partition_point(|gap| gap.end <= time.start)..];
     let within = later.iter().take_while(|gap| gap.start < time.end);
     let missing: u64 = within.map(|gap| gap.end.min(time.end).0 - gap.start.max(time.start).0).sum();

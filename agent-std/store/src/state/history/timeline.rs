@@ -17,7 +17,7 @@ use std::{ops::Range, time::Duration};
 use agent_base::clock::{StoredTime, TOLERANCE, UnixTime, millis};
 use serde::{Deserialize, Serialize};
 
-use super::MAX_AGE;
+use super::{MAX_AGE, spans};
 
 /// A gap of up to this length is a change of leader, through which a problem most likely goes on.
 pub const ELECTION: Duration = Duration::from_secs(15);
@@ -107,6 +107,14 @@ impl Timeline {
         let long = later.iter().filter(|gap| gap.end.since(gap.start) > ELECTION);
         let unknown: Duration = long.map(|gap| gap.end.min(time.end).since(gap.start.max(time.start))).sum();
         time.end.since(time.start) - unknown
+    }
+
+    /// How much of this time was recorded.
+    pub fn recorded(&self, time: Range<StoredTime>) -> Duration {
+        if time.is_empty() {
+            return Duration::ZERO;
+        }
+        Duration::from_millis(spans::recorded(time, &self.gaps))
     }
 
     /// The time from which `length` was recorded until `now`, or zero. Gaps do not count, so a wrong clock makes nothing older.

@@ -1,12 +1,17 @@
-//! What the leader does with boards that gossip has forgotten.
+//! What the leader does with nodes that gossip has forgotten.
 
+use agent_base::{
+    clock::StoredTime,
+    model::{Recorded, StoredEntry},
+};
+use agent_store::state::history::{FORMAT, HistoryChange, Scope, Update};
 use tokio::time::sleep;
 
 use super::{
     cannot_register::{board, health, lead, register},
     *,
 };
-use crate::leader::dead_boards::REJOIN_TIME;
+use crate::leader::forgotten::REJOIN_TIME;
 
 fn server(keep_dead_boards: bool) -> (Server, impl Fn() -> u64) {
     let (server, consensus) = fake_consensus::server();
@@ -22,7 +27,7 @@ async fn was_alive(server: &Server, node: &str, meta: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_board_that_is_off_during_a_restart_is_critical_until_it_returns() {
+async fn a_node_that_is_off_during_a_restart_is_critical_until_it_returns() {
     let (server, index) = server(true);
     was_alive(&server, "off", &["board"]).await;
     was_alive(&server, "mute", &[registration::UNREGISTERED]).await;
@@ -35,13 +40,13 @@ async fn a_board_that_is_off_during_a_restart_is_critical_until_it_returns() {
     sleep(REJOIN_TIME / 2).await;
     members.lock().unwrap().push(board("slow", None));
     sleep(REJOIN_TIME / 2 + HEALTH_INTERVAL).await;
-    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, PASSING]);
+    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, CRITICAL]);
     assert!(!server.store().state().node("slow").unwrap().has_changed());
 
     sleep(2 * RECONCILE_INTERVAL).await;
     let rest = index();
     sleep(5 * RECONCILE_INTERVAL).await;
-    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, ""]);
+    assert_eq!(statuses(), [CRITICAL, CRITICAL, PASSING, CRITICAL]);
     assert_eq!(index(), rest);
 
     members.lock().unwrap().push(board("off", None));
@@ -66,10 +71,12 @@ async fn a_restore_on_new_servers_does_not_show_absent_boards_as_passing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reaped_board_only_stays_if_it_has_failed_and_the_setting_is_on() {
-    for (keeps, status, wanted) in
-        [(true, MemberStatus::Failed, CRITICAL), (true, MemberStatus::Left, ""), (false, MemberStatus::Failed, "")]
-    {
+async fn a_reaped_node_stays_unless_it_has_left() {
+    for (keeps, status, wanted) in [
+        (true, MemberStatus::Failed, CRITICAL),
+        (true, MemberStatus::Left, ""),
+        (false, MemberStatus::Failed, CRITICAL),
+    ] {
         let (server, _) = server(keeps);
         was_alive(&server, "b1", &["board"]).await;
         let members = Arc::new(Mutex::new(vec![board("b1", None)]));
@@ -83,4 +90,30 @@ async fn a_reaped_board_only_stays_if_it_has_failed_and_the_setting_is_on() {
         }
         task.abort();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_removed_when_its_failure_is_recorded_for_the_reconnect_timeout() {
+    let (server, _) = server(true);
+    was_alive(&server, "board", &["board"]).await;
+    was_alive(&server, "machine", &["consul-network-segment"]).await;
+    let failed = |name: &str| Update {
+        scope: Scope::Node,
+        name: name.to_owned(),
+        open: vec![StoredEntry { check: SERF_HEALTH.to_owned(), ..StoredEntry::default() }],
+        ..Update::default()
+    };
+    let updates = vec![failed("board"), failed("machine")];
+    let change =
+        HistoryChange { format: FORMAT, term: 1, gap_since: Some(StoredTime::ZERO), updates, ..<_>::default() };
+    server.propose(Command::History(Box::new(change))).await.unwrap();
+    let timeout = server.store().state().history().until() + server.shared.config.reconnect_timeout;
+    let (task, _tell) = lead(&server, &Arc::default());
+
+    for (until, machine) in [(timeout - Duration::from_secs(1), CRITICAL), (timeout, "")] {
+        server.set_recorded(Recorded { term: 1, restored: 0, until });
+        sleep(2 * RECONCILE_INTERVAL).await;
+        assert_eq!(["board", "machine"].map(|node| health(&server, node).0), [CRITICAL, machine]);
+    }
+    task.abort();
 }
