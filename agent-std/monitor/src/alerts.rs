@@ -29,7 +29,7 @@ mod symptoms;
 mod tracker;
 
 pub use self::{
-    alert::{Alert, Message, Status, Topic},
+    alert::{Alert, End, EndCause, Level, Message, Phase, Status, Topic},
     cluster::{ClusterAlerts, is_confirmed},
     format::{Body, Style},
     outbox::{Delivered, Outbox},

@@ -33,7 +33,7 @@ fn open(record: Record) -> Vec<OpenAlert> {
     let undelivered: std::collections::BTreeSet<_> = beginnings.map(Alert::key).collect();
     let shown = |alert: Alert| OpenAlert {
         undelivered: undelivered.contains(&alert.key()),
-        status: if alert.is_critical { Severity::Critical } else { Severity::Warning },
+        status: if alert.is_critical() { Severity::Critical } else { Severity::Warning },
         silenced: alert.is_silenced,
         since: alert.since.0,
         node: alert.node,

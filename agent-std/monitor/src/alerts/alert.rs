@@ -1,15 +1,11 @@
 //! Alerts, and the messages that report them.
 
-use agent_base::{
-    clock::UnixTime,
-    model::{StoredEntry, is_zero},
-    name_case::fold,
-    site,
-    text::hex,
-};
+use agent_base::{clock::UnixTime, model::StoredEntry, name_case::fold, site, text::hex};
 use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+use super::record::StoredAlert;
 
 /// Outputs are cut to this many bytes, and the names of services and checks to [`MAX_NAME`].
 pub const MAX_OUTPUT: usize = 400;
@@ -17,66 +13,91 @@ const MAX_NAME: usize = 128;
 /// Length of a name in the short form, in bytes.
 const SHORT_NAME: usize = 40;
 
-/// A symptom, as alerts follow it. It is stored, see [`super::record`].
+/// A symptom, as alerts follow it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(from = "StoredAlert", into = "StoredAlert")]
 pub struct Alert {
     pub kind: ProblemKind,
     pub node: String,
     /// The site of its node, in lower case. Without a node, it is the site that is offline.
-    #[serde(skip_serializing_if = "is_zero")]
     pub site: String,
     /// The ID of its check, or the [`site::selector`] of a site that is offline. Empty for other kinds.
-    #[serde(skip_serializing_if = "is_zero")]
     pub check: String,
-    #[serde(skip_serializing_if = "is_zero")]
     pub service: String,
     pub name: String,
-    #[serde(skip_serializing_if = "is_zero")]
     pub output: String,
-    /// Otherwise it is a warning.
-    pub is_critical: bool,
+    pub level: Level,
+    pub phase: Phase,
     /// When it began.
     pub since: UnixTime,
-    /// An earlier message has reported it as a warning.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub was_warning: bool,
-    /// It has returned so often that its end is reported late.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_flapping: bool,
-    /// Its node or check is no longer in the catalog.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_removed: bool,
-    /// It has ended before the receiver confirmed its beginning.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_missed: bool,
-    /// A silence covers it. An open alert keeps this mark until it ends, or is sent again after the silence.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub is_silenced: bool,
-    /// For an end: how long the problem has lasted, in seconds. 0 if that is unknown.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub lasted: u64,
     /// When its latest beginning or end became due.
-    #[serde(skip_serializing_if = "is_zero")]
     pub changed: UnixTime,
+    /// It has returned so often that its end is reported late.
+    pub is_flapping: bool,
+    /// A silence covers it. An open alert keeps this mark until it ends, or is sent again after the silence.
+    pub is_silenced: bool,
     /// For the alert about too many problems: the number of critical ones that it stands for.
-    #[serde(skip_serializing_if = "is_zero")]
     pub hidden: usize,
     /// If several servers report it: a text that they agree on, from which the IDs of its messages derive.
-    #[serde(skip_serializing_if = "is_zero")]
     pub outage: String,
+}
+
+/// How severe an alert is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    #[default]
+    Warning,
+    Critical,
+    /// It is critical, and an earlier message has reported it as a warning.
+    Escalated,
+}
+
+impl From<Severity> for Level {
+    fn from(status: Severity) -> Self {
+        if status == Severity::Critical { Level::Critical } else { Level::Warning }
+    }
+}
+
+/// Where a problem is between its beginning and its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
     /// Its check only waits for its first result.
-    #[serde(skip)]
-    pub is_waiting: bool,
+    Waiting,
     /// The alert of its site stands for it.
-    #[serde(skip)]
-    pub is_covered: bool,
+    Covered,
+    /// It goes on.
+    #[default]
+    Failing,
+    /// It goes on, although its check has left the catalog with the last instance of its service.
+    Lost,
+    /// It is over.
+    Ended(End),
+    /// It was over before the receiver confirmed its beginning.
+    Missed(End),
+}
+
+/// How a problem has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct End {
+    pub cause: EndCause,
+    /// How long the problem has lasted, in seconds. 0 if that is unknown.
+    pub seconds: u64,
+}
+
+/// Why a problem has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EndCause {
+    #[default]
+    Recovery,
+    /// Its node or check has left the catalog.
+    Removal,
 }
 
 /// What tells alerts apart: kind, node and check.
 pub type Key = (ProblemKind, String, String);
 
 impl Alert {
+    /// Creates the alert of a symptom.
     pub fn new(symptom: &Symptom<'_>, since: UnixTime) -> Self {
         let check = symptom.check.filter(|_| symptom.kind == ProblemKind::Check);
         Alert {
@@ -87,7 +108,7 @@ impl Alert {
             service: cut(symptom.service, MAX_NAME),
             name: cut(&without_secrets(symptom.name), MAX_NAME),
             output: cut(&without_secrets(symptom.output.trim()), MAX_OUTPUT),
-            is_critical: symptom.status == Severity::Critical,
+            level: symptom.status.into(),
             is_silenced: symptom.silenced_until > 0,
             since,
             ..Alert::default()
@@ -103,10 +124,43 @@ impl Alert {
             service: cut(entry.service, MAX_NAME),
             name: cut(&without_secrets(entry.name), MAX_NAME),
             output: without_secrets(entry.cause),
-            is_critical: entry.status == Severity::Critical,
+            level: entry.status.into(),
             since,
             ..Alert::default()
         }
+    }
+
+    /// Whether it is more than a warning.
+    pub fn is_critical(&self) -> bool {
+        self.level != Level::Warning
+    }
+
+    /// How it has ended, if it has.
+    pub fn end(&self) -> Option<End> {
+        match self.phase {
+            Phase::Ended(end) | Phase::Missed(end) => Some(end),
+            Phase::Waiting | Phase::Covered | Phase::Failing | Phase::Lost => None,
+        }
+    }
+
+    /// For an end: how long the problem has lasted, in seconds, if that is known.
+    pub fn lasted(&self) -> Option<u64> {
+        self.end().map(|end| end.seconds).filter(|seconds| *seconds > 0)
+    }
+
+    /// Whether its node or check is no longer in the catalog.
+    pub fn is_removed(&self) -> bool {
+        self.phase == Phase::Lost || self.end().is_some_and(|end| end.cause == EndCause::Removal)
+    }
+
+    /// Whether its phase is [`Phase::Missed`].
+    pub fn is_missed(&self) -> bool {
+        matches!(self.phase, Phase::Missed(_))
+    }
+
+    /// Returns its end for a receiver that has got its beginning.
+    pub fn ended(&self) -> Self {
+        Alert { phase: Phase::Ended(self.end().unwrap_or_default()), ..self.clone() }
     }
 
     /// Whether it says that a whole site is offline.
@@ -119,6 +173,7 @@ impl Alert {
         Alert { name: cut(&self.name, SHORT_NAME), output: String::new(), ..self.clone() }
     }
 
+    /// Returns what tells it apart from other alerts.
     pub fn key(&self) -> Key {
         (self.kind, self.node.clone(), self.check.clone())
     }
@@ -186,13 +241,14 @@ impl Topic {
     pub fn of(status: Status, alert: &Alert) -> Self {
         match status {
             Status::Firing => Topic::Firing,
-            Status::Resolved if alert.is_missed => Topic::Missed,
-            Status::Resolved if alert.is_removed => Topic::Removed,
+            Status::Resolved if alert.is_missed() => Topic::Missed,
+            Status::Resolved if alert.is_removed() => Topic::Removed,
             Status::Resolved => Topic::Recovered,
             Status::Test => Topic::Test,
         }
     }
 
+    /// The status of its messages.
     pub fn status(self) -> Status {
         match self {
             Topic::Firing | Topic::Skipped => Status::Firing,
@@ -216,6 +272,7 @@ pub struct Message {
 }
 
 impl Message {
+    /// Creates one with alerts.
     pub fn new(topic: Topic, alerts: Vec<Alert>, dropped: u64) -> Self {
         let time = alerts.iter().map(|alert| alert.changed).max().unwrap_or_default();
         Message { alerts, ..Message::notice(topic, time, dropped) }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    alert::{Alert, Message, Topic},
+    alert::{Alert, Level, Message, Topic},
     backlog::REPEAT_ENDS,
     format::{REMOVED, Style, at_site, severity, subject, time, with_link},
 };
@@ -49,7 +49,7 @@ impl Clocks {
     }
 }
 
-pub fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
+pub(super) fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
     let one = |name: &str, alert: &Alert, is_critical, end: UnixTime| {
         let mut labels = json!({
             "alertname": name, "datacenter": style.datacenter, "kind": alert.kind, "severity": severity(is_critical),
@@ -87,10 +87,10 @@ pub fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
         };
         // The severity is a label, so the warning is another alert.
         let is_long_over = message.is_repeat && clocks.own.distance(alert.changed) > REPEAT_ENDS;
-        if alert.was_warning && alert.is_critical && !is_long_over {
+        if alert.level == Level::Escalated && !is_long_over {
             all.push(one(name, alert, false, changed));
         }
-        all.push(one(name, alert, alert.is_critical, end));
+        all.push(one(name, alert, alert.is_critical(), end));
     }
     // It notifies nobody of an alert that arrives as ended.
     if message.topic == Topic::Missed || message.dropped > 0 {
@@ -99,7 +99,7 @@ pub fn body(style: &Style, message: &Message, clocks: Clocks) -> Value {
         let summary = Message { topic, alerts, ..*message };
         let (name, output) = (style.title(&summary), style.text(&summary).replace('\n', "; "));
         let notice = Alert { kind: ProblemKind::Delivery, name, output, since: clocks.own, ..Alert::default() };
-        let is_critical = summary.alerts.iter().any(|alert| alert.is_critical);
+        let is_critical = summary.alerts.iter().any(|alert| alert.is_critical());
         let mut notice = one("LictorMissed", &notice, is_critical, clocks.receiver + NOTICE_VALIDITY);
         notice["labels"]["id"] = message.id().into();
         all.push(notice);
@@ -126,7 +126,7 @@ pub fn listed(response: &[u8], datacenter: &str) -> Result<Vec<Alert>, serde_jso
             check: label("check"),
             service: label("service"),
             name: kind.title().to_owned(),
-            is_critical: Severity::parse(&label("severity")) == Severity::Critical,
+            level: Severity::parse(&label("severity")).into(),
             ..Alert::default()
         })
     });

@@ -11,7 +11,7 @@ use std::{
 use agent_base::clock::{Now, UnixTime};
 
 use super::{
-    alert::{Alert, Key, Status, Topic},
+    alert::{Alert, Key, Level, Phase, Status, Topic},
     record::Batch,
 };
 
@@ -44,7 +44,7 @@ impl Change {
 
     /// Lower values are sent first.
     fn rank(&self) -> impl Ord {
-        (self.is_repeat, !self.alert.is_critical, self.status, self.alert.is_missed)
+        (self.is_repeat, !self.alert.is_critical(), self.status, self.alert.is_missed())
     }
 }
 
@@ -95,7 +95,7 @@ impl Backlog {
         }
         let ends = self.sorted().filter(|change| change.status == Status::Resolved && !change.is_repeat);
         let mut ends: Vec<&Change> = ends.collect();
-        ends.sort_by_key(|change| (change.alert.is_missed, !change.alert.is_critical));
+        ends.sort_by_key(|change| (change.alert.is_missed(), !change.alert.is_critical()));
         for id in ends.iter().skip(MAX_ENDS).map(|change| change.id()).collect::<Vec<_>>() {
             self.skip(&id);
             // Even a missed beginning may have arrived, if only its confirmation was lost.
@@ -111,21 +111,24 @@ impl Backlog {
     /// A beginning replaces the end before it, unless that would hide a critical problem behind a warning.
     fn begin(&mut self, mut alert: Alert) -> Alert {
         let end = self.changes.get(&(Status::Resolved, alert.key()));
-        if alert.is_critical || end.is_some_and(|end| end.is_repeat || !end.alert.is_critical) {
+        if alert.is_critical() || end.is_some_and(|end| end.is_repeat || !end.alert.is_critical()) {
             let replaced = [Status::Resolved, Status::Firing].map(|status| self.take(status, &alert));
-            let was_warning = replaced.iter().flatten().any(|it| it.was_warning || !it.is_critical);
-            alert.was_warning |= alert.is_critical && was_warning;
+            if alert.is_critical() && replaced.iter().flatten().any(|it| it.level != Level::Critical) {
+                alert.level = Level::Escalated;
+            }
         }
         alert
     }
 
     fn end(&mut self, mut alert: Alert) -> Alert {
         if let Some(beginning) = self.take(Status::Firing, &alert) {
-            let Alert { is_removed, changed, lasted, .. } = alert;
-            alert = Alert { is_missed: true, is_removed, changed, lasted, ..beginning };
+            alert =
+                Alert { phase: Phase::Missed(alert.end().unwrap_or_default()), changed: alert.changed, ..beginning };
         }
         match self.take(Status::Resolved, &alert) {
-            Some(earlier) if earlier.is_critical => Alert { was_warning: true, changed: alert.changed, ..earlier },
+            Some(earlier) if earlier.is_critical() => {
+                Alert { level: Level::Escalated, changed: alert.changed, ..earlier }
+            }
             _ => alert,
         }
     }
@@ -136,7 +139,7 @@ impl Backlog {
         if self.changes.values().any(|change| change.is_repeat) {
             return false;
         }
-        let ends = self.recent.values().map(|alert| (Status::Resolved, Alert { is_missed: false, ..alert.clone() }));
+        let ends = self.recent.values().map(|alert| (Status::Resolved, alert.ended()));
         let mut refused = std::mem::take(&mut self.refused);
         for (status, alert) in open.map(|alert| (Status::Firing, alert.clone())).chain(ends) {
             let is_refused = refused.take(&alert.key()).is_some_and(|key| self.refused.insert(key));
@@ -177,10 +180,11 @@ impl Backlog {
                     self.recent.insert(alert.key(), alert.clone());
                 }
             } else if let Some(end) = self.changes.get_mut(&(Status::Resolved, id.1))
-                && (status, alert.since, alert.is_critical) == (Status::Firing, end.alert.since, end.alert.is_critical)
+                && (status, alert.since, alert.is_critical())
+                    == (Status::Firing, end.alert.since, end.alert.is_critical())
             {
                 // It has ended while its beginning was under way.
-                end.alert.is_missed = false;
+                end.alert = end.alert.ended();
                 self.is_changed = true;
             }
         }
@@ -245,10 +249,11 @@ mod tests {
     };
 
     fn alert(node: impl ToString, is_critical: bool) -> Alert {
-        Alert { node: node.to_string(), is_critical, ..Alert::default() }
+        let level = if is_critical { Level::Critical } else { Level::Warning };
+        Alert { node: node.to_string(), level, ..Alert::default() }
     }
 
-    /// Returns the topic, the severity and `was_warning` of all that is sent after these changes of one alert.
+    /// Returns the topic, the severity and the escalation of all that is sent after these changes of one alert.
     fn after(changes: &[(Status, bool)]) -> Vec<(Topic, bool, bool)> {
         let (mut backlog, mut sent) = (Backlog::default(), Vec::new());
         changes.iter().for_each(|(status, is_critical)| backlog.add(*status, [alert("a", *is_critical)], UnixTime(0)));
@@ -256,7 +261,7 @@ mod tests {
             let Some((status, alert)) = backlog.sorted().next().map(|it| (it.status, it.alert.clone())) else {
                 return sent;
             };
-            sent.push((Topic::of(status, &alert), alert.is_critical, alert.was_warning));
+            sent.push((Topic::of(status, &alert), alert.is_critical(), alert.level == Level::Escalated));
             backlog.confirm(status, &[alert]);
         }
     }

@@ -51,6 +51,7 @@ enum Unstored {
 }
 
 impl ClusterAlerts {
+    /// Creates one that does not lead yet.
     pub fn new(server: Server) -> Self {
         ClusterAlerts { server, leading: None }
     }

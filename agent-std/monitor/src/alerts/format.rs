@@ -90,7 +90,7 @@ impl Style {
                 with_link(fields, "url", link).to_string()
             }
             AlertFormat::Text => {
-                let is_critical = message.alerts.iter().any(|alert| alert.is_critical);
+                let is_critical = message.alerts.iter().any(|alert| alert.is_critical());
                 let (priority, tag) = match message.topic {
                     Topic::Firing if is_critical => ("high", "rotating_light"),
                     Topic::Recovered | Topic::Test => ("default", "white_check_mark"),
@@ -188,10 +188,10 @@ fn length(lines: &[String]) -> usize {
 fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
     let mut causes: BTreeMap<_, (Vec<&str>, Vec<u64>)> = BTreeMap::new();
     for alert in &message.alerts {
-        let (word, output) = match (message.topic, alert.is_critical) {
+        let (word, output) = match (message.topic, alert.is_critical()) {
             (Topic::Recovered, _) => ("RESOLVED", ""),
             (Topic::Removed, _) => ("REMOVED", REMOVED),
-            (Topic::Missed, _) if alert.is_removed => ("REMOVED", REMOVED),
+            (Topic::Missed, _) if alert.is_removed() => ("REMOVED", REMOVED),
             (Topic::Missed, true) => ("WAS CRITICAL", alert.output.as_str()),
             (Topic::Missed, false) => ("WAS WARNING", alert.output.as_str()),
             (Topic::Test, _) => ("TEST", alert.output.as_str()),
@@ -201,7 +201,7 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
         let output = if limit == 0 { String::new() } else { cut(output, limit) };
         let cause = (word, alert.kind, subject(alert), output, alert.is_flapping, at_site(alert));
         let (nodes, lasted) = causes.entry(cause).or_default();
-        lasted.extend((alert.lasted > 0).then_some(alert.lasted));
+        lasted.extend(alert.lasted());
         nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
     }
     let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping, site), (nodes, lasted))| {
@@ -237,11 +237,11 @@ pub fn severity(is_critical: bool) -> &'static str {
 }
 
 fn as_json(alert: &Alert) -> Value {
-    let Alert { kind, node, check, service, name, output, is_flapping, is_removed, is_missed, .. } = alert;
+    let Alert { kind, node, check, service, name, output, is_flapping, .. } = alert;
     json!({
-        "kind": kind, "severity": severity(alert.is_critical), "node": node, "site": alert.site, "service": service, "check": check,
-        "name": name, "output": output, "since": time(alert.since), "flapping": is_flapping, "removed": is_removed,
-        "missed": is_missed, "duration": (alert.lasted > 0).then_some(alert.lasted),
+        "kind": kind, "severity": severity(alert.is_critical()), "node": node, "site": alert.site, "service": service, "check": check,
+        "name": name, "output": output, "since": time(alert.since), "flapping": is_flapping, "removed": alert.is_removed(),
+        "missed": alert.is_missed(), "duration": alert.lasted(),
     })
 }
 
@@ -255,6 +255,7 @@ mod tests {
     use agent_health::ProblemKind;
 
     use super::*;
+    use crate::alerts::alert::{End, EndCause, Level, Phase};
 
     const HOSTILE: &str = "<!channel> & \"x\"\r\nTitle: y\u{1b}[2J";
 
@@ -268,7 +269,16 @@ mod tests {
 
     fn check(node: &str, output: &str) -> Alert {
         let [node, check, service, name, output] = [node, "c", "web", "HTTP", output].map(str::to_owned);
-        Alert { node, check, service, name, output, is_critical: true, changed: UnixTime(60_000), ..Alert::default() }
+        Alert {
+            node,
+            check,
+            service,
+            name,
+            output,
+            level: Level::Critical,
+            changed: UnixTime(60_000),
+            ..Alert::default()
+        }
     }
 
     #[test]
@@ -328,7 +338,10 @@ mod tests {
 
     #[test]
     fn an_end_says_how_long_the_problem_has_lasted() {
-        let ended = |node, lasted| Alert { lasted, ..check(node, "500") };
+        let ended = |node, seconds| Alert {
+            phase: Phase::Ended(End { cause: EndCause::Recovery, seconds }),
+            ..check(node, "500")
+        };
         let text = |alerts| style(AlertFormat::Text).text(&Message::new(Topic::Recovered, alerts, 0));
         assert_eq!(text(vec![ended("a", 750)]), "RESOLVED web: HTTP on a after 12 min");
         assert_eq!(text(vec![ended("a", 750), ended("b", 45)]), "RESOLVED web: HTTP on a, b after 45 s to 12 min");
@@ -343,15 +356,19 @@ mod tests {
 
     #[test]
     fn a_removal_does_not_look_like_a_recovery() {
-        let Body { text, headers } =
-            body(AlertFormat::Text, Topic::Removed, vec![Alert { is_removed: true, ..check("b", "500") }]);
+        let Body { text, headers } = body(
+            AlertFormat::Text,
+            Topic::Removed,
+            vec![Alert { phase: Phase::Ended(End { cause: EndCause::Removal, seconds: 0 }), ..check("b", "500") }],
+        );
         assert!(text.starts_with("REMOVED web: HTTP on b: it was still failing"), "{text}");
         assert_eq!([&headers[1].1, &headers[3].1], ["Lictor dc1: 1 problem removed, not recovered", "warning"]);
     }
 
     #[test]
     fn alertmanager_ends_the_warning_of_an_alert_that_is_critical_now() {
-        let body = body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { was_warning: true, ..check("a", "") }]);
+        let body =
+            body(AlertFormat::Alertmanager, Topic::Firing, vec![Alert { level: Level::Escalated, ..check("a", "") }]);
         let alerts: Value = serde_json::from_str(&body.text).unwrap();
         let shown = [0, 1]
             .map(|at| (alerts[at]["labels"]["severity"].as_str(), alerts[at]["endsAt"] == time(UnixTime(60_000))));

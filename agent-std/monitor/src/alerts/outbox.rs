@@ -13,7 +13,7 @@ use agent_config::AlertFormat;
 
 use super::{
     LOG,
-    alert::{Alert, Key, Message, Status, Topic},
+    alert::{Alert, Key, Level, Message, Status, Topic},
     backlog::Backlog,
     format::Style,
     record::Record,
@@ -35,6 +35,7 @@ const CONFIRMATION_DELAY: Duration = Duration::from_secs(60);
 /// The result of a delivery. For a [`Topic::Reset`], Alertmanager returns the alerts that it has open.
 pub type Delivered = Result<Vec<Alert>, Failure>;
 
+/// The open alerts, and the messages that wait for the receiver.
 pub struct Outbox {
     pub tracker: Tracker,
     pub sender: Sender,
@@ -136,6 +137,7 @@ impl Outbox {
         self.backlog.is_changed
     }
 
+    /// Says whether it must be stored.
     pub fn set_changed(&mut self, is_changed: bool) {
         self.backlog.is_changed = is_changed;
         self.backlog.has_confirmed = false;
@@ -223,12 +225,12 @@ impl Outbox {
         let open: BTreeMap<Key, &Alert> = open.map(|alert| (alert.key(), alert)).collect();
         let mut stale: BTreeMap<Key, Alert> = BTreeMap::new();
         for alert in listed {
-            if open.get(&alert.key()).is_none_or(|open| open.is_critical != alert.is_critical) {
-                let both = |other: &mut Alert| (other.is_critical, other.was_warning) = (true, true);
+            if open.get(&alert.key()).is_none_or(|open| open.is_critical() != alert.is_critical()) {
+                let both = |other: &mut Alert| other.level = Level::Escalated;
                 stale
                     .entry(alert.key())
                     .and_modify(both)
-                    .or_insert_with(|| Alert { since: now.unix, ..renewed(alert) });
+                    .or_insert_with(|| Alert { since: now.unix, ..renewed(alert).ended() });
             }
         }
         self.backlog.add(Status::Resolved, stale.into_values(), now.unix);

@@ -3,12 +3,15 @@
 //! The receiver has confirmed `open`, except for the beginnings and ends in `queue`. Earlier releases send `queue` message
 //! by message, and ignore the fields that they lack. So either release continues the other one's record.
 
+mod stored_alert;
+
 use agent_base::{
     clock::{StoredTime, UnixTime},
     model::is_zero,
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::stored_alert::StoredAlert;
 use super::{
     LOG,
     alert::{Alert, Message, Status, Topic},
@@ -45,6 +48,7 @@ pub struct Record {
 
 /// Beginnings or ends.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredBatch")]
 pub struct Batch {
     id: String,
     pub status: Status,
@@ -53,6 +57,24 @@ pub struct Batch {
     /// Number of messages before this one that an earlier release has dropped from its full queue.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub dropped: u64,
+}
+
+/// A [`Batch`] whose alerts have no phase yet.
+#[derive(Deserialize)]
+struct StoredBatch {
+    id: String,
+    status: Status,
+    time: UnixTime,
+    alerts: Vec<StoredAlert>,
+    #[serde(default)]
+    dropped: u64,
+}
+
+impl From<StoredBatch> for Batch {
+    fn from(StoredBatch { id, status, time, alerts, dropped }: StoredBatch) -> Self {
+        let read = if status == Status::Resolved { StoredAlert::into_end } else { Alert::from };
+        Batch { id, status, time, alerts: alerts.into_iter().map(read).collect(), dropped }
+    }
 }
 
 impl Record {

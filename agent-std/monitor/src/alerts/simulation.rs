@@ -21,7 +21,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use self::receiver::{Mood, POISON, Receiver};
 use super::{
-    alert::Alert,
+    alert::{Alert, Level},
     format::Style,
     outbox::{Delivered, Outbox},
     record::{self, Record},
@@ -85,7 +85,8 @@ impl World {
         let (check, name, output) = ("c".to_owned(), format!("check of {node}"), output.to_owned());
         let alert = Alert { node: node.to_owned(), check, name, output, since: self.now().unix, ..Alert::default() };
         match is_critical {
-            Some(is_critical) => self.store.catalog.insert(node.to_owned(), Alert { is_critical, ..alert }),
+            Some(true) => self.store.catalog.insert(node.to_owned(), Alert { level: Level::Critical, ..alert }),
+            Some(false) => self.store.catalog.insert(node.to_owned(), alert),
             None => self.store.catalog.remove(node),
         };
         self.is_observed = false;
@@ -122,7 +123,7 @@ impl World {
         if self.outbox.is_changed() {
             self.store.record = Some(self.outbox.record().encode(now.unix));
             self.outbox.set_changed(false);
-            self.critical.extend(self.outbox.tracker.open().filter(|it| it.is_critical).map(|it| it.node.clone()));
+            self.critical.extend(self.outbox.tracker.open().filter(|it| it.is_critical()).map(|it| it.node.clone()));
         }
         if let Some(message) = self.outbox.next(&self.style, now) {
             let (seconds, delivered) = self.receiver.take(&self.style, &message, self.second, now.unix);

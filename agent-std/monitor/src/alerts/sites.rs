@@ -15,7 +15,7 @@ use agent_health::{
 };
 
 use super::{
-    alert::{Alert, Key, MAX_OUTPUT},
+    alert::{Alert, Key, Level, MAX_OUTPUT, Phase},
     tracker::Tracker,
 };
 use crate::observer::{NodeKey, key_of};
@@ -102,7 +102,7 @@ impl Sites {
                 }
             };
             if stands {
-                boards.iter_mut().for_each(|board| board.is_covered = true);
+                boards.iter_mut().for_each(|board| board.phase = Phase::Covered);
                 alert.since = boards.iter().map(|board| board.since).min().unwrap_or_default();
                 offline.push(alert);
             }
@@ -143,7 +143,7 @@ impl Attendance {
             check: site::selector(site),
             name: ProblemKind::Failed.title().to_owned(),
             output,
-            is_critical: true,
+            level: Level::Critical,
             ..Alert::default()
         }
     }

@@ -18,7 +18,7 @@ use agent_store::state::{
 };
 
 use super::{
-    alert::{Alert, Key, site_name},
+    alert::{Alert, Key, Phase, site_name},
     sites::Sites,
     tracker::{Earlier, Tracker},
 };
@@ -133,7 +133,7 @@ impl Symptoms {
                 let absence = health.absence();
                 let newest = self.observer.node(node).map(newest_passing).unwrap_or_default();
                 for alert in alerts {
-                    let is_back = alert.is_removed && state.instances(&alert.service).1.next().is_some();
+                    let is_back = alert.is_removed() && state.instances(&alert.service).1.next().is_some();
                     let absence = match absence(&alert.node, &alert.check) {
                         _ if is_back => Absence::Recovered,
                         _ if alert.is_of_site() && !self.has_sites => Absence::Removed,
@@ -222,7 +222,8 @@ impl Symptoms {
             let since = symptom.check.and_then(|check| Some(state.node(check.node())?.status_since(check.id())));
             let since = since.filter(|since| *since > 0).map_or(now.unix, UnixTime);
             let is_waiting = symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id()));
-            Alert { is_waiting, ..Alert::new(symptom, since) }
+            let phase = if is_waiting { Phase::Waiting } else { Phase::Failing };
+            Alert { phase, ..Alert::new(symptom, since) }
         };
         self.observer.with_health(key, |health| {
             let health = health.with_silences(self.silences.clone());
@@ -238,7 +239,7 @@ impl Symptoms {
         let alerts = table.lost_services().filter_map(|record| record.lost_instance()).map(|entry| {
             let alert =
                 Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), table.timeline().shown(entry.start));
-            self.with_silence(Alert { is_removed: true, ..at_its_site(alert, state) })
+            self.with_silence(Alert { phase: Phase::Lost, ..at_its_site(alert, state) })
         });
         alerts.collect()
     }
@@ -272,14 +273,14 @@ fn newest_passing(node: &NodeEntry) -> BTreeMap<&str, u64> {
 fn may_be_lost(alert: &Alert, state: &State, now: Now) -> bool {
     let table = state.history();
     let Some(record) = table.record(Scope::Service, &alert.service) else { return false };
-    if !alert.is_critical || state.node(&alert.node).is_none() || state.instances(&alert.service).1.next().is_some() {
+    if !alert.is_critical() || state.node(&alert.node).is_none() || state.instances(&alert.service).1.next().is_some() {
         return false;
     }
     match record.removed_since() {
         None => record.lost_instance().is_none() && record.is_down(),
         Some(removed) => {
             let is_from_that_removal = table.timeline().shown(removed) <= alert.changed + HANDOVER;
-            alert.is_removed && is_from_that_removal && now.unix < alert.changed + LOST_FOR
+            alert.is_removed() && is_from_that_removal && now.unix < alert.changed + LOST_FOR
         }
     }
 }

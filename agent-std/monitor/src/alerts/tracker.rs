@@ -20,7 +20,7 @@ use std::{
 use agent_base::clock::{Elapsed, Now, UnixTime};
 use agent_health::{Absence, ProblemKind};
 
-use super::alert::{Alert, Key, Status};
+use super::alert::{Alert, End, EndCause, Key, Level, Phase, Status};
 use crate::observer::FIRST_RESULT;
 
 /// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many. One more
@@ -113,16 +113,16 @@ impl Entry {
             }
             None => {
                 self.lasted = (self.lasted + time).min(after);
-                self.critical_for = if self.alert.is_critical { self.critical_for + time } else { Duration::ZERO };
+                self.critical_for = if self.alert.is_critical() { self.critical_for + time } else { Duration::ZERO };
                 self.absent_for = Duration::ZERO;
-                self.waited = if self.alert.is_waiting { self.waited + time } else { Duration::ZERO };
+                self.waited = if self.alert.phase == Phase::Waiting { self.waited + time } else { Duration::ZERO };
                 self.is_due |= match &self.reported {
-                    _ if !self.wait_left().is_zero() || self.alert.is_covered => false,
+                    _ if !self.wait_left().is_zero() || self.alert.phase == Phase::Covered => false,
                     None => self.lasted >= after,
                     Some(reported) if reported.is_silenced => true,
-                    Some(reported) if self.alert.is_removed && !reported.is_removed => true,
+                    Some(reported) if self.alert.is_removed() && !reported.is_removed() => true,
                     Some(reported) => {
-                        (!reported.is_critical || self.alert.hidden > reported.hidden) && self.critical_for >= after
+                        (!reported.is_critical() || self.alert.hidden > reported.hidden) && self.critical_for >= after
                     }
                 };
             }
@@ -140,7 +140,7 @@ impl Entry {
 
     /// For how much longer its check may wait for a first result.
     fn wait_left(&self) -> Duration {
-        let longest = if self.alert.is_waiting { FIRST_RESULT } else { Duration::ZERO };
+        let longest = if self.alert.phase == Phase::Waiting { FIRST_RESULT } else { Duration::ZERO };
         longest.saturating_sub(self.waited)
     }
 
@@ -148,7 +148,7 @@ impl Entry {
     fn due_in(&self, status: Status, after: Duration) -> Option<Duration> {
         match (status, self.absence, &self.reported) {
             (Status::Firing, ..) if self.is_held => Some(Duration::ZERO),
-            (Status::Firing, None, None) if !self.alert.is_covered => {
+            (Status::Firing, None, None) if self.alert.phase != Phase::Covered => {
                 Some(after.saturating_sub(self.lasted).max(self.wait_left()).max(Duration::from_millis(1)))
             }
             (Status::Resolved, Some(Absence::Recovered | Absence::Removed), Some(_))
@@ -163,11 +163,16 @@ impl Entry {
     /// Opens its alert, or repeats it. `changed` is the time.
     fn begin(&mut self, changed: UnixTime) -> Alert {
         let mut alert = Alert { is_flapping: self.ends > 1, changed, ..self.alert.clone() };
-        alert.is_critical |= std::mem::take(&mut self.was_critical);
+        if std::mem::take(&mut self.was_critical) {
+            alert.level = Level::Critical;
+        }
         if let Some(reported) = self.reported.take() {
-            // It was critical for long enough, even if it is a warning again by now.
-            alert.is_critical |= reported.is_critical || !reported.is_silenced;
-            alert.was_warning = alert.is_critical && (reported.was_warning || !reported.is_critical);
+            alert.level = match reported.level {
+                Level::Warning if reported.is_silenced && !alert.is_critical() => Level::Warning,
+                // It was critical for long enough, even if it is a warning again by now.
+                Level::Warning | Level::Escalated => Level::Escalated,
+                Level::Critical => Level::Critical,
+            };
             (alert.check, alert.service, alert.outage) = (reported.check, reported.service, reported.outage);
             alert.site = reported.site;
         }
@@ -185,11 +190,11 @@ impl Entry {
         self.lasted = Duration::ZERO;
         self.absent_for = Duration::ZERO;
         self.ends = self.ends.saturating_add(1);
+        let cause = if self.absence == Some(Absence::Removed) { EndCause::Removal } else { EndCause::Recovery };
         Some(Alert {
-            is_removed: self.absence == Some(Absence::Removed),
+            phase: Phase::Ended(End { cause, seconds: (lasted.as_millis() as u64).div_ceil(1000) }),
             is_flapping: false,
             is_silenced: false,
-            lasted: (lasted.as_millis() as u64).div_ceil(1000),
             changed,
             ..alert
         })
@@ -214,7 +219,7 @@ impl Entry {
 
     /// Its symptom is not there.
     fn miss(&mut self, absence: Absence) {
-        if absence == Absence::Recovered && self.alert.is_waiting {
+        if absence == Absence::Recovered && self.alert.phase == Phase::Waiting {
             self.lasted = Duration::ZERO;
             self.waited = Duration::ZERO;
         }
@@ -285,17 +290,18 @@ impl Tracker {
                 }
                 None => continue,
             };
-            if entry.alert.is_silenced || entry.alert.is_waiting {
+            if entry.alert.is_silenced || entry.alert.phase == Phase::Waiting {
                 continue;
             }
             entry.lasted = entry.lasted.max(lasted.min(after));
-            if entry.alert.is_covered {
+            if entry.alert.phase == Phase::Covered {
                 continue;
             }
-            if is_long && entry.reported.as_ref().is_none_or(|reported| alert.is_critical && !reported.is_critical) {
-                entry.was_critical |= alert.is_critical;
+            if is_long && entry.reported.as_ref().is_none_or(|reported| alert.is_critical() && !reported.is_critical())
+            {
+                entry.was_critical |= alert.is_critical();
                 entry.is_due = true;
-            } else if alert.is_critical && !has_ended {
+            } else if alert.is_critical() && !has_ended {
                 entry.critical_for = lasted;
             }
         }
@@ -360,7 +366,7 @@ impl Tracker {
         let (mut count, all) = (self.open().count() - usize::from(is_open(&rest.key())), present.len());
         for (is_critical, limit) in [(true, 2 * MAX_WARNINGS), (false, MAX_WARNINGS)] {
             present.retain(|key, alert| {
-                let is_new = alert.is_critical == is_critical && !is_open(key) && !alert.is_covered;
+                let is_new = alert.is_critical() == is_critical && !is_open(key) && alert.phase != Phase::Covered;
                 let is_hidden = is_new && count >= limit;
                 count += usize::from(is_new && !is_hidden);
                 rest.hidden += usize::from(is_hidden && is_critical);
@@ -371,7 +377,7 @@ impl Tracker {
             let (more, critical) = (all - present.len(), rest.hidden);
             rest.name = "too many problems".to_owned();
             rest.output = format!("{more} more checks or nodes fail, {critical} of them critical: see `lictor status`");
-            rest.is_critical = critical > 0;
+            rest.level = if critical > 0 { Level::Critical } else { Level::Warning };
             present.insert(rest.key(), rest);
         }
     }

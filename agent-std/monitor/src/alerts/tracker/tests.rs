@@ -6,7 +6,8 @@ use super::{
 const AFTER: Duration = Duration::from_secs(30);
 
 fn alert(node: impl ToString, is_critical: bool) -> Alert {
-    Alert { node: node.to_string(), is_critical, ..Alert::default() }
+    let level = if is_critical { Level::Critical } else { Level::Warning };
+    Alert { node: node.to_string(), level, ..Alert::default() }
 }
 
 /// A tracker whose beginnings wait, as they do in the outbox.
@@ -86,7 +87,7 @@ fn a_warning_that_becomes_critical_is_reported_once_more() {
     let present = |second| (second < 500).then(|| alert("a", second % 200 >= 100)).into_iter().collect();
     let messages = run(present, |_| Absence::Removed);
     let shown = |(second, _, alerts): &(u64, Status, Vec<Alert>)| {
-        (*second, alerts[0].is_critical, alerts[0].was_warning, alerts[0].is_removed)
+        (*second, alerts[0].is_critical(), alerts[0].level == Level::Escalated, alerts[0].is_removed())
     };
     assert_eq!(
         messages.iter().map(shown).collect::<Vec<_>>(),
@@ -123,7 +124,7 @@ fn a_check_that_waits_for_its_first_result_has_its_time_however_short_after_is()
     let first_due = |waits_until: u64| {
         let mut tracker = Tracker::default();
         (0..60).find(|second| {
-            let present = (*second < waits_until).then(|| Alert { is_waiting: true, ..alert("a", true) });
+            let present = (*second < waits_until).then(|| Alert { phase: Phase::Waiting, ..alert("a", true) });
             tracker.observe(Vec::from_iter(present), UnixTime::ZERO, |_| Absence::Recovered);
             let now = Now { elapsed: Elapsed(second * 1000), unix: UnixTime(second * 1000) };
             !tracker.advance(now, Duration::from_secs(2)).beginnings.is_empty()
@@ -140,7 +141,10 @@ fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
         tracker.observe(Vec::from_iter((second < 100).then(|| alert("a", true))), unix, |_| Absence::Recovered);
         tracker.advance(Now { elapsed: Elapsed(second * 1000), unix }, AFTER).ends
     });
-    assert_eq!(ends.map(|alert| (alert.lasted, alert.since.0)).collect::<Vec<_>>(), [(99, 1_800_000_000_000)]);
+    assert_eq!(
+        ends.map(|alert| (alert.lasted().unwrap(), alert.since.0)).collect::<Vec<_>>(),
+        [(99, 1_800_000_000_000)]
+    );
 }
 
 #[test]
@@ -160,7 +164,7 @@ fn no_number_of_problems_hides_a_new_critical_one() {
         assert_eq!(add(name, 1, true).iter().map(|it| &it.node).collect::<Vec<_>>(), [&format!("{name}0")]);
     }
     assert_eq!(add("shop", MAX_WARNINGS, true).len(), MAX_WARNINGS - 2 + 1);
-    assert_eq!(add("fire", 1, true).iter().map(|it| (it.is_critical, it.hidden)).collect::<Vec<_>>(), [(true, 3)]);
+    assert_eq!(add("fire", 1, true).iter().map(|it| (it.is_critical(), it.hidden)).collect::<Vec<_>>(), [(true, 3)]);
     assert_eq!(add("door", 1, false), []);
 }
 
@@ -172,7 +176,7 @@ fn instance(number: u64) -> Alert {
 fn shown(messages: &[(u64, Status, Vec<Alert>)]) -> Vec<(u64, Status, &str, bool)> {
     let alerts =
         messages.iter().flat_map(|(second, status, alerts)| alerts.iter().map(move |it| (*second, *status, it)));
-    alerts.map(|(second, status, alert)| (second, status, alert.check.as_str(), alert.is_removed)).collect()
+    alerts.map(|(second, status, alert)| (second, status, alert.check.as_str(), alert.is_removed())).collect()
 }
 
 #[test]
@@ -208,7 +212,8 @@ fn a_silence_holds_alerts_back_and_a_problem_that_outlasts_it_is_reported() {
             |second| Alert { is_silenced: silence.contains(&second), since: UnixTime(10_000), ..alert("a", false) };
         let present = |second| fails.contains(&second).then(|| one(second)).into_iter().collect();
         let all = run(present, |_| Absence::Recovered).into_iter();
-        all.map(|(second, status, alerts)| (second, status, alerts[0].is_critical, alerts[0].lasted)).collect()
+        all.map(|(second, status, alerts)| (second, status, alerts[0].is_critical(), alerts[0].lasted().unwrap_or(0)))
+            .collect()
     };
     assert_eq!(messages(10..200, 20..300), []);
     assert_eq!(messages(10..400, 0..300), [(330, Firing, false, 0), (409, Resolved, false, 389)]);

@@ -315,8 +315,8 @@ impl Observations {
 
     /// Whether the receiver had a critical alert at the time `start`, or got one later that had begun by the end of the margin.
     fn is_reported(&self, node: usize, subject: Subject, is_lost: bool, start: u64) -> bool {
-        let is_it = |alert: &&Alert| alert.node == name(node) && subject_of(alert) == subject && alert.is_critical;
-        let says_enough = |alert: &Alert| alert.is_removed || !is_lost;
+        let is_it = |alert: &&Alert| alert.node == name(node) && subject_of(alert) == subject && alert.is_critical();
+        let says_enough = |alert: &Alert| alert.is_removed() || !is_lost;
         let later = self
             .messages
             .iter()
@@ -327,7 +327,7 @@ impl Observations {
         let may_be_merged = next.iter().any(|tick| !tick.is_receiver_well) || self.has_wrong_clock();
         let has_begun = |alert: &Alert| alert.since.0 <= EPOCH + start + MARGIN as u64 * TICK || may_be_merged;
         self.open_at(start).into_values().filter(is_it).any(says_enough)
-            || later.any(|it| (says_enough(it) || it.is_missed) && has_begun(it))
+            || later.any(|it| (says_enough(it) || it.is_missed()) && has_begun(it))
     }
 
     /// What a node or service has been over time, with the entries of its history in between.
@@ -372,7 +372,7 @@ impl Observations {
         for (at, message) in self.messages.iter().filter(|(at, _)| *at < near.end + 60_000) {
             let own = message.alerts.iter().filter(|alert| alert.node == name(node));
             let line = |alert: &Alert| {
-                format!("{:?} {} critical={} since={}", message.topic, alert.check, alert.is_critical, alert.since.0)
+                format!("{:?} {} critical={} since={}", message.topic, alert.check, alert.is_critical(), alert.since.0)
             };
             lines.extend(own.map(|alert| (*at, line(alert))));
         }
