@@ -150,14 +150,13 @@ async fn a_leader_refuses_writes_that_its_followers_have_no_room_for() {
 async fn urgent_commands_use_the_reserves_but_leave_room_for_an_election() {
     let (mut servers, disks) = with_limited_disks().await;
     disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
-    until(&servers, "a refusal", says_full).await;
+    until(&servers, "an urgent write", async |raft| raft.propose_urgent(b"u=1".to_vec()).await.is_ok()).await;
     let first = servers.remove(leader(&servers).await);
     let large = format!("u={}", "x".repeat(20_000)).into_bytes();
-    let mut accepted = 0;
-    while first.raft.propose_urgent(large.clone()).await.is_ok() {
-        accepted += 1;
+    for _ in 0..6 {
+        first.raft.propose_urgent(large.clone()).await.expect("half of the reserve is left");
     }
-    assert_eq!(accepted, 6);
+    assert!(matches!(first.raft.propose_urgent(large).await, Err(ProposeError::DiskFull(_))));
     first.raft.propose_urgent(b"u=small".to_vec()).await.expect("a small command still fits");
     first.stop().await;
     until(&servers, "a read of the next leader", async |raft| raft.read_barrier().await.is_ok()).await;
