@@ -1,6 +1,6 @@
 //! A common view of nodes, whether they come from a server's store or from an RPC reply.
 
-use crate::model::{HealthCheck, Map, NodeInfo, NodeService};
+use crate::model::{HealthCheck, Map, NodeInfo, NodeService, StoredEntry};
 
 /// A node with its services and checks.
 pub struct NodeView<'a> {
@@ -90,6 +90,23 @@ impl ListedCheck for HealthCheck {
         notes -> &str = &self.notes;
         kind -> &str = &self.kind;
         modify_index -> u64 = self.modify_index;
+    }
+}
+
+/// The entry of a lost service stands for the check that has left the catalog with its last instance.
+impl ListedCheck for StoredEntry {
+    getters! {
+        self:
+        id -> &str = &self.check;
+        node -> &str = &self.node;
+        name -> &str = &self.name;
+        status -> &str = self.status.as_str();
+        service_id -> &str = "";
+        service_name -> &str = &self.service;
+        output -> &str = &self.cause;
+        notes -> &str = "";
+        kind -> &str = "";
+        modify_index -> u64 = 0;
     }
 }
 

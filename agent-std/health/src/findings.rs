@@ -8,7 +8,8 @@ use std::{
 
 use agent_base::{
     listed::{CheckView, NodeView, ServiceView},
-    model::{GoTime, is_zero},
+    model::{GoTime, StoredEntry, is_zero},
+    name_case::fold,
     peer::Peer,
 };
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,8 @@ pub struct Health<'a> {
     pub(crate) nodes: Vec<Node<'a>>,
     /// By node.
     pub(crate) findings: BTreeMap<String, Vec<Finding>>,
+    /// The last checks of lost services, by node in lower case.
+    pub(crate) lost: BTreeMap<String, Vec<CheckView<'a>>>,
     /// Whether ACLs have hidden something, so that the absence of problems means nothing.
     pub(crate) is_partial: bool,
     /// The silences that have not ended.
@@ -140,6 +143,7 @@ impl<'a> Health<'a> {
         let mut health = Health {
             nodes: all,
             findings: BTreeMap::new(),
+            lost: BTreeMap::new(),
             is_partial: false,
             silences: Silences::default(),
             has_sites: false,
@@ -168,6 +172,15 @@ impl<'a> Health<'a> {
     #[must_use]
     pub fn with_silences(self, silences: Silences) -> Self {
         Health { silences, ..self }
+    }
+
+    /// Adds the services that have lost their last instance while it failed. Each is a symptom of the node that it was on.
+    #[must_use]
+    pub fn with_lost(mut self, losses: impl IntoIterator<Item = &'a StoredEntry>) -> Self {
+        for loss in losses {
+            self.lost.entry(fold(&loss.node).into_owned()).or_default().push(loss);
+        }
+        self
     }
 
     /// Says whether any token can be bound to a site. Otherwise, boards with the same label `site` keep their own problems.

@@ -41,7 +41,7 @@ impl<'a> Cause<'a> {
         match kind {
             ProblemKind::Failed | ProblemKind::Maintenance if service.is_empty() => Cause { node, ..cause },
             // Checks of different services that say the same, such as `disk 91 % full`.
-            ProblemKind::Check if !service.is_empty() && !output.trim().is_empty() => cause,
+            ProblemKind::Check if !service.is_empty() && !output.trim().is_empty() && !symptom.is_lost => cause,
             _ => Cause { service, name, ..cause },
         }
     }

@@ -1,14 +1,18 @@
 //! Symptoms: the failing checks and the findings that nothing else explains. [Problems](crate::Problem) are groups of
 //! symptoms with the same cause, and alerts follow each symptom by itself.
 
-use std::{collections::HashMap, sync::OnceLock};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::OnceLock,
+};
 
 use agent_base::{
     listed::{CheckView, NodeView},
     model::{PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
+    name_case::fold,
 };
 
-use crate::{Finding, Health, ProblemKind, Severity};
+use crate::{Finding, Health, Node, ProblemKind, Severity};
 
 /// One thing that is wrong.
 #[derive(Clone, Copy)]
@@ -28,6 +32,8 @@ pub struct Symptom<'a> {
     pub output: &'a str,
     /// The check that shows it.
     pub check: Option<CheckView<'a>>,
+    /// Whether that check has left the catalog with the last instance of its service.
+    pub is_lost: bool,
     /// The end of the silence that covers it, in Unix milliseconds. 0 if there is none.
     pub silenced_until: u64,
     pub(crate) finding: Option<&'a Finding>,
@@ -46,6 +52,7 @@ impl<'a> Symptom<'a> {
             name,
             output,
             check: Some(check),
+            is_lost: false,
             silenced_until: 0,
             finding: None,
         }
@@ -94,6 +101,7 @@ impl Health<'_> {
                         found.push(of_check(ProblemKind::Check, node, check));
                     }
                 }
+                found.extend(self.lost_services(node));
             }
         }
         planned.sort_unstable();
@@ -112,11 +120,21 @@ impl Health<'_> {
             name: finding.kind.title(),
             output: &finding.text,
             check: None,
+            is_lost: false,
             silenced_until: 0,
             finding: Some(finding),
         }));
         self.mark_silenced(&mut found);
         found
+    }
+
+    /// Returns the symptoms of the services that were lost on a node. A new instance that fails there takes their place.
+    fn lost_services<'a>(&'a self, node: &Node<'a>) -> Vec<Symptom<'a>> {
+        let Some(lost) = self.lost.get(&*fold(node.name)) else { return Vec::new() };
+        let failing = node.checks.iter().filter(|check| check.status() != PASSING);
+        let failing: HashSet<&str> = failing.map(|check| check.service_name()).collect();
+        let lost = lost.iter().filter(|check| !failing.contains(check.service_name()));
+        lost.map(|check| Symptom { is_lost: true, ..of_check(ProblemKind::Check, node, *check) }).collect()
     }
 
     /// Returns a function that says why a node, or its check with this ID, has no symptom. The ID may be empty.

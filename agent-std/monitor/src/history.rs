@@ -24,7 +24,7 @@ use agent_server::server::Server;
 use tokio::time::{Instant, sleep};
 
 use self::time_file::TimeFile;
-pub(crate) use self::{changes::stored_id, recorder::Recorder, services::LOST_FOR};
+pub(crate) use self::{recorder::Recorder, services::LOST_FOR};
 
 /// The name in the log.
 const LOG: &str = "agent.history";

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use agent_base::{listed::NodeView, name_case::fold};
+use agent_base::{clock::UnixTime, listed::NodeView, model::StoredEntry, name_case::fold};
 use agent_health::{Finding, Gateway, Health};
 use agent_store::state::NodeEntry;
 pub use agent_store::state::NodeKey;
@@ -24,6 +24,8 @@ pub use self::waits::{FIRST_RESULT, Moment};
 pub struct Observer {
     nodes: BTreeMap<NodeKey, Observed>,
     findings: BTreeMap<NodeKey, Vec<Finding>>,
+    /// The lost services. Only alerts follow them by node.
+    losses: BTreeMap<NodeKey, Vec<StoredEntry>>,
     /// The nodes that have the service of a gateway, and work.
     gateways: BTreeSet<NodeKey>,
     /// The passing devices, by the gateway that has registered them.
@@ -77,16 +79,14 @@ impl Observer {
 
     /// Takes all findings that exist now.
     pub fn set_findings(&mut self, findings: Vec<Finding>) {
-        let mut by_node: BTreeMap<NodeKey, Vec<Finding>> = BTreeMap::new();
-        for finding in findings {
-            by_node.entry(key_of(&finding.node)).or_default().push(finding);
-        }
-        let earlier = std::mem::replace(&mut self.findings, by_node);
-        let differs = |key: &&NodeKey| earlier.get(*key) != self.findings.get(*key);
-        let changed: BTreeSet<NodeKey> = earlier.keys().chain(self.findings.keys()).filter(differs).cloned().collect();
-        for key in changed {
+        for key in regroup(&mut self.findings, findings, |finding| &finding.node) {
             self.mark(&key, self.nodes.get(&key).is_some_and(|node| node.works));
         }
+    }
+
+    /// Takes the entries of all lost services.
+    pub fn set_losses(&mut self, losses: Vec<StoredEntry>) {
+        self.changed.extend(regroup(&mut self.losses, losses, |loss| &loss.node));
     }
 
     /// Ends the waits for a first result that have lasted too long at this [`Moment::time`].
@@ -110,6 +110,11 @@ impl Observer {
         self.nodes.get(key).map(|node| &*node.entry)
     }
 
+    /// Since when a check has its status, if the catalog knows that.
+    pub fn status_since(&self, key: &str, check_id: &str) -> Option<UnixTime> {
+        Some(UnixTime(self.node(key)?.status_since(check_id))).filter(|since| *since > UnixTime::ZERO)
+    }
+
     /// Whether a check is only critical because it waits for its first result.
     pub fn is_waiting(&self, key: &str, check_id: &str) -> bool {
         self.waiting.contains(key) && self.nodes.get(key).is_some_and(|node| node.waits.has(check_id))
@@ -131,7 +136,7 @@ impl Observer {
             findings.push(Finding::unheard(&entry.node.node));
         }
         let view = node.map(|node| NodeView::from(&*node.entry));
-        read(Health::of_part(view.as_slice(), findings))
+        read(Health::of_part(view.as_slice(), findings).with_lost(self.losses.get(key).into_iter().flatten()))
     }
 
     /// Marks a node as changed, and its devices if it begins or ceases to work.
@@ -155,4 +160,18 @@ impl Observer {
             self.changed.extend(self.devices.get(key).into_iter().flatten().cloned());
         }
     }
+}
+
+/// Replaces the items of all nodes, and returns the nodes that have other ones now.
+fn regroup<T: PartialEq>(
+    by_node: &mut BTreeMap<NodeKey, Vec<T>>,
+    items: Vec<T>,
+    node: fn(&T) -> &str,
+) -> BTreeSet<NodeKey> {
+    let earlier = std::mem::take(by_node);
+    for item in items {
+        by_node.entry(key_of(node(&item))).or_default().push(item);
+    }
+    let differs = |key: &&NodeKey| earlier.get(*key) != by_node.get(*key);
+    earlier.keys().chain(by_node.keys()).filter(differs).cloned().collect()
 }

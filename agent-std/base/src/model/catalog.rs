@@ -287,8 +287,25 @@ pub struct DeregisterRequest {
     /// Check to remove.
     #[serde(rename = "CheckID")]
     pub check_id: String,
+    /// Why the service is removed. Only Lictor's agents say that, since 0.4.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub reason: RemovalReason,
     /// Secret of the ACL token.
     pub token: String,
+}
+
+/// Why a service is deregistered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RemovalReason {
+    /// A user or a program has asked its agent for that.
+    Requested,
+    /// `deregister_critical_service_after` has passed.
+    Critical,
+    /// The caller does not say.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// A read about one service: `Catalog.ServiceNodes`, `Health.ServiceNodes`, `Health.ServiceChecks`.

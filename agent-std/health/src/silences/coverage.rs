@@ -42,6 +42,10 @@ impl Health<'_> {
                 let own = || Repeated::default().and(silences, node, node.own_checks());
                 let of_node = *of_nodes.entry(node.name).or_insert_with(own);
                 of_sidecar(silences, node, check, owner, of_node)
+            } else if symptom.is_lost
+                && let Some(check) = symptom.check
+            {
+                silences.until_of_removed(symptom.node, symptom.site, symptom.service, check.id(), symptom.name)
             } else if symptom.kind == ProblemKind::Unheard {
                 nodes.get(symptom.node).map_or(0, |device| of_gateway(silences, device))
             } else {

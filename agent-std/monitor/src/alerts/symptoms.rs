@@ -14,7 +14,7 @@ use agent_base::{
 use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom, sites::Presence};
 use agent_store::state::{
     NodeEntry, Nodes, State,
-    history::{ELECTION, Scope},
+    history::{ELECTION, Scope, stored_id},
 };
 
 use super::{
@@ -23,7 +23,7 @@ use super::{
     tracker::{Earlier, Tracker},
 };
 use crate::{
-    history::{LOST_FOR, stored_id},
+    history::LOST_FOR,
     observer::{Moment, NodeKey, Observer, key_of},
 };
 
@@ -45,8 +45,7 @@ pub struct Symptoms {
     sites: Sites,
     /// Whether any token can be bound to a site. A mere label joins no alerts.
     has_sites: bool,
-    /// The services that have lost their last instance, and the index of the history that they are from.
-    lost: Vec<Alert>,
+    /// The index of the history that the observer's lost services are from.
     history_index: u64,
     /// The stored silences, and the index of those that have not ended.
     stored_silences: Arc<Vec<Silence>>,
@@ -67,6 +66,10 @@ impl Symptoms {
             self.observer.set_node(&key, entry, moment);
         }
         self.observer.set_findings(findings);
+        let index = state.history().index();
+        if std::mem::replace(&mut self.history_index, index) != index {
+            self.observer.set_losses(state.history().losses().cloned().collect());
+        }
         self.observer.expire_waits(time);
         let mut changed = self.observer.take_changed();
         let has_other_silences = self.update_silences(state, now.unix);
@@ -83,12 +86,6 @@ impl Symptoms {
                 false => self.by_node.insert(key, alerts),
             };
         }
-        let index = state.history().index();
-        if std::mem::replace(&mut self.history_index, index) != index || has_other_silences {
-            let lost = self.lost_services(state);
-            self.is_changed |= lost != self.lost;
-            self.lost = lost;
-        }
         let has_sites = state.acl().has_sites();
         self.is_changed |= std::mem::replace(&mut self.has_sites, has_sites) != has_sites;
         self.is_changed |= is_first || has_sites && self.sites.has_overdue_return(now.elapsed);
@@ -102,7 +99,7 @@ impl Symptoms {
 
     /// The number of nodes that the next [`Symptoms::pass_to`] reads.
     pub fn work(&self) -> usize {
-        if self.is_changed { self.by_node.len() + self.lost.len() } else { 0 }
+        if self.is_changed { self.by_node.len() } else { 0 }
     }
 
     /// Lets the tracker observe all symptoms, if any has changed.
@@ -111,16 +108,13 @@ impl Symptoms {
             return;
         }
         let mut present: Vec<Alert> = self.by_node.values().flatten().cloned().collect();
-        // A new instance that fails on the same node continues the alert.
-        let is_replaced = |lost: &Alert| self.of_node(&lost.node).iter().any(|alert| alert.service == lost.service);
-        present.extend(self.lost.iter().filter(|lost| !is_replaced(lost)).cloned());
         if self.has_sites {
             self.sites.cover(&mut present, tracker, now.elapsed);
         }
         let keys: BTreeSet<Key> = present.iter().map(Alert::key).collect();
         let mut missing: BTreeMap<NodeKey, Vec<&Alert>> = BTreeMap::new();
         for (alert, was_present) in tracker.followed().filter(|(alert, _)| !keys.contains(&alert.key())) {
-            if was_present && may_be_lost(alert, state, now) {
+            if was_present && is_lost_under_0_2(alert, state, now) {
                 present.push(self.with_silence(alert.clone()));
                 self.is_changed = true;
             } else {
@@ -133,7 +127,9 @@ impl Symptoms {
                 let absence = health.absence();
                 let newest = self.observer.node(node).map(newest_passing).unwrap_or_default();
                 for alert in alerts {
-                    let is_back = alert.is_removed() && state.instances(&alert.service).1.next().is_some();
+                    let is_back = alert.phase == Phase::Lost
+                        && state.history().loss(&alert.service).is_none()
+                        && has_instance(state, &alert.service);
                     let absence = match absence(&alert.node, &alert.check) {
                         _ if is_back => Absence::Recovered,
                         _ if alert.is_of_site() && !self.has_sites => Absence::Removed,
@@ -219,10 +215,17 @@ impl Symptoms {
     /// Returns the alerts of a node. For a board at a site, it also returns that site and the board's presence.
     fn alerts_of(&self, key: &NodeKey, state: &State, now: Now) -> (Vec<Alert>, Option<(String, Presence)>) {
         let alert = |symptom: &Symptom<'_>| {
-            let since = symptom.check.and_then(|check| Some(state.node(check.node())?.status_since(check.id())));
-            let since = since.filter(|since| *since > 0).map_or(now.unix, UnixTime);
-            let is_waiting = symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id()));
-            let phase = if is_waiting { Phase::Waiting } else { Phase::Failing };
+            let Some(check) = symptom.check else { return Alert::new(symptom, now.unix) };
+            if symptom.is_lost
+                && let Some(loss) = state.history().loss(symptom.service)
+            {
+                return Alert {
+                    phase: Phase::Lost,
+                    ..Alert::new(symptom, state.history().timeline().shown(loss.start))
+                };
+            }
+            let since = self.observer.status_since(key, check.id()).unwrap_or(now.unix);
+            let phase = if self.observer.is_waiting(key, check.id()) { Phase::Waiting } else { Phase::Failing };
             Alert { phase, ..Alert::new(symptom, since) }
         };
         self.observer.with_health(key, |health| {
@@ -232,16 +235,6 @@ impl Symptoms {
             let board = health.boards_at_sites().next().map(|(_, site, presence)| (site_name(site), presence));
             (reported.map(alert).collect(), board)
         })
-    }
-
-    fn lost_services(&self, state: &State) -> Vec<Alert> {
-        let table = state.history();
-        let alerts = table.lost_services().filter_map(|record| record.lost_instance()).map(|entry| {
-            let alert =
-                Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), table.timeline().shown(entry.start));
-            self.with_silence(Alert { phase: Phase::Lost, ..at_its_site(alert, state) })
-        });
-        alerts.collect()
     }
 
     /// Marks the alert of a removed check if a silence covers it.
@@ -267,20 +260,20 @@ fn newest_passing(node: &NodeEntry) -> BTreeMap<&str, u64> {
     newest
 }
 
-/// Whether the symptom of `alert` is only gone with the last instance of its service, and the history does not say so.
-///
-/// It decides within a pass whether the service is lost. That of 0.2.0 has not recorded this, so only its alert knows.
-fn may_be_lost(alert: &Alert, state: &State, now: Now) -> bool {
-    let table = state.history();
-    let Some(record) = table.record(Scope::Service, &alert.service) else { return false };
-    if !alert.is_critical() || state.node(&alert.node).is_none() || state.instances(&alert.service).1.next().is_some() {
+/// Whether a leader of 0.2.0 has reported this service as lost. It did not record the loss, so only the open alert knows it.
+fn is_lost_under_0_2(alert: &Alert, state: &State, now: Now) -> bool {
+    /// That leader has sent the alert at most this long before it recorded the removal.
+    const SAME_REMOVAL: Duration = Duration::from_secs(10);
+    if alert.phase != Phase::Lost || state.node(&alert.node).is_none() || has_instance(state, &alert.service) {
         return false;
     }
-    match record.removed_since() {
-        None => record.lost_instance().is_none() && record.is_down(),
-        Some(removed) => {
-            let is_from_that_removal = table.timeline().shown(removed) <= alert.changed + HANDOVER;
-            alert.is_removed() && is_from_that_removal && now.unix < alert.changed + LOST_FOR
-        }
-    }
+    let table = state.history();
+    let Some(removed) = table.record(Scope::Service, &alert.service).and_then(|record| record.removed_since()) else {
+        return false;
+    };
+    table.timeline().shown(removed) <= alert.changed + SAME_REMOVAL && now.unix < alert.changed + LOST_FOR
+}
+
+fn has_instance(state: &State, service: &str) -> bool {
+    state.instances(service).1.next().is_some()
 }

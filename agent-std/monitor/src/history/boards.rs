@@ -14,10 +14,8 @@ use agent_health::{
 };
 use agent_store::state::{
     NodeEntry,
-    history::{BoardMarks, Update},
+    history::{BoardMarks, Update, shorten},
 };
-
-use super::changes::shorten;
 
 /// Maximum length of a value that a board reports, in bytes.
 const MAX_VALUE: usize = 96;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent_base::{
     clock::{StoredTime, UnixTime},
-    model::{CRITICAL, Effect, EntryType, SERF_HEALTH, StoredEntry, is_maintenance},
+    model::{Effect, EntryType, SERF_HEALTH, StoredEntry},
 };
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
-    HasId as _, NodeEntry, NodeVersion, Nodes, State,
-    history::{HistoryTable, Scope, Update},
+    NodeVersion, Nodes, State,
+    history::{HistoryTable, Scope, Update, shorten, stored_id},
 };
 
 use super::{boards, drafts::Drafts, services::Services};
@@ -17,8 +17,6 @@ use crate::observer::{FIRST_RESULT, Moment, NodeKey, Observer, key_of};
 
 /// Longer causes lose their middle, because errors often end with what matters. In bytes.
 const MAX_CAUSE: usize = 240;
-/// The same for the names and IDs of checks.
-const MAX_NAME: usize = 128;
 /// Each change of a node reads all its checks and services. One pass reads about this many of them, and leaves out changes in
 /// between if there would be more.
 const MAX_READS: usize = 20_000;
@@ -60,6 +58,7 @@ impl Changes {
                 Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name)),
             }
         }
+        table.new_losses().for_each(|loss| changes.services.mark(&loss.service));
         changes.record(nodes, When { now, earliest: gap_start.min(now) }, &mut drafts);
         (changes, drafts.finish())
     }
@@ -99,22 +98,7 @@ impl Changes {
             if let Some(entry) = entry {
                 let update = drafts.of(Scope::Node, &entry.node.node, time);
                 boards::follow(&entry, earlier.as_deref(), update, time);
-                if let Some(earlier) = earlier {
-                    self.note_removed_checks(&earlier, &entry, drafts.table());
-                }
             }
-        }
-    }
-
-    /// The entries of a node with very many problems do not name each check, so its versions are compared.
-    fn note_removed_checks(&mut self, earlier: &NodeEntry, node: &NodeEntry, table: &HistoryTable) {
-        let critical =
-            earlier.checks.iter().filter(|check| check.status() == CRITICAL && !check.service_id().is_empty());
-        for check in critical.filter(|check| !is_maintenance(check.id()) && !node.checks.contains(check.id())) {
-            let name = if check.name().is_empty() { check.id() } else { check.name() };
-            let symptom = Symptom::of(ProblemKind::Check, Severity::Critical, &**check, name, "");
-            let since = table.stored(UnixTime(earlier.status_since(check.id())));
-            self.services.note_removed(&node.node.node, problem(&symptom, since));
         }
     }
 
@@ -156,17 +140,8 @@ impl Changes {
         }
         limit(&mut problems, drafts.table().share() / 2);
         let update = drafts.of(scope, name.as_deref().unwrap_or(key), when.now);
-        for entry in replace_open(update, problems, |entry| changed(&entry.check)) {
-            if node.is_some_and(|node| is_removed_check(&entry, node)) {
-                self.services.note_removed(&update.name, entry);
-            }
-        }
+        replace_open(update, problems, |entry| changed(&entry.check));
     }
-}
-
-/// Whether `entry` is about a critical check of a service, and `node` no longer has that check.
-fn is_removed_check(entry: &StoredEntry, node: &NodeEntry) -> bool {
-    entry.status == Severity::Critical && !entry.service.is_empty() && !node.checks.contains(entry.check.as_str())
 }
 
 /// Leaves out versions of the nodes that are too large for the number of their changes. The last one always stays.
@@ -190,12 +165,12 @@ fn thin_out(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// Ends the open entries that are not among the `problems`, and opens those that are new. Returns those that have ended.
+/// Ends the open entries that are not among the `problems`, and opens those that are new.
 pub(super) fn replace_open(
     update: &mut Update,
     problems: Vec<StoredEntry>,
     end_of: impl Fn(&StoredEntry) -> StoredTime,
-) -> Vec<StoredEntry> {
+) {
     let is_among = |all: &[StoredEntry], entry: &StoredEntry| all.iter().any(|it| identity(it) == identity(entry));
     let mut ended: Vec<StoredEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
     let mut covered_until = StoredTime::ZERO;
@@ -213,7 +188,6 @@ pub(super) fn replace_open(
         }
     }
     update.ended.extend(ended.iter().filter(|entry| entry.end > entry.start).cloned());
-    ended
 }
 
 /// What tells problems apart. Outputs change too often for that.
@@ -244,7 +218,7 @@ fn problem(symptom: &Symptom<'_>, start: StoredTime) -> StoredEntry {
         kind: symptom.kind.name(),
         status: symptom.status,
         effect,
-        name: shorten(symptom.name, MAX_NAME),
+        name: stored_id(symptom.name),
         service: symptom.service.to_owned(),
         check: stored_id(symptom.check.map_or("", |check| check.id())),
         cause: shorten(symptom.output, MAX_CAUSE),
@@ -263,19 +237,4 @@ pub(super) fn removed(start: StoredTime) -> StoredEntry {
         start,
         ..StoredEntry::default()
     }
-}
-
-/// Returns the ID of a check as entries have it.
-pub fn stored_id(id: &str) -> String {
-    shorten(id, MAX_NAME)
-}
-
-/// Trims a text, and removes its middle if it has more than about `limit` bytes.
-pub(super) fn shorten(text: &str, limit: usize) -> String {
-    let text = text.trim();
-    if text.len() <= limit {
-        return text.to_owned();
-    }
-    let (head, tail) = (text.floor_char_boundary(limit / 2), text.ceil_char_boundary(text.len() - limit / 2));
-    format!("{}…{}", &text[..head], &text[tail..])
 }

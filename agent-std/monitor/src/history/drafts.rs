@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use agent_base::{clock::StoredTime, model::StoredEntry};
-use agent_store::state::history::{HistoryTable, Scope, Update};
+use agent_base::{
+    clock::StoredTime,
+    model::{Recorded, StoredEntry},
+};
+use agent_store::state::history::{FORMAT, HistoryChange, HistoryTable, Scope, Update};
 
 use crate::observer::{NodeKey, key_of};
 
@@ -60,8 +63,30 @@ impl<'a> Drafts<'a> {
     }
 }
 
-/// Divides updates into commands.
-pub(super) fn batches(updates: Vec<Update>) -> Vec<Vec<Update>> {
+/// Returns the commands of a pass that has read `table`, and has `recorded` everything until its time.
+pub(super) fn commands(updates: Vec<Update>, table: &HistoryTable, recorded: Recorded) -> Vec<HistoryChange> {
+    let Recorded { term, restored, until } = recorded;
+    let command = |updates| HistoryChange {
+        format: FORMAT,
+        term,
+        restored,
+        until,
+        updates,
+        losses_until: Some(0),
+        ..<_>::default()
+    };
+    let mut commands: Vec<HistoryChange> = batches(updates).into_iter().map(command).collect();
+    if commands.is_empty() && table.new_losses().next().is_some() {
+        commands.push(command(Vec::new()));
+    }
+    if let Some(last) = commands.last_mut() {
+        last.losses_until = Some(table.index());
+    }
+    commands
+}
+
+/// Divides updates into batches.
+fn batches(updates: Vec<Update>) -> Vec<Vec<Update>> {
     let mut all: Vec<Vec<Update>> = Vec::new();
     let mut bytes = BATCH_BYTES;
     for update in updates.into_iter().flat_map(split) {

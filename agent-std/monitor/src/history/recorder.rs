@@ -14,14 +14,14 @@ use agent_server::server::Server;
 use agent_store::state::{
     CatalogStep, Interest, Topic,
     command::Command,
-    history::{FORMAT, HistoryChange, Update},
+    history::{FORMAT, HistoryChange},
 };
 use tokio::time::timeout;
 
 use super::{
     LOG,
     changes::{Changes, Step},
-    drafts::batches,
+    drafts::commands,
 };
 
 /// A longer time between two passes is a gap: the server was paused, or had no quorum.
@@ -122,8 +122,9 @@ impl Recorder {
         };
         let steps = steps.into_iter().map(dated).collect();
         let updates = changes.follow(state.history(), steps, self.server.findings(now.unix), recorded.until);
+        let commands = commands(updates, state.history(), recorded);
         drop(state);
-        self.write(updates, recorded).await?;
+        self.write(commands, recorded).await?;
         if has_stepped {
             let seconds = (now.unix.0 as i64 - (last.unix + passed).0 as i64) / 1000;
             log::warn!(target: LOG, "this server's clock has stepped by {seconds:+} s, or the machine was suspended");
@@ -144,8 +145,15 @@ impl Recorder {
             gap_start = gap_start.min(state.history().stored(before.unix));
         }
         drop(state);
-        self.propose(HistoryChange { format: FORMAT, term, restored, gap_since: Some(gap_start), ..<_>::default() })
-            .await?;
+        let gap = HistoryChange {
+            format: FORMAT,
+            term,
+            restored,
+            gap_since: Some(gap_start),
+            losses_until: Some(0),
+            ..<_>::default()
+        };
+        self.propose(gap).await?;
         store.give_way(&[Interest::Topic(Topic::Checks)]).await;
 
         let state = store.begin_journal();
@@ -155,17 +163,17 @@ impl Recorder {
         }
         let recorded = Recorded { term, restored, until: state.history().now(now.unix) };
         let (changes, updates) = Changes::begin(&state, self.server.findings(now.unix), gap_start, recorded.until);
+        let commands = commands(updates, state.history(), recorded);
         drop(state);
-        self.write(updates, recorded).await?;
+        self.write(commands, recorded).await?;
         // The journal has followed the catalog meanwhile, however long the comparison took.
         Some(Stretch { changes, last: now, recorded, next_until: clock().elapsed + LONGEST_STEP })
     }
 
     /// Writes the updates of one pass, which has `recorded` everything until its time.
-    async fn write(&self, updates: Vec<Update>, recorded: Recorded) -> Option<()> {
-        let Recorded { term, restored, until } = recorded;
-        for updates in batches(updates) {
-            self.propose(HistoryChange { format: FORMAT, term, restored, until, updates, ..<_>::default() }).await?;
+    async fn write(&self, commands: Vec<HistoryChange>, recorded: Recorded) -> Option<()> {
+        for command in commands {
+            self.propose(command).await?;
         }
         self.server.note_recorded(recorded);
         Some(())

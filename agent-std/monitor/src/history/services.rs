@@ -21,7 +21,7 @@ use agent_base::{
 use agent_health::{Health, Item, ListingKind, Severity};
 use agent_store::state::{
     HasId as _,
-    history::{DAY, HistoryTable, Scope},
+    history::{DAY, HistoryTable, MAX_LOST, Scope},
 };
 
 use super::{
@@ -30,13 +30,10 @@ use super::{
 };
 use crate::observer::{FIRST_RESULT, NodeKey, Observer, key_of};
 
-/// `deregister_critical_service_after` is at least a minute, of which the catalog may have seen a little less. A service that
-/// was critical for fewer milliseconds was deregistered on purpose.
-const DEREGISTERED_AFTER: Duration = Duration::from_secs(45);
 /// A service counts as lost for this much recorded time, because nothing else may ever end that.
 pub const LOST_FOR: Duration = Duration::from_millis(DAY);
-/// Maximum number of lost services: as many as there can be alerts. Further ones are only not in the catalog.
-const MAX_LOST: usize = 4000;
+/// Maximum number of lost services of one node.
+const MAX_LOST_OF_NODE: usize = MAX_LOST / 10;
 /// The name of the entry of a service that waits for its first result.
 const WAITING: &str = "waiting";
 
@@ -60,9 +57,8 @@ pub(super) struct Services {
     changed: BTreeSet<ServiceKey>,
     /// The services that have waited for a first result since they were last up.
     waits: BTreeMap<ServiceKey, Wait>,
-    /// The critical checks that have just been removed, with their nodes.
-    removed: BTreeMap<ServiceKey, StoredEntry>,
-    lost: BTreeSet<ServiceKey>,
+    /// The lost services, with their nodes.
+    lost: BTreeMap<ServiceKey, NodeKey>,
 }
 
 /// The waits of one service add up, because each instance of a restart loop may end before its first result.
@@ -130,18 +126,11 @@ impl Services {
         self.waits.retain(|_, wait| wait.goes_on || now < wait.at + 2 * FIRST_RESULT);
         let overdue = self.waits.iter().filter(|(_, wait)| wait.goes_on && wait.total(now) >= FIRST_RESULT);
         self.changed.extend(overdue.map(|(key, _)| key.clone()));
+        table.new_losses().for_each(|loss| self.mark(&loss.service));
         for record in table.lost_services() {
             if record.lost_instance().is_some_and(|entry| !is_still_lost(entry, table, observer, now)) {
                 self.mark(&record.name);
             }
-        }
-    }
-
-    /// A critical check has been removed from `node`, which is still in the catalog.
-    pub fn note_removed(&mut self, node: &str, check: StoredEntry) {
-        let key = key_of(&check.service);
-        if self.removed.get(&key).is_none_or(|other| check.start < other.start) {
-            self.removed.insert(key, StoredEntry { node: node.to_owned(), ..check });
         }
     }
 
@@ -151,11 +140,12 @@ impl Services {
         let now = when.now;
         for key in std::mem::take(&mut self.changed) {
             let service = self.by_name.get(&key);
-            if service.is_none() && !drafts.exists(Scope::Service, &key) {
+            let name = service.map(|service| &service.name).or_else(|| Some(&table.new_loss(&key)?.service));
+            if name.is_none() && !drafts.exists(Scope::Service, &key) {
                 continue;
             }
             let standing = service.and_then(|service| service.nodes.keys().next().copied());
-            let update = drafts.of(Scope::Service, service.map_or(&*key, |service| &service.name), now);
+            let update = drafts.of(Scope::Service, name.map_or(&*key, String::as_str), now);
             let name = update.name.clone();
             let has_waited_too_long = self.follow_wait(&key, standing, now) >= FIRST_RESULT;
             if let Some(open) = update.open.first_mut()
@@ -176,15 +166,14 @@ impl Services {
                     Some(outage(Standing::Down, &name, now))
                 }
                 Some(standing) => Some(outage(standing, &name, now)),
-                None => Some(self.loss(&key, down, table, now).unwrap_or_else(|| removed(now))),
+                None => Some(self.new_loss(&key, table, now).unwrap_or_else(|| removed(now))),
             };
             replace_open(update, Vec::from_iter(entry), |_| now);
-            match update.open.first().is_some_and(|entry| !entry.node.is_empty()) {
-                true => self.lost.insert(key),
-                false => self.lost.remove(&key),
+            match update.open.first().filter(|entry| !entry.node.is_empty()) {
+                Some(loss) => self.lost.insert(key, key_of(&loss.node)),
+                None => self.lost.remove(&key),
             };
         }
-        self.removed.clear();
     }
 
     /// Takes the new state of a service. Returns for how long it has waited since it was last up.
@@ -198,23 +187,12 @@ impl Services {
         total
     }
 
-    /// Returns the entry of a service that has just lost its last instance while that failed. `down` is its outage until now.
-    fn loss(
-        &self,
-        key: &ServiceKey,
-        down: Option<&StoredEntry>,
-        table: &HistoryTable,
-        now: StoredTime,
-    ) -> Option<StoredEntry> {
-        let check = self.removed.get(key).filter(|_| self.lost.len() < MAX_LOST)?;
-        let since = check.start.min(down?.start);
-        (table.timeline().lasted(since..now) >= DEREGISTERED_AFTER).then(|| StoredEntry {
-            name: check.name.clone(),
-            node: check.node.clone(),
-            check: check.check.clone(),
-            cause: "the service has no instance left: the last one was deregistered while it failed".to_owned(),
-            ..outage(Standing::Down, &check.service, now)
-        })
+    /// Returns the entry of a service that the store has just noted as lost, if there is room for it.
+    fn new_loss(&self, key: &ServiceKey, table: &HistoryTable, now: StoredTime) -> Option<StoredEntry> {
+        let loss = table.new_loss(key)?;
+        let node = key_of(&loss.node);
+        let of_node = self.lost.values().filter(|other| **other == node).count();
+        (self.lost.len() < MAX_LOST && of_node < MAX_LOST_OF_NODE).then(|| StoredEntry { start: now, ..loss.clone() })
     }
 }
 

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use agent_base::{
     clock::{Elapsed, StoredTime, UnixTime},
-    model::{DeregisterRequest, History, HistoryRequest, RegisterRequest},
+    model::{DeregisterRequest, History, HistoryRequest, Recorded, RegisterRequest, RemovalReason},
 };
 use agent_health::{Awaited, Finding};
 use agent_rpc::authorizer::{Access, AllowAll, Authorizer, Resource};
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::{
     changes::{Changes, Step},
-    drafts::batches,
+    drafts::commands,
     *,
 };
 
@@ -40,8 +40,12 @@ impl Site {
     }
 
     fn deregister(&mut self, second: u64, service_id: &str) -> &mut Self {
+        self.deregister_because(second, service_id, RemovalReason::Unknown)
+    }
+
+    fn deregister_because(&mut self, second: u64, service_id: &str, reason: RemovalReason) -> &mut Self {
         self.second = second;
-        let request = DeregisterRequest { node: "pi".into(), service_id: service_id.into(), ..<_>::default() };
+        let request = DeregisterRequest { node: "pi".into(), service_id: service_id.into(), reason, ..<_>::default() };
         self.apply(Command::Deregister(request));
         self
     }
@@ -83,7 +87,7 @@ impl Site {
     fn pass(&mut self, second: u64) -> usize {
         let now = StoredTime(second * 1000);
         self.second = second;
-        let change = HistoryChange { format: FORMAT, term: 1, until: now, ..HistoryChange::default() };
+        let change = HistoryChange { format: FORMAT, term: 1, losses_until: Some(0), ..HistoryChange::default() };
         let findings = self.findings(now.0);
         let updates = if let Some(changes) = &mut self.changes {
             let (steps, state) = self.store.take_journal().unwrap();
@@ -92,15 +96,15 @@ impl Site {
             changes.follow(state.history(), steps, findings, now)
         } else {
             let gap_start = self.store.state().history().until();
-            self.apply(Command::History(Box::new(HistoryChange { gap_since: Some(gap_start), ..change.clone() })));
+            self.apply(Command::History(Box::new(HistoryChange { gap_since: Some(gap_start), ..change })));
             let (changes, updates) = Changes::begin(&self.store.begin_journal(), findings, gap_start, now);
             self.changes = Some(changes);
             updates
         };
-        let all = batches(updates);
+        let all = commands(updates, self.store.state().history(), Recorded { term: 1, restored: 0, until: now });
         let count = all.len();
-        for updates in all {
-            self.apply(Command::History(Box::new(HistoryChange { updates, ..change.clone() })));
+        for command in all {
+            self.apply(Command::History(Box::new(command)));
         }
         count
     }
@@ -256,7 +260,7 @@ fn a_service_that_is_removed_while_it_fails_stays_down_for_a_day_and_in_the_char
 }
 
 #[test]
-fn a_service_is_lost_also_among_very_many_failing_checks_but_not_after_a_gap() {
+fn a_service_is_lost_also_among_very_many_failing_checks_and_after_a_gap() {
     let is_lost = |others: usize, has_gap: bool| {
         let mut site = Site::default();
         let checks = Value::from_iter((0..others).map(|id| json!({"CheckID": id.to_string(), "Status": "critical"})));
@@ -268,7 +272,36 @@ fn a_service_is_lost_also_among_very_many_failing_checks_but_not_after_a_gap() {
         site.deregister(161, "web").pass(161);
         site.store.state().history().lost_services().count() == 1
     };
-    assert_eq!([is_lost(500, false), is_lost(0, true)], [true, false]);
+    assert_eq!([is_lost(500, false), is_lost(0, true)], [true, true]);
+}
+
+#[test]
+fn the_reason_of_a_removal_decides_and_survives_a_crash_before_the_next_pass() {
+    for (status, reason, lost) in [
+        ("passing", RemovalReason::Critical, 1),
+        ("passing", RemovalReason::Unknown, 0),
+        ("critical", RemovalReason::Requested, 0),
+        ("critical", RemovalReason::Unknown, 1),
+    ] {
+        let mut site = Site::default();
+        site.check(100, "pi", "http", status, "result").pass(100);
+        site.deregister_because(200, "web", reason).changes = None;
+        assert_eq!(site.store.state().history().losses().count(), lost, "{status} {reason:?}");
+        site.pass(300);
+        let state = site.store.state();
+        assert_eq!([state.history().lost_services().count(), state.history().new_losses().count()], [lost, 0]);
+    }
+}
+
+#[test]
+fn only_the_maintenance_of_the_service_itself_retires_it() {
+    for (check, service, lost) in [("_node_maintenance", "", 1), ("_service_maintenance:web", "web", 0)] {
+        let mut site = Site::default();
+        site.check(100, "pi", "http", "critical", "500").pass(100);
+        site.register(101, json!({"Node": "pi", "Check": {"CheckID": check, "ServiceID": service}})).pass(101);
+        site.deregister_because(160, "web", RemovalReason::Critical).pass(160);
+        assert_eq!(site.store.state().history().losses().count(), lost, "{check}");
+    }
 }
 
 #[test]

@@ -26,12 +26,15 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         // A board that has become remote is still a failed member for some days.
         findings.extend(observed.into_iter().filter(|it| !crate::remote::is_remote(context.state, &it.node)));
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
+        let (losses, hidden_losses): (Vec<_>, Vec<_>) =
+            context.state.history().losses().partition(|loss| context.may.reads(Resource::Service(&loss.service)));
+        is_partial |= !hidden_losses.is_empty();
         let since = |check: CheckView<'_>| since(context.state, check);
         let health = |findings| {
             let mut silences = context.state.history().silences(unix_millis());
             silences.retain(|silence| super::silences::sees(context.may, context.state, silence));
             let health = Health::new(&nodes, findings, is_partial).with_sites(context.state.acl().has_sites());
-            health.with_silences(agent_health::Silences::new(silences))
+            health.with_lost(losses).with_silences(agent_health::Silences::new(silences))
         };
         let page = if args.findings {
             serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
@@ -66,6 +69,11 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
 /// Returns since when a check has its status.
 fn since(state: &State, check: CheckView<'_>) -> Since {
     let Some(node) = state.node(check.node()) else { return Since::default() };
+    if !node.checks.contains(check.id())
+        && let Some(loss) = state.history().loss(check.service_name())
+    {
+        return Since { unix_millis: state.history().timeline().shown(loss.start).0, registered: false };
+    }
     Since { unix_millis: node.status_since(check.id()), registered: node.transitions(check.id()).is_empty() }
 }
 

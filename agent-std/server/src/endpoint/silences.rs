@@ -71,6 +71,14 @@ fn is_of_removed_service(may: &dyn Authorizer, state: &State, silence: &Silence)
         return true;
     }
     let is_named = |name: &str| is_about_node(silence, name, state.node(name).map_or("", NodeEntry::site));
+    // The node has no entry if no server has heard that the check fails.
+    if let Some(loss) = history.loss(service)
+        && is_named(&loss.node)
+        && may.reads(Resource::Node(&loss.node))
+        && (problem.is_empty() || names_this_check(silence, &loss.check, &loss.name))
+    {
+        return true;
+    }
     let nodes = history.records().filter(|it| it.scope == Scope::Node && is_named(&it.name));
     let mut entries = nodes.filter(|it| may.reads(Resource::Node(&it.name))).flat_map(|record| record.entries());
     entries.any(|it| same(it.service, service) && (problem.is_empty() || names_this_check(silence, it.check, it.name)))

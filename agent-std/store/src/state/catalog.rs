@@ -51,6 +51,7 @@ impl Change {
     pub fn deregister(&mut self, request: &DeregisterRequest) {
         let key = fold(&request.node);
         if !request.service_id.is_empty() {
+            self.note_loss(&key, &request.service_id, request.reason);
             self.remove_service(&key, &request.service_id);
         } else if !request.check_id.is_empty() {
             self.remove_check(&key, &request.check_id);

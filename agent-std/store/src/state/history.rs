@@ -6,13 +6,15 @@
 
 mod format_1;
 mod limits;
+mod losses;
 mod record;
 mod spans;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod timeline;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use agent_base::{
     clock::{StoredTime, UnixTime},
@@ -22,9 +24,11 @@ use agent_base::{
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use self::{limits::Summary, timeline::Lag};
+use self::{limits::Summary, losses::Loss, timeline::Lag};
 pub use self::{
+    losses::MAX_LOST,
     record::{BoardMarks, Record, Scope},
+    texts::{shorten, stored_id},
     timeline::{ELECTION, Timeline},
 };
 use super::{
@@ -76,6 +80,9 @@ pub(super) struct Head {
     /// When the limits were last applied to all records, and the bytes that were left.
     swept: StoredTime,
     swept_bytes: u64,
+    /// By the names of their services in lower case.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    losses: BTreeMap<Name, Arc<Loss>>,
 }
 
 /// A command that changes the history or a silence.
@@ -95,6 +102,9 @@ pub struct HistoryChange {
     /// The stored time of the pass that has found the updates.
     pub until: StoredTime,
     pub updates: Vec<Update>,
+    /// With this batch, the [`HistoryTable::new_losses`] up to this index are recorded. A leader before 0.4 sends none, and
+    /// finds all losses by itself.
+    pub losses_until: Option<u64>,
 }
 
 /// News of one node or service, or of the cluster.
@@ -268,6 +278,7 @@ impl HistoryTable {
         head.term = change.term;
         head.format = change.format;
         head.is_restored = false;
+        self.forget_recorded_losses(change.losses_until);
 
         let mut changed = vec![self.create(Scope::Cluster, "", self.head.until)];
         for Update { scope, name, since, open, ended, board } in change.updates {

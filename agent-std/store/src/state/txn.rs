@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use agent_base::model::{
-    DirEntry, HealthCheck, Node, NodeService, TxnCheckOp, TxnError, TxnKvOp, TxnNodeOp, TxnOp, TxnReply, TxnResult,
-    TxnServiceOp,
+    DirEntry, HealthCheck, Node, NodeService, RemovalReason, TxnCheckOp, TxnError, TxnKvOp, TxnNodeOp, TxnOp, TxnReply,
+    TxnResult, TxnServiceOp,
 };
 
 use super::{
@@ -151,6 +151,7 @@ impl Change {
                 return refused(format!("failed to delete service {id:?} on node {node:?}, index is stale"));
             }
             "delete" | "delete-cas" => {
+                self.note_loss(&key, &id, RemovalReason::Unknown);
                 self.remove_service(&key, &id);
                 return Ok(vec![]);
             }

@@ -1,0 +1,119 @@
+//! Services that lose their last instance while it fails.
+//!
+//! The store notes such a loss with the command that removes the instance, so that no crash comes between the two. The leader's
+//! next batch moves it into the record of the service, and the leader decides when it ends.
+
+use std::{sync::Arc, time::Duration};
+
+use agent_base::{
+    clock::UnixTime,
+    model::{CRITICAL, Effect, RemovalReason, StoredEntry, is_maintenance},
+    severity::Severity,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{HistoryTable, Record, Scope, stored_id};
+use crate::state::{
+    CheckRecord, HasId as _, NodeEntry, State,
+    tables::{Change, fold},
+    watch::Topic,
+};
+
+/// Maximum number of lost services: as many as there can be alerts. Further ones are only not in the catalog.
+pub const MAX_LOST: usize = 4000;
+/// If a caller gives no reason, an instance that was critical for this long is lost. `deregister_critical_service_after` is at
+/// least a minute, of which the catalog may have seen a little less.
+const LOST_AFTER: Duration = Duration::from_secs(45);
+
+/// A loss that no batch has recorded yet.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Loss {
+    /// The index of the removal.
+    index: u64,
+    entry: StoredEntry,
+}
+
+impl HistoryTable {
+    /// The entries of the losses that no batch has recorded yet.
+    pub fn new_losses(&self) -> impl Iterator<Item = &StoredEntry> {
+        self.head.losses.values().map(|loss| &loss.entry)
+    }
+
+    /// The same for one service.
+    pub fn new_loss(&self, service: &str) -> Option<&StoredEntry> {
+        self.head.losses.get(&fold(service)).map(|loss| &loss.entry)
+    }
+
+    /// The entry of a service that is lost. It names the node and the check of the last instance.
+    pub fn loss(&self, service: &str) -> Option<&StoredEntry> {
+        self.recorded_loss(service).or_else(|| self.new_loss(service))
+    }
+
+    /// The entries of all lost services.
+    pub fn losses(&self) -> impl Iterator<Item = &StoredEntry> {
+        let new = self.new_losses().filter(|entry| self.recorded_loss(&entry.service).is_none());
+        self.lost_services().filter_map(Record::lost_instance).chain(new)
+    }
+
+    /// Takes [`super::HistoryChange::losses_until`].
+    pub(super) fn forget_recorded_losses(&mut self, until: Option<u64>) {
+        Arc::make_mut(&mut self.head).losses.retain(|_, loss| until.is_some_and(|until| loss.index > until));
+    }
+
+    fn recorded_loss(&self, service: &str) -> Option<&StoredEntry> {
+        self.record(Scope::Service, service)?.lost_instance()
+    }
+}
+
+impl Change {
+    /// Notes a loss if the removal of the instance `id` from the node `key` is one. The removal must follow.
+    pub fn note_loss(&mut self, key: &str, id: &str, reason: RemovalReason) {
+        let table = &self.state.history;
+        // No leader of an earlier format would ever record it.
+        if table.is_format_1() || table.head.losses.len() >= MAX_LOST {
+            return;
+        }
+        let Some(entry) = loss(&self.state, key, id, reason, UnixTime(self.unix_millis)) else { return };
+        let head = Arc::make_mut(&mut self.state.history.head);
+        head.losses.insert(fold(&entry.service), Arc::new(Loss { index: self.index, entry }));
+        head.index = self.index;
+        self.touch(Topic::History);
+    }
+}
+
+/// Returns the entry for the removal of an instance, if its service is lost with it.
+fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime) -> Option<StoredEntry> {
+    let node = state.node(key)?;
+    let service = node.services.get(id)?.name();
+    if reason == RemovalReason::Requested || state.instances(service).1.nth(1).is_some() {
+        return None;
+    }
+    let checks: Vec<&CheckRecord> =
+        node.checks.iter().filter(|check| check.service_id() == id).map(|it| &**it).collect();
+    // The maintenance of a service retires it.
+    if checks.iter().any(|check| is_maintenance(check.id())) {
+        return None;
+    }
+    // With a reason, the check need not be critical here: the agent may have had no server while it failed.
+    let check = checks.into_iter().max_by_key(|check| critical_for(node, check, now))?;
+    if reason == RemovalReason::Unknown && critical_for(node, check, now)? < LOST_AFTER {
+        return None;
+    }
+    Some(StoredEntry {
+        kind: "down".to_owned(),
+        status: Severity::Critical,
+        effect: Effect::Down,
+        name: stored_id(if check.name().is_empty() { check.id() } else { check.name() }),
+        node: node.node.node.clone(),
+        service: service.to_owned(),
+        check: stored_id(check.id()),
+        cause: "the service has no instance left: the last one was deregistered while it failed".to_owned(),
+        start: state.history.now(now),
+        ..StoredEntry::default()
+    })
+}
+
+/// For how long a check has been critical. If the clock has gone back since, a large step counts as a long time.
+fn critical_for(node: &NodeEntry, check: &CheckRecord, now: UnixTime) -> Option<Duration> {
+    (check.status() == CRITICAL).then(|| now.distance(UnixTime(node.status_since(check.id()))))
+}
