@@ -48,6 +48,12 @@ impl Channel {
         if self.mode == ChannelMode::Preferred && falls_back { ChannelMode::Off } else { self.mode }
     }
 
+    /// Whether no connection uses it. Servers refuse new fields in calls through the channel.
+    #[cfg(feature = "reasons")]
+    pub(super) fn is_off(&self) -> bool {
+        self.mode == ChannelMode::Off
+    }
+
     /// Whether a handshake can start.
     pub(super) fn has_entropy(&self) -> bool {
         self.entropy.is_some()

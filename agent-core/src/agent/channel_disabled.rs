@@ -12,6 +12,11 @@ pub(super) struct Channel;
 impl Channel {
     pub(super) const OFF: Self = Channel;
 
+    #[cfg(feature = "reasons")]
+    pub(super) fn is_off(&self) -> bool {
+        true
+    }
+
     pub(super) fn mode(&self, _now: Instant, _token: &str) -> ChannelMode {
         ChannelMode::Off
     }

@@ -80,6 +80,10 @@ impl<'m> Agent<'m> {
             Work::Deregister => {
                 if let Some(service) = self.local.service_of(index) {
                     self.local.remove(service as u16);
+                    #[cfg(feature = "reasons")]
+                    if self.channel.is_off() {
+                        self.local.note_critical(service as u16);
+                    }
                     self.local.reaped = true;
                 }
             }

@@ -44,6 +44,8 @@ impl Agent<'_> {
             }
             Command::Answer { query, payload } => self.pool.answer(now, &query, payload).map(|()| None),
             Command::Register(def) => self.local.register(now, rng, def).map(|()| None),
+            #[cfg(feature = "reasons")]
+            Command::Deregister { id } if self.channel.is_off() => self.local.deregister_on_request(id).map(|()| None),
             Command::Deregister { id } => self.local.deregister(id).map(|()| None),
             Command::RegisterCheck(def) => self.local.register_check(now, rng, def).map(|()| None),
             Command::DeregisterCheck { id } => self.local.deregister_check(id).map(|()| None),

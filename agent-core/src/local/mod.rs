@@ -28,6 +28,8 @@ mod log_lines;
 mod marks;
 pub(crate) mod mesh;
 mod queues;
+#[cfg(feature = "reasons")]
+mod reasons;
 mod register;
 mod service;
 mod slot;

@@ -409,6 +409,10 @@ impl Sync {
                     Some(slot) => text(local.record(slot), id_key(key)),
                     None => local.spare.as_str(),
                 };
+                #[cfg(feature = "reasons")]
+                if let Some(reason) = local.reason_of(key) {
+                    return request::deregister_because(w, &us.scope(local.token_of(key)), us.node.name, id, reason);
+                }
                 let removal =
                     if key & CHECK == 0 { request::Removal::Service(id) } else { request::Removal::Check(id) };
                 request::deregister(w, &us.scope(local.token_of(key)), us.node.name, removal);

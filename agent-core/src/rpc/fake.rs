@@ -54,7 +54,12 @@ impl Server {
         let header = unpack(&mut reader);
         let method = header["ServiceMethod"].as_str().unwrap_or("").to_string();
         if !self.is_for_machine {
-            assert_eq!(fields::check(&method, reader.rest()), Ok(()), "servers refuse this {method} of a board");
+            // An agent only gives a reason if it does not use the channel, which `agent::tests::channel` checks.
+            let checked = fields::check(&method, reader.rest());
+            assert!(
+                matches!(checked, Ok(()) | Err(fields::Unexpected::Field("Reason"))),
+                "servers refuse this {method} of a board: {checked:?}"
+            );
         }
         let args = unpack(&mut reader);
         if args["MinQueryIndex"].as_u64().is_some_and(|seen| seen == self.index) {

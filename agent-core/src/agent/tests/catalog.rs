@@ -280,3 +280,28 @@ fn denials_cause_at_most_one_full_sync_in_15_seconds() {
     }
     assert_eq!(world.server.take_methods().iter().filter(|method| *method == "NodeChecks").count(), 3);
 }
+
+#[cfg(feature = "reasons")]
+#[test]
+fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {
+    let mut world = World::board();
+    let checks = [CheckDef { deregister_critical_after: secs(60), ..check(TTL) }];
+    let failing = ServiceDef { name: "failing", checks: &checks, ..ServiceDef::default() };
+    for service in [failing, ServiceDef::new("retired", 0)] {
+        world.agent.command(world.now, Command::Register(&service)).unwrap();
+    }
+    world.run(secs(5));
+    world.server.services.insert("stray".into(), serde_json::json!({"ID": "stray", "Service": "stray"}));
+    world.server.errors.insert("Deregister", "No cluster leader".into());
+    world.agent.command(world.now, Command::Deregister { id: "retired" }).unwrap();
+    world.run(secs(300));
+    world.server.errors.clear();
+    world.server.calls.clear();
+    world.run(secs(300));
+
+    let removals = world.server.calls.iter().filter(|(method, _)| method == "Catalog.Deregister");
+    let mut reasons =
+        Vec::from_iter(removals.map(|(_, args)| (args["ServiceID"].as_str().unwrap(), args["Reason"].as_str())));
+    reasons.sort_unstable();
+    assert_eq!(reasons, [("failing", Some("critical")), ("retired", Some("requested")), ("stray", None)]);
+}

@@ -403,3 +403,13 @@ fn a_deleted_token_shows_soon_and_one_lost_server_does_not() {
     site.run(7);
     assert_eq!(site.problem(), Some(SyncProblem::TokenRefused), "{:?}", site.dialled);
 }
+
+#[test]
+fn a_removal_has_no_reason_because_released_servers_would_refuse_it() {
+    let mut site = Site::new(ChannelMode::Required, TOKEN).with(1, true, Manner::Serves);
+    site.run(secs(10));
+    site.world.agent.command(site.world.now, Command::Deregister { id: "web" }).unwrap();
+    site.run(secs(10));
+    let (_, args) = site.world.server.calls.iter().find(|(method, _)| method == "Catalog.Deregister").unwrap();
+    assert_eq!(args.get("Reason"), None);
+}

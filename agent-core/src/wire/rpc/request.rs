@@ -110,6 +110,13 @@ pub fn deregister(w: &mut Writer<'_>, scope: &Scope<'_>, node: &str, removal: Re
     Entries::new(w, keys).text(id).text(scope.datacenter).text(node).text(scope.token);
 }
 
+/// Arguments of Catalog.Deregister for a service, with the field `Reason`. Only Lictor's servers read that, since 0.4.
+#[cfg(feature = "reasons")]
+pub(crate) fn deregister_because(w: &mut Writer<'_>, scope: &Scope<'_>, node: &str, id: &str, reason: &str) {
+    let keys = keys!("ServiceID", "Datacenter", "Node", "Reason", "Token");
+    Entries::new(w, keys).text(id).text(scope.datacenter).text(node).text(reason).text(scope.token);
+}
+
 /// Arguments of Catalog.Register. `service` and `checks` are encoded records; an empty `service` means none. With
 /// `skip_node`, the catalog keeps the node's own fields; otherwise they are replaced.
 pub fn register(

@@ -1,0 +1,35 @@
+//! Says why a service is deregistered. Lictor's servers then know whether it was lost, or is no longer wanted.
+
+use super::{CHECK, Key, Local, SERVICE, slot::flag};
+use crate::api::CommandError;
+
+/// The flags of a deleted service. All bits are taken, so these are two that otherwise only checks have.
+const REQUESTED: u16 = flag::TIMED;
+const CRITICAL: u16 = flag::RUNNING;
+
+impl Local<'_> {
+    /// Removes a service, and notes that the owner has asked for that.
+    pub(crate) fn deregister_on_request(&mut self, id: &str) -> Result<(), CommandError> {
+        let key = self.find_live(SERVICE, id).ok_or(CommandError::Unknown)?;
+        self.remove(key);
+        self.change(key, 0, REQUESTED);
+        Ok(())
+    }
+
+    /// Notes that a service has just been removed because it was critical for too long.
+    pub(crate) fn note_critical(&mut self, key: Key) {
+        self.change(key, 0, CRITICAL);
+    }
+
+    /// The field `Reason` for the removal of an entry. A service that only the catalog had has none.
+    pub(super) fn reason_of(&self, key: Key) -> Option<&'static str> {
+        if key & CHECK != 0 {
+            return None;
+        }
+        match self.flags_of(key) & (REQUESTED | CRITICAL) {
+            REQUESTED => Some("requested"),
+            CRITICAL => Some("critical"),
+            _ => None,
+        }
+    }
+}
