@@ -20,6 +20,7 @@ mod format;
 mod links;
 mod outbox;
 mod own;
+mod past;
 mod record;
 mod sender;
 #[cfg(test)]

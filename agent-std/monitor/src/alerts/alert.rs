@@ -1,6 +1,12 @@
 //! Alerts, and the messages that report them.
 
-use agent_base::{clock::UnixTime, model::StoredEntry, name_case::fold, site, text::hex};
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::{SERF_HEALTH, StoredEntry},
+    name_case::fold,
+    site,
+    text::hex,
+};
 use agent_health::{ProblemKind, Severity, Symptom};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -30,6 +36,8 @@ pub struct Alert {
     pub phase: Phase,
     /// When it began.
     pub since: UnixTime,
+    /// The same in the history's time, for an open alert. With it, a later leader needs no trust in this leader's clock.
+    pub start: Option<StoredTime>,
     /// When its latest beginning or end became due.
     pub changed: UnixTime,
     /// It has returned so often that its end is reported late.
@@ -161,6 +169,15 @@ impl Alert {
     /// Returns its end for a receiver that has got its beginning.
     pub fn ended(&self) -> Self {
         Alert { phase: Phase::Ended(self.end().unwrap_or_default()), ..self.clone() }
+    }
+
+    /// The ID of the check that shows its problem in the catalog.
+    pub fn catalog_check(&self) -> Option<&str> {
+        match self.kind {
+            ProblemKind::Check => Some(&self.check),
+            ProblemKind::Failed => Some(SERF_HEALTH),
+            _ => None,
+        }
     }
 
     /// Whether it says that a whole site is offline.

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use agent_base::{
-    clock::{Clock, Elapsed, Now, StoredTime},
+    clock::{Clock, Elapsed, Now, StoredTime, TOLERANCE},
     log_seldom, long_work,
     model::{ByteString, DirEntry, KvsRequest},
 };
@@ -17,7 +17,14 @@ use agent_store::{
 };
 use tokio::time::timeout;
 
-use super::{alert::Message, format::Style, outbox::Outbox, record::Record, symptoms::Symptoms};
+use super::{
+    alert::Message,
+    format::Style,
+    outbox::Outbox,
+    past::{Outcome, Past},
+    record::Record,
+    symptoms::Symptoms,
+};
 
 /// Timeout for a write or a barrier of Raft.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,6 +46,8 @@ struct Leading {
     /// Whether its messages may be sent: they are stored, or this server leads although it cannot write.
     may_send: bool,
     unstored: Option<Unstored>,
+    /// The start of the last stretch of the history by which the ages were corrected.
+    stretch: Option<StoredTime>,
 }
 
 /// The outbox cannot be stored.
@@ -89,9 +98,8 @@ impl ClusterAlerts {
             leading.unstored.take_if(|unstored| matches!(unstored, Unstored::Replaced));
             leading.outbox.set_changed(true);
         }
-        let history_time = state.history().now(now.unix);
         drop(state);
-        leading.may_send = !leading.outbox.is_changed() || leading.store(server, history_time, now).await;
+        leading.may_send = !leading.outbox.is_changed() || leading.store(server, now).await;
     }
 
     /// Returns the message to send now. A server that was paused may still believe that it leads, so it makes sure.
@@ -122,20 +130,28 @@ impl Leading {
         let mut symptoms = Symptoms::default();
         symptoms.update(&state, server.findings(now.unix), now);
         outbox.observe(|tracker| symptoms.pass_to(tracker, &state, now));
-        let mut earlier = symptoms.earlier(&state, server.recorded_until(&state), stored_at, now);
+        let past = Past::new(server, &state, now.unix);
+        let mut earlier = past.problems(symptoms.present(), stored_at, after);
         // The alert of their site has stood for the boards that have just returned.
         let offline: HashSet<&str> = outbox.tracker.open().filter(|it| it.is_of_site()).map(|it| &*it.site).collect();
-        earlier
-            .retain(|it| !it.has_ended || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site));
-        outbox.tracker.take_over(earlier, after);
+        earlier.retain(|it| {
+            it.outcome == Outcome::GoesOn || it.alert.kind != ProblemKind::Failed || !offline.contains(&*it.alert.site)
+        });
+        outbox.tracker.take_over(earlier, past.timeline(), past.now(), after);
         symptoms.repeat();
-        Leading { outbox, symptoms, term, index: index(&state), may_send: false, unstored: None }
+        Leading { outbox, symptoms, term, index: index(&state), may_send: false, unstored: None, stretch: None }
     }
 
     async fn observe(&mut self, server: &Server, state: &State, now: Now) {
         if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
             long_work::begins().await;
             self.symptoms = Symptoms::default();
+        }
+        let timeline = state.history().timeline();
+        let stretch = timeline.gaps().last().map(|gap| gap.end);
+        if state.history().term() == self.term && stretch != self.stretch {
+            self.stretch = stretch;
+            self.outbox.tracker.correct_ages(timeline);
         }
         if self.symptoms.update(state, server.findings(now.unix), now) {
             // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
@@ -147,9 +163,21 @@ impl Leading {
         self.outbox.observe(|tracker| self.symptoms.pass_to(tracker, state, now));
     }
 
+    /// Returns the record to store, with the history's times.
+    fn record(&mut self, server: &Server, now: Now) -> Record {
+        let state = server.store().state();
+        let history = state.history();
+        let recorded = server.recorded_until(&state);
+        // The history does not know the present just after an election or a step of the clock, nor with full disks.
+        let present = Some(history.stored(now.unix))
+            .filter(|time| history.term() == self.term && time.distance(recorded) <= TOLERANCE);
+        self.outbox.tracker.set_starts(now.unix, |age| Some(history.timeline().shown_before(present?, age)));
+        Record { history_time: Some(present.unwrap_or(recorded)), ..self.outbox.record() }
+    }
+
     /// Returns whether messages may be sent.
-    async fn store(&mut self, server: &Server, history_time: StoredTime, now: Now) -> bool {
-        let record = Record { history_time: Some(history_time), ..self.outbox.record() };
+    async fn store(&mut self, server: &Server, now: Now) -> bool {
+        let record = self.record(server, now);
         let Err(error) = self.write(server, record, now).await else {
             self.outbox.set_changed(false);
             self.unstored = None;

@@ -88,6 +88,7 @@ impl Outbox {
             queue.iter_mut().for_each(|batch| batch.alerts.retain(|alert| !known.contains(&alert.key())));
             self.backlog.load(queue);
             self.tracker.adopt(open);
+            self.tracker.forget_history();
             self.backlog.reset = Some(now.unix);
         }
         is_restored

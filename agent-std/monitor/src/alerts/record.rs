@@ -154,10 +154,12 @@ pub mod tests {
     const FOURTH: &str = r#"{"format":1,"open":[{"kind":"clock","node":"s1","name":"clock","is_critical":false,"since":5}],"queue":[],"restored":0,"history_time":8}"#;
     /// Format 1 with sites. Never rewrite this text.
     const FIFTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"","site":"acme","check":"site:acme","name":"no answer","is_critical":true,"since":5},{"kind":"failed","node":"oven","site":"rival","name":"no answer","is_critical":true,"since":5}],"queue":[]}"#;
+    /// Format 1 with a start in the history's time. Never rewrite this text.
+    const SIXTH: &str = r#"{"format":1,"open":[{"kind":"failed","node":"nas","name":"no answer","is_critical":true,"since":5,"start":7}],"queue":[]}"#;
 
     #[test]
     fn stored_records_are_read_whole() {
-        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
+        for stored in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
             assert_eq!(Record::decode(stored.as_bytes()).unwrap().encode(UnixTime(0)), stored.as_bytes());
         }
         let later = FIRST.replace(r#""format":1"#, r#""format":2"#);

@@ -7,20 +7,17 @@ use std::{
 };
 
 use agent_base::{
-    clock::{Elapsed, Now, StoredTime, UnixTime},
-    model::{EntryType, PASSING, Silence},
+    clock::{Elapsed, Now, UnixTime},
+    model::{PASSING, Silence},
     site,
 };
-use agent_health::{Absence, Finding, ProblemKind, Severity, Silences, Symptom, sites::Presence};
-use agent_store::state::{
-    NodeEntry, Nodes, State,
-    history::{ELECTION, Scope, stored_id},
-};
+use agent_health::{Absence, Finding, NodeKind, ProblemKind, Silences, Symptom, sites::Presence};
+use agent_store::state::{NodeEntry, Nodes, State, history::Scope};
 
 use super::{
     alert::{Alert, Key, Phase, site_name},
     sites::Sites,
-    tracker::{Earlier, Tracker},
+    tracker::{Gone, Tracker},
 };
 use crate::{
     history::LOST_FOR,
@@ -30,16 +27,18 @@ use crate::{
 /// Problems without alerts. A message about a receiver that is down would only arrive after the end of that problem, each server
 /// reports a lost leader itself, a board that has never joined may be in a drawer, a late one fails soon or recovers, and one
 /// behind a NAT that forgets it still works.
-const QUIET: [ProblemKind; 5] =
+pub const QUIET: [ProblemKind; 5] =
     [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined, ProblemKind::Late, ProblemKind::Nat];
-/// The previous leader may have missed what has ended in this much recorded time before the election, in milliseconds.
-const HANDOVER: Duration = Duration::from_secs(10);
+/// After a restore, agents have this long to repeat that a check fails. The leader last asks them for that after 80 s.
+const SYNC_AFTER_RESTORE: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 pub struct Symptoms {
     nodes: Nodes,
     observer: Observer,
     has_begun: bool,
+    /// Until when the agents may still correct what a restore has brought back.
+    sync_until: Option<Elapsed>,
     /// Only nodes with symptoms.
     by_node: BTreeMap<NodeKey, Vec<Alert>>,
     sites: Sites,
@@ -60,6 +59,10 @@ impl Symptoms {
     /// Takes the present state and findings. Returns whether other silences apply than before.
     pub fn update(&mut self, state: &State, findings: Vec<Finding>, now: Now) -> bool {
         let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if is_first && state.restored_index() > 0 {
+            self.sync_until = Some(now.elapsed + SYNC_AFTER_RESTORE);
+        }
+        self.is_changed |= self.sync_until.take_if(|until| *until <= now.elapsed).is_some();
         let time = now.elapsed.since(Elapsed::ZERO);
         let moment = Moment { time, first_unix: is_first.then_some(now.unix) };
         for (key, entry) in self.nodes.advance(state) {
@@ -107,97 +110,65 @@ impl Symptoms {
         if !std::mem::take(&mut self.is_changed) {
             return;
         }
-        let mut present: Vec<Alert> = self.by_node.values().flatten().cloned().collect();
+        let mut present: Vec<Alert> = self.present().cloned().collect();
         if self.has_sites {
             self.sites.cover(&mut present, tracker, now.elapsed);
         }
         let keys: BTreeSet<Key> = present.iter().map(Alert::key).collect();
-        let mut missing: BTreeMap<NodeKey, Vec<&Alert>> = BTreeMap::new();
-        for (alert, was_present) in tracker.followed().filter(|(alert, _)| !keys.contains(&alert.key())) {
-            if was_present && is_lost_under_0_2(alert, state, now) {
+        let mut missing: BTreeMap<NodeKey, Vec<(&Alert, Option<Absence>)>> = BTreeMap::new();
+        for (alert, absence) in tracker.followed().filter(|(alert, _)| !keys.contains(&alert.key())) {
+            if absence.is_none() && is_lost_under_0_2(alert, state, now) {
                 present.push(self.with_silence(alert.clone()));
                 self.is_changed = true;
             } else {
-                missing.entry(key_of(&alert.node)).or_default().push(alert);
+                missing.entry(key_of(&alert.node)).or_default().push((alert, absence));
             }
         }
-        let mut absences: BTreeMap<Key, Absence> = BTreeMap::new();
+        let mut gone: BTreeMap<Key, Gone> = BTreeMap::new();
         for (node, alerts) in &missing {
-            self.observer.with_health(node, |health| {
-                let absence = health.absence();
-                let newest = self.observer.node(node).map(newest_passing).unwrap_or_default();
-                for alert in alerts {
-                    let is_back = alert.phase == Phase::Lost
-                        && state.history().loss(&alert.service).is_none()
-                        && has_instance(state, &alert.service);
-                    let absence = match absence(&alert.node, &alert.check) {
-                        _ if is_back => Absence::Recovered,
-                        _ if alert.is_of_site() && !self.has_sites => Absence::Removed,
-                        _ if alert.is_of_site() => {
-                            self.sites.absence(site::of_selector(&alert.check).unwrap_or_default())
-                        }
-                        Absence::Removed if newest.get(&*alert.service).is_some_and(|time| *time >= alert.since.0) => {
-                            Absence::Recovered
-                        }
-                        absence => absence,
-                    };
-                    absences.insert(alert.key(), absence);
-                }
-            });
+            gone.extend(self.gone_from(node, alerts, state));
         }
         self.absent = missing.into_keys().collect();
-        tracker.observe(present, now.unix, |alert| absences.get(&alert.key()).map_or(Absence::Recovered, |it| *it));
+        tracker
+            .observe(present, now.unix, |alert| gone.get(&alert.key()).copied().unwrap_or(Absence::Recovered.into()));
     }
 
-    /// Returns what a new leader takes over from the history: the problems that go on, and those that have ended too late for
-    /// the previous leader. `recorded` and `stored` are stored times: until when the history is complete, and when that leader
-    /// last stored its alerts.
-    pub fn earlier(&self, state: &State, recorded: StoredTime, stored: Option<StoredTime>, now: Now) -> Vec<Earlier> {
-        let table = state.history();
-        let timeline = table.timeline();
-        let ended_after =
-            stored.map_or(StoredTime::MAX, |stored| stored.max(timeline.recorded_before(recorded, HANDOVER)));
-        let all_silences = Silences::new(table.stored_silences().to_vec());
-        // The history may not have its gap for this election yet.
-        let present = Some(table.now(now.unix)).filter(|now| now.distance(recorded) <= ELECTION).unwrap_or(recorded);
-        let mut found = Vec::new();
-        let lasted = |start: StoredTime, end: StoredTime, silenced_until: u64| {
-            timeline.lasted(start..end).min(timeline.shown(end).since(UnixTime(silenced_until)))
-        };
-        for entry in table.lost_services().filter_map(|record| record.lost_instance()) {
-            let alert = Alert::recorded(ProblemKind::Check, &entry.node, entry.as_ref(), timeline.shown(entry.start));
-            let alert = at_its_site(alert, state);
-            let silence =
-                all_silences.until_of_removed(&entry.node, &alert.site, &entry.service, &entry.check, &entry.name);
-            found.push(Earlier { alert, lasted: lasted(entry.start, present, silence), has_ended: false });
-        }
-        for record in table.records().filter(|record| record.scope != Scope::Service) {
-            let entries = record.entries_after(ended_after);
-            for entry in entries.filter(|it| it.what == EntryType::Problem && it.status != Severity::Maintenance) {
-                let Some(kind) = ProblemKind::parse(entry.kind).filter(|kind| !QUIET.contains(kind)) else { continue };
-                let node = state.node(&record.name).map_or(record.name.as_str(), |node| &node.node.node);
-                let since = timeline.shown(entry.start);
-                let alert = at_its_site(Alert::recorded(kind, node, entry, since), state);
-                let id = if kind == ProblemKind::Check { entry.check } else { entry.kind };
-                let silence = all_silences.until_of_removed(node, &alert.site, entry.service, id, entry.name);
-                let end = if entry.is_open() { present } else { entry.end };
-                let lasted = lasted(entry.start, end, silence);
-                let is_it = |it: &&Alert| {
-                    it.kind == kind && (kind != ProblemKind::Check || stored_id(&it.check) == entry.check)
-                };
-                found.push(match self.of_node(node).iter().find(is_it) {
-                    Some(own) => {
-                        Earlier { alert: Alert { check: own.check.clone(), ..alert }, lasted, has_ended: false }
-                    }
-                    None => Earlier { alert, lasted, has_ended: true },
-                });
-            }
-        }
-        found
+    /// The symptoms that are there.
+    pub fn present(&self) -> impl Iterator<Item = &Alert> {
+        self.by_node.values().flatten()
     }
 
-    fn of_node(&self, name: &str) -> &[Alert] {
-        self.by_node.get(&key_of(name)).map_or(&[], Vec::as_slice)
+    /// Says why the symptoms of some alerts of one node are not there. Each alert comes with the reason until now.
+    fn gone_from(&self, key: &NodeKey, alerts: &[(&Alert, Option<Absence>)], state: &State) -> Vec<(Key, Gone)> {
+        let node = self.observer.node(key);
+        let newest = node.map(newest_passing).unwrap_or_default();
+        let awaits_sync =
+            self.sync_until.is_some() && node.is_some_and(|node| NodeKind::of(&node.into()) != NodeKind::External);
+        self.observer.with_health(key, |health| {
+            let by_catalog = health.absence();
+            let absence = |alert: &Alert, former: Option<Absence>| {
+                if alert.is_of_site() {
+                    let site = site::of_selector(&alert.check).unwrap_or_default();
+                    return if self.has_sites { self.sites.absence(site) } else { Absence::Removed };
+                }
+                if awaits_sync && former != Some(Absence::Recovered) && is_rolled_back(alert, state) {
+                    return Absence::Unknown;
+                }
+                if is_found_again(alert, state) {
+                    return Absence::Recovered;
+                }
+                let is_replaced = newest.get(&*alert.service).is_some_and(|time| UnixTime(*time) >= alert.since);
+                match by_catalog(&alert.node, &alert.check) {
+                    Absence::Removed if is_replaced => Absence::Recovered,
+                    absence => absence,
+                }
+            };
+            let gone = |&(alert, former): &(&Alert, Option<Absence>)| {
+                let since = alert.catalog_check().and_then(|id| self.observer.status_since(key, id));
+                (alert.key(), Gone { absence: absence(alert, former), since })
+            };
+            alerts.iter().map(gone).collect()
+        })
     }
 
     /// Returns whether other silences apply than before.
@@ -244,9 +215,16 @@ impl Symptoms {
     }
 }
 
-/// Adds the site that the node of an alert from the history has now.
-fn at_its_site(alert: Alert, state: &State) -> Alert {
-    Alert { site: site_name(state.node(&alert.node).map_or("", NodeEntry::site)), ..alert }
+/// Whether the check of an alert only passes because a restore has brought back its status from before the failure.
+fn is_rolled_back(alert: &Alert, state: &State) -> bool {
+    let (Some(node), Some(id)) = (state.node(&alert.node), alert.catalog_check()) else { return false };
+    let is_restored = node.checks.get(id).is_some_and(|check| check.modify_index < state.restored_index());
+    is_restored && UnixTime(node.status_since(id)) < alert.since
+}
+
+/// Whether an alert is about a lost service that works again, on any node.
+fn is_found_again(alert: &Alert, state: &State) -> bool {
+    alert.phase == Phase::Lost && state.history().loss(&alert.service).is_none() && has_instance(state, &alert.service)
 }
 
 /// Returns when the newest passing check of each service on a node was registered. Such a check has

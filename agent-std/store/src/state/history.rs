@@ -29,7 +29,7 @@ pub use self::{
     losses::MAX_LOST,
     record::{BoardMarks, Record, Scope},
     texts::{shorten, stored_id},
-    timeline::{ELECTION, Timeline},
+    timeline::Timeline,
 };
 use super::{
     Refusal,
@@ -182,6 +182,14 @@ impl HistoryTable {
     /// The recorded times, and when they are shown.
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
+    }
+
+    /// Returns the history as it will be when a new leader, whose clock shows `unix`, has written its gap from `since` on.
+    pub fn with_gap(&self, since: StoredTime, unix: UnixTime) -> Self {
+        let mut table = self.clone();
+        table.begin_stretch(since, unix);
+        Arc::make_mut(&mut table.head).format = FORMAT;
+        table
     }
 
     /// Returns the gap that goes on if nobody has recorded after this stored time.

@@ -1,6 +1,9 @@
 //! An alert as it is stored. Earlier releases have a flag for each level and phase.
 
-use agent_base::{clock::UnixTime, model::is_zero};
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::is_zero,
+};
 use agent_health::ProblemKind;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +44,8 @@ pub struct StoredAlert {
     hidden: usize,
     #[serde(skip_serializing_if = "is_zero")]
     outage: String,
+    #[serde(skip_serializing_if = "is_zero")]
+    start: Option<StoredTime>,
 }
 
 impl StoredAlert {
@@ -68,6 +73,7 @@ impl From<StoredAlert> for Alert {
             name: stored.name,
             output: stored.output,
             since: stored.since,
+            start: stored.start,
             changed: stored.changed,
             is_flapping: stored.is_flapping,
             is_silenced: stored.is_silenced,
@@ -93,6 +99,7 @@ impl From<Alert> for StoredAlert {
             name: alert.name,
             output: alert.output,
             since: alert.since,
+            start: alert.start,
             changed: alert.changed,
             is_flapping: alert.is_flapping,
             is_silenced: alert.is_silenced,

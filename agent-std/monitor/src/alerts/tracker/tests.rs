@@ -109,10 +109,18 @@ fn a_new_leader_continues_and_reports_what_has_ended_during_the_election() {
         Waiting { tracker: Tracker::new(vec![alert("open", true), alert("ended", true)]), held: Vec::new() };
     let present = vec![alert("open", true), alert("young", true)];
     waiting.observe(present.clone(), 100, |_| Absence::Recovered);
-    let earlier = [("young", 10, false), ("long", 31, true), ("short", 29, true)].map(|(node, seconds, has_ended)| {
-        Earlier { alert: alert(node, true), lasted: Duration::from_secs(seconds), has_ended }
-    });
-    waiting.tracker.take_over(earlier.into(), AFTER);
+    let now = StoredTime(100_000);
+    let earlier = |(node, seconds, outcome)| {
+        let lasted = Duration::from_secs(seconds);
+        Earlier { alert: alert(node, true), time: now - lasted..now, lasted, status_lasted: lasted, outcome }
+    };
+    let all = [
+        ("young", 10, Outcome::GoesOn),
+        ("long", 31, Outcome::EndedUnseen),
+        ("short", 29, Outcome::EndedUnseen),
+        ("known", 31, Outcome::Ended),
+    ];
+    waiting.tracker.take_over(all.map(earlier).into(), &Timeline::default(), now, AFTER);
     waiting.observe(present, 100, |_| Absence::Recovered);
     let messages = (0..100).flat_map(|second| waiting.advance(second));
     let shown = messages.map(|(second, status, alerts)| format!("{second} {status:?} {}", alerts.len()));

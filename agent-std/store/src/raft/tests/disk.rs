@@ -152,8 +152,8 @@ async fn urgent_commands_use_the_reserves_but_leave_room_for_an_election() {
     disks.iter().for_each(|disk| disk.set_fault(Some(Fault::Full(0))));
     until(&servers, "an urgent write", async |raft| raft.propose_urgent(b"u=1".to_vec()).await.is_ok()).await;
     let first = servers.remove(leader(&servers).await);
-    let large = format!("u={}", "x".repeat(20_000)).into_bytes();
-    for _ in 0..6 {
+    let large = format!("u={}", "x".repeat(10_000)).into_bytes();
+    for _ in 0..13 {
         first.raft.propose_urgent(large.clone()).await.expect("half of the reserve is left");
     }
     assert!(matches!(first.raft.propose_urgent(large).await, Err(ProposeError::DiskFull(_))));

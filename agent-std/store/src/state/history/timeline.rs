@@ -19,9 +19,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{MAX_AGE, spans};
 
-/// A gap of up to this length is a change of leader, through which a problem most likely goes on.
-pub const ELECTION: Duration = Duration::from_secs(15);
-
 /// From the stored time `from` on, the leader's clock is `by` milliseconds behind the stored times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -101,12 +98,9 @@ impl Timeline {
         stored.min(self.stretches.get(next).map_or(StoredTime::MAX, |next| next.stored.start))
     }
 
-    /// For how long a problem is known to have lasted in this time. Gaps longer than an [`ELECTION`] do not count.
-    pub fn lasted(&self, time: Range<StoredTime>) -> Duration {
-        let later = &self.gaps[self.gaps.partition_point(|gap| gap.end <= time.start)..];
-        let long = later.iter().filter(|gap| gap.end.since(gap.start) > ELECTION);
-        let unknown: Duration = long.map(|gap| gap.end.min(time.end).since(gap.start.max(time.start))).sum();
-        time.end.since(time.start) - unknown
+    /// How long this time is shown, with its gaps.
+    pub fn length(&self, time: Range<StoredTime>) -> Duration {
+        self.shown(time.end).since(self.shown(time.start))
     }
 
     /// How much of this time was recorded.
@@ -235,15 +229,6 @@ mod tests {
     #[test]
     fn a_clock_that_was_always_ahead_is_corrected_for_the_past_too() {
         assert_eq!(errors(&[(0, DAY, 400 * DAY as i64), (DAY, 10, 0)]), [0, 0]);
-    }
-
-    #[test]
-    fn a_problem_lasts_through_an_election_but_not_through_a_power_cut() {
-        let timeline = Timeline::new([0..1000, 2000..9000, 10_000..90_000].map(stored).into(), &[]);
-        assert_eq!(
-            [1500..9500, 1500..50_000, 1500..91_000].map(|time| millis(timeline.lasted(stored(time)))),
-            [8000, 8500, 9500]
-        );
     }
 
     #[test]

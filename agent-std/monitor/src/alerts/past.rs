@@ -1,0 +1,176 @@
+//! What a new leader takes over: the ages of the problems, and the problems that have ended before they were reported.
+//!
+//! The catalog dates each change of a check. The check keeps its status until the next change, so its age includes any time
+//! without a leader. The history has the same dates, and corrects them after a wrong clock. A problem that no check shows is only
+//! known for the time in which a leader has recorded it.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use agent_base::{
+    clock::{StoredTime, UnixTime},
+    model::{EntryType, StoredEntry},
+};
+use agent_health::{ProblemKind, Severity, Silences};
+use agent_server::server::Server;
+use agent_store::state::{
+    NodeEntry, State,
+    history::{HistoryTable, Record, Scope, Timeline, stored_id},
+};
+
+use super::{
+    alert::{Alert, Key, Phase, site_name},
+    symptoms::QUIET,
+    tracker::first_hold,
+};
+
+/// The previous leader may have missed what has ended in this much recorded time before the election.
+const HANDOVER: Duration = Duration::from_secs(10);
+
+/// A time before this leader in which a problem had one status.
+pub struct Earlier {
+    pub alert: Alert,
+    /// It begins with the problem, which may have had another status or short breaks since.
+    pub time: Range<StoredTime>,
+    /// How much of `time` counts towards `after`.
+    pub lasted: Duration,
+    /// How much of that has had this status, without a break.
+    pub status_lasted: Duration,
+    pub outcome: Outcome,
+}
+
+/// What has become of an [`Earlier`] problem.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    GoesOn,
+    /// It has ended after the previous leader last stored its alerts.
+    EndedUnseen,
+    /// It has ended before that, so the stored alerts have all that the receiver must know.
+    Ended,
+}
+
+/// The catalog and the history at the time of an election.
+pub struct Past<'a> {
+    state: &'a State,
+    /// With the gap of this election.
+    table: HistoryTable,
+    /// The history is complete until then.
+    recorded: StoredTime,
+    now: StoredTime,
+    /// Also those that have ended.
+    silences: Silences,
+}
+
+impl<'a> Past<'a> {
+    /// Reads what a server knows that has just begun to lead.
+    pub fn new(server: &Server, state: &'a State, now: UnixTime) -> Self {
+        let history = state.history();
+        let recorded = server.recorded_until(state);
+        // The recorder may not have had its turn yet, and cannot write to full disks.
+        let has_gap = history.term() == server.consensus().view().term;
+        let table = if has_gap { history.clone() } else { history.with_gap(recorded, now) };
+        let silences = Silences::new(table.stored_silences().to_vec());
+        Past { state, now: table.now(now), table, recorded, silences }
+    }
+
+    pub fn timeline(&self) -> &Timeline {
+        self.table.timeline()
+    }
+
+    pub fn now(&self) -> StoredTime {
+        self.now
+    }
+
+    /// Returns the past of the `present` problems, and the problems that have ended lately. Those of one alert are sorted by time.
+    /// `stored` is when the previous leader last stored its alerts.
+    pub fn problems<'p>(
+        &self,
+        present: impl Iterator<Item = &'p Alert>,
+        stored: Option<StoredTime>,
+        after: Duration,
+    ) -> Vec<Earlier> {
+        let key = |alert: &Alert| (alert.kind, alert.node.clone(), stored_id(&alert.check));
+        let mut present: BTreeMap<Key, &Alert> = present.map(|alert| (key(alert), alert)).collect();
+        let handover = self.timeline().recorded_before(self.recorded, HANDOVER);
+        let seen_until = stored.map_or(StoredTime::MAX, |stored| stored.max(handover));
+        let read_from = self.timeline().recorded_before(handover, after);
+
+        let mut found: BTreeMap<Key, Vec<Earlier>> = BTreeMap::new();
+        for record in self.table.records().filter(|record| record.scope != Scope::Service) {
+            for entry in record.entries_after(read_from) {
+                let Some(alert) = self.alert_of(record, entry) else { continue };
+                let key = alert.key();
+                let goes_on = |own: &&Alert| entry.is_open() && own.level == alert.level && own.phase != Phase::Lost;
+                let earlier = if let Some(own) = present.get(&key).copied().filter(goes_on) {
+                    present.remove(&key);
+                    self.earlier(own.clone(), entry.start..self.now, Outcome::GoesOn)
+                } else {
+                    let end = if entry.is_open() { self.unrecorded_end(&alert, entry) } else { entry.end };
+                    let is_unseen = end > seen_until || (entry.is_open() && stored.is_some());
+                    self.earlier(alert, entry.start..end, if is_unseen { Outcome::EndedUnseen } else { Outcome::Ended })
+                };
+                self.append(found.entry(key).or_default(), earlier, after);
+            }
+        }
+        // The history lacks the last second before a crash, and some checks of a node with very many problems.
+        for (key, alert) in present {
+            let earlier = self.earlier(alert.clone(), self.start_of(alert)..self.now, Outcome::GoesOn);
+            self.append(found.entry(key).or_default(), earlier, after);
+        }
+        found.into_values().flatten().collect()
+    }
+
+    /// Returns the alert for an entry of a node or of the cluster, unless such an entry has none.
+    fn alert_of(&self, record: &Record, entry: StoredEntry<&str>) -> Option<Alert> {
+        if entry.what != EntryType::Problem || entry.status == Severity::Maintenance {
+            return None;
+        }
+        let kind = ProblemKind::parse(entry.kind).filter(|kind| !QUIET.contains(kind))?;
+        let node = self.state.node(&record.name);
+        let name = node.map_or(&record.name, |node| &node.node.node);
+        let site = site_name(node.map_or("", NodeEntry::site));
+        Some(Alert { site, ..Alert::recorded(kind, name, entry, self.timeline().shown(entry.start)) })
+    }
+
+    /// When a present problem began that has no entry in the record of its node.
+    fn start_of(&self, alert: &Alert) -> StoredTime {
+        match self.table.loss(&alert.service) {
+            Some(loss) if alert.phase == Phase::Lost => loss.start.min(self.now),
+            _ => self.stored(alert.since),
+        }
+    }
+
+    /// When a problem has ended whose entry is still open.
+    fn unrecorded_end(&self, alert: &Alert, entry: StoredEntry<&str>) -> StoredTime {
+        let changed = self.state.node(&alert.node).map_or(0, |node| node.status_since(entry.check));
+        self.stored(UnixTime(changed)).max(self.recorded).max(entry.start)
+    }
+
+    /// Converts a time of the catalog. One in the future counts as the present.
+    fn stored(&self, unix: UnixTime) -> StoredTime {
+        self.timeline().shown_before(self.now, self.timeline().shown(self.now).since(unix))
+    }
+
+    fn earlier(&self, alert: Alert, time: Range<StoredTime>, outcome: Outcome) -> Earlier {
+        let timeline = self.timeline();
+        let known = match alert.catalog_check() {
+            Some(_) => timeline.length(time.clone()),
+            None => timeline.recorded(time.clone()),
+        };
+        let id = if alert.kind == ProblemKind::Check { alert.check.clone() } else { alert.kind.name() };
+        let silenced_until = self.silences.until_of_removed(&alert.node, &alert.site, &alert.service, &id, &alert.name);
+        let lasted = known.min(timeline.shown(time.end).since(UnixTime(silenced_until)));
+        Earlier { alert, time, lasted, status_lasted: lasted, outcome }
+    }
+
+    /// Adds the next time of a problem. It continues the last one if the break between them was too short to end an alert.
+    fn append(&self, all: &mut Vec<Earlier>, mut next: Earlier, after: Duration) {
+        if let Some(last) = all.last() {
+            let pause = self.timeline().length(last.time.end..next.time.start);
+            if pause < first_hold(after) {
+                next.lasted += last.lasted.min(after).saturating_sub(pause / 2);
+                next.time.start = last.time.start;
+            }
+        }
+        all.push(next);
+    }
+}

@@ -1,0 +1,341 @@
+//! One symptom over time: when its beginning and its end are due.
+
+use std::time::Duration;
+
+use agent_base::clock::{StoredTime, TOLERANCE, UnixTime, millis};
+use agent_health::Absence;
+use agent_store::state::history::Timeline;
+
+use super::{Gone, age::Age};
+use crate::{
+    alerts::{
+        alert::{Alert, End, EndCause, Level, Phase, Status},
+        past::{Earlier, Outcome},
+    },
+    observer::FIRST_RESULT,
+};
+
+/// A longer time between two steps does not count, because nothing was observed in it.
+const LONGEST_STEP: Duration = Duration::from_secs(5);
+/// An end names no longer duration than this, unless this leader has measured it. One of the clocks was wrong.
+const MAX_LASTED: Duration = Duration::from_secs(364 * 24 * 3600);
+/// A symptom that returns within this multiple of `after` is flapping.
+const MEMORY: u32 = 20;
+
+/// How long a symptom that is not flapping must be gone until its end is reported.
+pub fn first_hold(after: Duration) -> Duration {
+    after / 3
+}
+
+#[derive(Default)]
+pub struct Entry {
+    /// What was last observed. Its check differs from the entry's key if the service has a new instance.
+    pub alert: Alert,
+    /// `None` while the symptom is there.
+    pub absence: Option<Absence>,
+    /// Its presence, minus half of its absence. It is due when this reaches `after`.
+    pub lasted: Duration,
+    /// For how long it has been critical without a break.
+    critical_for: Duration,
+    /// `None` if only [`Alert::since`] says when it began.
+    pub age: Option<Age>,
+    /// Its beginning is reported by the next step, with at least this level.
+    due: Option<Level>,
+    report: Report,
+    ending: Ending,
+    /// Whether no step has passed since it was first observed. The time until the next one does not count.
+    is_new: bool,
+    /// For how long it has been absent without a break.
+    absent_for: Duration,
+    /// For how long its check and those that it continues have waited for a first result.
+    waited: Duration,
+    /// How often it has ended within [`MEMORY`].
+    ends: u8,
+}
+
+/// What the receiver knows or will know.
+#[derive(Default)]
+enum Report {
+    #[default]
+    Nothing,
+    /// The beginning waits for others. The end waits for that.
+    Held(Alert),
+    Open(Alert),
+}
+
+/// When a symptom has ended.
+#[derive(Clone, Copy, Default)]
+enum Ending {
+    /// It goes on, or only the next step says when it has ended.
+    #[default]
+    Unknown,
+    At(UnixTime),
+    /// This long before the last step, by the monotonic clock.
+    Ago(Duration),
+}
+
+impl Entry {
+    /// Creates one that [`Entry::see`] fills.
+    pub fn unseen() -> Self {
+        Entry { is_new: true, ..Entry::default() }
+    }
+
+    /// Continues an open alert.
+    pub fn adopt(alert: Alert) -> Self {
+        let ends = if alert.is_flapping { 2 } else { 0 };
+        Entry { report: Report::Open(alert.clone()), alert, ends, ..Entry::default() }
+    }
+
+    /// Creates one for a problem that has ended before this leader. [`Entry::miss`] must follow.
+    pub fn missed(alert: Alert) -> Self {
+        Entry { alert, ..Entry::default() }
+    }
+
+    /// Its open alert.
+    pub fn reported(&self) -> Option<&Alert> {
+        match &self.report {
+            Report::Held(alert) | Report::Open(alert) => Some(alert),
+            Report::Nothing => None,
+        }
+    }
+
+    pub fn reported_mut(&mut self) -> Option<&mut Alert> {
+        match &mut self.report {
+            Report::Held(alert) | Report::Open(alert) => Some(alert),
+            Report::Nothing => None,
+        }
+    }
+
+    /// Whether its alert is open, or opens with the next step.
+    pub fn is_open_or_due(&self) -> bool {
+        self.reported().is_some() || self.due.is_some()
+    }
+
+    /// Whether it still has an effect on any message.
+    pub fn matters(&self, after: Duration) -> bool {
+        let is_remembered = self.absent_for < if self.ends > 0 { after * MEMORY } else { after };
+        self.absence.is_none() || self.is_open_or_due() || !self.lasted.is_zero() || is_remembered
+    }
+
+    /// The time since it began.
+    pub fn age(&self, now: UnixTime) -> Duration {
+        self.age.as_ref().map_or(now.since(self.alert.since), Age::total)
+    }
+
+    /// Its symptom is there.
+    pub fn see(&mut self, alert: Alert, now: UnixTime) {
+        let goes_on = self.is_open_or_due() || !self.lasted.is_zero();
+        let since = if goes_on { self.alert.since } else { alert.since };
+        if !goes_on && (self.is_new || self.absence.is_some()) {
+            // The start of an older symptom may be from another clock.
+            let age = now.distance(since);
+            self.age = (age <= LONGEST_STEP).then(|| Age::measured(age));
+        }
+        if let Some(reported) = self.reported_mut() {
+            reported.output.clone_from(&alert.output);
+            reported.is_silenced |= alert.is_silenced;
+            reported.hidden = reported.hidden.min(alert.hidden);
+        }
+        self.alert = Alert { since, ..alert };
+        self.absence = None;
+        self.ending = Ending::Unknown;
+    }
+
+    /// Its symptom is not there.
+    pub fn miss(&mut self, Gone { absence, since }: Gone) {
+        if absence == Absence::Recovered && self.alert.phase == Phase::Waiting {
+            self.lasted = Duration::ZERO;
+            self.waited = Duration::ZERO;
+        }
+        let has_recovered = absence == Absence::Removed && self.absence == Some(Absence::Recovered);
+        self.absence = Some(if has_recovered { Absence::Recovered } else { absence });
+        if absence == Absence::Unknown {
+            self.ending = Ending::Unknown;
+        } else if let (Ending::Unknown, Some(since)) = (self.ending, since) {
+            self.ending = Ending::At(since);
+        }
+    }
+
+    /// Takes a time of its symptom before the election at `now`.
+    pub fn take_over(&mut self, earlier: &Earlier, timeline: &Timeline, now: StoredTime, after: Duration) {
+        if earlier.outcome != Outcome::GoesOn {
+            self.ending = Ending::Ago(timeline.length(earlier.time.end..now));
+        }
+        let is_long = earlier.lasted >= after;
+        let counts = match earlier.outcome {
+            Outcome::GoesOn => true,
+            Outcome::EndedUnseen => is_long,
+            Outcome::Ended => false,
+        };
+        if !counts || self.alert.is_silenced || self.alert.phase == Phase::Waiting {
+            return;
+        }
+        if !self.is_open_or_due() {
+            self.age = Some(Age::inherited(earlier.time.start..now, timeline));
+        }
+        self.lasted = self.lasted.max(earlier.lasted.min(after));
+        if self.alert.phase == Phase::Covered {
+            return;
+        }
+        let critical_for = if earlier.alert.is_critical() { earlier.status_lasted } else { Duration::ZERO };
+        let is_due = match self.reported() {
+            None => is_long,
+            Some(reported) => !reported.is_critical() && critical_for >= after,
+        };
+        if is_due {
+            self.due = self.due.max(Some(earlier.alert.level));
+        } else if earlier.outcome == Outcome::GoesOn {
+            self.critical_for = critical_for;
+        }
+    }
+
+    /// Lets the `time` since the last step pass.
+    pub fn pass(&mut self, time: Duration, now: UnixTime, after: Duration) {
+        if let Some(age) = &mut self.age {
+            age.pass(time);
+        }
+        if std::mem::take(&mut self.is_new) {
+            return;
+        }
+        let observed = time.min(LONGEST_STEP);
+        match self.absence {
+            None if self.alert.is_silenced => {
+                self.critical_for = Duration::ZERO;
+                self.absent_for = Duration::ZERO;
+            }
+            None => {
+                self.lasted = (self.lasted + observed).min(after);
+                self.critical_for =
+                    if self.alert.is_critical() { self.critical_for + observed } else { Duration::ZERO };
+                self.absent_for = Duration::ZERO;
+                self.waited = if self.alert.phase == Phase::Waiting { self.waited + observed } else { Duration::ZERO };
+                if self.needs_message(after) {
+                    self.due.get_or_insert(Level::Warning);
+                }
+            }
+            Some(Absence::Unknown) => {
+                self.lasted = Duration::ZERO;
+                self.critical_for = Duration::ZERO;
+                self.absent_for = if self.reported().is_some() { Duration::ZERO } else { self.absent_for + observed };
+            }
+            Some(Absence::Recovered | Absence::Removed) => {
+                self.lasted = self.lasted.saturating_sub(observed / 2);
+                self.critical_for = Duration::ZERO;
+                self.absent_for += observed;
+                self.ending = Ending::Ago(match self.ending {
+                    Ending::Ago(ago) => ago + time,
+                    // An end before the beginning is from another clock.
+                    Ending::At(end) if now.since(end) <= self.age(now) => now.since(end),
+                    Ending::At(_) | Ending::Unknown => time,
+                });
+            }
+        }
+    }
+
+    /// The time until a message with this status is due. `None` if none is to be expected.
+    pub fn due_in(&self, status: Status, after: Duration) -> Option<Duration> {
+        match (status, self.absence, &self.report) {
+            (Status::Firing, _, Report::Held(_)) => Some(Duration::ZERO),
+            (Status::Firing, None, Report::Nothing) if self.alert.phase != Phase::Covered => {
+                Some(after.saturating_sub(self.lasted).max(self.wait_left()).max(Duration::from_millis(1)))
+            }
+            (Status::Resolved, Some(Absence::Recovered | Absence::Removed), Report::Open(_)) if self.due.is_none() => {
+                Some(self.hold(after).saturating_sub(self.absent_for))
+            }
+            _ => None,
+        }
+    }
+
+    /// Opens its alert, or repeats it, if that is due.
+    pub fn begin(&mut self, now: UnixTime) -> Option<Alert> {
+        let level = self.due.take()?.max(self.alert.level);
+        let mut alert = Alert { level, is_flapping: self.ends > 1, changed: now, ..self.alert.clone() };
+        if let Some(reported) = self.reported().cloned() {
+            let level = match reported.level {
+                Level::Warning if reported.is_silenced && !alert.is_critical() => Level::Warning,
+                // It was critical for long enough, even if it is a warning again by now.
+                Level::Warning | Level::Escalated => Level::Escalated,
+                Level::Critical => Level::Critical,
+            };
+            let Alert { check, service, site, outage, start, .. } = reported;
+            alert = Alert { level, check, service, site, outage, start, ..alert };
+        }
+        self.critical_for = Duration::ZERO;
+        self.report = Report::Held(alert.clone());
+        Some(alert)
+    }
+
+    /// Its beginning no longer waits for others.
+    pub fn release(&mut self) {
+        if let Report::Held(alert) = &mut self.report {
+            self.report = Report::Open(std::mem::take(alert));
+        }
+    }
+
+    /// Ends its alert.
+    pub fn end(&mut self, now: UnixTime) -> Option<Alert> {
+        let alert = self.reported()?.clone();
+        let cause = if self.absence == Some(Absence::Removed) { EndCause::Removal } else { EndCause::Recovery };
+        let end = End { cause, seconds: millis(self.duration(now)).div_ceil(1000) };
+        self.report = Report::Nothing;
+        self.age = None;
+        self.lasted = Duration::ZERO;
+        self.absent_for = Duration::ZERO;
+        self.ends = self.ends.saturating_add(1);
+        Some(Alert {
+            phase: Phase::Ended(end),
+            is_flapping: false,
+            is_silenced: false,
+            start: None,
+            changed: now,
+            ..alert
+        })
+    }
+
+    /// Dates its beginning by the clock that shows `now`. Returns whether that changes an open alert.
+    pub fn follow_clock(&mut self, now: UnixTime) -> bool {
+        let Some(age) = &self.age else { return false };
+        let since = now - age.total();
+        if since.distance(self.alert.since) <= TOLERANCE {
+            return false;
+        }
+        self.alert.since = since;
+        let Some(reported) = self.reported_mut() else { return false };
+        reported.since = since;
+        true
+    }
+
+    /// How long its symptom has lasted until its end. Zero if that is unknown.
+    fn duration(&self, now: UnixTime) -> Duration {
+        let Ending::Ago(ago) = self.ending else { return Duration::ZERO };
+        let duration = self.age(now).saturating_sub(ago);
+        let is_measured = self.age.as_ref().is_some_and(|age| age.inherited_start().is_none());
+        if is_measured || duration < MAX_LASTED { duration } else { Duration::ZERO }
+    }
+
+    /// Whether a symptom that is there, and is not silenced, has a beginning to report.
+    fn needs_message(&self, after: Duration) -> bool {
+        if !self.wait_left().is_zero() || self.alert.phase == Phase::Covered {
+            return false;
+        }
+        let Some(reported) = self.reported() else { return self.lasted >= after };
+        let is_newly_lost = self.alert.phase == Phase::Lost && reported.phase != Phase::Lost;
+        let is_worse = !reported.is_critical() || self.alert.hidden > reported.hidden;
+        reported.is_silenced || is_newly_lost || (is_worse && self.critical_for >= after)
+    }
+
+    /// How long it must be gone until its end is reported.
+    fn hold(&self, after: Duration) -> Duration {
+        match self.ends {
+            0 => first_hold(after),
+            1 => after * 2,
+            _ => after * MEMORY,
+        }
+    }
+
+    /// For how much longer its check may wait for a first result.
+    fn wait_left(&self) -> Duration {
+        let longest = if self.alert.phase == Phase::Waiting { FIRST_RESULT } else { Duration::ZERO };
+        longest.saturating_sub(self.waited)
+    }
+}
