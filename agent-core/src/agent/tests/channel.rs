@@ -407,9 +407,9 @@ fn a_deleted_token_shows_soon_and_one_lost_server_does_not() {
 #[test]
 fn a_removal_has_no_reason_because_released_servers_would_refuse_it() {
     let mut site = Site::new(ChannelMode::Required, TOKEN).with(1, true, Manner::Serves);
-    site.run(secs(10));
+    site.run(40);
     site.world.agent.command(site.world.now, Command::Deregister { id: "web" }).unwrap();
-    site.run(secs(10));
+    site.run(10);
     let (_, args) = site.world.server.calls.iter().find(|(method, _)| method == "Catalog.Deregister").unwrap();
     assert_eq!(args.get("Reason"), None);
 }
