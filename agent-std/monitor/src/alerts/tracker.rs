@@ -14,6 +14,7 @@
 
 mod age;
 mod entry;
+mod limits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,16 +25,13 @@ use agent_base::clock::{Elapsed, Now, StoredTime, UnixTime};
 use agent_health::{Absence, ProblemKind};
 use agent_store::state::history::Timeline;
 
-pub use self::entry::first_hold;
 use self::{age::Age, entry::Entry};
+pub use self::{entry::first_hold, limits::MAX_WARNINGS};
 use super::{
-    alert::{Alert, Key, Level, Phase, Status},
+    alert::{Alert, Key, Status},
     past::{Earlier, Outcome},
 };
 
-/// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many. One more
-/// alert stands for all others.
-pub const MAX_WARNINGS: usize = 2000;
 /// From this number of due symptoms on, a message waits for all that have begun. Gossip finds failed members one by one.
 const WAVE: usize = 3;
 /// A message waits for other symptoms for at most this multiple of `after`.
@@ -211,29 +209,6 @@ impl Tracker {
             {
                 self.entries.insert(heir, entry);
             }
-        }
-    }
-
-    /// Replaces the symptoms above the limits by one that counts them. Open alerts always stay.
-    fn limit(&self, present: &mut BTreeMap<Key, Alert>, now: UnixTime) {
-        let is_open = |key: &Key| self.entries.get(key).is_some_and(|entry| entry.reported().is_some());
-        let mut rest = Alert { kind: ProblemKind::Alerts, since: now, ..Alert::default() };
-        let (mut count, all) = (self.open().count() - usize::from(is_open(&rest.key())), present.len());
-        for (is_critical, limit) in [(true, 2 * MAX_WARNINGS), (false, MAX_WARNINGS)] {
-            present.retain(|key, alert| {
-                let is_new = alert.is_critical() == is_critical && !is_open(key) && alert.phase != Phase::Covered;
-                let is_hidden = is_new && count >= limit;
-                count += usize::from(is_new && !is_hidden);
-                rest.hidden += usize::from(is_hidden && is_critical);
-                !is_hidden
-            });
-        }
-        if present.len() < all {
-            let (more, critical) = (all - present.len(), rest.hidden);
-            rest.name = "too many problems".to_owned();
-            rest.output = format!("{more} more checks or nodes fail, {critical} of them critical: see `lictor status`");
-            rest.level = if critical > 0 { Level::Critical } else { Level::Warning };
-            present.insert(rest.key(), rest);
         }
     }
 

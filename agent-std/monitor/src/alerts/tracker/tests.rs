@@ -1,7 +1,9 @@
 use super::{
     Status::{Firing, Resolved},
+    limits::MAX_WARNINGS_OF_NODE,
     *,
 };
+use crate::alerts::{Level, Phase};
 
 const AFTER: Duration = Duration::from_secs(30);
 
@@ -174,6 +176,20 @@ fn no_number_of_problems_hides_a_new_critical_one() {
     assert_eq!(add("shop", MAX_WARNINGS, true).len(), MAX_WARNINGS - 2 + 1);
     assert_eq!(add("fire", 1, true).iter().map(|it| (it.is_critical(), it.hidden)).collect::<Vec<_>>(), [(true, 3)]);
     assert_eq!(add("door", 1, false), []);
+}
+
+#[test]
+fn one_node_cannot_fill_the_table_with_ever_new_checks() {
+    let mut waiting = Waiting::default();
+    for second in (0..600).step_by(5) {
+        let check = |number| Alert { check: format!("{}-{number}", second / 50), ..alert("board", true) };
+        // A maintenance keeps the earlier alerts open.
+        waiting.observe((0..440).map(check).collect(), second, |_| Absence::Unknown);
+        waiting.advance(second);
+    }
+    assert_eq!(waiting.tracker.open().count(), 2 * MAX_WARNINGS_OF_NODE + 1);
+    let rest = waiting.tracker.open().find(|alert| alert.check.is_empty()).unwrap();
+    assert_eq!((rest.node.as_str(), rest.hidden), ("board", 440));
 }
 
 /// The failing check of an instance of `shop`.
