@@ -18,7 +18,8 @@ impl Gateway {
     /// `findings` are those of `node`.
     pub fn of(node: &NodeView<'_>, findings: &[Finding]) -> Self {
         let is_refused = findings.iter().filter_map(|finding| finding.denied.as_ref()).any(|denied| denied.gateway);
-        let has_service = node.services.iter().any(|service| service.name() == DeviceGateway::SERVICE);
+        let has_service =
+            node.services.iter().any(|service| [service.id(), service.name()] == [DeviceGateway::SERVICE; 2]);
         Gateway { works: !has_failed(node) && !is_refused, has_service }
     }
 

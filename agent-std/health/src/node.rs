@@ -11,7 +11,7 @@ use agent_base::{
 use crate::{Awaited, Counts, Severity};
 
 /// The end of the ID of a sidecar, and of its default name. The rest is that of its service.
-pub(crate) const SIDECAR: &str = "-sidecar-proxy";
+pub const SIDECAR: &str = "-sidecar-proxy";
 
 /// A node of the catalog. Creating it takes O(n log n) for n checks, and each lookup O(log n).
 pub struct Node<'a> {

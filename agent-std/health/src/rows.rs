@@ -17,7 +17,7 @@ use agent_embedded::{
 use serde::Serialize;
 
 use super::{
-    Awaited, Counts, Finding, Health, Node, ProblemKind, Severity, device,
+    Awaited, Counts, Finding, Health, Instance, InstanceState, Node, ProblemKind, Severity, device,
     kinds::{Kinds, NodeKind},
     places,
     progress::{Progress, rollouts},
@@ -346,21 +346,13 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
         return items;
     }
     let mut services: BTreeMap<&str, Item<'_>> = BTreeMap::new();
-    for node in nodes {
-        let of_node = node.count(node.own_checks());
-        let outdated: Vec<_> = health.of(node.name).iter().map(|finding| finding.outdates(node)).collect();
-        for &service in &node.services {
-            let item = services.entry(service.name()).or_insert_with(|| Item::new(service.name(), None));
-            item.instances.push((node, service));
-            let mut counts = node.count(node.checks_of(service));
-            counts.join(of_node);
-            // The leader registers the service of a server, and needs no token for it.
-            let is_outdated = service.name() != "consul" && outdated.iter().any(|outdates| outdates(service));
-            item.healthy += usize::from(counts.is_healthy() && !is_outdated);
-            item.unknown += usize::from(counts.is_healthy() && is_outdated);
-            item.maintained += usize::from(counts.maintenance > 0);
-            item.counts.join(counts);
-        }
+    for Instance { node, service, counts, state } in health.instances() {
+        let item = services.entry(service.name()).or_insert_with(|| Item::new(service.name(), None));
+        item.instances.push((node, service));
+        item.healthy += usize::from(state == InstanceState::Healthy);
+        item.unknown += usize::from(state == InstanceState::Unknown);
+        item.maintained += usize::from(state == InstanceState::Maintenance);
+        item.counts.join(counts);
     }
     services.into_values().collect()
 }

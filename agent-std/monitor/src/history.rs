@@ -1,7 +1,7 @@
 //! Records the history while this server leads: problems, restarts of boards, and OTA updates.
 //!
 //! ```text
-//! catalog's journal, findings ─> recorder (when) ─> changes, services, boards (what) ─> drafts ─> Raft ─> store
+//! catalog's journal, findings ─> recorder (when) ─> changes, problems, services, boards (what) ─> drafts ─> Raft ─> store
 //! ```
 //!
 //! Nothing is written while nothing changes. So the log cannot show when recording stopped. Instead, each server remembers
@@ -11,6 +11,7 @@ mod boards;
 mod changes;
 mod drafts;
 mod other_servers;
+mod problems;
 mod recorder;
 mod services;
 #[cfg(test)]

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     history::LOST_FOR,
-    observer::{Moment, NodeKey, Observer, key_of},
+    observer::{Extent, Moment, NodeKey, Observer, key_of, outline},
 };
 
 /// Problems without alerts. A message about a receiver that is down would only arrive after the end of that problem, each server
@@ -74,7 +74,7 @@ impl Symptoms {
             self.observer.set_losses(state.history().losses().cloned().collect());
         }
         self.observer.expire_waits(time);
-        let mut changed = self.observer.take_changed();
+        let mut changed: BTreeSet<NodeKey> = self.observer.take_changed().into_keys().collect();
         let has_other_silences = self.update_silences(state, now.unix);
         if has_other_silences {
             changed.extend(self.by_node.keys().cloned());
@@ -143,8 +143,8 @@ impl Symptoms {
         let node = self.observer.node(key);
         let newest = node.map(newest_passing).unwrap_or_default();
         let awaits_sync =
-            self.sync_until.is_some() && node.is_some_and(|node| NodeKind::of(&node.into()) != NodeKind::External);
-        self.observer.with_health(key, |health| {
+            self.sync_until.is_some() && node.is_some_and(|node| NodeKind::of(&outline(node)) != NodeKind::External);
+        self.observer.with_health(key, &Extent::WHOLE, |health| {
             let by_catalog = health.absence();
             let absence = |alert: &Alert, former: Option<Absence>| {
                 if alert.is_of_site() {
@@ -199,7 +199,7 @@ impl Symptoms {
             let phase = if self.observer.is_waiting(key, check.id()) { Phase::Waiting } else { Phase::Failing };
             Alert { phase, ..Alert::new(symptom, since) }
         };
-        self.observer.with_health(key, |health| {
+        self.observer.with_health(key, &Extent::WHOLE, |health| {
             let health = health.with_silences(self.silences.clone());
             let symptoms = health.symptoms();
             let reported = symptoms.iter().filter(|symptom| !symptom.is_planned() && !QUIET.contains(&symptom.kind));

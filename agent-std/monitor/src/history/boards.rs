@@ -3,7 +3,6 @@
 
 use agent_base::{
     clock::StoredTime,
-    listed::NodeView,
     model::{EntryType, StoredEntry},
 };
 use agent_embedded::update::Status;
@@ -17,12 +16,14 @@ use agent_store::state::{
     history::{BoardMarks, Update, shorten},
 };
 
+use crate::observer::outline;
+
 /// Maximum length of a value that a board reports, in bytes.
 const MAX_VALUE: usize = 96;
 
 /// Adds the events of a node to `update`, and brings its marks up to date. `earlier` is its version before.
 pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mut Update, now: StoredTime) {
-    let (node, mut marks) = (NodeView::from(entry), update.board.take().unwrap_or_default());
+    let (node, mut marks) = (outline(entry), update.board.take().unwrap_or_default());
     let mut add = |what, name, status, cause: &str| {
         update.ended.push(StoredEntry { what, name, status, cause, start: now, end: now, ..<_>::default() }.owned());
     };
@@ -36,7 +37,7 @@ pub(super) fn follow(entry: &NodeEntry, earlier: Option<&NodeEntry>, update: &mu
     let id = start.map(|start| shorten(start.id, MAX_VALUE)).filter(|id| *id != marks.start);
     let restart = match start {
         Some(start) => id.as_ref().filter(|_| !marks.start.is_empty()).map(|_| start),
-        None => earlier.and_then(|earlier| Start::by_uptime(&earlier.into(), &node)),
+        None => earlier.and_then(|earlier| Start::by_uptime(&outline(earlier), &node)),
     };
     if let Some(restart) = restart {
         let reason = shorten(restart.reason, MAX_VALUE);

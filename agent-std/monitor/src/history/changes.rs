@@ -1,30 +1,30 @@
 //! Turns each change of the catalog and of the findings into entries of the history. It has no clock and no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use agent_base::{
-    clock::{StoredTime, UnixTime},
-    model::{Effect, EntryType, SERF_HEALTH, StoredEntry},
+    clock::StoredTime,
+    model::{Effect, EntryType, StoredEntry},
 };
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
-    NodeVersion, Nodes, State,
+    NodeChange, NodeEntry, Nodes, State,
     history::{HistoryTable, Scope, Update, shorten, stored_id},
 };
 
-use super::{boards, drafts::Drafts, services::Services};
-use crate::observer::{FIRST_RESULT, Moment, NodeKey, Observer, key_of};
+use super::{boards, drafts::Drafts, problems::Unlisted, services::Services};
+use crate::observer::{Extent, FIRST_RESULT, Moment, NodeKey, Observer, Selection, key_of};
 
 /// Longer causes lose their middle, because errors often end with what matters. In bytes.
 const MAX_CAUSE: usize = 240;
-/// Each change of a node reads all its checks and services. One pass reads about this many of them, and leaves out changes in
-/// between if there would be more.
+/// Some changes affect a whole node, such as its failure. When those of one node have read this many checks and services in one
+/// pass, only its last version is read after that.
 const MAX_READS: usize = 20_000;
 
 /// What one command has done to the catalog, and when.
 pub(super) struct Step {
     pub time: StoredTime,
-    pub nodes: Vec<NodeVersion>,
+    pub nodes: Vec<NodeChange>,
 }
 
 /// When the changes have happened that are being recorded.
@@ -32,7 +32,7 @@ pub(super) struct Step {
 pub(super) struct When {
     pub now: StoredTime,
     /// They may be as old as this. Then the times of their checks decide.
-    earliest: StoredTime,
+    pub earliest: StoredTime,
 }
 
 /// What the leader knows of the present stretch.
@@ -40,6 +40,10 @@ pub(super) struct When {
 pub(super) struct Changes {
     observer: Observer,
     services: Services,
+    /// Only nodes with too many problems.
+    unlisted: BTreeMap<NodeKey, Unlisted>,
+    /// See [`MAX_READS`].
+    reads: BTreeMap<NodeKey, usize>,
 }
 
 impl Changes {
@@ -48,14 +52,18 @@ impl Changes {
         let table = state.history();
         let mut changes = Changes::default();
         let mut drafts = Drafts::new(table);
-        changes.set_nodes(Nodes::default().advance(state), now, Some(table.timeline().shown(now)), &mut drafts);
+        let moment = Moment { first_unix: Some(table.timeline().shown(now)), ..moment(now) };
+        for (key, entry) in Nodes::default().advance(state) {
+            changes.follow_board(&key, entry.as_deref(), now, &mut drafts);
+            changes.observer.set_node(&key, entry, moment);
+        }
         changes.observer.set_findings(findings);
         // What is only in the history has been removed.
         let mut nodes = changes.observer.take_changed();
         for record in table.records().filter(|record| record.removed_since().is_none()) {
             match record.scope {
                 Scope::Service => changes.services.mark(&record.name),
-                Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name)),
+                Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name), Extent::WHOLE),
             }
         }
         table.new_losses().for_each(|loss| changes.services.mark(&loss.service));
@@ -72,33 +80,40 @@ impl Changes {
         now: StoredTime,
     ) -> Vec<Update> {
         let mut drafts = Drafts::new(table);
-        for Step { time, nodes } in thin_out(steps) {
-            self.set_nodes(nodes, time, None, &mut drafts);
-            self.record_changed(When { now: time, earliest: time }, &mut drafts);
-        }
+        self.follow_steps(steps, &mut drafts);
         self.observer.set_findings(findings);
         self.services.mark_due(table, &self.observer, now);
         self.record_changed(When { now, earliest: now }, &mut drafts);
         // A check that never got a result has failed from the start.
-        self.observer.expire_waits(now.since(StoredTime::ZERO));
+        self.observer.expire_waits(moment(now).time);
         self.record_changed(When { now, earliest: now - 2 * FIRST_RESULT }, &mut drafts);
         drafts.finish()
     }
 
-    fn set_nodes(
-        &mut self,
-        nodes: Vec<NodeVersion>,
-        time: StoredTime,
-        first_unix: Option<UnixTime>,
-        drafts: &mut Drafts<'_>,
-    ) {
-        let moment = Moment { time: time.since(StoredTime::ZERO), first_unix };
-        for (key, entry) in nodes {
-            let earlier = self.observer.set_node(&key, entry.clone(), moment);
-            if let Some(entry) = entry {
-                let update = drafts.of(Scope::Node, &entry.node.node, time);
-                boards::follow(&entry, earlier.as_deref(), update, time);
+    fn follow_steps(&mut self, steps: Vec<Step>, drafts: &mut Drafts<'_>) {
+        self.reads.clear();
+        let mut last_steps = BTreeMap::new();
+        for (number, step) in steps.iter().enumerate() {
+            last_steps.extend(step.nodes.iter().map(|change| (change.key.clone(), number)));
+        }
+        for (number, Step { time, nodes }) in steps.into_iter().enumerate() {
+            for change in nodes {
+                if self.reads.get(&change.key).is_none_or(|reads| *reads < MAX_READS) {
+                    self.follow_board(&change.key, change.entry.as_deref(), time, drafts);
+                    self.observer.change_node(change, moment(time));
+                } else if last_steps.get(&change.key) == Some(&number) {
+                    self.follow_board(&change.key, change.entry.as_deref(), time, drafts);
+                    self.observer.set_node(&change.key, change.entry, moment(time));
+                }
             }
+            self.record_changed(When { now: time, earliest: time }, drafts);
+        }
+    }
+
+    /// Compares a new version of a node with the one that the observer still has.
+    fn follow_board(&self, key: &NodeKey, entry: Option<&NodeEntry>, time: StoredTime, drafts: &mut Drafts<'_>) {
+        if let Some(entry) = entry {
+            boards::follow(entry, self.observer.node(key), drafts.of(Scope::Node, &entry.node.node, time), time);
         }
     }
 
@@ -107,26 +122,35 @@ impl Changes {
         self.record(nodes, when, drafts);
     }
 
-    fn record(&mut self, nodes: BTreeSet<NodeKey>, when: When, drafts: &mut Drafts<'_>) {
-        for key in nodes {
-            self.record_node(&key, when, drafts);
+    fn record(&mut self, nodes: BTreeMap<NodeKey, Extent>, when: When, drafts: &mut Drafts<'_>) {
+        for (key, extent) in nodes {
+            self.record_node(&key, &extent, when, drafts);
+            if matches!(extent.instances, Selection::All)
+                && let Some(node) = self.observer.node(&key)
+            {
+                let checks = if matches!(extent.checks, Selection::All) { node.checks.len() } else { 0 };
+                *self.reads.entry(key).or_default() += checks + node.services.len();
+            }
         }
         self.services.record(&self.observer, when, drafts);
     }
 
-    fn record_node(&mut self, key: &NodeKey, when: When, drafts: &mut Drafts<'_>) {
-        let node = self.observer.node(key);
+    fn record_node(&mut self, key: &NodeKey, extent: &Extent, when: When, drafts: &mut Drafts<'_>) {
+        let observer = &self.observer;
         let table = drafts.table();
-        let changed = |check_id: &str| {
-            let since = node.map_or(0, |node| node.status_since(check_id));
-            if since == 0 { when.now } else { table.stored(UnixTime(since)).clamp(when.earliest, when.now) }
+        let changed = |check_id: &str| match observer.status_since(key, check_id) {
+            Some(since) => table.stored(since).clamp(when.earliest, when.now),
+            None => when.now,
         };
-        let mut name = node.map(|node| node.node.node.clone());
-        let mut problems = self.observer.with_health(key, |health| {
-            self.services.set_instances(key, &health, &self.observer);
+        let is_recorded = |symptom: &Symptom<'_>| match symptom.check {
+            Some(check) => extent.checks.has(check.id()) && !observer.is_waiting(key, check.id()),
+            None => symptom.kind != ProblemKind::NoLeader,
+        };
+        let mut name = observer.node(key).map(|node| node.node.node.clone());
+        let mut problems = observer.with_health(key, extent, |health| {
+            self.services.set_instances(key, &extent.instances, &health, observer);
             let mut symptoms = health.symptoms();
-            symptoms.retain(|symptom| symptom.kind != ProblemKind::NoLeader);
-            symptoms.retain(|symptom| !symptom.check.is_some_and(|check| self.observer.is_waiting(key, check.id())));
+            symptoms.retain(is_recorded);
             name = name.take().or_else(|| Some(symptoms.first()?.node.to_owned()));
             let start = |symptom: &Symptom<'_>| symptom.check.map_or(when.now, |check| changed(check.id()));
             symptoms.iter().map(|symptom| problem(symptom, start(symptom))).collect::<Vec<_>>()
@@ -138,72 +162,18 @@ impl Changes {
             }
             problems.push(removed(when.now));
         }
-        limit(&mut problems, drafts.table().share() / 2);
         let update = drafts.of(scope, name.as_deref().unwrap_or(key), when.now);
-        replace_open(update, problems, |entry| changed(&entry.check));
-    }
-}
-
-/// Leaves out versions of the nodes that are too large for the number of their changes. The last one always stays.
-fn thin_out(mut steps: Vec<Step>) -> Vec<Step> {
-    let mut reads: BTreeMap<NodeKey, usize> = BTreeMap::new();
-    for (key, entry) in steps.iter().flat_map(|step| &step.nodes) {
-        *reads.entry(key.clone()).or_default() += entry.as_ref().map_or(0, |it| it.checks.len() + it.services.len());
-    }
-    let mut later: BTreeMap<NodeKey, usize> = BTreeMap::new();
-    for step in steps.iter_mut().rev() {
-        step.nodes.retain(|(key, _)| {
-            let every = reads.get(key).map_or(1, |reads| reads.div_ceil(MAX_READS));
-            if every <= 1 {
-                return true;
-            }
-            let count = later.entry(key.clone()).or_default();
-            *count += 1;
-            (*count - 1).is_multiple_of(every)
-        });
-    }
-    steps
-}
-
-/// Ends the open entries that are not among the `problems`, and opens those that are new.
-pub(super) fn replace_open(
-    update: &mut Update,
-    problems: Vec<StoredEntry>,
-    end_of: impl Fn(&StoredEntry) -> StoredTime,
-) {
-    let is_among = |all: &[StoredEntry], entry: &StoredEntry| all.iter().any(|it| identity(it) == identity(entry));
-    let mut ended: Vec<StoredEntry> = update.open.extract_if(.., |entry| !is_among(&problems, entry)).collect();
-    let mut covered_until = StoredTime::ZERO;
-    for entry in &mut ended {
-        entry.end = end_of(entry).max(entry.start);
-        if entry.what == EntryType::Removed || entry.check == SERF_HEALTH {
-            covered_until = covered_until.max(entry.end);
+        let mut unlisted = self.unlisted.remove(key).unwrap_or_default();
+        unlisted.replace(&extent.checks, problems, update, |entry| changed(&entry.check));
+        unlisted.list(update, table.share() / 2, when);
+        if !unlisted.is_empty() {
+            self.unlisted.insert(key.clone(), unlisted);
         }
     }
-    for problem in problems {
-        if !is_among(&update.open, &problem) {
-            // A failed node has explained its checks until now.
-            let start = if problem.check.is_empty() { problem.start } else { problem.start.max(covered_until) };
-            update.open.push(StoredEntry { start, ..problem });
-        }
-    }
-    update.ended.extend(ended.iter().filter(|entry| entry.end > entry.start).cloned());
 }
 
-/// What tells problems apart. Outputs change too often for that.
-fn identity(entry: &StoredEntry) -> (EntryType, &str, Severity, Effect, [&str; 3]) {
-    (entry.what, &entry.kind, entry.status, entry.effect, [&entry.node, &entry.service, &entry.check])
-}
-
-/// Keeps the most important entries that fit into `room` bytes. One more entry stands for all others.
-fn limit(entries: &mut Vec<StoredEntry>, mut room: usize) {
-    entries.sort_by_key(|entry| std::cmp::Reverse((entry.effect, entry.status)));
-    let is_too_large = |entry: &mut StoredEntry| room.checked_sub(entry.size()).map(|left| room = left).is_none();
-    let first = entries.extract_if(.., is_too_large).reduce(|first, _| first);
-    if let Some(StoredEntry { status, effect, start, end, .. }) = first {
-        let (kind, name, cause) = ("more", "more problems", "there were too many at once to record each");
-        entries.push(StoredEntry { kind, status, effect, name, cause, start, end, ..<_>::default() }.owned());
-    }
+fn moment(time: StoredTime) -> Moment {
+    Moment { time: time.since(StoredTime::ZERO), first_unix: None }
 }
 
 fn problem(symptom: &Symptom<'_>, start: StoredTime) -> StoredEntry {

@@ -1,4 +1,4 @@
-//! The outages of services as a whole. Each node counts with its best instance, so a change never reads other nodes.
+//! The outages of services as a whole. Their instances are counted by state, so a change never reads other instances.
 //!
 //! | the service | its open entry |
 //! | --- | --- |
@@ -16,19 +16,17 @@ use std::{
 
 use agent_base::{
     clock::StoredTime,
-    model::{CRITICAL, Effect, StoredEntry},
+    model::{Effect, StoredEntry},
 };
-use agent_health::{Health, Item, ListingKind, Severity};
-use agent_store::state::{
-    HasId as _,
-    history::{DAY, HistoryTable, MAX_LOST, Scope},
-};
+use agent_health::{Health, Instance, InstanceState, Severity};
+use agent_store::state::history::{DAY, HistoryTable, MAX_LOST, Scope, Update};
 
 use super::{
-    changes::{When, removed, replace_open},
+    changes::{When, removed},
     drafts::Drafts,
+    problems::{end, identity},
 };
-use crate::observer::{FIRST_RESULT, NodeKey, Observer, key_of};
+use crate::observer::{FIRST_RESULT, Id, NodeKey, Observer, Selection, key_of};
 
 /// A service counts as lost for this much recorded time, because nothing else may ever end that.
 pub const LOST_FOR: Duration = Duration::from_millis(DAY);
@@ -37,7 +35,7 @@ const MAX_LOST_OF_NODE: usize = MAX_LOST / 10;
 /// The name of the entry of a service that waits for its first result.
 const WAITING: &str = "waiting";
 
-/// The state of the instances on one node, or of a whole service. The best comes first.
+/// The state of an instance, or of a whole service. The best comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
     Up,
@@ -52,7 +50,7 @@ type ServiceKey = NodeKey;
 
 #[derive(Default)]
 pub(super) struct Services {
-    by_node: BTreeMap<NodeKey, Vec<(ServiceKey, Standing)>>,
+    instances: BTreeMap<(NodeKey, Id), (ServiceKey, Standing)>,
     by_name: BTreeMap<ServiceKey, Service>,
     changed: BTreeSet<ServiceKey>,
     /// The services that have waited for a first result since they were last up.
@@ -78,40 +76,59 @@ impl Wait {
 
 struct Service {
     name: String,
-    /// The number of nodes in each state. None is 0.
-    nodes: BTreeMap<Standing, usize>,
+    /// The number of instances in each state. None is 0.
+    counts: BTreeMap<Standing, usize>,
 }
 
 impl Services {
-    /// Takes the instances of one node from its `health`.
-    pub fn set_instances(&mut self, node: &NodeKey, health: &Health<'_>, observer: &Observer) {
-        let failing = observer.has_waits(node).then(|| failing_instances(node, observer));
-        let mut own = Vec::new();
-        for item in health.items(ListingKind::Services) {
-            let standing = standing(&item, failing.as_ref());
-            let key =
-                self.by_name.get_key_value(&key_of(item.name)).map_or_else(|| key_of(item.name), |it| it.0.clone());
-            let new = || Service { name: item.name.to_owned(), nodes: BTreeMap::new() };
-            *self.by_name.entry(key.clone()).or_insert_with(new).nodes.entry(standing).or_default() += 1;
-            own.push((key, standing));
+    /// Takes some instances of one node from its `health`.
+    pub fn set_instances(&mut self, node: &NodeKey, selected: &Selection, health: &Health<'_>, observer: &Observer) {
+        let mut removed: BTreeSet<Id> = match selected {
+            Selection::Only(ids) => ids.clone(),
+            Selection::All => {
+                let from_node = self.instances.range((node.clone(), Id::default())..).map(|(key, _)| key);
+                from_node.take_while(|(own, _)| own == node).map(|(_, id)| id.clone()).collect()
+            }
+        };
+        for Instance { service, state, .. } in health.instances().filter(|it| selected.has(it.service.id())) {
+            let standing = match state {
+                InstanceState::Healthy => Standing::Up,
+                InstanceState::Unknown => Standing::Unknown,
+                InstanceState::Maintenance => Standing::Planned,
+                InstanceState::Critical if observer.only_waits(node, service.id()) => Standing::Waiting,
+                InstanceState::Critical => Standing::Down,
+            };
+            let id = removed.take(service.id()).unwrap_or_else(|| service.id().into());
+            self.set_instance((node.clone(), id), service.name(), standing);
         }
-        let earlier = self.by_node.remove(node).unwrap_or_default();
-        for (key, standing) in &earlier {
-            self.uncount(key, *standing);
+        for id in removed {
+            if let Some((key, standing)) = self.instances.remove(&(node.clone(), id)) {
+                self.uncount(&key, standing);
+            }
         }
-        let [before, after] = [&earlier, &own].map(BTreeSet::from_iter);
-        self.changed.extend(before.symmetric_difference(&after).map(|(key, _)| key.clone()));
-        if !own.is_empty() {
-            own.shrink_to_fit();
-            self.by_node.insert(node.clone(), own);
+    }
+
+    fn set_instance(&mut self, instance: (NodeKey, Id), name: &str, standing: Standing) {
+        let service = self.by_name.entry(key_of(name));
+        let key = service.key().clone();
+        let earlier = self.instances.insert(instance, (key.clone(), standing));
+        if earlier == Some((key.clone(), standing)) {
+            return;
+        }
+        let service = service.or_insert_with(|| Service { name: name.to_owned(), counts: BTreeMap::new() });
+        *service.counts.entry(standing).or_default() += 1;
+        self.changed.insert(key);
+        if let Some((key, standing)) = earlier {
+            self.uncount(&key, standing);
         }
     }
 
     fn uncount(&mut self, key: &ServiceKey, standing: Standing) {
+        self.changed.insert(key.clone());
         let Some(service) = self.by_name.get_mut(key) else { return };
-        service.nodes.entry(standing).and_modify(|count| *count -= 1);
-        service.nodes.retain(|_, count| *count > 0);
-        if service.nodes.is_empty() {
+        service.counts.entry(standing).and_modify(|count| *count -= 1);
+        service.counts.retain(|_, count| *count > 0);
+        if service.counts.is_empty() {
             self.by_name.remove(key);
         }
     }
@@ -144,7 +161,7 @@ impl Services {
             if name.is_none() && !drafts.exists(Scope::Service, &key) {
                 continue;
             }
-            let standing = service.and_then(|service| service.nodes.keys().next().copied());
+            let standing = service.and_then(|service| service.counts.keys().next().copied());
             let update = drafts.of(Scope::Service, name.map_or(&*key, String::as_str), now);
             let name = update.name.clone();
             let has_waited_too_long = self.follow_wait(&key, standing, now) >= FIRST_RESULT;
@@ -168,7 +185,7 @@ impl Services {
                 Some(standing) => Some(outage(standing, &name, now)),
                 None => Some(self.new_loss(&key, table, now).unwrap_or_else(|| removed(now))),
             };
-            replace_open(update, Vec::from_iter(entry), |_| now);
+            set_open(update, entry, now);
             match update.open.first().filter(|entry| !entry.node.is_empty()) {
                 Some(loss) => self.lost.insert(key, key_of(&loss.node)),
                 None => self.lost.remove(&key),
@@ -200,24 +217,13 @@ fn is_still_lost(entry: &StoredEntry, table: &HistoryTable, observer: &Observer,
     observer.node(&key_of(&entry.node)).is_some() && entry.start > table.timeline().recorded_before(now, LOST_FOR)
 }
 
-/// Returns the IDs of the instances on a node that have a critical check with a result. The empty one stands for all.
-fn failing_instances<'a>(key: &NodeKey, observer: &'a Observer) -> BTreeSet<&'a str> {
-    let checks = observer.node(key).into_iter().flat_map(|node| &node.checks);
-    let failing = checks.filter(|check| check.status() == CRITICAL && !observer.is_waiting(key, check.id()));
-    failing.map(|check| check.service_id()).collect()
-}
-
-/// `failing` is only known if some checks of the node wait.
-fn standing(item: &Item<'_>, failing: Option<&BTreeSet<&str>>) -> Standing {
-    let only_waits = |failing: &BTreeSet<&str>| {
-        !failing.contains("") && item.instances.iter().any(|(_, instance)| !failing.contains(instance.id()))
-    };
-    match item.status() {
-        _ if item.healthy > 0 => Standing::Up,
-        _ if item.unknown > 0 => Standing::Unknown,
-        Severity::Maintenance => Standing::Planned,
-        _ if failing.is_some_and(only_waits) => Standing::Waiting,
-        _ => Standing::Down,
+/// Makes `entry` the open one of a service, unless it only continues that.
+fn set_open(update: &mut Update, entry: Option<StoredEntry>, now: StoredTime) {
+    if update.open.first().map(identity) == entry.as_ref().map(identity) {
+        return;
+    }
+    for former in std::mem::replace(&mut update.open, Vec::from_iter(entry)) {
+        end(update, former, now);
     }
 }
 

@@ -1,3 +1,5 @@
+mod parts;
+
 use std::sync::Arc;
 
 use agent_base::{
@@ -12,7 +14,7 @@ use agent_server::{
     server::ServerConfig,
 };
 use agent_store::state::{
-    Store,
+    NodePart, Store,
     command::Command,
     history::{FORMAT, HistoryChange},
 };
@@ -31,6 +33,8 @@ struct Site {
     changes: Option<Changes>,
     index: u64,
     second: u64,
+    /// Whether each change counts as one of `serfHealth`, which affects its whole node.
+    reads_whole_nodes: bool,
 }
 
 impl Site {
@@ -90,7 +94,12 @@ impl Site {
         let change = HistoryChange { format: FORMAT, term: 1, losses_until: Some(0), ..HistoryChange::default() };
         let findings = self.findings(now.0);
         let updates = if let Some(changes) = &mut self.changes {
-            let (steps, state) = self.store.take_journal().unwrap();
+            let (mut steps, state) = self.store.take_journal().unwrap();
+            if self.reads_whole_nodes {
+                for change in steps.iter_mut().flat_map(|step| &mut step.nodes) {
+                    change.parts.push(NodePart::Check("serfHealth".into()));
+                }
+            }
             let steps =
                 steps.into_iter().map(|step| Step { time: StoredTime(step.unix_millis), nodes: step.nodes }).collect();
             changes.follow(state.history(), steps, findings, now)
@@ -333,10 +342,10 @@ fn a_large_node_that_changes_all_the_time_ends_in_its_last_state() {
         (0..2000).map(|number| json!({"CheckID": number.to_string(), "Status": "passing"})).collect();
     site.register(100, json!({"Node": "pi", "Checks": checks})).pass(100);
     for number in 0..101 {
-        site.check(101, "pi", "disk", ["critical", "passing"][number % 2], "full");
+        site.check(101, "pi", "serfHealth", ["critical", "passing"][number % 2], "gossip");
     }
     site.pass(102);
-    assert_eq!(site.lines("pi"), ["101-0 pi critical disk: full"]);
+    assert_eq!(site.lines("pi"), ["101-0 pi critical no answer: gossip"]);
 }
 
 #[test]

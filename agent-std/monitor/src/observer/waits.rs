@@ -4,11 +4,12 @@ use std::{cell::LazyCell, collections::BTreeMap, time::Duration};
 
 use agent_base::{
     clock::UnixTime,
-    listed::NodeView,
     model::{CRITICAL, SERF_HEALTH, is_maintenance},
 };
 use agent_health::{NodeKind, restarts::Start};
 use agent_store::state::{CheckRecord, HasId as _, NodeEntry};
+
+use super::node::outline;
 
 /// The longest wait. After it, the check has failed.
 pub const FIRST_RESULT: Duration = Duration::from_secs(30);
@@ -24,7 +25,7 @@ pub struct Moment {
 
 /// The waits of one node.
 #[derive(Default)]
-pub(super) struct Waits {
+pub struct Waits {
     /// When each ends, by the ID of its check.
     ends: BTreeMap<Box<str>, Duration>,
     /// Until this time, its agent has only just started.
@@ -32,28 +33,44 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    /// Continues the waits of the `earlier` version of a node, and begins new ones.
-    pub fn new(entry: &NodeEntry, earlier: Option<(&NodeEntry, &Waits)>, moment: Moment) -> Self {
-        let kind = LazyCell::new(|| NodeKind::of(&entry.into()));
-        let starting_until = match earlier {
-            Some((earlier, waits)) if !has_started(entry, earlier) => waits.starting_until,
-            // A server's own start is followed by an election.
-            None if moment.first_unix.is_some() && *kind != NodeKind::Server => Duration::ZERO,
-            _ => moment.time + FIRST_RESULT,
-        };
-        let may_wait = |check: &CheckRecord| lacks_result(entry, *kind, check, moment.time < starting_until);
-        let end = |check: &CheckRecord| match earlier.and_then(|(it, waits)| Some((it.checks.get(check.id())?, waits)))
-        {
-            Some((known, waits)) if known.status() == CRITICAL => waits.ends.get(check.id()).copied(),
-            _ if !may_wait(check) => None,
-            _ => {
-                let since = entry.status_since(check.id());
-                let age = moment.first_unix.map_or(Duration::ZERO, |now| now.distance(UnixTime(since)));
-                (age < FIRST_RESULT).then(|| moment.time + FIRST_RESULT - age)
-            }
-        };
+    /// Takes a new version of the node, in which any check may differ from the `earlier` one.
+    pub fn follow_all(&mut self, entry: &NodeEntry, earlier: Option<&NodeEntry>, moment: Moment) {
+        self.ends.retain(|id, _| entry.checks.get(&**id).is_some_and(|check| is_silent(check)));
         let silent = entry.checks.iter().filter(|check| is_silent(check));
-        Waits { ends: silent.filter_map(|check| Some((check.id().into(), end(check)?))).collect(), starting_until }
+        self.follow(entry, earlier, silent.map(|check| check.id()), moment);
+    }
+
+    /// Takes a new version of the node, in which only these `checks` differ.
+    pub fn follow<'a>(
+        &mut self,
+        entry: &NodeEntry,
+        earlier: Option<&NodeEntry>,
+        checks: impl Iterator<Item = &'a str>,
+        moment: Moment,
+    ) {
+        let kind = LazyCell::new(|| NodeKind::of(&outline(entry)));
+        let has_just_started = match earlier {
+            Some(earlier) => has_started(entry, earlier),
+            // A server's own start is followed by an election.
+            None => moment.first_unix.is_none() || *kind == NodeKind::Server,
+        };
+        if has_just_started {
+            self.starting_until = moment.time + FIRST_RESULT;
+        }
+        for id in checks {
+            let Some(check) = entry.checks.get(id).filter(|check| is_silent(check)) else {
+                self.ends.remove(id);
+                continue;
+            };
+            let was_critical = earlier.and_then(|it| it.checks.get(id)).is_some_and(|known| known.status() == CRITICAL);
+            if was_critical || !lacks_result(entry, *kind, check, moment.time < self.starting_until) {
+                continue;
+            }
+            let age = moment.first_unix.map_or(Duration::ZERO, |now| now.distance(UnixTime(entry.status_since(id))));
+            if age < FIRST_RESULT {
+                self.ends.insert(id.into(), moment.time + FIRST_RESULT - age);
+            }
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -97,7 +114,7 @@ fn has_started(entry: &NodeEntry, earlier: &NodeEntry) -> bool {
     if answers(entry) && !answers(earlier) {
         return true;
     }
-    let [node, earlier] = [entry, earlier].map(NodeView::from);
+    let [node, earlier] = [entry, earlier].map(outline);
     match Start::of(&node) {
         Some(start) => Start::of(&earlier).is_none_or(|earlier| earlier.id != start.id),
         None => Start::by_uptime(&earlier, &node).is_some(),

@@ -10,6 +10,7 @@ use agent_base::model::{
 use super::{
     Refusal,
     instances::destination,
+    journal::NodePart,
     records::{ById, CheckRecord, HasId as _, ServiceRecord},
     tables::{Change, Name, NodeEntry, fold},
     watch::Topic,
@@ -165,6 +166,7 @@ impl Change {
         if let Some(known) = &known {
             self.touch_former_destination(known);
         }
+        self.parts.push((Arc::clone(key), NodePart::Service(service.id().into())));
         self.with_node(key, |entry| entry.services.insert(ById::new(service)));
         self.state.indexes.services = self.index;
         self.touch(Topic::Services);
@@ -225,6 +227,7 @@ impl Change {
         checks.iter().for_each(|check| {
             self.remove_check(key, check.id());
         });
+        self.parts.push((Arc::clone(key), NodePart::Service(id.into())));
         self.with_node(key, |entry| entry.services.remove(id));
         self.state.indexes.services = self.index;
         self.touch(Topic::Services);
@@ -322,6 +325,7 @@ impl Change {
     }
 
     fn touch_check(&mut self, key: &Name, check: &CheckRecord) {
+        self.parts.push((Arc::clone(key), NodePart::Check(check.id().into())));
         self.touch(Topic::Checks);
         if check.service_id().is_empty() {
             return self.touch_node(key);

@@ -55,7 +55,24 @@ impl PartialEq for NodeEntry {
 pub struct CatalogStep {
     /// The time of its log entry.
     pub unix_millis: u64,
-    pub nodes: Vec<NodeVersion>,
+    pub nodes: Vec<NodeChange>,
+}
+
+/// What one command has done to a node.
+#[derive(Debug)]
+pub struct NodeChange {
+    pub key: NodeKey,
+    /// The new version. `None`: the node was removed.
+    pub entry: Option<Arc<NodeEntry>>,
+    /// What was written or removed, besides the node's own fields. A part may be listed twice.
+    pub parts: Vec<NodePart>,
+}
+
+/// A service or a check of a node, by its ID.
+#[derive(Debug)]
+pub enum NodePart {
+    Service(Arc<str>),
+    Check(Arc<str>),
 }
 
 #[derive(Default)]
@@ -66,12 +83,27 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Notes that a command of `bytes` has changed the nodes with these keys, and has resulted in `state`.
-    pub fn add<'a>(&mut self, state: &State, keys: impl Iterator<Item = &'a Name>, unix_millis: u64, bytes: usize) {
+    /// Notes that a command of `bytes` has changed the nodes with these sorted keys and these `parts`, and has
+    /// resulted in `state`.
+    pub fn add<'a>(
+        &mut self,
+        state: &State,
+        keys: impl Iterator<Item = &'a Name>,
+        parts: Vec<(Name, NodePart)>,
+        unix_millis: u64,
+        bytes: usize,
+    ) {
         let Some(steps) = &mut self.steps else { return };
-        let nodes: Vec<NodeVersion> = keys.map(|key| (Arc::clone(key), state.nodes.get(key).cloned())).collect();
+        let change =
+            |key: &Name| NodeChange { key: Arc::clone(key), entry: state.nodes.get(key).cloned(), parts: Vec::new() };
+        let mut nodes: Vec<NodeChange> = keys.map(change).collect();
         if nodes.is_empty() {
             return;
+        }
+        for (key, part) in parts {
+            if let Ok(at) = nodes.binary_search_by(|node| node.key.cmp(&key)) {
+                nodes[at].parts.push(part);
+            }
         }
         self.bytes += bytes + nodes.len() * NODE_BYTES;
         steps.push(CatalogStep { unix_millis, nodes });

@@ -13,15 +13,26 @@ use super::{
 
 impl<'a> From<&'a NodeEntry> for NodeView<'a> {
     fn from(entry: &'a NodeEntry) -> Self {
-        let node = &entry.node;
+        NodeView {
+            services: entry.services.iter().map(|service| &**service as ServiceView<'a>).collect(),
+            checks: entry.checks.iter().map(|check| &**check as CheckView<'a>).collect(),
+            ..entry.bare_view()
+        }
+    }
+}
+
+impl NodeEntry {
+    /// Returns a view without services and checks.
+    pub fn bare_view(&self) -> NodeView<'_> {
+        let node = &self.node;
         NodeView {
             id: &node.id,
             name: &node.node,
             address: &node.address,
             tagged_addresses: node.tagged_addresses.as_ref(),
             meta: node.meta.as_ref(),
-            services: entry.services.iter().map(|service| &**service as ServiceView<'a>).collect(),
-            checks: entry.checks.iter().map(|check| &**check as CheckView<'a>).collect(),
+            services: Vec::new(),
+            checks: Vec::new(),
         }
     }
 }

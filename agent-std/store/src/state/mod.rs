@@ -56,7 +56,7 @@ pub use authority::AuthorityChange;
 use bytes::Bytes;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
-pub use journal::{CatalogStep, NodeKey, NodeVersion, Nodes};
+pub use journal::{CatalogStep, NodeChange, NodeKey, NodePart, NodeVersion, Nodes};
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
 pub use restore::RestorePiece;
@@ -186,7 +186,7 @@ impl Store {
             journal.end();
         }
         let nodes = touched.iter().filter_map(|topic| if let Topic::Node(key) = topic { Some(key) } else { None });
-        journal.add(&new, nodes, unix_millis, bytes);
+        journal.add(&new, nodes, change.parts, unix_millis, bytes);
         // The old state is freed after this line, when readers can go on.
         let old = std::mem::replace(&mut *write_lock(&self.state), new);
         drop(journal);

@@ -17,6 +17,7 @@ use super::{
     history::HistoryTable,
     instances::ServiceEntry,
     intention::Intentions,
+    journal::NodePart,
     records::{ById, CheckRecord, ServiceRecord},
     transitions::Transition,
     watch::Topic,
@@ -180,6 +181,8 @@ pub(super) struct Change {
     pub index: u64,
     pub unix_millis: u64,
     pub touched: BTreeSet<Topic>,
+    /// The services and checks that were written or removed, with the keys of their nodes.
+    pub parts: Vec<(Name, NodePart)>,
     /// Prefixes below which all keys were deleted. There may have been a million.
     pub deleted_trees: Vec<Name>,
     /// Keys that were locked by sessions that have ended, and how long these keys cannot be locked again.
@@ -189,7 +192,7 @@ pub(super) struct Change {
 impl Change {
     pub fn new(state: &State, index: u64, unix_millis: u64) -> Self {
         let (touched, deleted_trees, released) = (BTreeSet::new(), Vec::new(), Vec::new());
-        Change { state: state.clone(), index, unix_millis, touched, deleted_trees, released }
+        Change { state: state.clone(), index, unix_millis, touched, parts: Vec::new(), deleted_trees, released }
     }
 
     pub fn touch(&mut self, topic: Topic) {
