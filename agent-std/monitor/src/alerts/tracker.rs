@@ -216,7 +216,11 @@ impl Tracker {
     pub fn advance(&mut self, now: Now, after: Duration) -> Due {
         let last = self.last_step.replace(now).unwrap_or(now);
         let time = now.elapsed.since(last.elapsed);
-        let must_date = std::mem::take(&mut self.must_date) || now.has_stepped_since(last);
+        if now.has_stepped_since(last) {
+            self.entries.values_mut().for_each(Entry::drop_new_dates);
+            self.must_date = true;
+        }
+        let must_date = std::mem::take(&mut self.must_date);
         let mut has_moved = false;
         self.entries.retain(|_, entry| {
             entry.pass(time, now.unix, after);

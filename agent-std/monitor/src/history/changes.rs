@@ -8,7 +8,7 @@ use agent_base::{
 };
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
 use agent_store::state::{
-    NodeChange, NodeEntry, Nodes, State,
+    NodeChange, NodeEntry, NodePart, Nodes, State,
     history::{HistoryTable, Scope, Update, shorten, stored_id},
 };
 
@@ -66,7 +66,10 @@ impl Changes {
                 Scope::Cluster | Scope::Node => _ = nodes.insert(key_of(&record.name), Extent::WHOLE),
             }
         }
-        table.new_losses().for_each(|loss| changes.services.mark(&loss.service));
+        for loss in table.new_losses() {
+            changes.services.note_loss(loss);
+            changes.services.mark(&loss.service);
+        }
         changes.record(nodes, When { now, earliest: gap_start.min(now) }, &mut drafts);
         (changes, drafts.finish())
     }
@@ -98,6 +101,11 @@ impl Changes {
         }
         for (number, Step { time, nodes }) in steps.into_iter().enumerate() {
             for change in nodes {
+                for part in &change.parts {
+                    if let NodePart::Loss(loss) = part {
+                        self.services.note_loss(loss);
+                    }
+                }
                 if self.reads.get(&change.key).is_none_or(|reads| *reads < MAX_READS) {
                     self.follow_board(&change.key, change.entry.as_deref(), time, drafts);
                     self.observer.change_node(change, moment(time));

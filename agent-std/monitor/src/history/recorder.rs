@@ -79,9 +79,10 @@ impl Recorder {
         let view = self.server.consensus().view();
         let stretch = self.stretch.take().filter(|stretch| stretch.recorded.term == view.term);
         if view.is_leader && matches!(timeout(RAFT_TIMEOUT, self.server.consensus().lease_read()).await, Ok(Ok(()))) {
+            let last = stretch.as_ref().map(|stretch| stretch.last);
             self.stretch = match self.follow(stretch, clock).await {
                 Some(stretch) => Some(stretch),
-                None => self.begin(view.term, clock).await,
+                None => self.begin(view.term, last, clock).await,
             };
         }
         if self.stretch.is_none() {
@@ -133,8 +134,8 @@ impl Recorder {
         Some(Stretch { changes, last: now, recorded, next_until: now.elapsed + LONGEST_STEP })
     }
 
-    /// Writes a gap, and compares the whole catalog with the history.
-    async fn begin(&self, term: u64, clock: Clock<'_>) -> Option<Stretch> {
+    /// Writes a gap, and compares the whole catalog with the history. `last` is the last pass of this leader.
+    async fn begin(&self, term: u64, last: Option<Now>, clock: Clock<'_>) -> Option<Stretch> {
         let store = self.server.store();
         let state = store.state();
         let restored = state.restored_index();
@@ -144,12 +145,15 @@ impl Recorder {
             // It may be from a time when this server's clock was ahead.
             gap_start = gap_start.min(state.history().stored(before.unix));
         }
+        // The gap of a step has no length to keep, so the stored times may return to the clock.
+        let lag = if last.is_some_and(|last| before.has_stepped_since(last)) { 0 } else { state.history().lag() };
         drop(state);
         let gap = HistoryChange {
             format: FORMAT,
             term,
             restored,
             gap_since: Some(gap_start),
+            lag,
             losses_until: Some(0),
             ..<_>::default()
         };

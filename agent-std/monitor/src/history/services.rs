@@ -55,6 +55,8 @@ pub(super) struct Services {
     changed: BTreeSet<ServiceKey>,
     /// The services that have waited for a first result since they were last up.
     waits: BTreeMap<ServiceKey, Wait>,
+    /// The entries of the services that have been lost since they were last recorded.
+    new_losses: BTreeMap<ServiceKey, StoredEntry>,
     /// The lost services, with their nodes.
     lost: BTreeMap<ServiceKey, NodeKey>,
 }
@@ -143,12 +145,17 @@ impl Services {
         self.waits.retain(|_, wait| wait.goes_on || now < wait.at + 2 * FIRST_RESULT);
         let overdue = self.waits.iter().filter(|(_, wait)| wait.goes_on && wait.total(now) >= FIRST_RESULT);
         self.changed.extend(overdue.map(|(key, _)| key.clone()));
-        table.new_losses().for_each(|loss| self.mark(&loss.service));
+        self.changed.extend(self.new_losses.keys().cloned());
         for record in table.lost_services() {
             if record.lost_instance().is_some_and(|entry| !is_still_lost(entry, table, observer, now)) {
                 self.mark(&record.name);
             }
         }
+    }
+
+    /// Takes a loss that the store has noted.
+    pub fn note_loss(&mut self, loss: &StoredEntry) {
+        self.new_losses.insert(key_of(&loss.service), loss.clone());
     }
 
     /// Updates the records of the services that have changed.
@@ -157,7 +164,8 @@ impl Services {
         let now = when.now;
         for key in std::mem::take(&mut self.changed) {
             let service = self.by_name.get(&key);
-            let name = service.map(|service| &service.name).or_else(|| Some(&table.new_loss(&key)?.service));
+            let new_loss = self.new_losses.remove(&key).filter(|loss| self.has_room_for(loss));
+            let name = service.map(|service| &service.name).or(new_loss.as_ref().map(|loss| &loss.service));
             if name.is_none() && !drafts.exists(Scope::Service, &key) {
                 continue;
             }
@@ -183,7 +191,7 @@ impl Services {
                     Some(outage(Standing::Down, &name, now))
                 }
                 Some(standing) => Some(outage(standing, &name, now)),
-                None => Some(self.new_loss(&key, table, now).unwrap_or_else(|| removed(now))),
+                None => Some(new_loss.map_or_else(|| removed(now), |loss| StoredEntry { start: now, ..loss })),
             };
             set_open(update, entry, now);
             match update.open.first().filter(|entry| !entry.node.is_empty()) {
@@ -204,12 +212,9 @@ impl Services {
         total
     }
 
-    /// Returns the entry of a service that the store has just noted as lost, if there is room for it.
-    fn new_loss(&self, key: &ServiceKey, table: &HistoryTable, now: StoredTime) -> Option<StoredEntry> {
-        let loss = table.new_loss(key)?;
+    fn has_room_for(&self, loss: &StoredEntry) -> bool {
         let node = key_of(&loss.node);
-        let of_node = self.lost.values().filter(|other| **other == node).count();
-        (self.lost.len() < MAX_LOST && of_node < MAX_LOST_OF_NODE).then(|| StoredEntry { start: now, ..loss.clone() })
+        self.lost.len() < MAX_LOST && self.lost.values().filter(|other| **other == node).count() < MAX_LOST_OF_NODE
     }
 }
 

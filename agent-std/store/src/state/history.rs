@@ -99,6 +99,10 @@ pub struct HistoryChange {
     pub restored: u64,
     /// Begins a new stretch at the time of this command: the last stored time until which a leader is known to have recorded.
     pub gap_since: Option<StoredTime>,
+    /// The least [`HistoryTable::lag`] after that gap. If it stays as it was, the gap is stored with its true length. Servers before
+    /// 0.4 always take 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lag: u64,
     /// The stored time of the pass that has found the updates.
     pub until: StoredTime,
     pub updates: Vec<Update>,
@@ -164,7 +168,7 @@ impl HistoryTable {
     }
 
     /// By how many milliseconds the leader's clock is behind the stored times.
-    fn lag(&self) -> u64 {
+    pub fn lag(&self) -> u64 {
         self.head.lags.last().map_or(0, |lag| lag.by)
     }
 
@@ -187,7 +191,7 @@ impl HistoryTable {
     /// Returns the history as it will be when a new leader, whose clock shows `unix`, has written its gap from `since` on.
     pub fn with_gap(&self, since: StoredTime, unix: UnixTime) -> Self {
         let mut table = self.clone();
-        table.begin_stretch(since, unix);
+        table.begin_stretch(since, unix, self.lag());
         Arc::make_mut(&mut table.head).format = FORMAT;
         table
     }
@@ -277,7 +281,7 @@ impl HistoryTable {
         let gap_since = change.gap_since.or(self.head.is_restored.then_some(StoredTime::ZERO));
         match gap_since {
             _ if change.format < FORMAT => self.advance_format_1(gap_since, unix),
-            Some(since) => self.begin_stretch(since, unix),
+            Some(since) => self.begin_stretch(since, unix, change.lag),
             // Its leader was paused, and another one has recorded since.
             None if change.term != self.head.term => return,
             None => Arc::make_mut(&mut self.head).until = self.head.until.max(change.until),
@@ -302,13 +306,13 @@ impl HistoryTable {
     }
 
     /// Continues at the leader's time `unix`, after a gap from the stored time `since` on.
-    fn begin_stretch(&mut self, since: StoredTime, unix: UnixTime) {
+    fn begin_stretch(&mut self, since: StoredTime, unix: UnixTime, least_lag: u64) {
         if self.is_format_1() {
             self.migrate(unix);
         }
         let start = since.max(self.head.until);
         // Even a clock that has gone back leaves a gap, which separates the stretches.
-        let end = StoredTime(unix.0.max(start.0 + 1));
+        let end = StoredTime(unix.0.saturating_add(least_lag).max(start.0 + 1));
         let lag = Lag { from: end, by: end.0 - unix.0 };
         if lag.by != self.lag() {
             Arc::make_mut(&mut self.head).lags.push(lag);

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, MutexGuard};
 
-use agent_base::sync::lock;
+use agent_base::{model::StoredEntry, sync::lock};
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{
@@ -68,11 +68,15 @@ pub struct NodeChange {
     pub parts: Vec<NodePart>,
 }
 
-/// A service or a check of a node, by its ID.
+/// What a command has changed on a node.
 #[derive(Debug)]
 pub enum NodePart {
+    /// The instance with this ID.
     Service(Arc<str>),
+    /// The check with this ID.
     Check(Arc<str>),
+    /// A service has lost its last instance there.
+    Loss(Box<StoredEntry>),
 }
 
 #[derive(Default)]

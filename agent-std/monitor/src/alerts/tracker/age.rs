@@ -14,14 +14,12 @@ pub struct Age {
     inherited_length: Duration,
     /// Its time under this leader, by the monotonic clock.
     measured: Duration,
-    /// Whether it was measured after the last step, so that the time until the next one does not count.
-    is_new: bool,
 }
 
 impl Age {
     /// The age of a problem whose beginning this leader has seen.
     pub fn measured(measured: Duration) -> Self {
-        Age { measured, is_new: true, ..Age::default() }
+        Age { measured, ..Age::default() }
     }
 
     /// The age of a problem that this leader takes over at the end of `time`.
@@ -30,9 +28,7 @@ impl Age {
     }
 
     pub fn pass(&mut self, time: Duration) {
-        if !std::mem::take(&mut self.is_new) {
-            self.measured += time;
-        }
+        self.measured += time;
     }
 
     /// Takes a timeline with a new gap. Returns whether the age has changed.
@@ -47,7 +43,7 @@ impl Age {
 
     /// Keeps the present age for good, because a restore has replaced the history.
     pub fn detach(&mut self) {
-        *self = Age { measured: self.total(), ..Age::default() };
+        *self = Age::measured(self.total());
     }
 
     pub fn total(&self) -> Duration {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent_base::clock::{StoredTime, TOLERANCE, UnixTime, millis};
+use agent_base::clock::{StoredTime, TOLERANCE, UnixTime};
 use agent_health::Absence;
 use agent_store::state::history::Timeline;
 
@@ -45,6 +45,8 @@ pub struct Entry {
     ending: Ending,
     /// Whether no step has passed since it was first observed. The time until the next one does not count.
     is_new: bool,
+    /// Whether its age was read from the catalog since the last step.
+    is_just_dated: bool,
     /// For how long it has been absent without a break.
     absent_for: Duration,
     /// For how long its check and those that it continues have waited for a first result.
@@ -128,8 +130,8 @@ impl Entry {
         let since = if goes_on { self.alert.since } else { alert.since };
         if !goes_on && (self.is_new || self.absence.is_some()) {
             // The start of an older symptom may be from another clock.
-            let age = now.distance(since);
-            self.age = (age <= LONGEST_STEP).then(|| Age::measured(age));
+            self.age = (now.distance(since) <= LONGEST_STEP).then(|| Age::measured(now.since(since)));
+            self.is_just_dated = true;
         }
         if let Some(reported) = self.reported_mut() {
             reported.output.clone_from(&alert.output);
@@ -189,9 +191,21 @@ impl Entry {
         }
     }
 
+    /// The clock has stepped since the last step, so the catalog's dates from that time may be from either clock.
+    pub fn drop_new_dates(&mut self) {
+        if self.is_just_dated {
+            self.age = Some(Age::default());
+        }
+        if let Ending::At(_) = self.ending {
+            self.ending = Ending::Unknown;
+        }
+    }
+
     /// Lets the `time` since the last step pass.
     pub fn pass(&mut self, time: Duration, now: UnixTime, after: Duration) {
-        if let Some(age) = &mut self.age {
+        if !std::mem::take(&mut self.is_just_dated)
+            && let Some(age) = &mut self.age
+        {
             age.pass(time);
         }
         if std::mem::take(&mut self.is_new) {
@@ -276,7 +290,8 @@ impl Entry {
     pub fn end(&mut self, now: UnixTime) -> Option<Alert> {
         let alert = self.reported()?.clone();
         let cause = if self.absence == Some(Absence::Removed) { EndCause::Removal } else { EndCause::Recovery };
-        let end = End { cause, seconds: millis(self.duration(now)).div_ceil(1000) };
+        // The history also rounds down. No second at all would mean an unknown duration.
+        let end = End { cause, seconds: self.duration(now).map_or(0, |duration| duration.as_secs().max(1)) };
         self.report = Report::Nothing;
         self.age = None;
         self.lasted = Duration::ZERO;
@@ -305,12 +320,12 @@ impl Entry {
         true
     }
 
-    /// How long its symptom has lasted until its end. Zero if that is unknown.
-    fn duration(&self, now: UnixTime) -> Duration {
-        let Ending::Ago(ago) = self.ending else { return Duration::ZERO };
-        let duration = self.age(now).saturating_sub(ago);
+    /// How long its symptom has lasted until its end, if that is known.
+    fn duration(&self, now: UnixTime) -> Option<Duration> {
+        let Ending::Ago(ago) = self.ending else { return None };
+        let duration = self.age(now).checked_sub(ago)?;
         let is_measured = self.age.as_ref().is_some_and(|age| age.inherited_start().is_none());
-        if is_measured || duration < MAX_LASTED { duration } else { Duration::ZERO }
+        (is_measured || duration < MAX_LASTED).then_some(duration)
     }
 
     /// Whether a symptom that is there, and is not silenced, has a beginning to report.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HistoryTable, Record, Scope, stored_id};
 use crate::state::{
-    CheckRecord, HasId as _, NodeEntry, State,
+    CheckRecord, HasId as _, NodeEntry, NodePart, State,
     tables::{Change, fold},
     watch::Topic,
 };
@@ -39,14 +39,9 @@ impl HistoryTable {
         self.head.losses.values().map(|loss| &loss.entry)
     }
 
-    /// The same for one service.
-    pub fn new_loss(&self, service: &str) -> Option<&StoredEntry> {
-        self.head.losses.get(&fold(service)).map(|loss| &loss.entry)
-    }
-
     /// The entry of a service that is lost. It names the node and the check of the last instance.
     pub fn loss(&self, service: &str) -> Option<&StoredEntry> {
-        self.recorded_loss(service).or_else(|| self.new_loss(service))
+        self.recorded_loss(service).or_else(|| Some(&self.head.losses.get(&fold(service))?.entry))
     }
 
     /// The entries of all lost services.
@@ -69,11 +64,13 @@ impl Change {
     /// Notes a loss if the removal of the instance `id` from the node `key` is one. The removal must follow.
     pub fn note_loss(&mut self, key: &str, id: &str, reason: RemovalReason) {
         let table = &self.state.history;
-        // No leader of an earlier format would ever record it.
-        if table.is_format_1() || table.head.losses.len() >= MAX_LOST {
+        // The log of 0.1.0 has no batches, so its old removals would all be new losses.
+        let is_old = table.is_format_1() && reason == RemovalReason::Unknown;
+        if is_old || table.head.losses.len() >= MAX_LOST {
             return;
         }
         let Some(entry) = loss(&self.state, key, id, reason, UnixTime(self.unix_millis)) else { return };
+        self.parts.push((key.into(), NodePart::Loss(Box::new(entry.clone()))));
         let head = Arc::make_mut(&mut self.state.history.head);
         head.losses.insert(fold(&entry.service), Arc::new(Loss { index: self.index, entry }));
         head.index = self.index;

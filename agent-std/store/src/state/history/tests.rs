@@ -309,6 +309,33 @@ fn snapshots_and_archives_have_the_history_and_those_of_format_2_are_read_whole(
 }
 
 #[test]
+fn a_loss_that_no_batch_has_recorded_is_in_snapshots_and_archives() {
+    let store = Store::default();
+    write(&store, BEGIN, None, Vec::new());
+    let web = serde_json::json!({"Node": "pi", "Service": {"ID": "w", "Service": "Web"}, "Check": {"CheckID": "c", "ServiceID": "w"}});
+    store.apply(2, BEGIN, &Command::Register(serde_json::from_value(web).unwrap()).encode().unwrap());
+    let removal = DeregisterRequest { node: "pi".into(), service_id: "w".into(), ..DeregisterRequest::default() };
+    store.apply(3, BEGIN + 45_000, &Command::Deregister(removal).encode().unwrap());
+    let state = store.state();
+    let loss = state.history().loss("web").unwrap();
+    assert_eq!([&loss.node, &loss.service, &loss.check], ["pi", "Web", "c"]);
+
+    let mut snapshot = Vec::new();
+    let mut archive = Vec::new();
+    state.write_snapshot(&mut snapshot).unwrap();
+    state.write_consul(5, &mut archive).unwrap();
+    // Never rewrite these files.
+    let released = read(include_bytes!("format-2-loss.snapshot"), include_bytes!("format-2-loss.archive"));
+    for table in read(&snapshot, &archive).iter().chain(&released) {
+        assert_eq!(table.head.losses, state.history().head.losses);
+    }
+
+    // A leader of 0.3.0 decides by itself.
+    write(&store, BEGIN + 46_000, None, Vec::new());
+    assert_eq!(store.state().history().losses().count(), 0);
+}
+
+#[test]
 fn older_versions_read_the_history_as_nothing() {
     let change = HistoryChange { term: 2, updates: vec![node("oven", Vec::new())], ..HistoryChange::default() };
     let command = Command::History(Box::new(change)).encode().unwrap();
