@@ -157,7 +157,7 @@ async fn simulate(seed: u64) {
         site.network.set_time(EPOCH + site.time);
         faults.step(&mut site);
         workload.step(&mut site);
-        site.seen.note_tick(&site.network, &workload, faults.is_disturbed(), site.receiver.mood == Mood::Works);
+        site.seen.note_tick(&site.network, &workload, faults.disturbance(), site.receiver.mood == Mood::Works);
         for id in 0..SERVERS {
             site.run(id).await;
         }

@@ -134,7 +134,12 @@ impl Network {
     }
 
     pub fn is_clock_right(&self, id: usize) -> bool {
-        self.lock().machines[id].ahead == 0
+        self.clock_error(id) == 0
+    }
+
+    /// How far the clock of a server is ahead, in milliseconds.
+    pub fn clock_error(&self, id: usize) -> i64 {
+        self.lock().machines[id].ahead
     }
 
     pub fn set_clock(&self, id: usize, ahead: i64) {

@@ -11,6 +11,21 @@ const DAY: i64 = 24 * 3600 * 1000;
 const STEPS: [i64; 10] =
     [5000, -5000, 90_000, -90_000, DAY / 12, -DAY / 24, 365 * DAY, -60 * DAY, 4000 * DAY, -(EPOCH as i64)];
 
+/// Time between two writes of the file `history-time`. Followers hear of the leader's passes a little late.
+const SAVE_INTERVAL: u64 = 55_000;
+
+/// A clock is wrong for at most this many seconds.
+pub const LONGEST_WRONG_CLOCK: u64 = 20;
+
+/// What leaves a gap in the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    Election,
+    ClockStep,
+    Timeout,
+    AllKilled,
+}
+
 /// What ends a fault.
 enum Repair {
     Start(usize),
@@ -28,7 +43,7 @@ pub struct Faults {
     election: Option<u64>,
     /// What each server has in its file `history-time`.
     files: [Recorded; SERVERS],
-    is_disturbed: bool,
+    disturbance: Option<Disturbance>,
 }
 
 impl Faults {
@@ -39,17 +54,20 @@ impl Faults {
             repairs: Vec::new(),
             election: Some(0),
             files: Default::default(),
-            is_disturbed: false,
+            disturbance: None,
         }
     }
 
-    /// Whether something in this tick keeps the leader from recording without a gap, although there may be one.
-    pub fn is_disturbed(&self) -> bool {
-        self.is_disturbed
+    /// What has happened in this tick.
+    pub fn disturbance(&self) -> Option<Disturbance> {
+        self.disturbance
     }
 
     pub fn step(&mut self, site: &mut Site) {
-        self.is_disturbed = site.network.has_timeout_pending();
+        self.disturbance = site.network.has_timeout_pending().then_some(Disturbance::Timeout);
+        if site.time.is_multiple_of(SAVE_INTERVAL) {
+            (0..SERVERS).for_each(|id| self.save(site, id));
+        }
         let due: Vec<_> = self.repairs.extract_if(.., |(at, _)| *at <= site.time).collect();
         for (_, repair) in due {
             match repair {
@@ -82,6 +100,7 @@ impl Faults {
         let running: Vec<usize> = (0..SERVERS).filter(runs).collect();
         if running.len() > SERVERS / 2 {
             site.network.elect(running.choose(&mut site.random).copied());
+            self.disturbance = Some(Disturbance::Election);
             self.election = None;
         }
     }
@@ -92,21 +111,23 @@ impl Faults {
         let is_whole =
             !self.repairs.iter().any(|(_, it)| matches!(it, Repair::Start(_) | Repair::Resume(_) | Repair::Reconnect));
         let leader = site.network.leader().filter(|_| is_whole);
-        match (site.random.random_range(0..12), leader) {
+        match (site.random.random_range(0..14), leader) {
             (0..3, _) if self.has_wrong_clocks && (0..SERVERS).all(|id| site.network.is_clock_right(id)) => {
                 let other = site.random.random_range(0..SERVERS);
                 let id = site.network.elected().filter(|_| site.random.random_bool(0.7)).unwrap_or(other);
                 let ahead = *STEPS.choose(&mut site.random).unwrap();
                 self.set_clock(site, id, ahead);
-                self.repairs.push((now + ticks(site, 20), Repair::Clock(id)));
+                self.repairs.push((now + ticks(site, LONGEST_WRONG_CLOCK), Repair::Clock(id)));
             }
             (3, _) if site.receiver.mood == Mood::Works => {
                 site.receiver.mood = *[Mood::Down, Mood::ProgramFails, Mood::Slow].choose(&mut site.random).unwrap();
                 self.repairs.push((now + ticks(site, 40), Repair::Receiver));
             }
             (4 | 5, Some(leader)) => {
-                let is_orderly = site.random.random_bool(0.5);
-                self.stop(site, leader, is_orderly);
+                if site.random.random_bool(0.5) {
+                    self.save(site, leader);
+                }
+                Faults::kill(site, leader);
                 self.election = Some(now + ticks(site, 8));
                 self.repairs.push((now + ticks(site, 30), Repair::Start(leader)));
             }
@@ -119,20 +140,25 @@ impl Faults {
                 site.network.cut_off(true);
                 self.repairs.push((now + ticks(site, 20), Repair::Reconnect));
             }
-            (9, Some(_)) => {
+            (9 | 12 | 13, Some(_)) => {
+                if site.random.random_bool(0.3) {
+                    (0..SERVERS).for_each(|id| self.save(site, id));
+                } else {
+                    self.disturbance = Some(Disturbance::AllKilled);
+                }
                 for id in 0..SERVERS {
-                    self.stop(site, id, true);
+                    Faults::kill(site, id);
                     self.repairs.push((now + ticks(site, 30), Repair::Start(id)));
                 }
                 self.election = Some(now);
             }
             (10, Some(_)) => {
                 site.network.let_next_proposal_time_out(site.random.random_bool(0.5));
-                self.is_disturbed = true;
+                self.disturbance.get_or_insert(Disturbance::Timeout);
             }
             (11, Some(leader)) => {
                 site.network.elect(Some((leader + 1) % SERVERS));
-                self.is_disturbed = true;
+                self.disturbance = Some(Disturbance::Election);
             }
             _ => {}
         }
@@ -140,14 +166,20 @@ impl Faults {
 
     fn set_clock(&mut self, site: &Site, id: usize, ahead: i64) {
         site.network.set_clock(id, ahead);
-        self.is_disturbed |= site.network.elected() == Some(id);
+        if site.network.elected() == Some(id) {
+            self.disturbance.get_or_insert(Disturbance::ClockStep);
+        }
     }
 
-    /// Only an orderly stop writes the file.
-    fn stop(&mut self, site: &mut Site, id: usize, is_orderly: bool) {
-        if let Some(process) = site.processes[id].take().filter(|_| is_orderly) {
+    /// Writes the file `history-time`, as a server does now and then and when it is stopped in order.
+    fn save(&mut self, site: &Site, id: usize) {
+        if let Some(process) = &site.processes[id] {
             self.files[id] = process.server.recorded();
         }
+    }
+
+    fn kill(site: &mut Site, id: usize) {
+        site.processes[id] = None;
         if site.network.elected() == Some(id) {
             site.network.elect(None);
         }

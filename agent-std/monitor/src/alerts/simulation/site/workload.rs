@@ -1,6 +1,8 @@
 //! What happens to the nodes, and the operator's silences. Each node has a check of its own, and at most one instance.
 
-use agent_base::model::{DeregisterRequest, SERF_HEALTH, Silence};
+use std::collections::BTreeSet;
+
+use agent_base::model::{DeregisterRequest, RemovalReason, SERF_HEALTH, Silence};
 use agent_health::Severity;
 use agent_store::state::{command::Command, history::HistoryChange};
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
@@ -13,6 +15,8 @@ const NODES: [&str; 6] = ["n0", "n1", "n2", "n3", "n4", "n5"];
 pub const SERVICES: [&str; 6] = ["web", "web", "shop", "job", "pump", "lamp"];
 /// This node is silenced all the time.
 pub const ALWAYS_SILENCED: usize = 5;
+/// The end of that silence, in Unix milliseconds.
+pub const LONG_SILENCE_END: u64 = EPOCH + 100 * RECOVERY;
 /// The service of this node fails during a silence at first, and is removed before that ends.
 const LOST_IN_SILENCE: usize = 3;
 const REMOVAL: u64 = 70_000;
@@ -25,6 +29,8 @@ pub const DISK: &str = "disk";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instance {
     Absent,
+    /// It is absent, because its agent has found it critical for too long.
+    Reaped,
     /// Its check has no result yet.
     Waiting,
     Has(Severity),
@@ -70,7 +76,7 @@ pub struct Workload {
     /// Each instance of a node has a new ID.
     generations: [u32; SERVICES.len()],
     rhythms: Vec<Rhythm>,
-    /// The silences that have not ended.
+    /// Also those that have ended.
     silences: Vec<Silence>,
 }
 
@@ -111,8 +117,11 @@ impl Workload {
     /// Agents repeat their writes until there is a leader.
     pub fn step(&mut self, site: &mut Site) {
         if let Some(leader) = site.network.leader() {
+            // A tick has one state of each service.
+            let mut changed = BTreeSet::new();
             for at in 0..self.rhythms.len() {
-                if self.rhythms[at].next <= site.time {
+                let Rhythm { node, next, .. } = self.rhythms[at];
+                if next <= site.time && (site.time == 0 || changed.insert(SERVICES[node])) {
                     self.change(at, site);
                 }
             }
@@ -121,11 +130,13 @@ impl Workload {
                 self.silence(site);
             }
         }
-        self.silences.retain(|silence| silence.until > EPOCH + site.time);
+        // "Silences end by the leader's clock", and "ended ones apply again while it is behind".
+        let behind = site.network.elected().map_or(0, |leader| site.network.clock_error(leader).min(0));
+        let now = (EPOCH + site.time).saturating_add_signed(behind);
+        let silences = || self.silences.iter().filter(|silence| silence.until > now);
         for (number, node) in self.nodes.iter_mut().enumerate() {
-            node.is_silenced = self.silences.iter().any(|silence| silence.node == NODES[number]);
-            node.is_service_silenced =
-                node.is_silenced || self.silences.iter().any(|it| it.service == SERVICES[number]);
+            node.is_silenced = silences().any(|silence| silence.node == NODES[number]);
+            node.is_service_silenced = node.is_silenced || silences().any(|it| it.service == SERVICES[number]);
         }
     }
 
@@ -171,7 +182,10 @@ impl Workload {
             }
             Part::Instance => {
                 let instance = match self.nodes[node].instance {
-                    Instance::Absent if !is_calm && site.random.random_bool(0.5) => Instance::Waiting,
+                    Instance::Absent | Instance::Reaped if !is_calm && site.random.random_bool(0.5) => {
+                        Instance::Waiting
+                    }
+                    Instance::Has(Severity::Critical) if !is_calm && site.random.random_bool(0.2) => Instance::Reaped,
                     Instance::Has(_) if !is_calm && site.random.random_bool(0.3) => Instance::Absent,
                     _ => Instance::Has(status),
                 };
@@ -198,7 +212,7 @@ impl Workload {
                 self.rhythms[at].next = REMOVAL;
             }
             Part::Instance => {
-                self.set_instance(site, LOST_IN_SILENCE, Instance::Absent);
+                self.set_instance(site, LOST_IN_SILENCE, Instance::Reaped);
                 self.rhythms[at].next = REMOVAL + 60_000;
             }
         }
@@ -211,9 +225,12 @@ impl Workload {
         let (status, output) = match instance {
             Instance::Has(status) => (status, "result"),
             Instance::Waiting => (Severity::Critical, ""),
-            Instance::Absent => {
+            Instance::Absent | Instance::Reaped => {
+                let reason =
+                    if instance == Instance::Reaped { RemovalReason::Critical } else { RemovalReason::Requested };
                 self.generations[node] += 1;
-                let request = DeregisterRequest { node: name(node), service_id: id, ..DeregisterRequest::default() };
+                let request =
+                    DeregisterRequest { node: name(node), service_id: id, reason, ..DeregisterRequest::default() };
                 return site.network.write(Command::Deregister(request));
             }
         };
@@ -224,7 +241,7 @@ impl Workload {
     fn silence(&mut self, site: &mut Site) {
         let now = EPOCH + site.time;
         let silence = if site.time == 0 {
-            Silence { node: name(ALWAYS_SILENCED), until: now + 100 * RECOVERY, ..Silence::default() }
+            Silence { node: name(ALWAYS_SILENCED), until: LONG_SILENCE_END, ..Silence::default() }
         } else if site.time < FAULTS.end && site.random.random_ratio(TICK as u32, 20_000) {
             let node = site.random.random_range(0..ALWAYS_SILENCED);
             // One in five ends a silence instead.
