@@ -13,13 +13,15 @@ use crate::{Result, peers::root, skip, wait};
 pub const V0_1: Release = Release { commit: "e5116f6a", version: "0.1.0" };
 /// The release 0.2.0.
 pub const V0_2: Release = Release { commit: "f3f47585", version: "0.2.0" };
+/// The release 0.3.0.
+pub const V0_3: Release = Release { commit: "a7edcdd1", version: "0.3.0" };
 
 /// Gives all releases the same profile, so that their common dependencies compile once.
 const PROFILE: [&str; 2] = ["--config=profile.dev.debug=false", r#"--config=profile.dev.package."*".codegen-units=1"#];
 
 /// An earlier release. No two may have the same version: their programs share a target directory, in which cargo would take
 /// the crates of one for those of the other.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
     /// Its commit in git.
     pub commit: &'static str,

@@ -28,4 +28,4 @@ mod subscribe;
 #[cfg(feature = "long")]
 mod upgrade;
 #[cfg(feature = "long")]
-mod upgrade_0_2;
+mod upgrade_site;

@@ -117,7 +117,7 @@ pub const MODULES: &[Module] = &[
     module("subscribe", Servers, 25),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
-    Module { name: "upgrade_0_2", area: Servers, seconds: 900, alone: false, long: true },
+    Module { name: "upgrade_site", area: Servers, seconds: 900, alone: false, long: true },
     module("dial", Peers, 10),
     module("lookups", Peers, 15),
     module("mdns", Peers, 10),

@@ -1,8 +1,8 @@
-//! A secure cluster of 0.2.0 with boards, a history, silences and open alerts is upgraded server by server under writes, and
+//! A secure cluster of 0.2.0 or 0.3.0 with boards, a history, silences and open alerts is upgraded server by server under writes, and
 //! loses none of them. While the versions are mixed, the leader changes from an old server to a new one and back, and each
 //! sends a snapshot to a server of the other version.
 //!
-//! The boards run today's firmware with settings of 0.2.0. `released_firmware_0_2` has the firmware of that release.
+//! The boards run today's firmware with settings of that release. `released_firmware_0_2` has the firmware of 0.2.0.
 
 mod alerts;
 mod history;
@@ -16,7 +16,7 @@ use agent_tests::{
     gateway::Gateway,
     http::{list, text},
     qemu::{Board, LM3S6965EVB, Network},
-    released::V0_2,
+    released::{Release, V0_2, V0_3},
     secure_cluster::SecureCluster,
     upgrade::{Upgrade, rest_of_line},
     wait,
@@ -50,6 +50,7 @@ const BOARDS: [(&str, &str); 5] =
 /// | `mill` | has lost its service, with an alert |
 /// | `bell-N` | fails and recovers in stage N |
 struct Site {
+    release: Release,
     upgrade: Upgrade,
     alerts: Alerts,
     history: History,
@@ -63,10 +64,10 @@ struct Site {
 }
 
 impl Site {
-    fn start() -> Result<Self> {
+    fn start(release: Release) -> Result<Self> {
         LM3S6965EVB.firmware();
         let alerts = Alerts::start()?;
-        let mut cluster = SecureCluster::start_program(&V0_2.program()?, 3)?;
+        let mut cluster = SecureCluster::start_program(&release.program()?, 3)?;
         for server in &cluster.servers {
             fs::write(server.path("notify.json"), alerts.settings().to_string())?;
             server.set(&json!({"raft_snapshot_threshold": SNAPSHOT_ENTRIES, "raft_trailing_logs": 10}))?;
@@ -75,6 +76,7 @@ impl Site {
         let switch = Switch::new(3);
         let gateway = Gateway::new(&switch, &cluster.network)?;
         Ok(Site {
+            release,
             upgrade: Upgrade::begin(cluster)?,
             alerts,
             history: History::default(),
@@ -91,7 +93,7 @@ impl Site {
         &self.upgrade.cluster
     }
 
-    /// Brings the nodes into their states, with the commands of 0.2.0.
+    /// Brings the nodes into their states, with the commands of the old release.
     fn populate(&mut self) -> Result<()> {
         self.cluster().provision("gate", &["-remote", "-heartbeat=10s", LABEL])?;
         self.cluster().provision("drawer", &[])?;
@@ -220,10 +222,13 @@ impl Site {
         self.upgrade.status(&self.upgrade.old, CRITICAL, |_, shown| has_problems(shown))?;
         let waiting = self.upgrade.running(&self.upgrade.old).join(", ");
         self.upgrade.status(&self.upgrade.new, CRITICAL, |server, shown| {
-            let old_nodes = shown.split_once("lictor 0.2.0 on ").and_then(|(_, rest)| rest.lines().next());
+            let old_nodes = shown
+                .split_once(&format!("lictor {} on ", self.release.version))
+                .and_then(|(_, rest)| rest.lines().next());
             let holding_back = rest_of_line(shown, "To use sites, these servers need Lictor 0.3.0: ");
             // An old agent does not know what a newer version has.
-            let names_them = holding_back == waiting || server.program == self.upgrade.old;
+            let lacking_sites = if self.release == V0_2 { &waiting } else { "" };
+            let names_them = holding_back == lacking_sites || server.program == self.upgrade.old;
             has_problems(shown) && old_nodes.unwrap_or_default() == waiting && names_them
         })
     }
@@ -243,7 +248,7 @@ impl Site {
         [self.cluster().manage(&["acl", "on-call", "alice"]), self.cluster().run(&bind)]
     }
 
-    /// What 0.2.0 has begun ends under the new servers.
+    /// What the old release has begun ends under the new servers.
     fn repair(&mut self) -> Result<()> {
         self.dead.iter_mut().for_each(Board::power_on);
         let drawer = self.start_board("drawer")?;
@@ -261,8 +266,17 @@ impl Site {
 }
 
 #[test]
-fn boards_history_silences_alerts_and_writes_outlast_the_upgrade() -> Result<()> {
-    let mut site = Site::start()?;
+fn boards_history_silences_alerts_and_writes_outlast_the_upgrade_from_0_2() -> Result<()> {
+    upgrade_from(V0_2)
+}
+
+#[test]
+fn boards_history_silences_alerts_and_writes_outlast_the_upgrade_from_0_3() -> Result<()> {
+    upgrade_from(V0_3)
+}
+
+fn upgrade_from(release: Release) -> Result<()> {
+    let mut site = Site::start(release)?;
     let old = site.upgrade.old.clone();
     let new = site.upgrade.new.clone();
     site.populate()?;
@@ -274,9 +288,11 @@ fn boards_history_silences_alerts_and_writes_outlast_the_upgrade() -> Result<()>
         for leader in [&old, &new, &old] {
             site.check_under(leader)?;
         }
-        for result in site.use_new_features() {
-            let refusal = result.unwrap_err().to_string();
-            assert!(refusal.contains("upgrade all servers first"), "{refusal}");
+        if release == V0_2 {
+            for result in site.use_new_features() {
+                let refusal = result.unwrap_err().to_string();
+                assert!(refusal.contains("upgrade all servers first"), "{refusal}");
+            }
         }
     }
     site.upgrade.next_server(true)?;
