@@ -102,7 +102,7 @@ pub fn a_cut_off_leader_obeys_max_stale() -> Result<()> {
 /// When it has not.
 pub fn a_wrong_clock_leaves_no_wrong_times() -> Result<()> {
     const YEAR_MS: i64 = 365 * 86_400_000;
-    let own = Own { clock: Some(Clock::new()?), name: None };
+    let own = Own { clock: Some(Clock::new()?), ..Own::default() };
     let mut server = Agent::start_by(own, Network::free(1)?, 1, Lictor, Role::Server(1), &json!({}))?;
     server.ready()?;
     let written = |ahead: i64| -> Result<String> {

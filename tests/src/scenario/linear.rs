@@ -148,7 +148,7 @@ impl Cluster {
                 // The pauses and partitions must outlast an election timeout.
                 "performance": { "raft_multiplier": 1 },
             });
-            let own = Own { clock: Some(Clock::new()?), name: None };
+            let own = Own { clock: Some(Clock::new()?), ..Own::default() };
             servers.push(Agent::start_by(own, network, host, kind, Role::Server(SERVERS), &settings)?);
         }
         for server in &mut servers {

@@ -148,7 +148,7 @@ pub fn a_restore_names_the_root_that_returns() -> Result<()> {
 ///
 /// When it is not.
 pub fn a_leaf_from_the_future_is_replaced() -> Result<()> {
-    let server = server(Own { clock: Some(Clock::new()?), name: None }, &json!({}))?;
+    let server = server(Own { clock: Some(Clock::new()?), ..Own::default() }, &json!({}))?;
     let client = client(&server, &json!({}))?;
     let begins = |name: &str| -> Result<String> {
         Ok(text(&client.http.get(&format!("/v1/agent/connect/ca/leaf/{name}"))?, "ValidAfter").to_owned())
@@ -166,7 +166,7 @@ pub fn a_leaf_from_the_future_is_replaced() -> Result<()> {
 ///
 /// When it does not.
 pub fn a_root_outlives_a_wrong_clock() -> Result<()> {
-    let mut server = server(Own { clock: Some(Clock::new()?), name: None }, &json!({}))?;
+    let mut server = server(Own { clock: Some(Clock::new()?), ..Own::default() }, &json!({}))?;
     let first = active_root(&server)?;
     server.kill()?;
     server.set_clock(11 * 365 * 24 * HOUR_MS)?;

@@ -85,7 +85,7 @@ pub fn servers_are_others() -> Result<()> {
     let name = Name::new(SERVERS, network.address(1))?;
     let mut first = Agent::start(network, 1, Program::Consul, Role::Server(1), &json!({}))?;
     let start = |host| {
-        let own = Own { name: Some(name.clone()), clock: None };
+        let own = Own { name: Some(name.clone()), ..Own::default() };
         Agent::start_by(own, network, host, Program::Lictor, Role::Client(1), &json!({ "retry_join": [seed] }))
     };
     let clients = [start(2)?, start(3)?];

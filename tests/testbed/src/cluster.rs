@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::{
     Result,
     clock::Clock,
+    disk::Disk,
     http::{Client, list, text},
     names::Name,
     ports::Network,
@@ -38,13 +39,15 @@ pub enum Role {
     Client(u8),
 }
 
-/// The clock and the host name that an agent uses instead of those of the system.
+/// The clock, the host name and the disk that an agent uses instead of those of the system.
 #[derive(Debug, Default)]
 pub struct Own {
     /// A wall clock.
     pub clock: Option<Clock>,
     /// A host name. It cannot be combined with a clock.
     pub name: Option<Name>,
+    /// A disk for its data directory, which [`Agent::data`] then does not reach.
+    pub disk: Option<Disk>,
 }
 
 impl Own {
@@ -99,7 +102,7 @@ impl Agent {
         Agent::start_by(Own::default(), network, host, kind, role, settings)
     }
 
-    /// As [`Agent::start`], with a clock or a host name of its own.
+    /// As [`Agent::start`], with a clock, a host name or a disk of its own.
     ///
     /// # Errors
     ///
@@ -118,7 +121,7 @@ impl Agent {
             "server": server,
             "bind_addr": address,
             "client_addr": address,
-            "data_dir": folder.path().join("data"),
+            "data_dir": own.disk.as_ref().map_or(folder.path(), Disk::path).join("data"),
             "disable_update_check": true,
             "log_level": "debug",
             "ports": {
@@ -152,6 +155,11 @@ impl Agent {
     /// When it has no clock of its own.
     pub fn set_clock(&self, millis: i64) -> Result<()> {
         self.own.clock.as_ref().ok_or("this agent lives by the system's clock")?.set(millis)
+    }
+
+    /// Its own disk, if it has one.
+    pub fn disk(&self) -> Option<&Disk> {
+        self.own.disk.as_ref()
     }
 
     /// Waits until its API answers and it knows a leader.
@@ -356,7 +364,10 @@ impl Agent {
 
 fn spawn(kind: Program, name: &str, folder: &TempDir, own: &Own) -> Result<Process> {
     let path = |file: &str| -> PathBuf { folder.path().join(file) };
-    let mut command = Command::new(kind.program()?);
+    let mut command = match &own.disk {
+        Some(disk) => disk.command(&kind.program()?),
+        None => Command::new(kind.program()?),
+    };
     command.arg("agent").arg(format!("-config-file={}", path("agent.json").display())).current_dir(folder.path());
     // Settings in the user's environment must not change a test.
     for (key, _) in std::env::vars_os().filter(|(key, _)| key.to_string_lossy().starts_with("CONSUL_")) {

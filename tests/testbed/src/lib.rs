@@ -5,6 +5,7 @@
 //! board_log     the log of an emulated board, as text
 //! clock         sets the wall clock of a process
 //! cluster       clusters of real Consul agents and ours
+//! disk          a small file system that a test can fill
 //! esp32         the ESP32-C3, emulated by Unicorn
 //! ether         an Ethernet switch for emulated boards, which can lose and delay frames
 //! firmware      builds the firmware of boards
@@ -30,6 +31,7 @@
 pub mod board_log;
 pub mod clock;
 pub mod cluster;
+pub mod disk;
 pub mod esp32;
 pub mod ether;
 pub mod firmware;

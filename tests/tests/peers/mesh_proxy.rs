@@ -299,7 +299,7 @@ fn no_call_fails_while_the_root_is_replaced() {
 
 #[test]
 fn the_first_call_after_the_clock_has_jumped_succeeds() {
-    let own = || Own { clock: Some(Clock::new().unwrap()), name: None };
+    let own = || Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
     let [server, lictor, proxying] = cluster([Lictor; 3], &[2], &json!({}), own);
     let clock = Clock::new().unwrap();
     let plan = Plan { name: "web", upstreams: &["db"], clock: Some(&clock), ..Plan::default() };

@@ -357,7 +357,7 @@ fn alertmanager_gets_the_beginning_and_the_end_whatever_its_clock_shows() {
     let after_it = Receiver::start().unwrap();
     let alertmanager = RealReceiver::alertmanager(&after_it.url("/")).unwrap();
     let settings = json!({"lictor": {"notify": {"url": alertmanager.notify["url"], "after": "1s"}}});
-    let own = Own { clock: Some(Clock::new().unwrap()), name: None };
+    let own = Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
     let mut server =
         Agent::start_by(own, Network::free(1).unwrap(), 1, Program::Lictor, Role::Server(1), &settings).unwrap();
     server.ready().unwrap();

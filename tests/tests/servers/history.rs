@@ -217,7 +217,7 @@ fn a_leader_whose_clock_is_a_year_ahead_is_a_warning_and_costs_the_history_nothi
     const YEAR: i64 = 365 * 86_400_000;
     let network = Network::free(3).unwrap();
     let start = |host| {
-        let own = Own { clock: Some(Clock::new().unwrap()), name: None };
+        let own = Own { clock: Some(Clock::new().unwrap()), ..Own::default() };
         Agent::start_by(own, network, host, Program::Lictor, Role::Server(3), &json!({})).unwrap()
     };
     let mut servers = [1, 2, 3].map(start);
