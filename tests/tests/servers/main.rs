@@ -12,6 +12,7 @@ mod current_client;
 mod current_consul;
 mod expensive_reads;
 mod history;
+mod known_truth;
 mod mixed_pools;
 mod on_call;
 mod serve_stale;

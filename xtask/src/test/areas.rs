@@ -98,6 +98,7 @@ pub const MODULES: &[Module] = &[
     module("interop_rpc", Peers, 75),
     module("interop_snapshot", Peers, 60),
     module("interop_wan", Peers, 60),
+    module("known_truth", Servers, 90),
     // It builds the program for a release.
     Module { name: "package", area: Cli, seconds: 1200, alone: false, long: true },
     // It builds the program for two other processors.
@@ -243,7 +244,7 @@ impl Module {
             _ if self.long => Some(self.seconds),
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
-            "interop_join" | "strangers" => Some(900),
+            "interop_join" | "known_truth" | "strangers" => Some(900),
             "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
             | "stale_health" => Some(600),
             "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),

@@ -1,0 +1,64 @@
+//! Something that can fail, and its name in alerts, the history and `lictor status`.
+
+use std::fmt;
+
+use agent_tests::http::{list, text};
+use serde_json::Value;
+
+/// How a subject's state reaches the catalog. `margins` has a delay for each source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Gossip,
+    Agent,
+    CatalogApi,
+}
+
+/// A node or a check. A service has one check, whose ID and name are the name of the service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    pub source: Source,
+    pub node: String,
+    pub check: String,
+}
+
+impl Subject {
+    pub fn node(name: &str) -> Self {
+        Subject::new(Source::Gossip, name, "serfHealth")
+    }
+
+    pub fn new(source: Source, node: &str, check: &str) -> Self {
+        Subject { source, node: node.to_owned(), check: check.to_owned() }
+    }
+
+    /// Whether an alert or an entry of the history with these fields is about this subject.
+    pub fn matches(&self, kind: &str, node: &str, check: &str) -> bool {
+        if self.source == Source::Gossip {
+            return kind == "failed" && node == self.node;
+        }
+        kind == "check" && node == self.node && check == self.check
+    }
+
+    /// Whether the JSON of `lictor status` has a critical problem for this subject.
+    pub fn is_critical_in(&self, status: &Value) -> bool {
+        let problems = list(&status["Overview"]["Problems"]);
+        problems.iter().any(|problem| problem["Status"] == "critical" && self.is_part_of(problem))
+    }
+
+    fn is_part_of(&self, problem: &Value) -> bool {
+        if self.source == Source::Gossip {
+            return problem["Kind"] == "failed" && list(&problem["Nodes"]).iter().any(|node| *node == self.node);
+        }
+        let mut names = vec![text(problem, "Name"), text(problem, "ServiceName")];
+        names.extend(list(&problem["Services"]).iter().map(|service| text(service, "Name")));
+        names.contains(&self.check.as_str())
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.source == Source::Gossip {
+            return write!(f, "node {}", self.node);
+        }
+        write!(f, "{}/{}", self.node, self.check)
+    }
+}
