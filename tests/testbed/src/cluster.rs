@@ -76,7 +76,7 @@ pub struct Agent {
     // Dropped before `folder`, which has its log.
     process: Process,
     folder: TempDir,
-    own: Own,
+    own: Box<Own>,
 }
 
 /// Status of a member in `/v1/agent/members`.
@@ -145,7 +145,7 @@ impl Agent {
         std::fs::write(folder.path().join("agent.json"), config.to_string())?;
         let http = Client::new((network.address(host), ports.http).into());
         let process = spawn(kind, &name, &folder, &own)?;
-        Ok(Agent { name, network, host, http, kind, folder, process, own })
+        Ok(Agent { name, network, host, http, kind, folder, process, own: Box::new(own) })
     }
 
     /// Sets the agent's own wall clock `millis` milliseconds ahead.
