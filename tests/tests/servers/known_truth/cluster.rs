@@ -62,6 +62,7 @@ impl Cluster {
                 "node_name": name,
                 "advertise_addr": proxy.address(host).to_string(),
                 "retry_join": seeds,
+                "log_level": "info",
                 "ports": {
                     "http": ports.http, "dns": -1, "server": ports.server, "serf_lan": ports.serf_lan, "serf_wan": -1,
                 },

@@ -10,6 +10,7 @@ use agent_tests::{
 use serde_json::Value;
 
 use super::{
+    margins::RESOLUTION,
     subject::Subject,
     truth::{NEVER, Span, Time, Truth},
 };
@@ -47,6 +48,10 @@ impl Alert {
     pub fn is_about(&self, subject: &Subject) -> bool {
         subject.matches(&self.key.kind, &self.key.node, &self.key.check)
     }
+
+    fn lacks_history(&self) -> bool {
+        self.duration.is_some() && self.history.is_none()
+    }
 }
 
 impl fmt::Display for Key {
@@ -75,10 +80,11 @@ impl Inbox {
         }
     }
 
-    /// Reads the history of the alerts that have just been resolved.
-    pub fn read_histories(&mut self, now: Time, leader: &Client) -> Result<()> {
-        for alert in &mut self.alerts {
-            if alert.duration.is_none() || alert.history.is_some() {
+    /// Reads the history of the alerts that were resolved, once a leader has had the time to write it.
+    pub fn read_histories(&mut self, truth: &Truth, leader: &Client) -> Result<()> {
+        let now = truth.now();
+        for alert in self.alerts.iter_mut().filter(|alert| alert.lacks_history()) {
+            if now < truth.after_working(alert.open.end, RESOLUTION) {
                 continue;
             }
             let query = match alert.lost {
@@ -89,6 +95,15 @@ impl Inbox {
             alert.history = Some((now, list(&history["Entries"]).to_vec()));
         }
         Ok(())
+    }
+
+    pub fn has_all_histories(&self) -> bool {
+        !self.alerts.iter().any(Alert::lacks_history)
+    }
+
+    /// Whether the problem of an open alert was resolved before.
+    pub fn has_returned(&self, alert: &Alert) -> bool {
+        self.alerts.iter().any(|other| other.key == alert.key && other.duration.is_some())
     }
 
     pub fn about(&self, subject: &Subject) -> impl Iterator<Item = &Alert> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     cluster::{Cluster, Disks},
     inbox::Inbox,
-    margins::{BATCH, FLAPPING, RETRY},
+    margins::{AFTER, BATCH, FLAPPING, RETRY},
     schedule::Schedule,
     subject::Source,
     truth::{Time, Truth},
@@ -17,8 +17,8 @@ use super::{
 };
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest time from the last fault to the last message.
-const END_TIMEOUT: Duration = RETRY.saturating_add(FLAPPING).saturating_add(BATCH);
+/// The longest time from the last fault to the last message, unless a problem flaps.
+const END_TIMEOUT: Duration = RETRY.saturating_add(AFTER).saturating_add(BATCH);
 
 pub struct Run {
     pub cluster: Cluster,
@@ -94,8 +94,12 @@ impl Run {
 
     /// Waits until the open alerts and `lictor status` show what is dead.
     fn settle(&mut self) -> Result<()> {
-        let is_settled = |run: &Run| run.workload.is_done() && run.verdict().of_end().is_empty();
+        let is_settled =
+            |run: &Run| run.workload.is_done() && run.inbox.has_all_histories() && run.verdict().of_end().is_empty();
         self.pass_until(END_TIMEOUT, is_settled)?;
+        if self.inbox.open().any(|alert| self.inbox.has_returned(alert)) {
+            self.pass_until(FLAPPING, is_settled)?;
+        }
         self.violations.extend(self.verdict().of_end());
         let leader = self.wait_for_leader()?;
         let status: Value = serde_json::from_str(&self.cluster.servers[leader].command("status", &["-format=json"])?)?;
@@ -117,12 +121,12 @@ impl Run {
     fn probe(&mut self) -> Result<usize> {
         let at = self.cluster.working_leader().ok_or("no leader works")?;
         let leader = &self.cluster.servers[at];
-        self.truth.add_probe(&leader.http.get("/v1/health/state/critical")?);
+        self.truth.add_probe(&leader.http.get("/v1/health/state/critical")?, &leader.http.get("/v1/catalog/services")?);
         if self.leader != Some(at) {
             self.truth.note_election(&leader.name);
         }
         self.workload.advance(Source::CatalogApi, &leader.http, &self.inbox, &mut self.truth)?;
-        self.inbox.read_histories(self.truth.now(), &leader.http)?;
+        self.inbox.read_histories(&self.truth, &leader.http)?;
         Ok(at)
     }
 

@@ -39,7 +39,7 @@ pub struct Probe {
     pub time: Time,
     /// The working leadership since the previous probe.
     worked: Duration,
-    /// The critical checks, as `NODE/ID`.
+    /// The critical checks and those of missing lost services, as `NODE/ID`.
     critical: BTreeSet<String>,
 }
 
@@ -106,16 +106,21 @@ impl Truth {
         }
     }
 
-    /// Records a successful probe, with the rows of the catalog's critical checks.
-    pub fn add_probe(&mut self, rows: &Value) {
+    /// Records a successful probe, with the catalog's critical checks and its services.
+    pub fn add_probe(&mut self, checks: &Value, services: &Value) {
         let name = |row| format!("{}/{}", text(row, "Node"), text(row, "CheckID"));
-        let critical: BTreeSet<String> = list(rows).iter().map(name).collect();
+        let mut critical: BTreeSet<String> = list(checks).iter().map(name).collect();
+        for Outage { subject, .. } in &self.losses {
+            if services.get(&subject.check).is_none() {
+                critical.insert(subject.to_string());
+            }
+        }
         let (previous, before) = self.probes.last().map(|last| (last.time, last.critical.clone())).unwrap_or_default();
         for check in critical.difference(&before) {
-            self.note(format!("  catalog: {check} is critical"));
+            self.note(format!("  catalog: {check} is down"));
         }
         for check in before.difference(&critical) {
-            self.note(format!("  catalog: {check} is not critical"));
+            self.note(format!("  catalog: {check} is up or removed"));
         }
         let time = self.now();
         let worked = if time - previous <= PROBE_TIMEOUT { time - previous } else { Duration::ZERO };

@@ -18,6 +18,8 @@ use super::{
 
 /// The node of the external checks, which has no agent.
 const RACK: &str = "rack";
+/// The service of the client's checks. A failing check of the node itself would take all its services down.
+const JOBS: &str = "jobs";
 /// The shortest `deregister_critical_service_after`. No setting lowers this limit.
 const DEREGISTER_AFTER: &str = "1m";
 
@@ -83,6 +85,7 @@ impl Workload {
                 items.push(Item::new(items.len(), number, *plan));
             }
         }
+        cluster.app.http.put("/v1/agent/service/register", &json!({"Name": JOBS}).to_string())?;
         let server = &cluster.servers[0];
         for item in &items {
             let api = if item.subject.source == Source::CatalogApi { &server.http } else { &cluster.app.http };
@@ -152,8 +155,6 @@ impl Item {
             Phase::DownSince(start) => self.end_if_due(start, api, truth)?,
             Phase::Lost if inbox.about(&self.subject).any(|alert| alert.lost.is_some()) => {
                 truth.recover(&self.subject);
-                // A lost service has no check, so probes cannot see for how long the catalog lacks the new instance.
-                truth.doubt(&self.subject, truth.now()..truth.now() + margins::RETRY);
                 self.register(api)?;
                 self.phase = Phase::Done;
             }
@@ -201,7 +202,10 @@ impl Item {
         let mut check = json!({"Name": name, "TTL": "1h", "Status": "passing"});
         match self.plan.target {
             Target::ExternalCheck => self.write("passing", api),
-            Target::ClientCheck => api.put("/v1/agent/check/register", &check.to_string()).map(drop),
+            Target::ClientCheck => {
+                check["ServiceID"] = json!(JOBS);
+                api.put("/v1/agent/check/register", &check.to_string()).map(drop)
+            }
             Target::Service => {
                 check["CheckID"] = json!(name);
                 if matches!(self.plan.ending, Ending::Lost | Ending::LostAndBack) {
