@@ -22,6 +22,8 @@ pub const RESOLUTION: Duration = Duration::from_secs(2);
 pub const BATCH: Duration = AFTER.saturating_mul(4);
 /// A problem that returns "must then be gone for 1 min to resolve, and for 10 min on later returns" (alerts.md).
 pub const FLAPPING: Duration = AFTER.saturating_mul(20);
+/// A gap in the history "begins up to 3 s before a leader fails" (history.md).
+pub const GAP: Duration = Duration::from_secs(3);
 /// "Gossip needs another 5–30 s to detect a failed node" (alerts.md).
 const GOSSIP: Duration = Duration::from_secs(30);
 /// A node "that is off while all servers restart is marked critical 10 seconds after they start" (board-settings.md).

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     faults::Fault,
     inbox::{Alert, Inbox},
-    margins::{self, AFTER, BATCH, NOTICE, RESOLUTION},
+    margins::{self, AFTER, BATCH, GAP, NOTICE, RESOLUTION},
     subject::{Source, Subject},
     truth::{NEVER, Outage, Span, Time, Truth},
 };
@@ -166,6 +166,14 @@ impl Verdict<'_> {
             return Some(format!(
                 "wrong duration: {subject} at {time:.1?} says {duration:?}, but began {longest:.1?} ago"
             ));
+        }
+        // The history may lack a change that fell into one of its gaps. The true duration is right then.
+        let is_in_gap = |time: Time| self.truth.has_fault(&Fault::INTERRUPTIONS, time..time + GAP);
+        for outage in self.truth.outages_of(subject) {
+            let is_true = duration.abs_diff(outage.end - outage.start) <= RESOLUTION;
+            if is_true && (is_in_gap(outage.start) || is_in_gap(outage.end)) {
+                return None;
+            }
         }
         let recorded = recorded_durations(entries, alert, subject);
         if recorded.iter().any(|recorded| recorded.abs_diff(duration) <= RESOLUTION) {
