@@ -201,7 +201,9 @@ impl Verdict<'_> {
 fn recorded_durations(entries: &[Value], alert: &Alert, subject: &Subject) -> Vec<Duration> {
     let is_own = |entry: &&Value| {
         let is_loss = alert.lost.is_some() && entry["Kind"] == "down";
-        is_loss || subject.matches(text(entry, "Kind"), text(entry, "Node"), text(entry, "Check"))
+        // A failed node "covers its checks" (alerts.md), so its entry continues theirs.
+        let is_cover = entry["Kind"] == "failed" && entry["Node"] == subject.node;
+        is_loss || is_cover || subject.matches(text(entry, "Kind"), text(entry, "Node"), text(entry, "Check"))
     };
     let times = |field| entries.iter().filter(is_own).filter_map(move |entry: &Value| entry[field].as_u64());
     let mut durations = Vec::new();
