@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use agent_base::{
     clock::{StoredTime, UnixTime},
-    model::{Effect, EntryType, Recorded, Silence, StoredEntry, is_zero},
+    model::{Effect, EntryType, Recorded, RemovalReason, Silence, StoredEntry, is_zero},
     severity::Severity,
 };
 use imbl::OrdMap;
@@ -83,6 +83,9 @@ pub(super) struct Head {
     /// By the names of their services in lower case.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     losses: BTreeMap<Name, Arc<Loss>>,
+    /// The services that the last restore has brought back, and why they had been removed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    former_removals: Arc<BTreeMap<Name, RemovalReason>>,
 }
 
 /// A command that changes the history or a silence.

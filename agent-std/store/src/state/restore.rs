@@ -84,6 +84,7 @@ impl Change {
         state.indexes.restored = index;
         state.restored_by = staged.id.into();
         state.history.mark_restored();
+        self.keep_removals(&mut state);
         self.keep_authorities(&mut state);
         self.state = state;
         Ok(Ok(true))

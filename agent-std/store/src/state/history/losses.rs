@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{HistoryTable, Record, Scope, stored_id};
 use crate::state::{
     CheckRecord, HasId as _, NodeEntry, NodePart, State,
-    tables::{Change, fold},
+    tables::{Change, Name, fold},
     watch::Topic,
 };
 
@@ -61,6 +61,20 @@ impl HistoryTable {
 }
 
 impl Change {
+    /// Notes in a `restored` state why its services have been removed since the backup. Their agents will remove them again, but
+    /// no longer know why.
+    pub fn keep_removals(&self, restored: &mut State) {
+        let table = &self.state.history;
+        let is_removed =
+            |name: &&Name| !self.state.services.contains_key(*name) && table.record(Scope::Service, name).is_some();
+        let with_reason = |name: &Name| {
+            let reason = if table.loss(name).is_some() { RemovalReason::Critical } else { RemovalReason::Requested };
+            (Arc::clone(name), reason)
+        };
+        let removals = restored.services.keys().filter(is_removed).map(with_reason).collect();
+        Arc::make_mut(&mut restored.history.head).former_removals = Arc::new(removals);
+    }
+
     /// Notes a loss if the removal of the instance `id` from the node `key` is one. The removal must follow.
     pub fn note_loss(&mut self, key: &str, id: &str, reason: RemovalReason) {
         let table = &self.state.history;
@@ -82,7 +96,7 @@ impl Change {
 fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime) -> Option<StoredEntry> {
     let node = state.node(key)?;
     let service = node.services.get(id)?.name();
-    if reason == RemovalReason::Requested || state.instances(service).1.nth(1).is_some() {
+    if state.instances(service).1.nth(1).is_some() {
         return None;
     }
     let checks: Vec<&CheckRecord> =
@@ -91,12 +105,19 @@ fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime
     if checks.iter().any(|check| is_maintenance(check.id())) {
         return None;
     }
+    let is_restored = checks.iter().all(|check| check.modify_index < state.restored_index());
+    let reason = match state.history.head.former_removals.get(&fold(service)) {
+        Some(former) if reason == RemovalReason::Unknown && is_restored => *former,
+        _ => reason,
+    };
     // With a reason, the check need not be critical here: the agent may have had no server while it failed.
     let check = checks.into_iter().max_by_key(|check| critical_for(node, check, now))?;
-    if reason == RemovalReason::Unknown && critical_for(node, check, now)? < LOST_AFTER {
-        return None;
-    }
-    Some(StoredEntry {
+    let is_lost = match reason {
+        RemovalReason::Requested => false,
+        RemovalReason::Critical => true,
+        RemovalReason::Unknown => critical_for(node, check, now).is_some_and(|time| time >= LOST_AFTER),
+    };
+    is_lost.then(|| StoredEntry {
         kind: "down".to_owned(),
         status: Severity::Critical,
         effect: Effect::Down,

@@ -3,12 +3,14 @@ use agent_base::{
     model::{Availability, DeregisterRequest},
     msgpack,
 };
+use flate2::{Compression, write::GzEncoder};
+use serde_json::json;
 
 use super::{
     limits::{LIVE_BYTES, MAX_GAPS, MAX_RECORD, REMOVED_BYTES},
     *,
 };
-use crate::state::{Store, command::Command, tables::Indexes};
+use crate::state::{RestorePiece, Store, command::Command, tables::Indexes};
 
 const HOUR: u64 = DAY / 24;
 /// A midnight.
@@ -312,7 +314,8 @@ fn snapshots_and_archives_have_the_history_and_those_of_format_2_are_read_whole(
 fn a_loss_that_no_batch_has_recorded_is_in_snapshots_and_archives() {
     let store = Store::default();
     write(&store, BEGIN, None, Vec::new());
-    let web = serde_json::json!({"Node": "pi", "Service": {"ID": "w", "Service": "Web"}, "Check": {"CheckID": "c", "ServiceID": "w"}});
+    let web =
+        json!({"Node": "pi", "Service": {"ID": "w", "Service": "Web"}, "Check": {"CheckID": "c", "ServiceID": "w"}});
     store.apply(2, BEGIN, &Command::Register(serde_json::from_value(web).unwrap()).encode().unwrap());
     let removal = DeregisterRequest { node: "pi".into(), service_id: "w".into(), ..DeregisterRequest::default() };
     store.apply(3, BEGIN + 45_000, &Command::Deregister(removal).encode().unwrap());
@@ -333,6 +336,45 @@ fn a_loss_that_no_batch_has_recorded_is_in_snapshots_and_archives() {
     // A leader of 0.3.0 decides by itself.
     write(&store, BEGIN + 46_000, None, Vec::new());
     assert_eq!(store.state().history().losses().count(), 0);
+}
+
+#[test]
+fn a_restore_remembers_why_the_services_of_its_archive_were_removed() {
+    let store = Store::default();
+    let run = |index: u64, command: Command| store.apply(index, BEGIN + index * HOUR, &command.encode().unwrap());
+    let remove = |name: &str, reason| {
+        Command::Deregister(DeregisterRequest { node: "pi".into(), service_id: name.into(), reason, ..<_>::default() })
+    };
+    let record = |name: &str| Update { scope: Scope::Service, name: name.into(), ..Update::default() };
+    write(&store, BEGIN, None, vec![record("lost"), record("retired")]);
+    for (index, name, status) in [(2, "lost", "passing"), (3, "retired", "critical")] {
+        let check = json!({"CheckID": name, "ServiceID": name, "Status": status});
+        let request = json!({"Node": "pi", "Service": {"ID": name, "Service": name}, "Check": check});
+        run(index, Command::Register(serde_json::from_value(request).unwrap()));
+    }
+    let mut backup = GzEncoder::new(Vec::new(), Compression::fast());
+    store.state().write_snapshot(&mut backup).unwrap();
+    run(4, remove("lost", RemovalReason::Critical));
+    run(5, remove("retired", RemovalReason::Requested));
+    run(
+        6,
+        Command::Restore(RestorePiece {
+            id: "r".into(),
+            number: 0,
+            last: true,
+            octets: backup.finish().unwrap().into(),
+        }),
+    );
+
+    let mut snapshot = Vec::new();
+    store.state().write_snapshot(&mut snapshot).unwrap();
+    // Never rewrite this file.
+    for mut snapshot in [&snapshot[..], include_bytes!("format-2-removals.snapshot")] {
+        store.restore(&mut snapshot).unwrap();
+        run(7, remove("lost", RemovalReason::Unknown));
+        run(8, remove("retired", RemovalReason::Unknown));
+        assert_eq!(Vec::from_iter(store.state().history().losses().map(|loss| &loss.service)), ["lost"]);
+    }
 }
 
 #[test]
