@@ -25,7 +25,7 @@ use agent_server::server::Server;
 use tokio::time::{Instant, sleep};
 
 use self::time_file::TimeFile;
-pub(crate) use self::{recorder::Recorder, services::LOST_FOR};
+pub(crate) use self::{problems::MORE, recorder::Recorder, services::LOST_FOR};
 
 /// The name in the log.
 const LOG: &str = "agent.history";

@@ -22,6 +22,7 @@ use super::{
     symptoms::QUIET,
     tracker::first_hold,
 };
+use crate::history::MORE;
 
 /// The previous leader may have missed what has ended in this much recorded time before the election.
 const HANDOVER: Duration = Duration::from_secs(10);
@@ -133,10 +134,18 @@ impl<'a> Past<'a> {
 
     /// When a present problem began that has no entry in the record of its node.
     fn start_of(&self, alert: &Alert) -> StoredTime {
-        match self.table.loss(&alert.service) {
-            Some(loss) if alert.phase == Phase::Lost => loss.start.min(self.now),
-            _ => self.stored(alert.since),
+        if alert.phase == Phase::Lost
+            && let Some(loss) = self.table.loss(&alert.service)
+        {
+            return loss.start.min(self.now);
         }
+        let start = self.stored(alert.since);
+        let record = self.table.record(Scope::Node, &alert.node);
+        if record.and_then(|record| record.open.last()).is_some_and(|entry| entry.kind == MORE) {
+            return start;
+        }
+        // The history would have an earlier start, so that is from a wrong clock.
+        start.max(self.recorded)
     }
 
     /// When a problem has ended whose entry is still open.

@@ -13,7 +13,7 @@ use super::changes::When;
 use crate::observer::Selection;
 
 /// The kind of the entry that stands for several problems.
-const MORE: &str = "more";
+pub const MORE: &str = "more";
 
 /// A greater one is more important.
 type Importance = (Effect, Severity);

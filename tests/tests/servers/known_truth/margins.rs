@@ -26,7 +26,7 @@ pub const FLAPPING: Duration = AFTER.saturating_mul(20);
 pub const GAP: Duration = Duration::from_secs(3);
 /// "Gossip needs another 5–30 s to detect a failed node" (alerts.md).
 const GOSSIP: Duration = Duration::from_secs(30);
-/// A node "that is off while all servers restart is marked critical 10 seconds after they start" (board-settings.md).
+/// "A node that has not rejoined 10 s after the leader's start is marked critical" (servers.md).
 const UNKNOWN_NODE: Duration = Duration::from_secs(10).saturating_add(NOTICE);
 /// "A new status is sent at once" (checks.md). The board reads its sensor every 2 s.
 const SYNC: Duration = Duration::from_secs(2).saturating_add(NOTICE);

@@ -15,7 +15,7 @@ use crate::{
     observer::FIRST_RESULT,
 };
 
-/// A longer time between two steps does not count, because nothing was observed in it.
+/// A longer time between two steps only counts for a check that still fails, because nothing else was observed in it.
 const LONGEST_STEP: Duration = Duration::from_secs(5);
 /// An end names no longer duration than this, unless this leader has measured it. One of the clocks was wrong.
 const MAX_LASTED: Duration = Duration::from_secs(364 * 24 * 3600);
@@ -203,15 +203,7 @@ impl Entry {
 
     /// Lets the `time` since the last step pass.
     pub fn pass(&mut self, time: Duration, now: UnixTime, after: Duration) {
-        if !std::mem::take(&mut self.is_just_dated)
-            && let Some(age) = &mut self.age
-        {
-            age.pass(time);
-        }
-        if std::mem::take(&mut self.is_new) {
-            return;
-        }
-        let observed = time.min(LONGEST_STEP);
+        let observed = self.count(time, now);
         match self.absence {
             None if self.alert.is_silenced => {
                 self.critical_for = Duration::ZERO;
@@ -318,6 +310,26 @@ impl Entry {
         let Some(reported) = self.reported_mut() else { return false };
         reported.since = since;
         true
+    }
+
+    /// Adds the `time` since the last step to its age, and returns how much of it the symptom was there, or was absent.
+    fn count(&mut self, time: Duration, now: UnixTime) -> Duration {
+        let is_new = std::mem::take(&mut self.is_new);
+        if std::mem::take(&mut self.is_just_dated) {
+            // The catalog says when it began, also if this leader was paused before it could look.
+            if now - time < self.alert.since && self.alert.since <= now && self.alert.catalog_check().is_some() {
+                self.age = Some(Age::measured(now.since(self.alert.since)));
+                return self.age(now);
+            }
+            return if is_new { Duration::ZERO } else { time.min(LONGEST_STEP) };
+        }
+        if let Some(age) = &mut self.age {
+            age.pass(time);
+        }
+        // A check keeps its status while the leader is paused.
+        let has_failed_throughout =
+            self.absence.is_none() && self.alert.catalog_check().is_some() && self.absent_for.is_zero();
+        if has_failed_throughout { time } else { time.min(LONGEST_STEP) }
     }
 
     /// How long its symptom has lasted until its end, if that is known.

@@ -158,6 +158,16 @@ fn the_duration_of_an_alert_does_not_follow_a_step_of_the_clock() {
 }
 
 #[test]
+fn a_pause_of_the_leader_counts_also_if_it_has_not_seen_the_failure_yet() {
+    let failing = |node| Alert { since: UnixTime(10_100), ..alert(node, true) };
+    let mut waiting = Waiting::default();
+    waiting.observe(vec![failing("seen")], 10, |_| Absence::Recovered);
+    waiting.advance(10);
+    waiting.observe(vec![failing("seen"), failing("unseen")], 50, |_| Absence::Recovered);
+    assert_eq!(waiting.advance(50).iter().map(|(_, _, alerts)| alerts.len()).sum::<usize>(), 2);
+}
+
+#[test]
 fn no_number_of_problems_hides_a_new_critical_one() {
     let (mut waiting, mut present, mut seconds) = (Waiting::default(), Vec::new(), (0..).step_by(5));
     let mut add = |name: &str, count: usize, is_critical| {

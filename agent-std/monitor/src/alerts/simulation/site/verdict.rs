@@ -28,19 +28,11 @@ const SECOND: usize = 1000 / TICK as usize;
 #[derive(Debug)]
 struct Tick {
     nodes: [Node; SERVICES.len()],
-    leader: Leader,
+    has_leader: bool,
     /// How far the clock of the latest leader is ahead, in milliseconds.
     clock_error: i64,
     disturbance: Option<Disturbance>,
     is_receiver_well: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Leader {
-    Works,
-    /// It is paused or has no quorum, and has no successor yet.
-    Away,
-    None,
 }
 
 #[derive(Default)]
@@ -60,14 +52,10 @@ impl Observations {
         disturbance: Option<Disturbance>,
         is_receiver_well: bool,
     ) {
-        let leader = match (network.leader(), network.elected()) {
-            (Some(_), _) => Leader::Works,
-            (None, Some(_)) => Leader::Away,
-            (None, None) => Leader::None,
-        };
+        let has_leader = network.leader().is_some();
         let former_error = self.ticks.last().map_or(0, |tick| tick.clock_error);
         let clock_error = network.elected().map_or(former_error, |id| network.clock_error(id));
-        self.ticks.push(Tick { nodes: workload.nodes, leader, clock_error, disturbance, is_receiver_well });
+        self.ticks.push(Tick { nodes: workload.nodes, has_leader, clock_error, disturbance, is_receiver_well });
     }
 
     /// Takes the leader's state after each of its passes.
@@ -104,10 +92,11 @@ impl Observations {
         for (at, tick) in
             self.ticks.iter().enumerate().take(around + 15 * SECOND).skip(around.saturating_sub(15 * SECOND))
         {
-            let Tick { leader, clock_error, disturbance, is_receiver_well, .. } = tick;
+            let Tick { has_leader, clock_error, disturbance, is_receiver_well, .. } = tick;
             let nodes = Vec::from_iter(nodes.iter().map(|node| tick.nodes[*node]));
-            let line =
-                format!("{nodes:?} leader={leader:?} clock={clock_error} {disturbance:?} receiver={is_receiver_well}");
+            let line = format!(
+                "{nodes:?} leader={has_leader} clock={clock_error} {disturbance:?} receiver={is_receiver_well}"
+            );
             if line != last {
                 story += &format!("{at} {line}\n");
                 last = line;

@@ -11,7 +11,7 @@ use super::{
         faults::Disturbance,
         workload::{SERVICES, name},
     },
-    Leader, Observations, SECOND, Tick, is_down,
+    Observations, SECOND, Tick, is_down,
     services::{Was, hosts},
 };
 
@@ -78,11 +78,10 @@ impl Observations {
 
     /// Time is only unknown around a fault, and a long one is not counted.
     fn judge_gaps(&self, recording: &Recording) {
-        let is_disturbed = |tick: &Tick| tick.disturbance.is_some() || tick.leader != Leader::Works;
+        let is_disturbed = |tick: &Tick| tick.disturbance.is_some() || !tick.has_leader;
         for (at, time) in recording.times.iter().enumerate().skip(GAP_AFTER + 1) {
             if time.is_some() {
-                let has_leader =
-                    self.during(at..at + LONGEST_ABSENCE + 1).iter().any(|tick| tick.leader == Leader::Works);
+                let has_leader = self.during(at..at + LONGEST_ABSENCE + 1).iter().any(|tick| tick.has_leader);
                 assert!(has_leader, "tick {at} counts, although no server leads");
             } else if !self.during(at - GAP_AFTER..at + GAP_BEFORE).iter().any(is_disturbed) {
                 let is_killed = self

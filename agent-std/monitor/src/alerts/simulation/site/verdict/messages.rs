@@ -10,7 +10,7 @@ use super::{
         faults::{Disturbance, LONGEST_WRONG_CLOCK},
         workload::{ALWAYS_SILENCED, DISK, Instance, LONG_SILENCE_END, Node, Outage, SERVICES, name},
     },
-    Leader, Observations, SECOND,
+    Observations, SECOND,
     history::Recording,
     services::Was,
 };
@@ -132,20 +132,15 @@ impl Observations {
     /// Returns the tick from which an outage needs a message, if it lasts that long.
     fn due(&self, outage: &Range<usize>, recording: &Recording, after: usize) -> Option<usize> {
         let has_wrong_clock = self.has_wrong_clock(outage.start..outage.end + PRECISION);
-        let is_led = |at: &usize| self.during(*at..at + PRECISION).iter().all(|tick| tick.leader == Leader::Works);
+        let is_led = |at: &usize| self.during(*at..at + PRECISION).iter().all(|tick| tick.has_leader);
         let last_found = (outage.start..outage.end.saturating_sub(PRECISION)).rfind(is_led).unwrap_or(0);
         let counts = |at: &usize| {
             // "A gap in the history may not count if a leader's clock is wrong meanwhile."
             if has_wrong_clock && !recording.is_seen[*at] {
                 return false;
             }
-            match self.ticks[*at].leader {
-                Leader::Works => true,
-                // "Time without a leader counts if the next leader still finds the problem".
-                Leader::None => *at < last_found,
-                // "A pause of the leader counts for at most 5 s".
-                Leader::Away => false,
-            }
+            // "Time without a leader counts if the next leader still finds the problem".
+            self.ticks[*at].has_leader || *at < last_found
         };
         outage.clone().filter(counts).nth(after + PRECISION)
     }
@@ -166,7 +161,7 @@ impl Observations {
     }
 
     fn can_deliver(&self, at: usize) -> bool {
-        self.ticks[at].leader == Leader::Works && self.is_receiver_ready(at)
+        self.ticks[at].has_leader && self.is_receiver_ready(at)
     }
 
     fn is_receiver_ready(&self, at: usize) -> bool {
