@@ -425,6 +425,15 @@ impl<'m> Agent<'m> {
         self.local.use_index(memory).then_some(()).ok_or(ConfigError::Region("index"))
     }
 
+    /// Takes one of the [`Local::reaped_services`] from before a restart, so that the servers still learn why it is gone. Call
+    /// this before the first sync, and after registering the services.
+    #[cfg(feature = "reasons")]
+    pub fn restore_reaped(&mut self, id: &str) {
+        if self.channel.is_off() {
+            self.local.restore_reaped(id);
+        }
+    }
+
     /// Whether the agent itself has deregistered a service since the last call, because a check was critical for longer
     /// than its `deregister_critical_after`.
     pub fn take_reaped(&mut self) -> bool {

@@ -1,6 +1,9 @@
 //! Says why a service is deregistered. Lictor's servers then know whether it was lost, or is no longer wanted.
 
-use super::{CHECK, Key, Local, SERVICE, slot::flag};
+use super::{
+    CHECK, Key, Local, SERVICE, id_key,
+    slot::{flag, text},
+};
 use crate::api::CommandError;
 
 /// The flags of a deleted service. All bits are taken, so these are two that otherwise only checks have.
@@ -19,6 +22,24 @@ impl Local<'_> {
     /// Notes that a service has just been removed because it was critical for too long.
     pub(crate) fn note_critical(&mut self, key: Key) {
         self.change(key, 0, CRITICAL);
+    }
+
+    /// The IDs of the services that were critical for too long, and that the catalog has not removed yet.
+    pub fn reaped_services(&self) -> impl Iterator<Item = &str> {
+        let slots = self.slots.keys(SERVICE).filter_map(|key| self.slots.get(key));
+        slots.filter(|slot| slot.flags & CRITICAL != 0).map(|slot| text(self.record(slot), id_key(SERVICE)))
+    }
+
+    /// Takes one of the [`Local::reaped_services`] from before a restart, unless it is registered again.
+    pub(crate) fn restore_reaped(&mut self, id: &str) {
+        if self.find(SERVICE, id).is_none() {
+            self.add_stray(SERVICE, id);
+        }
+        if self.find_live(SERVICE, id).is_none()
+            && let Some(key) = self.find(SERVICE, id)
+        {
+            self.note_critical(key);
+        }
     }
 
     /// The field `Reason` for the removal of an entry. A service that only the catalog had has none.

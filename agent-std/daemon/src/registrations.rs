@@ -26,6 +26,7 @@ use agent_core::{
 
 use self::{
     persisted::{Entry, EntryKind, Key, PersistedRegistrations, with_reports},
+    reaped::ReapedServices,
     tidy::Live,
 };
 use super::{
@@ -48,6 +49,7 @@ mod first_runs;
 pub(crate) mod first_sync;
 pub(crate) mod from_consul;
 pub(crate) mod persisted;
+pub(crate) mod reaped;
 mod sidecar_ports;
 mod sidecars;
 pub(crate) mod tidy;
@@ -89,6 +91,7 @@ impl Local {
         invalid.extend(self.add(config, &config.definitions, &mut known).await);
         self.announce_config(&invalid).await;
         self.restore_checks(config, &mut persisted, rest).await;
+        *self.shared.reaped.lock().await = ReapedServices::restore(config, &self.handle).await;
         self.tidy(&mut persisted).await;
         self.run_critical_checks().await;
     }

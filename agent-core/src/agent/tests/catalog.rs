@@ -293,15 +293,23 @@ fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {
     world.run(secs(5));
     world.server.services.insert("stray".into(), serde_json::json!({"ID": "stray", "Service": "stray"}));
     world.server.errors.insert("Deregister", "No cluster leader".into());
+    for id in ["earlier", "retired"] {
+        world.agent.restore_reaped(id);
+    }
     world.agent.command(world.now, Command::Deregister { id: "retired" }).unwrap();
     world.run(secs(300));
+    assert_eq!(Vec::from_iter(world.agent.local().reaped_services()), ["failing", "earlier"]);
     world.server.errors.clear();
     world.server.calls.clear();
     world.run(secs(300));
+    assert_eq!(world.agent.local().reaped_services().count(), 0);
 
     let removals = world.server.calls.iter().filter(|(method, _)| method == "Catalog.Deregister");
     let mut reasons =
         Vec::from_iter(removals.map(|(_, args)| (args["ServiceID"].as_str().unwrap(), args["Reason"].as_str())));
     reasons.sort_unstable();
-    assert_eq!(reasons, [("failing", Some("critical")), ("retired", Some("requested")), ("stray", None)]);
+    assert_eq!(
+        reasons,
+        [("earlier", Some("critical")), ("failing", Some("critical")), ("retired", Some("requested")), ("stray", None)]
+    );
 }
