@@ -11,13 +11,16 @@ use agent_base::{
 };
 use agent_health::{Awaited, remote::RemoteRecord};
 use agent_rpc::RpcError;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Api, ApiRequest, Reply, Result};
 use crate::http::local::LocalError;
 
 /// Timeout of the search in the catalog. It is short, because operators also force members to leave without servers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that the leader has to remove the node of a member that has left.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What the catalog has under a name.
 #[derive(PartialEq, Eq)]
@@ -48,14 +51,29 @@ pub(super) async fn call(api: &Api, ask: &ApiRequest) -> Result {
         let request = DeregisterRequest { datacenter, node, token, ..DeregisterRequest::default() };
         match api.rpc.call::<_, Empty>("Catalog.Deregister", &request).await {
             Err(error) if left.is_err() => return Err(error.into()),
-            // A member needs no `node:write` to be forced to leave.
-            Err(error) => log::warn!("{} has left, but may still be in the catalog: {error}", request.node),
+            // A member needs no `node:write` to be forced to leave, if the leader still knows it.
+            Err(error) => {
+                if timeout(REMOVAL_TIMEOUT, removal(api, ask, &request.node)).await.is_err() {
+                    let text = format!(
+                        "{:?} has left, but is still in the catalog. Removing it needs node:write: {error}",
+                        request.node
+                    );
+                    return Err(LocalError::Failed(text).into());
+                }
+            }
             Ok(_) => {}
         }
         return Ok(Reply::empty());
     }
     left?;
     Ok(Reply::empty())
+}
+
+/// Waits until the catalog no longer has this failed node.
+async fn removal(api: &Api, ask: &ApiRequest, node: &str) {
+    while look_up(api, ask, node).await != Ok(Found::Other) {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn look_up(api: &Api, ask: &ApiRequest, node: &str) -> std::result::Result<Found, RpcError> {
