@@ -115,8 +115,8 @@ pub async fn run(
             () = leader.server.consensus().leadership_change(&seen) => None,
             () = wake => None,
             () = leader.server.shared.restored.notified() => {
-                // After an error, the regular passes do this.
-                let _ = leader.mark_absent_boards(&(leader.members)()).await;
+                // After an error, the regular passes mark all those nodes as failed.
+                let _ = leader.reconcile_restored(&(leader.members)()).await;
                 None
             }
             event = news.recv(), if news_is_open => { news_is_open = event.is_some(); event }

@@ -50,9 +50,7 @@ impl Leader {
             if *name == self.own_name || (entry.has_sessions() && !self.is_settled()) {
                 continue;
             }
-            if self.is_server_of_archive(entry, &state) {
-                self.forget(name, "replaced").await?;
-            } else if self.is_settled() && self.has_timed_out(name, &state) && !self.keeps(name) {
+            if self.is_settled() && self.has_timed_out(name, &state) && !self.keeps(name) {
                 self.forget(name, "reaped").await?;
             } else {
                 self.mark_failed(name).await?;
@@ -61,33 +59,31 @@ impl Leader {
         Ok(())
     }
 
-    /// Marks the boards that gossip does not know as failed, without a wait. After a restore, the catalog may be days old.
-    pub(super) async fn mark_absent_boards(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
-        if is_cut_off(&self.server.consensus().configuration().0, members) {
+    /// Follows a restore, whose catalog may be days old, or from another cluster. Its absent boards have failed. Its servers that
+    /// this cluster lacks were replaced. Only this moment can tell those from servers that fail later.
+    pub(super) async fn reconcile_restored(&self, members: &[MemberInfo]) -> Result<(), RpcError> {
+        let (servers, _) = self.server.consensus().configuration();
+        let is_ours = |entry: &NodeEntry| {
+            servers.iter().any(|own| own.id.eq_ignore_ascii_case(&entry.node.id) || own.name == entry.node.node)
+        };
+        let state = self.server.store().state();
+        let absent = forgotten(&state, members);
+        for entry in absent.iter().filter(|entry| kind(entry) == NodeKind::Server && !is_ours(entry)) {
+            self.forget(&entry.node.node, "replaced").await?;
+        }
+        if is_cut_off(&servers, members) {
             return Ok(());
         }
-        for entry in forgotten(&self.server.store().state(), members) {
-            if is_board(entry) {
-                self.mark_failed(&entry.node.node).await?;
-            }
+        for entry in absent.iter().filter(|entry| kind(entry) == NodeKind::Board) {
+            self.mark_failed(&entry.node.node).await?;
         }
         Ok(())
     }
 
     /// Whether a node stays until an operator removes it, because of `lictor.keep_dead_boards`.
     fn keeps(&self, name: &str) -> bool {
-        self.server.shared.config.keep_dead_boards && self.server.store().state().node(name).is_some_and(is_board)
-    }
-
-    /// Whether a node was a server where a restored archive was saved, and is none here. It has not failed, but was replaced.
-    fn is_server_of_archive(&self, entry: &NodeEntry, state: &State) -> bool {
-        let is_restored =
-            entry.checks.get(SERF_HEALTH).is_some_and(|check| check.modify_index < state.restored_index());
-        if !is_restored || NodeKind::of(&entry.into()) != NodeKind::Server {
-            return false;
-        }
-        let (servers, _) = self.server.consensus().configuration();
-        !servers.iter().any(|server| server.id.eq_ignore_ascii_case(&entry.node.id))
+        self.server.shared.config.keep_dead_boards
+            && self.server.store().state().node(name).map(kind) == Some(NodeKind::Board)
     }
 
     /// Whether a node has failed for `reconnect_timeout`. Only recorded time counts, so that neither a wrong clock nor a long
@@ -134,6 +130,6 @@ pub(super) fn forgotten<'a>(state: &'a State, members: &[MemberInfo]) -> Vec<&'a
     nodes.filter(|entry| !known.contains(&entry.node.node.to_ascii_lowercase())).collect()
 }
 
-fn is_board(entry: &NodeEntry) -> bool {
-    NodeKind::of(&entry.into()) == NodeKind::Board
+fn kind(entry: &NodeEntry) -> NodeKind {
+    NodeKind::of(&entry.into())
 }

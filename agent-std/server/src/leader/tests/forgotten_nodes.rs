@@ -117,3 +117,21 @@ async fn a_node_is_removed_when_its_failure_is_recorded_for_the_reconnect_timeou
     }
     task.abort();
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_restore_removes_an_absent_server_at_once() {
+    let (server, _) = server(false);
+    let was_server = async |name| {
+        was_alive(&server, name, &[]).await;
+        let service = Some(consul_service(&member(name, CONSUL, MemberStatus::Alive)));
+        register(&server, name, RegisterRequest { service, ..RegisterRequest::default() }).await;
+    };
+    let (task, _tell) = lead(&server, &Arc::default());
+    was_server("replaced").await;
+    server.shared.restored.notify_one();
+    until(|| server.store().state().node("replaced").is_none()).await;
+    was_server("dead").await;
+    sleep(3 * RECONCILE_INTERVAL).await;
+    assert_eq!(health(&server, "dead").0, CRITICAL);
+    task.abort();
+}
