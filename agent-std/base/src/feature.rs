@@ -7,6 +7,7 @@ use crate::peer::{Peer, Version};
 
 const V0_2: Version = Version(0, 2, 0);
 const V0_3: Version = Version(0, 3, 0);
+const V0_4: Version = Version(0, 4, 0);
 
 /// Something that older agents lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ impl Feature {
     pub const HISTORY_FILTERS: Self = Feature::since("filters for the history", V0_3);
     /// The rule `on_call` of policies. An older server ignores it.
     pub const ON_CALL: Self = Feature::since("the rule on_call", V0_3);
+    /// The history stores gaps at their true length after a wrong clock. An older server would date later entries differently.
+    pub const WHOLE_GAPS: Self = Feature::since("whole gaps in the history", V0_4);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

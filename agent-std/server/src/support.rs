@@ -6,7 +6,10 @@
 use agent_base::{feature::Feature, member::MemberInfo};
 use agent_store::raft;
 
-use crate::{leader::autopilot::member_of, server::ServerConfig};
+use crate::{
+    leader::autopilot::member_of,
+    server::{Server, ServerConfig},
+};
 
 /// What to assume of a server that gossip does not know.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -15,6 +18,13 @@ pub(crate) enum Unknown {
     HasMesh,
     /// For what a leader does by itself, which may be before gossip has found the others.
     Waits,
+}
+
+impl Server {
+    /// On the leader, whether all other servers that gossip knows have a feature.
+    pub fn all_support(&self, wanted: Feature) -> bool {
+        feature(&self.shared.config, wanted).is_ok()
+    }
 }
 
 /// Checks on the leader that all other servers have the mesh.

@@ -7,6 +7,7 @@ use std::{ops::Range, time::Duration};
 
 use agent_base::{
     clock::{Clock, Elapsed, Now, StoredTime, TOLERANCE, UnixTime},
+    feature::Feature,
     log_seldom, long_work,
     model::Recorded,
 };
@@ -146,7 +147,8 @@ impl Recorder {
             gap_start = gap_start.min(state.history().stored(before.unix));
         }
         // The gap of a step has no length to keep, so the stored times may return to the clock.
-        let lag = if last.is_some_and(|last| before.has_stepped_since(last)) { 0 } else { state.history().lag() };
+        let has_stepped = last.is_some_and(|last| before.has_stepped_since(last));
+        let lag = if has_stepped || !self.server.all_support(Feature::WHOLE_GAPS) { 0 } else { state.history().lag() };
         drop(state);
         let gap = HistoryChange {
             format: FORMAT,
