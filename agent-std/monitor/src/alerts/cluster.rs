@@ -48,6 +48,8 @@ struct Leading {
     unstored: Option<Unstored>,
     /// The start of the last stretch of the history by which the ages were corrected.
     stretch: Option<StoredTime>,
+    /// The last known present of the history, and when that was.
+    history_clock: (StoredTime, Elapsed),
 }
 
 /// The outbox cannot be stored.
@@ -89,6 +91,9 @@ impl ClusterAlerts {
         let state = server.store().state();
         leading.observe(server, &state, now).await;
         leading.outbox.advance(now, after);
+        leading.follow_history(server, &state, now);
+        let history_time = leading.history_time(now);
+        leading.outbox.tracker.set_starts(state.history().timeline(), history_time, now.unix);
         if leading.outbox.is_changed() {
             // Alerts that have ended make room for those above the limit.
             leading.symptoms.repeat();
@@ -130,8 +135,8 @@ impl Leading {
         let mut symptoms = Symptoms::default();
         symptoms.update(&state, server.findings(now.unix), now);
         outbox.observe(|tracker| symptoms.pass_to(tracker, &state, now));
-        let past = Past::new(server, &state, now.unix);
-        let mut earlier = past.problems(symptoms.present(), stored_at, after);
+        let past = Past::new(server, &state, now.unix, after);
+        let mut earlier = past.problems(symptoms.present(), stored_at);
         // The alert of their site has stood for the boards that have just returned.
         let offline: HashSet<&str> = outbox.tracker.open().filter(|it| it.is_of_site()).map(|it| &*it.site).collect();
         earlier.retain(|it| {
@@ -139,19 +144,23 @@ impl Leading {
         });
         outbox.tracker.take_over(earlier, past.timeline(), past.now(), after);
         symptoms.repeat();
-        Leading { outbox, symptoms, term, index: index(&state), may_send: false, unstored: None, stretch: None }
+        Leading {
+            outbox,
+            symptoms,
+            term,
+            index: index(&state),
+            may_send: false,
+            unstored: None,
+            stretch: None,
+            history_clock: (past.now(), now.elapsed),
+        }
     }
 
     async fn observe(&mut self, server: &Server, state: &State, now: Now) {
         if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
             long_work::begins().await;
             self.symptoms = Symptoms::default();
-        }
-        let timeline = state.history().timeline();
-        let stretch = timeline.gaps().last().map(|gap| gap.end);
-        if state.history().term() == self.term && stretch != self.stretch {
-            self.stretch = stretch;
-            self.outbox.tracker.correct_ages(timeline);
+            self.history_clock = (state.history().now(now.unix), now.elapsed);
         }
         if self.symptoms.update(state, server.findings(now.unix), now) {
             // A deleted silence cannot tell the next leader what it has covered. The time of the record does.
@@ -163,21 +172,30 @@ impl Leading {
         self.outbox.observe(|tracker| self.symptoms.pass_to(tracker, state, now));
     }
 
-    /// Returns the record to store, with the history's times.
-    fn record(&mut self, server: &Server, now: Now) -> Record {
-        let state = server.store().state();
+    /// Learns the history's present from each pass of the recorder, and corrects the ages after each gap.
+    fn follow_history(&mut self, server: &Server, state: &State, now: Now) {
         let history = state.history();
-        let recorded = server.recorded_until(&state);
+        let present = history.stored(now.unix);
         // The history does not know the present just after an election or a step of the clock, nor with full disks.
-        let present = Some(history.stored(now.unix))
-            .filter(|time| history.term() == self.term && time.distance(recorded) <= TOLERANCE);
-        self.outbox.tracker.set_starts(now.unix, |age| Some(history.timeline().shown_before(present?, age)));
-        Record { history_time: Some(present.unwrap_or(recorded)), ..self.outbox.record() }
+        if history.term() != self.term || present.distance(server.recorded_until(state)) > TOLERANCE {
+            return;
+        }
+        self.history_clock = (present, now.elapsed);
+        let stretch = history.timeline().gaps().last().map(|gap| gap.end);
+        if std::mem::replace(&mut self.stretch, stretch) != stretch {
+            self.outbox.tracker.correct_ages(history.timeline(), present);
+        }
+    }
+
+    /// The history's present.
+    fn history_time(&self, now: Now) -> StoredTime {
+        let (stored, read_at) = self.history_clock;
+        stored + now.elapsed.since(read_at)
     }
 
     /// Returns whether messages may be sent.
     async fn store(&mut self, server: &Server, now: Now) -> bool {
-        let record = self.record(server, now);
+        let record = Record { history_time: Some(self.history_time(now)), ..self.outbox.record() };
         let Err(error) = self.write(server, record, now).await else {
             self.outbox.set_changed(false);
             self.unstored = None;

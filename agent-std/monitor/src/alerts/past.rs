@@ -20,12 +20,14 @@ use agent_store::state::{
 use super::{
     alert::{Alert, Key, Phase, site_name},
     symptoms::QUIET,
-    tracker::first_hold,
+    tracker::{first_hold, sync_time},
 };
 use crate::history::MORE;
 
 /// The previous leader may have missed what has ended in this much recorded time before the election.
 const HANDOVER: Duration = Duration::from_secs(10);
+/// A failure that has outlasted more gaps does not wait for a sync again, or a leader that keeps crashing would never report it.
+const MAX_SYNCS: usize = 2;
 
 /// A time before this leader in which a problem had one status.
 pub struct Earlier {
@@ -54,23 +56,24 @@ pub struct Past<'a> {
     state: &'a State,
     /// With the gap of this election.
     table: HistoryTable,
-    /// The history is complete until then.
+    /// The start of that gap.
     recorded: StoredTime,
     now: StoredTime,
     /// Also those that have ended.
     silences: Silences,
+    after: Duration,
 }
 
 impl<'a> Past<'a> {
     /// Reads what a server knows that has just begun to lead.
-    pub fn new(server: &Server, state: &'a State, now: UnixTime) -> Self {
+    pub fn new(server: &Server, state: &'a State, now: UnixTime, after: Duration) -> Self {
         let history = state.history();
-        let recorded = server.recorded_until(state);
         // The recorder may not have had its turn yet, and cannot write to full disks.
         let has_gap = history.term() == server.consensus().view().term;
-        let table = if has_gap { history.clone() } else { history.with_gap(recorded, now) };
+        let table = if has_gap { history.clone() } else { history.with_gap(server.recorded_until(state), now) };
+        let recorded = table.timeline().gaps().last().map_or(StoredTime::ZERO, |gap| gap.start);
         let silences = Silences::new(table.stored_silences().to_vec());
-        Past { state, now: table.now(now), table, recorded, silences }
+        Past { state, now: table.now(now), table, recorded, silences, after }
     }
 
     pub fn timeline(&self) -> &Timeline {
@@ -83,17 +86,12 @@ impl<'a> Past<'a> {
 
     /// Returns the past of the `present` problems, and the problems that have ended lately. Those of one alert are sorted by time.
     /// `stored` is when the previous leader last stored its alerts.
-    pub fn problems<'p>(
-        &self,
-        present: impl Iterator<Item = &'p Alert>,
-        stored: Option<StoredTime>,
-        after: Duration,
-    ) -> Vec<Earlier> {
+    pub fn problems<'p>(&self, present: impl Iterator<Item = &'p Alert>, stored: Option<StoredTime>) -> Vec<Earlier> {
         let key = |alert: &Alert| (alert.kind, alert.node.clone(), stored_id(&alert.check));
         let mut present: BTreeMap<Key, &Alert> = present.map(|alert| (key(alert), alert)).collect();
         let handover = self.timeline().recorded_before(self.recorded, HANDOVER);
         let seen_until = stored.map_or(StoredTime::MAX, |stored| stored.max(handover));
-        let read_from = self.timeline().recorded_before(handover, after);
+        let read_from = self.timeline().recorded_before(handover, self.after);
 
         let mut found: BTreeMap<Key, Vec<Earlier>> = BTreeMap::new();
         for record in self.table.records().filter(|record| record.scope != Scope::Service) {
@@ -106,16 +104,16 @@ impl<'a> Past<'a> {
                     self.earlier(own.clone(), entry.start..self.now, Outcome::GoesOn)
                 } else {
                     let end = if entry.is_open() { self.unrecorded_end(&alert, entry) } else { entry.end };
-                    let is_unseen = end > seen_until || (entry.is_open() && stored.is_some());
+                    let is_unseen = end > seen_until;
                     self.earlier(alert, entry.start..end, if is_unseen { Outcome::EndedUnseen } else { Outcome::Ended })
                 };
-                self.append(found.entry(key).or_default(), earlier, after);
+                self.append(found.entry(key).or_default(), earlier);
             }
         }
         // The history lacks the last second before a crash, and some checks of a node with very many problems.
         for (key, alert) in present {
             let earlier = self.earlier(alert.clone(), self.start_of(alert)..self.now, Outcome::GoesOn);
-            self.append(found.entry(key).or_default(), earlier, after);
+            self.append(found.entry(key).or_default(), earlier);
         }
         found.into_values().flatten().collect()
     }
@@ -162,7 +160,7 @@ impl<'a> Past<'a> {
     fn earlier(&self, alert: Alert, time: Range<StoredTime>, outcome: Outcome) -> Earlier {
         let timeline = self.timeline();
         let known = match alert.catalog_check() {
-            Some(_) => timeline.length(time.clone()),
+            Some(_) => self.age_of_check(time.clone()),
             None => timeline.recorded(time.clone()),
         };
         let id = if alert.kind == ProblemKind::Check { alert.check.clone() } else { alert.kind.name() };
@@ -171,12 +169,27 @@ impl<'a> Past<'a> {
         Earlier { alert, time, lasted, status_lasted: lasted, outcome }
     }
 
+    /// How much of the time in which a check has failed counts towards `after`. The gaps count, but no recovery could be written
+    /// in them. So they alone do not make it due before the [`sync_time`] has passed.
+    fn age_of_check(&self, time: Range<StoredTime>) -> Duration {
+        let timeline = self.timeline();
+        let length = timeline.length(time.clone());
+        let later = &timeline.gaps()[timeline.gaps().partition_point(|gap| gap.end <= time.start)..];
+        let gaps = &later[..later.partition_point(|gap| gap.start < time.end)];
+        let Some(last) = gaps.last() else { return length };
+        if gaps.len() > MAX_SYNCS {
+            return length;
+        }
+        let confirmed = self.after - sync_time(self.after) + time.end.since(last.end);
+        length.min(confirmed).max(timeline.recorded(time))
+    }
+
     /// Adds the next time of a problem. It continues the last one if the break between them was too short to end an alert.
-    fn append(&self, all: &mut Vec<Earlier>, mut next: Earlier, after: Duration) {
+    fn append(&self, all: &mut Vec<Earlier>, mut next: Earlier) {
         if let Some(last) = all.last() {
             let pause = self.timeline().length(last.time.end..next.time.start);
-            if pause < first_hold(after) {
-                next.lasted += last.lasted.min(after).saturating_sub(pause / 2);
+            if pause < first_hold(self.after) {
+                next.lasted += last.lasted.min(self.after).saturating_sub(pause / 2);
                 next.time.start = last.time.start;
             }
         }

@@ -25,8 +25,11 @@ use agent_base::clock::{Elapsed, Now, StoredTime, UnixTime};
 use agent_health::{Absence, ProblemKind};
 use agent_store::state::history::Timeline;
 
-use self::{age::Age, entry::Entry};
-pub use self::{entry::first_hold, limits::MAX_WARNINGS};
+use self::entry::Entry;
+pub use self::{
+    entry::{first_hold, sync_time},
+    limits::MAX_WARNINGS,
+};
 use super::{
     alert::{Alert, Key, Status},
     past::{Earlier, Outcome},
@@ -101,11 +104,7 @@ impl Tracker {
 
     /// Lets the time until the election at `now` count. It follows the first [`Tracker::observe`], and another one must follow.
     pub fn take_over(&mut self, earlier: Vec<Earlier>, timeline: &Timeline, now: StoredTime, after: Duration) {
-        for entry in self.entries.values_mut() {
-            if let Some(start) = entry.reported().and_then(|alert| alert.start) {
-                entry.age = Some(Age::inherited(start..now, timeline));
-            }
-        }
+        self.entries.values_mut().for_each(|entry| entry.inherit_age(timeline, now));
         // An open alert may have another key than the check that continues it.
         let keys: BTreeMap<Key, Key> = self.entries.iter().map(|(key, it)| (it.alert.key(), key.clone())).collect();
         let continued =
@@ -131,33 +130,20 @@ impl Tracker {
     }
 
     /// Takes a timeline with a new gap, which may show that a clock was wrong.
-    pub fn correct_ages(&mut self, timeline: &Timeline) {
-        for age in self.entries.values_mut().filter_map(|entry| entry.age.as_mut()) {
-            self.must_date |= age.correct(timeline);
+    pub fn correct_ages(&mut self, timeline: &Timeline, now: StoredTime) {
+        for entry in self.entries.values_mut() {
+            self.must_date |= entry.correct_age(timeline, now);
         }
     }
 
     /// Forgets all stored times, because a restore has replaced the history.
     pub fn forget_history(&mut self) {
-        for entry in self.entries.values_mut() {
-            if let Some(age) = &mut entry.age {
-                age.detach();
-            }
-            if let Some(alert) = entry.reported_mut() {
-                alert.start = None;
-            }
-        }
+        self.entries.values_mut().for_each(Entry::forget_history);
     }
 
-    /// Gives each open alert its [`Alert::start`]. `ago` returns the stored time that was so long ago, if that is known.
-    pub fn set_starts(&mut self, now: UnixTime, ago: impl Fn(Duration) -> Option<StoredTime>) {
-        for entry in self.entries.values_mut() {
-            let inherited = entry.age.as_ref().and_then(Age::inherited_start);
-            let age = entry.age(now);
-            if let Some(alert) = entry.reported_mut().filter(|alert| alert.start.is_none()) {
-                alert.start = inherited.or_else(|| ago(age));
-            }
-        }
+    /// Gives each open alert its [`Alert::start`]. It follows each [`Tracker::advance`]. `stored` is the history's present.
+    pub fn set_starts(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
+        self.entries.values_mut().for_each(|entry| entry.set_start(timeline, stored, now));
     }
 
     /// Takes all symptoms that exist now. For an earlier one, `gone` says why it is not there.

@@ -16,6 +16,9 @@ pub const AFTER: Duration = Duration::from_secs(6);
 /// An outage must outlast `after` by this much. Problems "are noticed within a second" (history.md). The rest is for a
 /// busy machine.
 pub const NOTICE: Duration = Duration::from_secs(3);
+/// A gap "counts if the problem is still there after 10 s under the next leader" (alerts.md). One and a half seconds more are for
+/// a busy machine.
+const CONFIRMATION: Duration = Duration::from_millis(AFTER.as_secs() * 1000 / 3 + 1500);
 /// Two measurements of one outage may differ by this much, because each end is "noticed within a second" (history.md).
 pub const RESOLUTION: Duration = Duration::from_secs(2);
 /// "Many problems change together: one message, delayed up to 2 min" (alerts.md).
@@ -36,10 +39,15 @@ pub const RETRY: Duration = Duration::from_secs(45);
 /// Returns when a subject that is down since `start` has outlasted `after` by the margin, so that it must be reported.
 pub fn due(truth: &Truth, subject: &Subject, start: Time) -> Time {
     let known = failure_known(truth, subject, start);
-    let due = truth.after_working(known + AFTER, NOTICE);
+    let mut due = truth.after_working(known + AFTER, NOTICE);
+    for fault in truth.faults_of(&Fault::INTERRUPTIONS) {
+        if fault.start <= due && known <= fault.end {
+            due = due.max(truth.after_working(fault.end, CONFIRMATION));
+        }
+    }
     // "Times are those of the leader's clock" (history.md), so a wrong one cannot measure the time without a leader.
     if truth.has_fault(&Fault::CLOCKS, known..due) {
-        return truth.after_working(known, AFTER + NOTICE);
+        return due.max(truth.after_working(known, AFTER + NOTICE));
     }
     due
 }

@@ -156,6 +156,12 @@ impl Verdict<'_> {
         let spans = margins::possibly_down(self.truth, subject);
         let start = spans.iter().find(|span| self.is_recent(span, alert.open.start))?.start;
         let time = alert.open.end;
+        // "After a change of leader, the duration comes from the history, which corrects wrong clocks once they are right again"
+        // (alerts.md).
+        let has_wrong_clock = self.truth.has_fault(&Fault::CLOCKS, time.saturating_sub(NOTICE)..time);
+        if has_wrong_clock && self.truth.has_fault(&Fault::INTERRUPTIONS, start..time) {
+            return None;
+        }
         // The history lacks the time "between a backup and its restore", and has "a gap" at a step of the clock
         // (history.md). Only the truth limits the duration of an outage that spans one of them.
         if self.truth.has_fault(&[Fault::Restore, Fault::WrongClock, Fault::WrongClockAndKill], start..*read) {

@@ -41,17 +41,23 @@ impl Age {
         was_wrong
     }
 
-    /// Keeps the present age for good, because a restore has replaced the history.
-    pub fn detach(&mut self) {
-        *self = Age::measured(self.total());
+    /// The same for a problem that goes on at `now`. If a server has booted without a clock battery, the time in which it was off
+    /// only appears with the step that sets its clock.
+    pub fn correct_until(&mut self, timeline: &Timeline, now: StoredTime) -> bool {
+        let corrected = Age::inherited(self.inherited.start..now, timeline);
+        let was_wrong = self.is_inherited() && corrected.total().abs_diff(self.total()) > TOLERANCE;
+        if was_wrong {
+            *self = corrected;
+        }
+        was_wrong
     }
 
     pub fn total(&self) -> Duration {
         self.inherited_length + self.measured
     }
 
-    /// When the problem began, if that was before this leader.
-    pub fn inherited_start(&self) -> Option<StoredTime> {
-        (!self.inherited.is_empty()).then_some(self.inherited.start)
+    /// Whether the problem began before this leader.
+    pub fn is_inherited(&self) -> bool {
+        !self.inherited.is_empty()
     }
 }

@@ -27,6 +27,11 @@ pub fn first_hold(after: Duration) -> Duration {
     after / 3
 }
 
+/// After a time without a working leader, agents have this long to write that a check has recovered meanwhile.
+pub fn sync_time(after: Duration) -> Duration {
+    after / 3
+}
+
 #[derive(Default)]
 pub struct Entry {
     /// What was last observed. Its check differs from the entry's key if the service has a new instance.
@@ -38,7 +43,9 @@ pub struct Entry {
     /// For how long it has been critical without a break.
     critical_for: Duration,
     /// `None` if only [`Alert::since`] says when it began.
-    pub age: Option<Age>,
+    age: Option<Age>,
+    /// When it began, in the history's time.
+    start: Option<StoredTime>,
     /// Its beginning is reported by the next step, with at least this level.
     due: Option<Level>,
     report: Report,
@@ -85,7 +92,7 @@ impl Entry {
     /// Continues an open alert.
     pub fn adopt(alert: Alert) -> Self {
         let ends = if alert.is_flapping { 2 } else { 0 };
-        Entry { report: Report::Open(alert.clone()), alert, ends, ..Entry::default() }
+        Entry { report: Report::Open(alert.clone()), start: alert.start, alert, ends, ..Entry::default() }
     }
 
     /// Creates one for a problem that has ended before this leader. [`Entry::miss`] must follow.
@@ -101,7 +108,7 @@ impl Entry {
         }
     }
 
-    pub fn reported_mut(&mut self) -> Option<&mut Alert> {
+    fn reported_mut(&mut self) -> Option<&mut Alert> {
         match &mut self.report {
             Report::Held(alert) | Report::Open(alert) => Some(alert),
             Report::Nothing => None,
@@ -120,7 +127,7 @@ impl Entry {
     }
 
     /// The time since it began.
-    pub fn age(&self, now: UnixTime) -> Duration {
+    fn age(&self, now: UnixTime) -> Duration {
         self.age.as_ref().map_or(now.since(self.alert.since), Age::total)
     }
 
@@ -131,6 +138,7 @@ impl Entry {
         if !goes_on && (self.is_new || self.absence.is_some()) {
             // The start of an older symptom may be from another clock.
             self.age = (now.distance(since) <= LONGEST_STEP).then(|| Age::measured(now.since(since)));
+            self.start = None;
             self.is_just_dated = true;
         }
         if let Some(reported) = self.reported_mut() {
@@ -158,6 +166,38 @@ impl Entry {
         }
     }
 
+    /// Takes its age at the election at `now` from the history, if its start is known.
+    pub fn inherit_age(&mut self, timeline: &Timeline, now: StoredTime) {
+        if let Some(start) = self.start {
+            self.age = Some(Age::inherited(start..now, timeline));
+        }
+    }
+
+    /// Takes a timeline with a new gap. Returns whether its age has changed.
+    pub fn correct_age(&mut self, timeline: &Timeline, now: StoredTime) -> bool {
+        let Some(age) = &mut self.age else { return false };
+        let has_ended = matches!(self.ending, Ending::Ago(_));
+        if has_ended { age.correct(timeline) } else { age.correct_until(timeline, now) }
+    }
+
+    /// Forgets all stored times.
+    pub fn forget_history(&mut self) {
+        self.age = self.age.as_ref().map(|age| Age::measured(age.total()));
+        self.start = None;
+    }
+
+    /// Finds its start in the history, whose present is `stored`, and gives that to its open alert.
+    pub fn set_start(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
+        let age = self.age(now);
+        // Gaps may be shown shorter while a clock is wrong, so the timeline is only used if there is no other way.
+        let start = *self
+            .start
+            .get_or_insert_with(|| if age <= LONGEST_STEP { stored - age } else { timeline.shown_before(stored, age) });
+        if let Some(alert) = self.reported_mut() {
+            alert.start = Some(start);
+        }
+    }
+
     /// Takes a time of its symptom before the election at `now`.
     pub fn take_over(&mut self, earlier: &Earlier, timeline: &Timeline, now: StoredTime, after: Duration) {
         if earlier.outcome != Outcome::GoesOn {
@@ -173,7 +213,8 @@ impl Entry {
             return;
         }
         if !self.is_open_or_due() {
-            self.age = Some(Age::inherited(earlier.time.start..now, timeline));
+            self.start = Some(earlier.time.start);
+            self.inherit_age(timeline, now);
         }
         self.lasted = self.lasted.max(earlier.lasted.min(after));
         if self.alert.phase == Phase::Covered {
@@ -203,7 +244,10 @@ impl Entry {
 
     /// Lets the `time` since the last step pass.
     pub fn pass(&mut self, time: Duration, now: UnixTime, after: Duration) {
-        let observed = self.count(time, now);
+        let mut observed = self.count(time, now);
+        if time > LONGEST_STEP && self.absence.is_none() && self.alert.catalog_check().is_some() {
+            observed = observed.min((after - sync_time(after)).saturating_sub(self.lasted));
+        }
         match self.absence {
             None if self.alert.is_silenced => {
                 self.critical_for = Duration::ZERO;
@@ -263,8 +307,8 @@ impl Entry {
                 Level::Warning | Level::Escalated => Level::Escalated,
                 Level::Critical => Level::Critical,
             };
-            let Alert { check, service, site, outage, start, .. } = reported;
-            alert = Alert { level, check, service, site, outage, start, ..alert };
+            let Alert { check, service, site, outage, .. } = reported;
+            alert = Alert { level, check, service, site, outage, ..alert };
         }
         self.critical_for = Duration::ZERO;
         self.report = Report::Held(alert.clone());
@@ -336,7 +380,7 @@ impl Entry {
     fn duration(&self, now: UnixTime) -> Option<Duration> {
         let Ending::Ago(ago) = self.ending else { return None };
         let duration = self.age(now).checked_sub(ago)?;
-        let is_measured = self.age.as_ref().is_some_and(|age| age.inherited_start().is_none());
+        let is_measured = self.age.as_ref().is_some_and(|age| !age.is_inherited());
         (is_measured || duration < MAX_LASTED).then_some(duration)
     }
 

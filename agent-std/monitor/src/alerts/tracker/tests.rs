@@ -164,7 +164,12 @@ fn a_pause_of_the_leader_counts_also_if_it_has_not_seen_the_failure_yet() {
     waiting.observe(vec![failing("seen")], 10, |_| Absence::Recovered);
     waiting.advance(10);
     waiting.observe(vec![failing("seen"), failing("unseen")], 50, |_| Absence::Recovered);
-    assert_eq!(waiting.advance(50).iter().map(|(_, _, alerts)| alerts.len()).sum::<usize>(), 2);
+    let messages = (50..100).flat_map(|second| waiting.advance(second));
+    assert_eq!(
+        Vec::from_iter(messages.map(|(second, _, alerts)| (second, alerts.len()))),
+        [(60, 2)],
+        "agents have 10 s to sync"
+    );
 }
 
 #[test]

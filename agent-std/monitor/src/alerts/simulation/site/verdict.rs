@@ -29,6 +29,8 @@ const SECOND: usize = 1000 / TICK as usize;
 struct Tick {
     nodes: [Node; SERVICES.len()],
     has_leader: bool,
+    /// Whether a server believes that it leads, although it may be paused or cut off.
+    has_elected: bool,
     /// How far the clock of the latest leader is ahead, in milliseconds.
     clock_error: i64,
     disturbance: Option<Disturbance>,
@@ -55,7 +57,14 @@ impl Observations {
         let has_leader = network.leader().is_some();
         let former_error = self.ticks.last().map_or(0, |tick| tick.clock_error);
         let clock_error = network.elected().map_or(former_error, |id| network.clock_error(id));
-        self.ticks.push(Tick { nodes: workload.nodes, has_leader, clock_error, disturbance, is_receiver_well });
+        self.ticks.push(Tick {
+            nodes: workload.nodes,
+            has_leader,
+            has_elected: network.elected().is_some(),
+            clock_error,
+            disturbance,
+            is_receiver_well,
+        });
     }
 
     /// Takes the leader's state after each of its passes.

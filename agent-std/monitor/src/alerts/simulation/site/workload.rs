@@ -145,8 +145,12 @@ impl Workload {
             let request = json!({"Node": node, "Check": {"CheckID": DISK, "Status": status, "Output": "result"}});
             site.network.write(Command::Register(serde_json::from_value(request).unwrap()));
         };
-        let length = site.after.as_millis() as u64 + 3000;
-        for outage in self.wave.iter_mut().filter(|outage| outage.end.is_none() && site.time >= outage.start + length) {
+        for (number, outage) in self.wave.iter_mut().enumerate() {
+            // Every third outage is too short for an alert.
+            let length = if number % 3 == 0 { 1500 } else { site.after.as_millis() as u64 + 3000 };
+            if outage.end.is_some() || site.time < outage.start + length {
+                continue;
+            }
             set(&outage.node, Severity::Passing);
             outage.end = Some(site.time);
         }

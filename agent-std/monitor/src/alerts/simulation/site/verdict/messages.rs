@@ -89,6 +89,7 @@ impl Observations {
                 "no message about {}",
                 story()
             );
+            assert!(self.is_quiet_if_short(node, &outage, after), "a false alert about {}", story());
             assert!(self.are_ends_right(node, &outage), "a wrong end of {}", story());
         }
         let open = self.open_at(usize::MAX);
@@ -132,17 +133,30 @@ impl Observations {
     /// Returns the tick from which an outage needs a message, if it lasts that long.
     fn due(&self, outage: &Range<usize>, recording: &Recording, after: usize) -> Option<usize> {
         let has_wrong_clock = self.has_wrong_clock(outage.start..outage.end + PRECISION);
-        let is_led = |at: &usize| self.during(*at..at + PRECISION).iter().all(|tick| tick.has_leader);
-        let last_found = (outage.start..outage.end.saturating_sub(PRECISION)).rfind(is_led).unwrap_or(0);
-        let counts = |at: &usize| {
-            // "A gap in the history may not count if a leader's clock is wrong meanwhile."
-            if has_wrong_clock && !recording.is_seen[*at] {
-                return false;
-            }
-            // "Time without a leader counts if the next leader still finds the problem".
-            self.ticks[*at].has_leader || *at < last_found
+        // A gap in the history "counts if the problem is still there after 10 s under the next leader".
+        let sync_time = after / 3 + PRECISION;
+        let is_confirmed = |at: usize| {
+            at >= sync_time
+                && self.during(at - sync_time..at).iter().all(|tick| tick.has_leader && tick.disturbance.is_none())
         };
-        outage.clone().filter(counts).nth(after + PRECISION)
+        let mut recorded = 0;
+        outage.clone().find(|at| {
+            recorded += usize::from(recording.is_seen[*at] && self.ticks[*at].has_leader);
+            // "It may not count if a leader's clock is wrong meanwhile."
+            recorded > after + PRECISION
+                || (at - outage.start >= after + PRECISION && !has_wrong_clock && is_confirmed(*at))
+        })
+    }
+
+    /// Whether a node whose only outage was too short has no alert.
+    fn is_quiet_if_short(&self, node: &str, outage: &Range<usize>, after: usize) -> bool {
+        let ticks = self.during(outage.clone());
+        // A time without a leader does not count if the problem ends with it, except "from the third gap of one failure on".
+        let has_one_gap = ticks.iter().all(|tick| matches!(tick.disturbance, None | Some(Disturbance::AllKilled)));
+        let uncounted = if has_one_gap { ticks.iter().rev().take_while(|tick| !tick.has_elected).count() } else { 0 };
+        let is_short = outage.len() - uncounted + PRECISION < after;
+        // "A new leader whose clock is ahead reports failures early."
+        !is_short || self.has_wrong_clock(outage.start..outage.end + PRECISION) || self.alerts_of(node).next().is_none()
     }
 
     /// Whether no end of the only outage of a node comes too early, and each has its duration.
@@ -150,7 +164,8 @@ impl Observations {
         let mut ends = self.alerts_of(node).filter(|(_, topic, _)| topic.status() == Status::Resolved);
         ends.all(|(at, _, alert)| {
             let ticks = alert.lasted().unwrap_or(0) as usize * SECOND;
-            let is_exact = (outage.len() - SECOND - PRECISION..=outage.len() + PRECISION).contains(&ticks);
+            let is_exact =
+                (outage.len().saturating_sub(SECOND + PRECISION)..=outage.len() + PRECISION).contains(&ticks);
             // "After a change of leader, the duration comes from the history", in which "a wrong clock can also move right times
             // that are shorter than its own".
             let movable_from = outage.start.saturating_sub(LONGEST_WRONG_CLOCK as usize * SECOND);
