@@ -42,6 +42,19 @@ impl Local<'_> {
         }
     }
 
+    /// Returns the key after the deleted checks that are next from `from` on, if a deleted service is still in the catalog. They may
+    /// be its checks, and without them it would look healthy.
+    pub(super) fn skip_removals_of_checks(&self, mut from: Key) -> Key {
+        let is_deleted = |key: Key| self.flags_of(key) & (flag::DELETED | flag::HELD) == flag::DELETED;
+        let next_removal = |from| self.next_pending(from).filter(|key| key & CHECK != 0 && is_deleted(*key));
+        if next_removal(from).is_some() && self.slots.keys(SERVICE).any(is_deleted) {
+            while let Some(key) = next_removal(from) {
+                from = key + 1;
+            }
+        }
+        from
+    }
+
     /// The field `Reason` for the removal of an entry. A service that only the catalog had has none.
     pub(super) fn reason_of(&self, key: Key) -> Option<&'static str> {
         if key & CHECK != 0 {

@@ -314,6 +314,9 @@ impl Sync {
             Step::Node | Step::Rest => SERVICE,
             Step::Push(from) => from,
         };
+        // The removal of a service may have failed in this round. The next round repeats it before those of checks.
+        #[cfg(feature = "reasons")]
+        let from = if self.has_failed { local.skip_removals_of_checks(from) } else { from };
         if let Some(key) = local.next_pending(from) {
             self.step = Step::Push(key + 1);
             return Some(if local.flags_of(key) & flag::DELETED == 0 { Call::Push(key) } else { Call::Drop(key) });

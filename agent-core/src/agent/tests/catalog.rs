@@ -299,6 +299,9 @@ fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {
     world.agent.command(world.now, Command::Deregister { id: "retired" }).unwrap();
     world.run(secs(300));
     assert_eq!(Vec::from_iter(world.agent.local().reaped_services()), ["failing", "earlier"]);
+    let removes_check =
+        |(method, args): &(String, serde_json::Value)| method == "Catalog.Deregister" && args["CheckID"].is_string();
+    assert!(!world.server.calls.iter().any(removes_check), "a service would look healthy without its check");
     world.server.errors.clear();
     world.server.calls.clear();
     world.run(secs(300));
@@ -306,7 +309,7 @@ fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {
 
     let removals = world.server.calls.iter().filter(|(method, _)| method == "Catalog.Deregister");
     let mut reasons =
-        Vec::from_iter(removals.map(|(_, args)| (args["ServiceID"].as_str().unwrap(), args["Reason"].as_str())));
+        Vec::from_iter(removals.filter_map(|(_, args)| Some((args["ServiceID"].as_str()?, args["Reason"].as_str()))));
     reasons.sort_unstable();
     assert_eq!(
         reasons,

@@ -95,7 +95,8 @@ impl Change {
 /// Returns the entry for the removal of an instance, if its service is lost with it.
 fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime) -> Option<StoredEntry> {
     let node = state.node(key)?;
-    let service = node.services.get(id)?.name();
+    let instance = node.services.get(id)?;
+    let service = instance.name();
     if state.instances(service).1.nth(1).is_some() {
         return None;
     }
@@ -105,26 +106,31 @@ fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime
     if checks.iter().any(|check| is_maintenance(check.id())) {
         return None;
     }
-    let is_restored = checks.iter().all(|check| check.modify_index < state.restored_index());
+    let mut indexes = checks.iter().map(|check| check.modify_index).chain([instance.modify_index]);
+    let is_restored = indexes.all(|index| index < state.restored_index());
     let reason = match state.history.head.former_removals.get(&fold(service)) {
         Some(former) if reason == RemovalReason::Unknown && is_restored => *former,
         _ => reason,
     };
-    // With a reason, the check need not be critical here: the agent may have had no server while it failed.
-    let check = checks.into_iter().max_by_key(|check| critical_for(node, check, now))?;
+    // With a reason, the catalog need not have a critical check: the agent may have had no server while it failed.
+    let check = checks.into_iter().max_by_key(|check| critical_for(node, check, now));
     let is_lost = match reason {
         RemovalReason::Requested => false,
         RemovalReason::Critical => true,
-        RemovalReason::Unknown => critical_for(node, check, now).is_some_and(|time| time >= LOST_AFTER),
+        RemovalReason::Unknown => {
+            check.and_then(|check| critical_for(node, check, now)).is_some_and(|time| time >= LOST_AFTER)
+        }
     };
+    let check_id = check.map_or_else(|| format!("service:{id}"), |check| check.id().to_owned());
+    let name = check.map(CheckRecord::name).filter(|name| !name.is_empty());
     is_lost.then(|| StoredEntry {
         kind: "down".to_owned(),
         status: Severity::Critical,
         effect: Effect::Down,
-        name: stored_id(if check.name().is_empty() { check.id() } else { check.name() }),
+        name: stored_id(name.unwrap_or(&check_id)),
         node: node.node.node.clone(),
         service: service.to_owned(),
-        check: stored_id(check.id()),
+        check: stored_id(&check_id),
         cause: "the service has no instance left: the last one was deregistered while it failed".to_owned(),
         start: state.history.now(now),
         ..StoredEntry::default()
