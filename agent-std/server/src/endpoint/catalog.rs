@@ -49,6 +49,7 @@ pub(super) async fn register(call: Call<'_>) -> CallResult {
 /// Gives a passing error the text by which agents know that they may repeat their call. They take other errors for a
 /// rejection of their node, also in released firmware.
 fn mark_passing(error: CallError) -> CallError {
+    const HOP: &str = "rpc error making call: ";
     match error {
         // Agents only store and log the beginning of an error.
         CallError::Unavailable(why) if ErrorKind::of(&why) == ErrorKind::DiskFull => {
@@ -56,6 +57,10 @@ fn mark_passing(error: CallError) -> CallError {
         }
         CallError::Unavailable(why) | CallError::Refused(RpcError::Broken(why)) => {
             CallError::refused(format!("{}: {why}", RpcError::NoLeader))
+        }
+        // While the leadership moves, a call may be forwarded several times. The cause must stay near the beginning.
+        CallError::Refused(RpcError::Endpoint(why)) if why.starts_with(HOP) => {
+            CallError::refused(format!("{HOP}{}", why.trim_start_matches(HOP)))
         }
         error => error,
     }
