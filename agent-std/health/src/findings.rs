@@ -198,6 +198,14 @@ impl<'a> Health<'a> {
         self.findings.get(node).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the last checks of the services that were lost on a node.
+    pub(crate) fn lost_on(&self, node: &Node<'_>) -> &[CheckView<'a>] {
+        if self.lost.is_empty() {
+            return &[];
+        }
+        self.lost.get(&*fold(node.name)).map_or(&[], Vec::as_slice)
+    }
+
     /// Returns the nodes by their names.
     pub(crate) fn by_name(&self) -> HashMap<&'a str, &Node<'a>> {
         self.nodes.iter().map(|node| (node.name, node)).collect()

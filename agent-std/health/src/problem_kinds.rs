@@ -280,7 +280,11 @@ impl Announced {
                 let text = "this datacenter has more than one cluster: the log of each leader names the other servers";
                 new(ProblemKind::Split, text).critical()
             }
-            Self::DiskFull => new(ProblemKind::Disk, "the disk of data_dir is full").critical(),
+            Self::DiskFull => new(
+                ProblemKind::Disk,
+                "the disk of data_dir is full. If that is so on most servers, all other states may be out of date",
+            )
+            .critical(),
             Self::CertificateEnds(end) => {
                 Finding::certificate(ProblemKind::Certificate, node, "its", end, GoTime::now())?
             }

@@ -354,6 +354,16 @@ fn items<'a>(kind: ListingKind, health: &'a Health<'a>) -> Vec<Item<'a>> {
         item.maintained += usize::from(state == InstanceState::Maintenance);
         item.counts.join(counts);
     }
+    // A lost service is listed without instances.
+    for node in nodes {
+        for check in health.lost_on(node) {
+            services.entry(check.service_name()).or_insert_with(|| {
+                let mut item = Item::new(check.service_name(), None);
+                item.counts.add(if node.maintenance.is_some() { Severity::Maintenance } else { Severity::Critical });
+                item
+            });
+        }
+    }
     services.into_values().collect()
 }
 

@@ -9,7 +9,6 @@ use std::{
 use agent_base::{
     listed::{CheckView, NodeView},
     model::{PASSING, SERF_HEALTH, UNREACHABLE, is_maintenance},
-    name_case::fold,
 };
 
 use crate::{Finding, Health, Node, ProblemKind, Severity};
@@ -130,7 +129,10 @@ impl Health<'_> {
 
     /// Returns the symptoms of the services that were lost on a node. A new instance that fails there takes their place.
     fn lost_services<'a>(&'a self, node: &Node<'a>) -> Vec<Symptom<'a>> {
-        let Some(lost) = self.lost.get(&*fold(node.name)) else { return Vec::new() };
+        let lost = self.lost_on(node);
+        if lost.is_empty() {
+            return Vec::new();
+        }
         let failing = node.checks.iter().filter(|check| check.status() != PASSING);
         let failing: HashSet<&str> = failing.map(|check| check.service_name()).collect();
         let lost = lost.iter().filter(|check| !failing.contains(check.service_name()));

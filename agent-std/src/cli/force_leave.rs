@@ -15,7 +15,7 @@ pub(super) const SPEC: Spec = Spec {
     synopsis: "Forces a member of the cluster to enter the \"left\" state",
     usage: "[options] name",
     about: "Marks a failed member as left, so that the others stop trying to reconnect. A member that is still \
-            running rejoins by itself. A dead board is also removed from the catalog.",
+            running rejoins by itself. A failed node is also removed from the catalog, which may need node:write.",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http(command).args([

@@ -224,7 +224,11 @@ fn is_rolled_back(alert: &Alert, state: &State) -> bool {
 
 /// Whether an alert is about a lost service that works again, on any node.
 fn is_found_again(alert: &Alert, state: &State) -> bool {
-    alert.phase == Phase::Lost && state.history().loss(&alert.service).is_none() && has_instance(state, &alert.service)
+    if alert.phase != Phase::Lost || state.history().loss(&alert.service).is_some() {
+        return false;
+    }
+    // An instance that a restore has brought back proves nothing.
+    state.instances(&alert.service).1.any(|(_, instance)| instance.modify_index > state.restored_index())
 }
 
 /// Returns when the newest passing check of each service on a node was registered. Such a check has

@@ -9,6 +9,7 @@ use agent_health::{
     CHANGES, Finding, Findings, Health, ListingQuery, MAX_OBSERVED, OVERVIEW, Overview, Page, Past, ProblemKind, Since,
     metrics,
 };
+use agent_store::state::history::Scope;
 
 use super::{history::Present, timelines::Period, transitions::newest, *};
 
@@ -74,7 +75,15 @@ fn since(state: &State, check: CheckView<'_>) -> Since {
     {
         return Since { unix_millis: state.history().timeline().shown(loss.start).0, registered: false };
     }
-    Since { unix_millis: node.status_since(check.id()), registered: node.transitions(check.id()).is_empty() }
+    // An archive has no times of checks, but it has the history.
+    let unix_millis = node.status_since(check.id());
+    if unix_millis == 0
+        && let Some(record) = state.history().record(Scope::Node, check.node())
+        && let Some(entry) = record.open.iter().find(|entry| entry.check == check.id())
+    {
+        return Since { unix_millis: state.history().timeline().shown(entry.start).0, registered: false };
+    }
+    Since { unix_millis, registered: node.transitions(check.id()).is_empty() }
 }
 
 /// Returns what the caller may read of a node. `None` if the caller may not even read the node itself. Sets `is_partial`
