@@ -1,7 +1,7 @@
 //! Says why a service is deregistered. Lictor's servers then know whether it was lost, or is no longer wanted.
 
 use super::{
-    CHECK, Key, Local, SERVICE, id_key,
+    CHECK, Key, Local, MAX_ID, SERVICE, Text, id_key,
     slot::{flag, text},
 };
 use crate::api::CommandError;
@@ -32,13 +32,31 @@ impl Local<'_> {
 
     /// Takes one of the [`Local::reaped_services`] from before a restart, unless it is registered again.
     pub(crate) fn restore_reaped(&mut self, id: &str) {
+        self.add_removal(id, CRITICAL);
+    }
+
+    /// Lets the node's token remove a deleted service, with the same reason.
+    pub(super) fn forget_token(&mut self, key: Key) {
+        let Some(slot) = self.slots.get(key) else { return };
+        let id = Text::<MAX_ID>::new(text(self.record(slot), id_key(key)));
+        let reason = slot.flags & (REQUESTED | CRITICAL);
+        self.free(key);
+        if id.is_whole() {
+            self.add_removal(id.as_str(), reason);
+        }
+    }
+
+    /// Has a service removed from the catalog, unless it is registered here.
+    fn add_removal(&mut self, id: &str, reason: u16) {
+        // An empty ID would remove the whole node.
+        if id.is_empty() || self.find_live(SERVICE, id).is_some() {
+            return;
+        }
         if self.find(SERVICE, id).is_none() {
             self.add_stray(SERVICE, id);
         }
-        if self.find_live(SERVICE, id).is_none()
-            && let Some(key) = self.find(SERVICE, id)
-        {
-            self.note_critical(key);
+        if let Some(key) = self.find(SERVICE, id) {
+            self.change(key, 0, reason);
         }
     }
 

@@ -514,6 +514,10 @@ impl Sync {
                     if denied && !local.token_of(key).is_empty() {
                         // A full sync finds it in the catalog, and removes it with the node's token.
                         (local.revived, local.dirty) = (true, true);
+                        #[cfg(feature = "reasons")]
+                        if local.reason_of(key).is_some() {
+                            return local.forget_token(key);
+                        }
                     }
                     local.free(key);
                 }
