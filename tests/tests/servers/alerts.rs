@@ -415,3 +415,64 @@ fn ntfy_gets_the_beginning_and_the_end() {
         assert!(text(&last, "message").starts_with(&line), "{last}");
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn a_service_is_reported_as_lost_even_if_its_agent_restarts_before_the_server_returns() {
+    /// `deregister_critical_service_after` is at least a minute.
+    const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
+    let receiver = Receiver::start().unwrap();
+    let network = Network::free(2).unwrap();
+    let settings = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "3s"}}});
+    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &settings).unwrap();
+    let mut client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({})).unwrap();
+    client.ready().unwrap();
+    let check = json!({"TTL": "1h", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"});
+    client.http.put("/v1/agent/service/register", &json!({"Name": "shop", "Check": check}).to_string()).unwrap();
+    wait::until("the service", SETTLE_TIMEOUT, || server.shows_service(&client.name, "shop")).unwrap();
+
+    server.kill().unwrap();
+    client.http.put("/v1/agent/check/fail/service:shop", "").unwrap();
+    let file = client.data("reaped-services.json");
+    wait::until("the removal", REMOVAL_TIMEOUT, || wait::check(file.exists(), || "there is no file".into())).unwrap();
+    // This write waits for the cleanup that has created the file.
+    client.http.put("/v1/agent/service/register", r#"{"Name": "other"}"#).unwrap();
+    client.kill().unwrap();
+    client.restart().unwrap();
+    server.restart().unwrap();
+
+    wait::until("the alert", REMOVAL_TIMEOUT, || {
+        let messages = receiver.messages();
+        let mut alerts = messages.iter().flat_map(|message| list(&message["alerts"]));
+        wait::check(alerts.any(|it| it["service"] == "shop" && it["removed"] == true), || format!("{messages:?}"))
+    })
+    .unwrap();
+    let status: Value = serde_json::from_str(&server.command("status", &["-format=json"]).unwrap()).unwrap();
+    assert_eq!(status["Overview"]["Services"]["Critical"], 1, "{status}");
+    let mut command = Command::new(Program::Lictor.program().unwrap());
+    command.args(["services", "list", &format!("-http-addr={}", server.http.address())]);
+    let listed = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    assert!(listed.lines().any(|line| line.contains("shop") && line.contains("critical")), "{listed}");
+    wait::until("the cleanup", SETTLE_TIMEOUT, || wait::check(!file.exists(), || "the file exists".into())).unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn a_server_that_keeps_crashing_reports_a_failure() {
+    /// Less than a third of `after`, for which a new leader waits at first.
+    const UPTIME: Duration = Duration::from_secs(2);
+    let receiver = Receiver::start().unwrap();
+    let mut server = servers(1, &json!({"url": receiver.url("/"), "after": "15s"})).remove(0);
+    let smoke = json!({"Node": "smoke", "Address": "10.0.0.1", "Check": {"Name": "air", "Status": "critical"}});
+    server.http.put("/v1/catalog/register", &smoke.to_string()).unwrap();
+    wait::until("an alert between two crashes", SETTLE_TIMEOUT, || {
+        server.kill()?;
+        server.restart()?;
+        server.ready()?;
+        wait::until("the alert", UPTIME, || {
+            let messages = receiver.messages();
+            wait::check(messages.iter().any(|it| it["alerts"][0]["node"] == "smoke"), || format!("{messages:?}"))
+        })
+    })
+    .unwrap();
+}

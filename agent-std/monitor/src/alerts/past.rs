@@ -58,6 +58,8 @@ pub struct Past<'a> {
     table: HistoryTable,
     /// The start of that gap.
     recorded: StoredTime,
+    /// All gaps, sorted. The timeline joins those that touch, as they do after each crash of all servers.
+    gaps: Vec<Range<StoredTime>>,
     now: StoredTime,
     /// Also those that have ended.
     silences: Silences,
@@ -72,8 +74,10 @@ impl<'a> Past<'a> {
         let has_gap = history.term() == server.consensus().view().term;
         let table = if has_gap { history.clone() } else { history.with_gap(server.recorded_until(state), now) };
         let recorded = table.timeline().gaps().last().map_or(StoredTime::ZERO, |gap| gap.start);
+        let of_cluster = table.record(Scope::Cluster, "").into_iter().flat_map(Record::entries);
+        let gaps = of_cluster.filter(|entry| entry.what == EntryType::Unknown).map(|gap| gap.start..gap.end).collect();
         let silences = Silences::new(table.stored_silences().to_vec());
-        Past { state, now: table.now(now), table, recorded, silences, after }
+        Past { state, now: table.now(now), table, recorded, gaps, silences, after }
     }
 
     pub fn timeline(&self) -> &Timeline {
@@ -174,7 +178,7 @@ impl<'a> Past<'a> {
     fn age_of_check(&self, time: Range<StoredTime>) -> Duration {
         let timeline = self.timeline();
         let length = timeline.length(time.clone());
-        let later = &timeline.gaps()[timeline.gaps().partition_point(|gap| gap.end <= time.start)..];
+        let later = &self.gaps[self.gaps.partition_point(|gap| gap.end <= time.start)..];
         let gaps = &later[..later.partition_point(|gap| gap.start < time.end)];
         let Some(last) = gaps.last() else { return length };
         if gaps.len() > MAX_SYNCS {
