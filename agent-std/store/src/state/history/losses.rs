@@ -64,15 +64,17 @@ impl Change {
     /// Notes in a `restored` state why its services have been removed since the backup. Their agents will remove them again, but
     /// no longer know why.
     pub fn keep_removals(&self, restored: &mut State) {
-        let table = &self.state.history;
-        let is_removed =
-            |name: &&Name| !self.state.services.contains_key(*name) && table.record(Scope::Service, name).is_some();
-        let with_reason = |name: &Name| {
-            let reason = if table.loss(name).is_some() { RemovalReason::Critical } else { RemovalReason::Requested };
-            (Arc::clone(name), reason)
-        };
-        let removals = restored.services.keys().filter(is_removed).map(with_reason).collect();
-        Arc::make_mut(&mut restored.history.head).former_removals = Arc::new(removals);
+        let with_reason = |name: &Name| Some((Arc::clone(name), removal(&self.state, name)?));
+        let removals = restored.services.keys().filter_map(with_reason).collect();
+        let head = Arc::make_mut(&mut restored.history.head);
+        head.former_removals = Arc::new(removals);
+        // No agent will remove a lost service again that the backup lacks.
+        for entry in self.state.history.losses() {
+            let name = fold(&entry.service);
+            if !restored.services.contains_key(&name) && restored.nodes.contains_key(&fold(&entry.node)) {
+                head.losses.insert(name, Arc::new(Loss { index: restored.indexes.restored, entry: entry.clone() }));
+            }
+        }
     }
 
     /// Notes a loss if the removal of the instance `id` from the node `key` is one. The removal must follow.
@@ -89,6 +91,18 @@ impl Change {
         head.losses.insert(fold(&entry.service), Arc::new(Loss { index: self.index, entry }));
         head.index = self.index;
         self.touch(Topic::History);
+    }
+}
+
+/// Returns why a service has left the catalog, if it has.
+fn removal(state: &State, service: &Name) -> Option<RemovalReason> {
+    let table = &state.history;
+    match state.instances(service).1.map(|(_, instance)| instance.modify_index).max() {
+        // An earlier restore may have brought it back.
+        Some(newest) if newest < state.restored_index() => table.head.former_removals.get(service).copied(),
+        Some(_) => None,
+        None if table.loss(service).is_some() => Some(RemovalReason::Critical),
+        None => table.record(Scope::Service, service).map(|_| RemovalReason::Requested),
     }
 }
 

@@ -356,23 +356,18 @@ fn a_restore_remembers_why_the_services_of_its_archive_were_removed() {
     store.state().write_snapshot(&mut backup).unwrap();
     run(4, remove("lost", RemovalReason::Critical));
     run(5, remove("retired", RemovalReason::Requested));
-    run(
-        6,
-        Command::Restore(RestorePiece {
-            id: "r".into(),
-            number: 0,
-            last: true,
-            octets: backup.finish().unwrap().into(),
-        }),
-    );
+    let piece = RestorePiece { id: "r".into(), number: 0, last: true, octets: backup.finish().unwrap().into() };
+    for index in [6, 7] {
+        run(index, Command::Restore(piece.clone()));
+    }
 
     let mut snapshot = Vec::new();
     store.state().write_snapshot(&mut snapshot).unwrap();
     // Never rewrite this file.
     for mut snapshot in [&snapshot[..], include_bytes!("format-2-removals.snapshot")] {
         store.restore(&mut snapshot).unwrap();
-        run(7, remove("lost", RemovalReason::Unknown));
-        run(8, remove("retired", RemovalReason::Unknown));
+        run(8, remove("lost", RemovalReason::Unknown));
+        run(9, remove("retired", RemovalReason::Unknown));
         assert_eq!(Vec::from_iter(store.state().history().losses().map(|loss| &loss.service)), ["lost"]);
     }
 }
