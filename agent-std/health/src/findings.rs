@@ -47,6 +47,9 @@ pub struct Finding {
 pub struct Findings {
     /// The findings that the token may see.
     pub findings: Vec<Finding>,
+    /// The entries of the lost services that the token may see.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<StoredEntry>,
     /// Whether ACLs hide nodes or services from the token.
     pub hidden: bool,
     /// Whether a server has gathered them. Otherwise they only come from gossip.

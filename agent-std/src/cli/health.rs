@@ -1,7 +1,7 @@
 //! Reads what the model of [`agent_health`] needs, for commands that list statuses. The findings come from the
 //! agent. Only Consul's agents and older ones of Lictor have none, so the commands read the members' tags there.
 
-use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService};
+use agent_base::model::{HealthCheck, Map, NodeInfo, NodeService, StoredEntry};
 use agent_health::{
     Finding, Findings, Health,
     versions::{self, Versions},
@@ -25,6 +25,7 @@ pub(super) struct Snapshot {
     pub nodes: Vec<NodeInfo>,
     /// Sorted by node.
     pub findings: Vec<Finding>,
+    pub lost: Vec<StoredEntry>,
     pub is_partial: bool,
     /// Whether a server has gathered the findings, see [`Findings::complete`].
     pub is_complete: bool,
@@ -108,10 +109,10 @@ pub(super) fn announced(members: Vec<Member>, datacenter: Option<&str>) -> Findi
 
 impl Snapshot {
     /// Combines the answers of an agent.
-    pub fn new(nodes: Vec<NodeInfo>, Findings { mut findings, hidden, complete }: Findings) -> Self {
+    pub fn new(nodes: Vec<NodeInfo>, Findings { mut findings, lost, hidden, complete }: Findings) -> Self {
         findings.sort_by(|a, b| a.node.cmp(&b.node));
         // Each datacenter has at least one node.
-        Snapshot { is_partial: hidden || nodes.is_empty(), is_complete: complete, nodes, findings }
+        Snapshot { is_partial: hidden || nodes.is_empty(), is_complete: complete, nodes, findings, lost }
     }
 
     /// Returns the findings of a node.
@@ -152,6 +153,6 @@ impl Snapshot {
     /// Calls `read` with the model.
     pub fn with<T>(&self, read: impl FnOnce(&Health<'_>) -> T) -> T {
         let nodes: Vec<_> = self.nodes.iter().map(Into::into).collect();
-        read(&Health::new(&nodes, self.findings.clone(), self.is_partial))
+        read(&Health::new(&nodes, self.findings.clone(), self.is_partial).with_lost(&self.lost))
     }
 }

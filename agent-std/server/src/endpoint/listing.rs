@@ -27,18 +27,20 @@ pub(super) async fn page(call: Call<'_>) -> CallResult {
         // A board that has become remote is still a failed member for some days.
         findings.extend(observed.into_iter().filter(|it| !crate::remote::is_remote(context.state, &it.node)));
         findings.retain(|finding| finding.node.is_empty() || context.may.reads(Resource::Node(&finding.node)));
-        let (losses, hidden_losses): (Vec<_>, Vec<_>) =
-            context.state.history().losses().partition(|loss| context.may.reads(Resource::Service(&loss.service)));
+        let (losses, hidden_losses): (Vec<_>, Vec<_>) = context.state.history().losses().partition(|loss| {
+            context.may.reads(Resource::Service(&loss.service)) && context.may.reads(Resource::Node(&loss.node))
+        });
         is_partial |= !hidden_losses.is_empty();
         let since = |check: CheckView<'_>| since(context.state, check);
         let health = |findings| {
             let mut silences = context.state.history().silences(unix_millis());
             silences.retain(|silence| super::silences::sees(context.may, context.state, silence));
             let health = Health::new(&nodes, findings, is_partial).with_sites(context.state.acl().has_sites());
-            health.with_lost(losses).with_silences(agent_health::Silences::new(silences))
+            health.with_lost(losses.iter().copied()).with_silences(agent_health::Silences::new(silences))
         };
         let page = if args.findings {
-            serde_json::to_string(&Findings { findings, hidden: is_partial, complete: true })
+            let lost = losses.iter().copied().cloned().collect();
+            serde_json::to_string(&Findings { findings, lost, hidden: is_partial, complete: true })
         } else if args.list == metrics::LIST {
             Ok(metrics::of_leader(&health(findings)))
         } else if args.list == OVERVIEW {

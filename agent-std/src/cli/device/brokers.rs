@@ -68,7 +68,8 @@ mod tests {
         ]))
         .unwrap();
         let findings = Finding::announced("gw", [("no_broker", "1"), ("no_leader", "1")].into_iter(), true);
-        let lines = outdated(&Snapshot { nodes, findings, is_partial: false, is_complete: true }, &keys);
+        let lines =
+            outdated(&Snapshot { nodes, findings, lost: Vec::new(), is_partial: false, is_complete: true }, &keys);
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].starts_with("gw: it cannot connect to its MQTT broker"), "{lines:?}");
         assert!(lines[1].starts_with("no gateway reads the MQTT broker unread:1883"), "{lines:?}");

@@ -152,7 +152,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
     if !snapshot.is_complete {
         let Snapshot { nodes, mut findings, is_partial: hidden, .. } = snapshot;
         findings.extend(wanted(&client).lagging(nodes.iter().map(Into::into)));
-        snapshot = Snapshot::new(nodes, Findings { findings, hidden, complete: false });
+        snapshot = Snapshot::new(nodes, Findings { findings, hidden, ..Findings::default() });
     }
     let mut devices = snapshot.with(devices);
     if let Some(site) = &site {

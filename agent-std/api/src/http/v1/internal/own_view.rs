@@ -20,7 +20,7 @@ pub(super) async fn findings(api: &Api, ask: &ApiRequest, nodes: &[NodeView<'_>]
     };
     let all = servers::members(api, ask).await.into_iter().flat_map(|member| member.findings);
     let findings = all.filter(|finding| is_shown(&finding.node)).collect();
-    Findings { findings, hidden: !may.is_some_and(|may| may.reads_catalog()), complete: false }
+    Findings { findings, hidden: !may.is_some_and(|may| may.reads_catalog()), ..Findings::default() }
 }
 
 /// Returns what this agent has observed in gossip, by member. A server knows all tags, but not this.
