@@ -6,7 +6,7 @@ use agent_base::{metrics::Level, model::QueryOptions};
 use agent_store::state::Interest;
 use tokio::time::Instant;
 
-use super::{Call, ReadContext, ReadReply, acl_filter::Watched};
+use super::{Call, ReadArgs, ReadContext, ReadReply, acl_filter::Watched};
 use crate::server::{CallError, Freshness, Unanswered};
 
 /// Blocking reads last up to a sixteenth longer than requested, so that they do not all return at the same time.
@@ -19,17 +19,17 @@ impl Call<'_> {
         Instant::now() + block_time(options, waits)
     }
 
-    /// Returns the result of `query` and its index, as soon as that is higher than the index in `options` or `deadline`
+    /// Returns the result of `query` and its index, as soon as that is higher than the index in `args` or `deadline`
     /// has passed. Without a deadline it does not wait. `interests` returns everything that can change the result.
     pub(super) async fn block<R: ReadReply>(
         self,
-        options: &QueryOptions,
+        args: &impl ReadArgs,
         deadline: Option<Instant>,
         freshness: Freshness,
         interests: impl Fn() -> Vec<Interest> + Sync,
         query: impl Fn(&ReadContext<'_>) -> Result<(u64, R), CallError> + Sync,
     ) -> Result<(u64, R), Unanswered> {
-        let store = &self.shared.config.store;
+        let (store, options) = (&self.shared.config.store, args.options());
         let mut blocking = options.min_query_index > 0 && deadline.is_some();
         let deadline = deadline.unwrap_or_else(Instant::now);
         let restored = store.state().restored_index();
@@ -40,7 +40,7 @@ impl Call<'_> {
             // Start to watch before the read, so that no change between the two is missed. After a wake-up, the read
             // usually returns the final result, so a watch is only started if it does not.
             let interests = interests();
-            store.give_way(&interests).await;
+            store.give_way_with(&interests, args.detail()).await;
             let watch = (blocking && !woken).then(|| store.watch(interests));
             let (index, result, replaced) = {
                 let state = store.state();

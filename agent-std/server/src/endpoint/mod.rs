@@ -50,7 +50,7 @@ use agent_rpc::{
     authorizer::{Access, Authorizer, Resource},
 };
 use agent_store::state::{
-    CheckRecord, HasId as _, Interest, NodeEntry, ServiceRecord, State, Topic,
+    CheckRecord, Detail, HasId as _, Interest, NodeEntry, ServiceRecord, State, Topic,
     command::{Command, Outcome},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -278,7 +278,7 @@ impl<'a> Call<'a> {
         let deadline = self.block_deadline(options);
         let read = move |has_waited: bool| {
             let deadline = (!has_waited).then_some(deadline);
-            self.block(options, deadline, freshness, move || interests(args), move |context| query(context, args))
+            self.block(args, deadline, freshness, move || interests(args), move |context| query(context, args))
         };
         let local = || async move {
             let (index, mut result) = match shape {
@@ -353,6 +353,10 @@ fn has_meta(meta: Option<&Map<String>>, wanted: Option<&Map<String>>) -> bool {
 trait ReadArgs: DeserializeOwned + Clone + Sync + 'static {
     fn datacenter(&self) -> &str;
     fn options(&self) -> &QueryOptions;
+
+    fn detail(&self) -> Detail {
+        Detail::Full
+    }
 
     /// Removes conditions that are repeated, because each would be tested for every row.
     fn without_repetitions(args: Cow<'_, Self>) -> Cow<'_, Self> {
@@ -502,6 +506,10 @@ impl ReadArgs for ServiceRequest {
 
     fn options(&self) -> &QueryOptions {
         &self.options
+    }
+
+    fn detail(&self) -> Detail {
+        Detail::of_request(self.brief)
     }
 
     fn without_repetitions(mut args: Cow<'_, Self>) -> Cow<'_, Self> {

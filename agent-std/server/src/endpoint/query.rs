@@ -143,7 +143,11 @@ pub(super) async fn execute(call: Call<'_>) -> CallResult {
     let local = || async move {
         call.shared.may_read(freshness).await?;
         let query = resolved(&call, args).await?;
-        call.shared.config.store.give_way(&[service_topic(&query.service.service)]).await;
+        call.shared
+            .config
+            .store
+            .give_way_with(&[service_topic(&query.service.service)], Detail::of_request(args.brief))
+            .await;
         let state = call.shared.config.store.state();
         let may = &*call.shared.authorizer(token_of(&query, &args.options))?;
         let context = ReadContext { state: &state, shared: call.shared, may };
@@ -221,7 +225,8 @@ pub(super) async fn execute_remote(call: Call<'_>) -> CallResult {
         call.shared.may_read(freshness).await?;
         let state = call.shared.config.store.state();
         let may = &*call.shared.authorizer(token_of(&args.query, &args.options))?;
-        if State::are_many(candidates(&state, &args.query.service.service, may.site())) {
+        if State::are_many(candidates(&state, &args.query.service.service, may.site()), Detail::of_request(args.brief))
+        {
             long_work::begins().await;
         }
         let context = ReadContext { state: &state, shared: call.shared, may };

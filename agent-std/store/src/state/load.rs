@@ -14,27 +14,48 @@ use super::{
     watch::{Interest, Topic},
 };
 
+/// So many statuses are read in the time that one row is copied and encoded.
+const STATUSES_PER_ROW: usize = 10;
+
+/// What an answer says about the checks of an instance.
+#[derive(Clone, Copy)]
+pub enum Detail {
+    /// It has the checks.
+    Full,
+    /// It only has their worst status, see [`NodeEntry::brief_instances`].
+    Brief,
+}
+
+impl Detail {
+    /// Converts the field `Brief` of a request.
+    pub fn of_request(is_brief: bool) -> Self {
+        if is_brief { Detail::Brief } else { Detail::Full }
+    }
+}
+
 impl State {
     /// Whether it is a long read to look at these instances.
-    pub fn are_many<'a>(instances: impl Iterator<Item = (&'a NodeEntry, &'a ServiceRecord)>) -> bool {
-        sum(instances.map(|(node, service)| of_instance(node, service))) >= LONG
+    pub fn are_many<'a>(instances: impl Iterator<Item = (&'a NodeEntry, &'a ServiceRecord)>, detail: Detail) -> bool {
+        sum(instances.map(|(node, service)| of_instance(node, service, detail))) >= LONG
     }
 
     /// Returns how much has to be done to read what `interest` stands for, in the unit of [`LONG`]. Does not count much
     /// further than that.
-    pub(super) fn load(&self, interest: &Interest) -> usize {
+    pub(super) fn load(&self, interest: &Interest, detail: Detail) -> usize {
         let topic = match interest {
             Interest::Prefix(prefix) => return sum(with_prefix(&self.kv, prefix).map(|(_, entry)| of_key(entry))),
             Interest::Topic(topic) => topic,
         };
         match topic {
             Topic::Key(key) => self.kv.get(key).map_or(0, |entry| of_key(entry)),
-            Topic::Service(name) => sum(self.instances(name).1.map(|(node, service)| of_instance(node, service))),
+            Topic::Service(name) => {
+                sum(self.instances(name).1.map(|(node, service)| of_instance(node, service, detail)))
+            }
             Topic::Mesh(name) => {
                 let places = self.serving(name).flat_map(|entry| &entry.instances);
                 sum(places.filter_map(|(node, id)| {
                     let node = self.nodes.get(node)?;
-                    Some(of_instance(node, node.services.get(&**id)?))
+                    Some(of_instance(node, node.services.get(&**id)?, detail))
                 }))
             }
             Topic::Node(name) => self.nodes.get(name).map_or(0, |node| of_services(node) + of_checks(node)),
@@ -100,8 +121,12 @@ fn of_checks(node: &NodeEntry) -> usize {
 }
 
 /// All checks of the node are read to find those of the instance.
-fn of_instance(node: &NodeEntry, service: &ServiceRecord) -> usize {
-    of_node(node) + of_service(service) + of_checks(node)
+fn of_instance(node: &NodeEntry, service: &ServiceRecord, detail: Detail) -> usize {
+    let checks = match detail {
+        Detail::Full => of_checks(node),
+        Detail::Brief => node.checks.len().div_ceil(STATUSES_PER_ROW),
+    };
+    of_node(node) + of_service(service) + checks
 }
 
 #[cfg(test)]
@@ -129,10 +154,18 @@ mod tests {
     #[test]
     fn rows_and_bytes_count_however_few_nodes_have_them() {
         for topic in [Topic::Checks, Topic::Service("web".into())] {
-            let is_long = |state: State| state.load(&Interest::Topic(topic.clone())) >= LONG;
+            let is_long = |state: State| state.load(&Interest::Topic(topic.clone()), Detail::Full) >= LONG;
             assert!(!is_long(catalog(10, 5, 20)), "{topic:?}");
             assert!(is_long(catalog(10, 60, 20)), "{topic:?}: many checks");
             assert!(is_long(catalog(10, 5, 4000)), "{topic:?}: long outputs");
         }
+    }
+
+    #[test]
+    fn one_node_with_many_checks_does_not_make_a_dns_look_up_long() {
+        let is_long = |state: State| state.load(&Interest::Topic(Topic::Service("web".into())), Detail::Brief) >= LONG;
+        assert!(!is_long(catalog(1, 600, 4000)));
+        assert!(is_long(catalog(10, 600, 0)), "many checks");
+        assert!(is_long(catalog(200, 1, 0)), "many instances");
     }
 }

@@ -57,6 +57,7 @@ use bytes::Bytes;
 use command::{Command, CommandError, Outcome};
 pub use consul::{ArchiveStateError, Idle};
 pub use journal::{CatalogStep, NodeChange, NodeKey, NodePart, NodeVersion, Nodes};
+pub use load::Detail;
 pub use machine::Machine;
 pub use records::{CheckRecord, HasId, ServiceRecord};
 pub use restore::RestorePiece;
@@ -229,9 +230,14 @@ impl Store {
 
     /// Must be awaited before a read of everything in `interests`, so that others go on if it takes long.
     pub async fn give_way(&self, interests: &[Interest]) {
+        self.give_way_with(interests, Detail::Full).await;
+    }
+
+    /// Like [`Store::give_way`], for an answer that may leave out the checks.
+    pub async fn give_way_with(&self, interests: &[Interest], detail: Detail) {
         let load = {
             let state = self.state();
-            interests.iter().map(|interest| state.load(interest)).sum::<usize>()
+            interests.iter().map(|interest| state.load(interest, detail)).sum::<usize>()
         };
         if load >= long_work::LONG {
             long_work::begins().await;
