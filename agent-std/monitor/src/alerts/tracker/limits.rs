@@ -11,7 +11,7 @@ use crate::alerts::alert::{Alert, Key, Level, Phase};
 /// A new warning is followed while there are fewer alerts than this, and a critical problem up to twice as many.
 pub const MAX_WARNINGS: usize = 2000;
 /// The same for the checks of one node, so that it leaves room for others.
-pub const MAX_WARNINGS_OF_NODE: usize = MAX_WARNINGS / 10;
+pub const MAX_WARNINGS_OF_NODE: usize = MAX_WARNINGS / 8;
 
 impl Tracker {
     /// Replaces the symptoms above the limits by those that count them. Open alerts always stay.
