@@ -185,24 +185,34 @@ async fn maintenance() {
 }
 
 #[tokio::test]
-async fn force_leave_only_deregisters_a_dead_board() {
+async fn force_leave_only_deregisters_a_failed_node() {
     let denied = || Err(agent_rpc::RpcError::endpoint("Permission denied"));
     // Gossip knows `n2`, and not `x`.
-    for (name, key, health, removal, status, last_call) in [
-        ("x", "board", "critical", Ok(json!({})), 200, "Catalog.Deregister"),
-        ("x", "board", "critical", denied(), 403, "Catalog.Deregister"),
-        ("n2", "board", "critical", denied(), 200, "Catalog.Deregister"),
-        ("x", "board", "passing", denied(), 500, "Health.NodeChecks"),
-        ("x", "rack", "critical", denied(), 500, "Health.NodeChecks"),
+    for (name, health, removal, status, last_call) in [
+        ("x", "critical", Ok(json!({})), 200, "Catalog.Deregister"),
+        ("x", "critical", denied(), 403, "Catalog.Deregister"),
+        ("x", "passing", denied(), 500, "Health.NodeChecks"),
+        ("n2", "critical", Ok(json!({})), 200, "Catalog.Deregister"),
+        // The leader does not remove it either.
+        ("n2", "critical", denied(), 500, "Health.NodeChecks"),
     ] {
         let bench = Bench::start().await;
-        bench.cluster.answer("Catalog.NodeServices", Ok(json!({"NodeServices": {"Node": {"Meta": {key: "a"}}}})));
         let checks = json!({"HealthChecks": [{"CheckID": "serfHealth", "Status": health}]});
         bench.cluster.answer("Health.NodeChecks", Ok(checks));
         bench.cluster.answer("Catalog.Deregister", removal);
         let answer = bench.put(&format!("/v1/agent/force-leave/{name}"), "").await;
-        assert_eq!((answer.status, bench.cluster.last().0), (status, last_call), "{name} {key} {health}");
+        assert_eq!((answer.status, bench.cluster.last().0), (status, last_call), "{name} {health}");
     }
+}
+
+#[tokio::test]
+async fn force_leave_needs_no_node_write_if_the_leader_removes_the_node() {
+    let bench = Bench::start().await;
+    let checks = json!({"HealthChecks": [{"CheckID": "serfHealth", "Status": "critical"}]});
+    bench.cluster.answer("Health.NodeChecks", Ok(checks));
+    bench.cluster.answer("Catalog.Deregister", Err(agent_rpc::RpcError::endpoint("Permission denied")));
+    bench.cluster.answer("Health.NodeChecks", Ok(json!({})));
+    assert_eq!(bench.put("/v1/agent/force-leave/n2", "").await.status, 200);
 }
 
 #[tokio::test]
@@ -212,7 +222,7 @@ async fn the_pool() {
     assert_eq!(bench.get("/v1/agent/members?wan=1").await.body, "null", "a client is in no such pool");
     assert_eq!(bench.get("/v1/agent/members?wan=1&segment=x").await.body, "Cannot provide a segment with wan=true");
     assert_eq!(bench.put("/v1/agent/join/10.0.0.1:8301?wan=1", "").await.status, 200);
-    bench.cluster.answer("Catalog.NodeServices", Err(agent_rpc::RpcError::NoServers));
+    bench.cluster.answer("Health.NodeChecks", Err(agent_rpc::RpcError::NoServers));
     assert_eq!(bench.put("/v1/agent/force-leave/n2?prune", "").await.status, 200);
     let answer = bench.put("/v1/agent/force-leave/x", "").await;
     assert_eq!((answer.status, answer.body.as_str()), (500, "agent: No node found with name 'x'"));
