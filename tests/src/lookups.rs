@@ -247,7 +247,10 @@ impl Subject<'_> {
         for _ in 0..crate::repetitions(600, 18_000) {
             let (len, client) = server.recv_from(&mut query)?;
             let start = [&query[..2], b"\x81\x80\0\x01\0\x04\0\0\0\0", &query[12..len]].concat();
-            server.send_to(&[start, spoil(&records, &mut rng)].concat(), client)?;
+            // The order of the queries varies, so random damage may leave each name one valid response.
+            let has_no_records = query[12..len].starts_with(b"\x05host0");
+            let rest = if has_no_records { Vec::new() } else { spoil(&records, &mut rng) };
+            server.send_to(&[start, rest].concat(), client)?;
         }
         agent.check_running()?;
         let log = agent.log();
