@@ -516,6 +516,7 @@ impl Sync {
                         (local.revived, local.dirty) = (true, true);
                         #[cfg(feature = "reasons")]
                         if local.reason_of(key).is_some() {
+                            self.has_failed = true;
                             return local.forget_token(key);
                         }
                     }

@@ -320,14 +320,20 @@ fn a_removal_has_its_reason_also_after_an_outage_of_the_servers() {
 #[cfg(feature = "reasons")]
 #[test]
 fn a_removal_keeps_its_reason_if_the_token_of_its_service_is_refused() {
-    let mut world = World::board();
-    let checks = [CheckDef { deregister_critical_after: secs(60), ..check(TTL) }];
-    let web = ServiceDef { name: "web", token: "revoked", checks: &checks, ..ServiceDef::default() };
-    world.agent.command(world.now, Command::Register(&web)).unwrap();
-    world.server.errors.insert("Deregister", "ACL not found".into());
-    world.run(secs(65));
-    let removals =
-        world.server.calls.iter().filter(|(method, args)| method == "Catalog.Deregister" && args["ServiceID"] == "web");
-    let sent = removals.take(2).map(|(_, args)| (args["Token"] == "revoked", args["Reason"].as_str()));
-    assert_eq!(Vec::from_iter(sent), [(true, Some("critical")), (false, Some("critical"))]);
+    // The servers return in different steps of a sync.
+    for outage in (0..300).step_by(10) {
+        let mut world = World::board();
+        let checks = [CheckDef { deregister_critical_after: secs(60), ..check(TTL) }];
+        let web = ServiceDef { name: "web", token: "revoked", checks: &checks, ..ServiceDef::default() };
+        world.agent.command(world.now, Command::Register(&web)).unwrap();
+        world.server.errors.insert("Deregister", "No cluster leader".into());
+        world.run(secs(outage));
+        world.server.errors.insert("Deregister", "ACL not found".into());
+        world.server.calls.clear();
+        world.run(secs(300));
+        let removals = world.server.calls.iter().filter(|(method, _)| method == "Catalog.Deregister");
+        // The removal of the check has no reason, and must not come between them.
+        let sent = removals.take(2).map(|(_, args)| (args["Token"] == "revoked", args["Reason"].as_str()));
+        assert_eq!(Vec::from_iter(sent), [(true, Some("critical")), (false, Some("critical"))], "{outage}");
+    }
 }
