@@ -96,14 +96,23 @@ impl Change {
 
 /// Returns why a service has left the catalog, if it has.
 fn removal(state: &State, service: &Name) -> Option<RemovalReason> {
-    let table = &state.history;
-    match state.instances(service).1.map(|(_, instance)| instance.modify_index).max() {
-        // An earlier restore may have brought it back.
-        Some(newest) if newest < state.restored_index() => table.head.former_removals.get(service).copied(),
-        Some(_) => None,
-        None if table.loss(service).is_some() => Some(RemovalReason::Critical),
-        None => table.record(Scope::Service, service).map(|_| RemovalReason::Requested),
+    if state.services.contains_key(service) {
+        former_removal(state, service)
+    } else if state.history.loss(service).is_some() {
+        Some(RemovalReason::Critical)
+    } else {
+        state.history.record(Scope::Service, service).map(|_| RemovalReason::Requested)
     }
+}
+
+/// Returns why a service was removed, if a restore has brought it back and nobody has written it or its checks since.
+fn former_removal(state: &State, service: &str) -> Option<RemovalReason> {
+    let reason = *state.history.head.former_removals.get(&fold(service))?;
+    let mut indexes = state.instances(service).1.flat_map(|(node, instance)| {
+        let checks = node.checks.iter().filter(|check| check.service_id() == instance.id());
+        checks.map(|check| check.modify_index).chain([instance.modify_index])
+    });
+    indexes.all(|index| index < state.restored_index()).then_some(reason)
 }
 
 /// Returns the entry for the removal of an instance, if its service is lost with it.
@@ -120,11 +129,9 @@ fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime
     if checks.iter().any(|check| is_maintenance(check.id())) {
         return None;
     }
-    let mut indexes = checks.iter().map(|check| check.modify_index).chain([instance.modify_index]);
-    let is_restored = indexes.all(|index| index < state.restored_index());
-    let reason = match state.history.head.former_removals.get(&fold(service)) {
-        Some(former) if reason == RemovalReason::Unknown && is_restored => *former,
-        _ => reason,
+    let reason = match reason {
+        RemovalReason::Unknown => former_removal(state, service).unwrap_or(reason),
+        given => given,
     };
     // With a reason, the catalog need not have a critical check: the agent may have had no server while it failed.
     let check = checks.into_iter().max_by_key(|check| critical_for(node, check, now));

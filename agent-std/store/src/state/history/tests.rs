@@ -370,6 +370,14 @@ fn a_restore_remembers_why_the_services_of_its_archive_were_removed() {
         run(9, remove("retired", RemovalReason::Unknown));
         assert_eq!(Vec::from_iter(store.state().history().losses().map(|loss| &loss.service)), ["lost"]);
     }
+
+    // A service whose check has been written since is in use again.
+    store.restore(&mut &snapshot[..]).unwrap();
+    let request = json!({"Node": "pi", "Check": {"CheckID": "lost", "ServiceID": "lost", "Status": "warning"}});
+    run(8, Command::Register(serde_json::from_value(request).unwrap()));
+    run(9, Command::Restore(piece));
+    run(10, remove("lost", RemovalReason::Unknown));
+    assert_eq!(store.state().history().losses().count(), 0);
 }
 
 #[test]
