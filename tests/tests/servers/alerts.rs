@@ -448,7 +448,7 @@ fn a_service_is_reported_as_lost_even_if_its_agent_restarts_before_the_server_re
     })
     .unwrap();
     let status: Value = serde_json::from_str(&server.command("status", &["-format=json"]).unwrap()).unwrap();
-    assert_eq!(status["Overview"]["Services"]["Critical"], 1, "{status}");
+    assert_eq!(status["Overview"]["Services"]["critical"], 1, "{status}");
     let mut command = Command::new(Program::Lictor.program().unwrap());
     command.args(["services", "list", &format!("-http-addr={}", server.http.address())]);
     let listed = String::from_utf8(command.output().unwrap().stdout).unwrap();
