@@ -2,7 +2,7 @@
 //! keys have the newest index of the keys and their tombstones, and everything else has the index of its table.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::Deref as _,
     sync::Arc,
 };
@@ -224,7 +224,7 @@ impl NodeEntry {
         for neighbours in found.chunk_by(|(one, _), (other, _)| std::ptr::eq(*one, *other)) {
             let node = neighbours[0].0;
             // The worst position in `STATUSES` by the ID of the service, which is empty for the node.
-            let mut worst: HashMap<&str, usize> = HashMap::new();
+            let mut worst: BTreeMap<&str, usize> = BTreeMap::new();
             for check in node.checks.iter().filter(|check| check.status() != PASSING) {
                 let rank = if check.status() == CRITICAL { 2 } else { 1 };
                 let known = worst.entry(check.service_id()).or_default();

@@ -1,7 +1,7 @@
 //! How large a node is in answers. They repeat the node and its own checks in each instance, and the tags of a service in
 //! each of its checks. So a node that is small in the store can be very large there.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use agent_base::{model::RegisterRequest, msgpack};
 use serde::Serialize;
@@ -26,7 +26,7 @@ impl NodeEntry {
         let mut in_each = (RECORD_SIZE + texts + of_items(pairs.flat_map(|(key, value)| [&**key, &**value]))) as u64;
         let mut once: u64 = self.services.iter().map(|service| service.size() as u64).sum();
         // Checks share the list of their service's tags.
-        let mut lists = HashMap::new();
+        let mut lists = BTreeMap::new();
         for check in &self.checks {
             let tags = check.service_tags();
             let tags = *lists.entry(tags.address()).or_insert_with(|| of_items(tags.iter()));
