@@ -115,10 +115,11 @@ impl Run {
         let start = self.truth.now();
         let http = &self.cluster.servers[leader].http;
         wait::until("the restore", SETTLE_TIMEOUT, || http.put_bytes("/v1/snapshot", &archive))?;
-        // "Checks have their status from the snapshot until their agents sync" (servers.md).
+        // "Checks have their status from the snapshot until their agents sync" (servers.md), and such a failure "keeps its
+        // age" (alerts.md).
         for subject in self.truth.subjects() {
             if margins::possibly_down(&self.truth, &subject).iter().any(|span| span.contains(&saved)) {
-                self.truth.doubt(&subject, start..self.truth.now());
+                self.truth.doubt(&subject, start.saturating_sub(AFTER)..self.truth.now());
             }
         }
         self.workload.roll_back(saved, &mut self.truth);

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     cluster::{APP, Cluster},
     inbox::Inbox,
-    margins::{self, AFTER},
+    margins,
     schedule::Schedule,
     subject::{Source, Subject},
     truth::{NEVER, Time, Truth},
@@ -118,8 +118,6 @@ impl Workload {
             let was_down = truth.is_down(&item.subject, saved);
             let is_down = truth.is_down(&item.subject, now);
             if was_down && !is_down {
-                // The failure is as old as the snapshot says, so it may alert at once.
-                truth.doubt(&item.subject, now.saturating_sub(AFTER)..now);
                 truth.fail(&item.subject);
                 item.phase = Phase::DownSince(now);
             } else if is_down && !was_down {
