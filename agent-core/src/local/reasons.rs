@@ -46,6 +46,11 @@ impl Local<'_> {
         }
     }
 
+    /// Whether a denied removal has a reason that the catalog still needs, and no other token to try.
+    pub(super) fn must_keep_removal(&self, key: Key) -> bool {
+        self.reason_of(key).is_some() && self.flags_of(key) & flag::SEEN != 0 && self.token_of(key).is_empty()
+    }
+
     /// Has a service removed from the catalog, unless it is registered here.
     fn add_removal(&mut self, id: &str, reason: u16) {
         // An empty ID would remove the whole node.
@@ -63,7 +68,7 @@ impl Local<'_> {
     /// Returns the key after the deleted checks that are next from `from` on, if a deleted service is still in the catalog. They may
     /// be its checks, and without them it would look healthy.
     pub(super) fn skip_removals_of_checks(&self, mut from: Key) -> Key {
-        let is_deleted = |key: Key| self.flags_of(key) & (flag::DELETED | flag::HELD) == flag::DELETED;
+        let is_deleted = |key: Key| self.flags_of(key) & (flag::DELETED | flag::HELD | flag::IN_SYNC) == flag::DELETED;
         let next_removal = |from| self.next_pending(from).filter(|key| key & CHECK != 0 && is_deleted(*key));
         if next_removal(from).is_some() && self.slots.keys(SERVICE).any(is_deleted) {
             while let Some(key) = next_removal(from) {

@@ -506,6 +506,9 @@ impl Sync {
                 self.dropped |= error.is_empty();
                 local.spare.clear();
             }
+            // The next full sync tries again, and must still know the reason.
+            #[cfg(feature = "reasons")]
+            Call::Drop(key) if denied && local.must_keep_removal(key) => local.change(key, 0, flag::IN_SYNC),
             Call::Drop(key) if done || kind == ErrorKind::UnknownEntry => {
                 // An entry that was registered again in the meantime stays, and is out of sync.
                 local.change(key, flag::SEEN, 0);

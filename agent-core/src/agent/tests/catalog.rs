@@ -335,5 +335,14 @@ fn a_removal_keeps_its_reason_if_the_token_of_its_service_is_refused() {
         // The removal of the check has no reason, and must not come between them.
         let sent = removals.take(2).map(|(_, args)| (args["Token"] == "revoked", args["Reason"].as_str()));
         assert_eq!(Vec::from_iter(sent), [(true, Some("critical")), (false, Some("critical"))], "{outage}");
+
+        // The node's token was refused too, and works again.
+        assert_eq!(Vec::from_iter(world.agent.local().reaped_services()), ["web"], "{outage}");
+        world.server.errors.clear();
+        world.server.calls.clear();
+        world.run(secs(300));
+        let removal = world.server.calls.iter().find(|(method, _)| method == "Catalog.Deregister");
+        assert_eq!(removal.unwrap().1["Reason"], "critical", "{outage}");
+        assert_eq!(world.agent.local().pending_removals(), 0, "{outage}");
     }
 }
