@@ -69,10 +69,11 @@ impl Change {
         let head = Arc::make_mut(&mut restored.history.head);
         head.former_removals = Arc::new(removals);
         // No agent will remove a lost service again that the backup lacks.
-        for entry in self.state.history.losses() {
+        let pending = pending_losses(&self.state, UnixTime(self.unix_millis));
+        for entry in pending.chain(self.state.history.losses().cloned()) {
             let name = fold(&entry.service);
             if !restored.services.contains_key(&name) && restored.nodes.contains_key(&fold(&entry.node)) {
-                head.losses.insert(name, Arc::new(Loss { index: restored.indexes.restored, entry: entry.clone() }));
+                head.losses.insert(name, Arc::new(Loss { index: restored.indexes.restored, entry }));
             }
         }
     }
@@ -85,7 +86,12 @@ impl Change {
         if is_old || table.head.losses.len() >= MAX_LOST {
             return;
         }
-        let Some(entry) = loss(&self.state, key, id, reason, UnixTime(self.unix_millis)) else { return };
+        let Some(node) = self.state.node(key) else { return };
+        let Some(instance) = node.services.get(id) else { return };
+        if self.state.instances(instance.name()).1.nth(1).is_some() {
+            return;
+        }
+        let Some(entry) = loss(&self.state, node, id, reason, UnixTime(self.unix_millis)) else { return };
         self.parts.push((key.into(), NodePart::Loss(Box::new(entry.clone()))));
         let head = Arc::make_mut(&mut self.state.history.head);
         head.losses.insert(fold(&entry.service), Arc::new(Loss { index: self.index, entry }));
@@ -115,14 +121,17 @@ fn former_removal(state: &State, service: &str) -> Option<RemovalReason> {
     indexes.all(|index| index < state.restored_index()).then_some(reason)
 }
 
-/// Returns the entry for the removal of an instance, if its service is lost with it.
-fn loss(state: &State, key: &str, id: &str, reason: RemovalReason, now: UnixTime) -> Option<StoredEntry> {
-    let node = state.node(key)?;
-    let instance = node.services.get(id)?;
-    let service = instance.name();
-    if state.instances(service).1.nth(1).is_some() {
-        return None;
-    }
+/// Returns the entries of the lost services that a restore has brought back, and that their agents have not removed again yet.
+fn pending_losses(state: &State, now: UnixTime) -> impl Iterator<Item = StoredEntry> {
+    let removed = state.history.head.former_removals.keys();
+    let lost = removed.filter(|service| former_removal(state, service) == Some(RemovalReason::Critical));
+    let instances = lost.flat_map(|service| state.instances(service).1);
+    instances.filter_map(move |(node, instance)| loss(state, node, instance.id(), RemovalReason::Critical, now))
+}
+
+/// Returns the entry for the removal of a service's last instance, if the service is lost with it.
+fn loss(state: &State, node: &NodeEntry, id: &str, reason: RemovalReason, now: UnixTime) -> Option<StoredEntry> {
+    let service = node.services.get(id)?.name();
     let checks: Vec<&CheckRecord> =
         node.checks.iter().filter(|check| check.service_id() == id).map(|it| &**it).collect();
     // The maintenance of a service retires it.

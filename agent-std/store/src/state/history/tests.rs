@@ -346,17 +346,22 @@ fn a_restore_remembers_why_the_services_of_its_archive_were_removed() {
         Command::Deregister(DeregisterRequest { node: "pi".into(), service_id: name.into(), reason, ..<_>::default() })
     };
     let record = |name: &str| Update { scope: Scope::Service, name: name.into(), ..Update::default() };
+    let save = || {
+        let mut backup = GzEncoder::new(Vec::new(), Compression::fast());
+        store.state().write_snapshot(&mut backup).unwrap();
+        RestorePiece { id: "r".into(), number: 0, last: true, octets: backup.finish().unwrap().into() }
+    };
     write(&store, BEGIN, None, vec![record("lost"), record("retired")]);
+    run(1, Command::Register(serde_json::from_value(json!({"Node": "pi"})).unwrap()));
+    let without_services = save();
     for (index, name, status) in [(2, "lost", "passing"), (3, "retired", "critical")] {
         let check = json!({"CheckID": name, "ServiceID": name, "Status": status});
         let request = json!({"Node": "pi", "Service": {"ID": name, "Service": name}, "Check": check});
         run(index, Command::Register(serde_json::from_value(request).unwrap()));
     }
-    let mut backup = GzEncoder::new(Vec::new(), Compression::fast());
-    store.state().write_snapshot(&mut backup).unwrap();
+    let piece = save();
     run(4, remove("lost", RemovalReason::Critical));
     run(5, remove("retired", RemovalReason::Requested));
-    let piece = RestorePiece { id: "r".into(), number: 0, last: true, octets: backup.finish().unwrap().into() };
     for index in [6, 7] {
         run(index, Command::Restore(piece.clone()));
     }
@@ -370,6 +375,11 @@ fn a_restore_remembers_why_the_services_of_its_archive_were_removed() {
         run(9, remove("retired", RemovalReason::Unknown));
         assert_eq!(Vec::from_iter(store.state().history().losses().map(|loss| &loss.service)), ["lost"]);
     }
+
+    // An older backup is restored before the agent has removed them again.
+    store.restore(&mut &snapshot[..]).unwrap();
+    run(8, Command::Restore(without_services));
+    assert_eq!(Vec::from_iter(store.state().history().losses().map(|loss| &loss.service)), ["lost"]);
 
     // A service whose check has been written since is in use again.
     store.restore(&mut &snapshot[..]).unwrap();
