@@ -46,9 +46,10 @@ impl Local<'_> {
         }
     }
 
-    /// Whether a denied removal has a reason that the catalog still needs, and no other token to try.
+    /// Whether a denied removal has a reason, and no other token to try. A read cannot tell whether the catalog still has the
+    /// service, because the token may not see it.
     pub(super) fn must_keep_removal(&self, key: Key) -> bool {
-        self.reason_of(key).is_some() && self.flags_of(key) & flag::SEEN != 0 && self.token_of(key).is_empty()
+        self.reason_of(key).is_some() && self.token_of(key).is_empty()
     }
 
     /// Has a service removed from the catalog, unless it is registered here.
