@@ -6,6 +6,7 @@
 
 mod consensus;
 mod faults;
+mod handover;
 mod verdict;
 mod workload;
 
