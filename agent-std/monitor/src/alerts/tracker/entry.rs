@@ -134,7 +134,8 @@ impl Entry {
     /// Its symptom is there.
     pub fn see(&mut self, alert: Alert, now: UnixTime) {
         let goes_on = self.is_open_or_due() || !self.lasted.is_zero();
-        let since = if goes_on { self.alert.since } else { alert.since };
+        // A start in the future is from another clock.
+        let since = if goes_on { self.alert.since } else { alert.since.min(now) };
         if !goes_on && (self.is_new || self.absence.is_some()) {
             // The start of an older symptom may be from another clock.
             self.age = (now.distance(since) <= LONGEST_STEP).then(|| Age::measured(now.since(since)));
@@ -232,12 +233,13 @@ impl Entry {
         }
     }
 
-    /// The clock has stepped since the last step, so the catalog's dates from that time may be from either clock.
-    pub fn drop_new_dates(&mut self) {
+    /// The clock has stepped in the `time` since the last step, so the catalog's dates from that time may be from either clock.
+    /// An end is kept if it falls into that time by the present clock.
+    pub fn drop_new_dates(&mut self, time: Duration, now: UnixTime) {
         if self.is_just_dated {
             self.age = Some(Age::default());
         }
-        if let Ending::At(_) = self.ending {
+        if matches!(self.ending, Ending::At(end) if !(now - time..=now).contains(&end)) {
             self.ending = Ending::Unknown;
         }
     }
