@@ -124,15 +124,29 @@ impl Observations {
             // After its outage, a receiver "gets the present state and a summary of what it has missed, not every earlier message".
             let may_be_merged = (due..at).any(|at| !self.is_receiver_ready(at));
             // "Times are those of the leader's clock."
-            let may_be_misdated = self.has_wrong_clock(outage.start..at + 1);
+            let may_be_misdated = self.has_wrong_clock(outage.start..at + 1) || self.may_be_moved(outage.start..at);
             let is_this_outage = alert.since.0 <= EPOCH + (outage.start + PRECISION) as u64 * TICK;
+            let subject = if subject == Subject::LostService && self.is_loss_replaced(node, outage.end..at) {
+                Subject::Instance
+            } else {
+                subject
+            };
             subject.is_reported_by(alert) && (is_this_outage || may_be_merged || may_be_misdated)
         })
     }
 
+    /// Whether a lost service has had a silence and an instance in these ticks. Its alert is then "`firing` again after the silence,
+    /// which replaces an unsent message".
+    fn is_loss_replaced(&self, node: &str, ticks: Range<usize>) -> bool {
+        let number = (0..SERVICES.len()).find(|number| name(*number) == node).unwrap();
+        let states = || ticks.clone().map(|at| self.ticks[at].nodes[number]);
+        states().any(|node| node.is_service_silenced) && states().any(|node| matches!(node.instance, Instance::Has(_)))
+    }
+
     /// Returns the tick from which an outage needs a message, if it lasts that long.
     fn due(&self, outage: &Range<usize>, recording: &Recording, after: usize) -> Option<usize> {
-        let has_wrong_clock = self.has_wrong_clock(outage.start..outage.end + PRECISION);
+        let time = outage.start..outage.end + PRECISION;
+        let has_wrong_clock = self.has_wrong_clock(time.clone()) || self.may_be_moved(time);
         // A gap in the history "counts if the problem is still there after 10 s under the next leader".
         let sync_time = after / 3 + PRECISION;
         let is_confirmed = |at: usize| {
@@ -142,7 +156,7 @@ impl Observations {
         let mut recorded = 0;
         outage.clone().find(|at| {
             recorded += usize::from(recording.is_seen[*at] && self.ticks[*at].has_leader);
-            // "It may not count if a leader's clock is wrong meanwhile."
+            // "It may not count if a leader's clock is wrong meanwhile, or was just before."
             recorded > after + PRECISION
                 || (at - outage.start >= after + PRECISION && !has_wrong_clock && is_confirmed(*at))
         })
@@ -166,13 +180,16 @@ impl Observations {
             let ticks = alert.lasted().unwrap_or(0) as usize * SECOND;
             let is_exact =
                 (outage.len().saturating_sub(SECOND + PRECISION)..=outage.len() + PRECISION).contains(&ticks);
-            // "After a change of leader, the duration comes from the history", in which "a wrong clock can also move right times
-            // that are shorter than its own".
-            let movable_from = outage.start.saturating_sub(LONGEST_WRONG_CLOCK as usize * SECOND);
-            let is_excused = self.has_wrong_clock(movable_from..at)
-                && self.during(outage.start..at).iter().any(|tick| tick.disturbance == Some(Disturbance::Election));
-            at >= outage.end && (is_exact || is_excused)
+            at >= outage.end && (is_exact || self.may_be_moved(outage.start..at))
         })
+    }
+
+    /// "After a change of leader, the duration comes from the history", in which "a wrong clock can also move right times that are
+    /// shorter than its own".
+    fn may_be_moved(&self, ticks: Range<usize>) -> bool {
+        let movable_from = ticks.start.saturating_sub(LONGEST_WRONG_CLOCK as usize * SECOND);
+        self.has_wrong_clock(movable_from..ticks.end)
+            && self.during(ticks).iter().any(|tick| tick.disturbance == Some(Disturbance::Election))
     }
 
     fn can_deliver(&self, at: usize) -> bool {
