@@ -203,7 +203,7 @@ impl Tracker {
         let last = self.last_step.replace(now).unwrap_or(now);
         let time = now.elapsed.since(last.elapsed);
         if now.has_stepped_since(last) {
-            self.entries.values_mut().for_each(|entry| entry.drop_new_dates(time, now.unix));
+            self.entries.values_mut().for_each(|entry| entry.drop_new_dates(last, now));
             self.must_date = true;
         }
         let must_date = std::mem::take(&mut self.must_date);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use agent_base::clock::{StoredTime, TOLERANCE, UnixTime};
+use agent_base::clock::{Now, StoredTime, TOLERANCE, UnixTime};
 use agent_health::Absence;
 use agent_store::state::history::Timeline;
 
@@ -233,13 +233,17 @@ impl Entry {
         }
     }
 
-    /// The clock has stepped in the `time` since the last step, so the catalog's dates from that time may be from either clock.
-    /// An end is kept if it falls into that time by the present clock.
-    pub fn drop_new_dates(&mut self, time: Duration, now: UnixTime) {
+    /// The clock has stepped since the `last` step, so the catalog's dates from that time may be from either clock.
+    /// An end is kept if only the present clock can have given it.
+    pub fn drop_new_dates(&mut self, last: Now, now: Now) {
         if self.is_just_dated {
             self.age = Some(Age::default());
         }
-        if matches!(self.ending, Ending::At(end) if !(now - time..=now).contains(&end)) {
+        let Ending::At(end) = self.ending else { return };
+        let time = now.elapsed.since(last.elapsed);
+        let by_former_clock = last.unix..=last.unix + time;
+        let by_present_clock = now.unix - time..=now.unix;
+        if by_former_clock.contains(&end) || !by_present_clock.contains(&end) {
             self.ending = Ending::Unknown;
         }
     }
