@@ -106,7 +106,7 @@ impl Outbox {
         }
     }
 
-    /// Lets the time pass, see [`Tracker::advance`].
+    /// Lets the time pass, see `Tracker::advance`.
     pub fn advance(&mut self, now: Now, after: Duration) {
         let Due { ends, beginnings, is_waiting, has_moved } = self.tracker.advance(now, after);
         self.backlog.held.extend(beginnings.iter().map(Alert::key));

@@ -102,7 +102,7 @@ impl Record {
         self.reset.is_some_and(|time| *self == Record::placeholder(time))
     }
 
-    /// Returns at most [`MAX_RECORD`] bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
+    /// Returns at most `MAX_RECORD` bytes. A larger record loses its outputs. If that is not enough, it loses alerts, and
     /// the leader that reads it sends a reset.
     pub fn encode(mut self, now: UnixTime) -> Vec<u8> {
         let mut has_outputs = true;
