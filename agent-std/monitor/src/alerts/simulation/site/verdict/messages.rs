@@ -126,7 +126,7 @@ impl Observations {
             // "Times are those of the leader's clock."
             let may_be_misdated = self.has_wrong_clock(outage.start..at + 1) || self.may_be_moved(outage.start..at);
             let is_this_outage = alert.since.0 <= EPOCH + (outage.start + PRECISION) as u64 * TICK;
-            let subject = if subject == Subject::LostService && self.is_loss_replaced(node, outage.end..at) {
+            let subject = if subject == Subject::LostService && self.is_loss_replaced(node, due..at) {
                 Subject::Instance
             } else {
                 subject
@@ -135,9 +135,16 @@ impl Observations {
         })
     }
 
-    /// Whether a lost service has had a silence and an instance in these ticks. Its alert is then "`firing` again after the silence,
-    /// which replaces an unsent message".
+    /// Whether the message about a loss has waited for these ticks, in which its service had a silence and an instance. The alert
+    /// fires again after the silence, and "that message replaces an unsent one".
     fn is_loss_replaced(&self, node: &str, ticks: Range<usize>) -> bool {
+        // Held beginnings are released together, so the loss had to be sent with any other one that is not a retry.
+        if self
+            .alerts()
+            .any(|(at, topic, _)| ticks.contains(&at) && topic == Topic::Firing && self.is_receiver_ready(at))
+        {
+            return false;
+        }
         let number = (0..SERVICES.len()).find(|number| name(*number) == node).unwrap();
         let states = || ticks.clone().map(|at| self.ticks[at].nodes[number]);
         states().any(|node| node.is_service_silenced) && states().any(|node| matches!(node.instance, Instance::Has(_)))
@@ -156,7 +163,7 @@ impl Observations {
         let mut recorded = 0;
         outage.clone().find(|at| {
             recorded += usize::from(recording.is_seen[*at] && self.ticks[*at].has_leader);
-            // "It may not count if a leader's clock is wrong meanwhile, or was just before."
+            // "It may not count if a leader's clock is wrong meanwhile, or was wrong just before."
             recorded > after + PRECISION
                 || (at - outage.start >= after + PRECISION && !has_wrong_clock && is_confirmed(*at))
         })
