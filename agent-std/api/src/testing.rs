@@ -184,6 +184,18 @@ impl LocalAgent for Local {
         self.note(format!("no service {id}"))
     }
 
+    fn is_configured<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
+    fn stored_service<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn try_check(&self, _: &Check) -> BoxFuture<'static, agent_base::watched::Trial> {
+        Box::pin(async { <_>::default() })
+    }
+
     fn register_check(&self, check: Check) -> BoxFuture<'_, Result<(), LocalError>> {
         self.keep(&check);
         self.note(format!("check {} {} {}", check.id, matches!(check.kind, CheckKind::Ttl(_)), check.notes))

@@ -63,6 +63,8 @@ impl Feature {
     pub const ON_CALL: Self = Feature::since("the rule on_call", V0_3);
     /// The history stores gaps at their true length after a wrong clock. An older server would date later entries differently.
     pub const WHOLE_GAPS: Self = Feature::since("whole gaps in the history", V0_4);
+    /// The leader checks watched hosts, and all servers hide the secrets of those checks.
+    pub const WATCHED_HOSTS: Self = Feature::since("watched hosts", V0_4);
 
     /// All of the following together.
     pub const NEWER_CONSUL: Self =

@@ -61,7 +61,10 @@ impl RpcMethod {
             | "Operator.RaftRemovePeerByAddress"
             | "Operator.RaftRemovePeerByID"
             | "Operator.RaftTransferLeader"
-            | "Operator.Silence" => Self::WRITE,
+            | "Operator.Silence"
+            | "Watch.Maintain"
+            | "Watch.Remove"
+            | "Watch.Set" => Self::WRITE,
             _ => Self::READ,
         }
     }

@@ -10,12 +10,14 @@ mod raw_check;
 mod service;
 mod sidecar;
 pub(crate) mod url;
+mod watched;
 
 pub use check::{
-    Check, CheckKind, CheckTls, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, Protocol, SCRIPT_TIMEOUT, UnsupportedKind,
-    remote_scripts_off,
+    Check, CheckKind, CheckTls, FIRST_RUNS, NETWORK_TIMEOUT, OUTPUT_MAX_SIZE, Obstacle, Protocol, SCRIPT_TIMEOUT,
+    SECOND_RUN, UnsupportedKind, first_run_step, remote_scripts_off,
 };
 pub use mesh::{Mesh, proxy_number, proxy_port};
 pub use raw_check::{CheckError, RawCheck};
 pub use service::{RawService, Service};
 pub use sidecar::{owner_id, sidecar_id};
+pub use watched::MAX_WATCH_TIMEOUT;

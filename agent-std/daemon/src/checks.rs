@@ -10,3 +10,4 @@ mod https_tests;
 pub(crate) mod last_results;
 pub(crate) mod probe;
 mod shown_url;
+pub(crate) mod trial;

@@ -23,6 +23,7 @@ use agent_base::{
     },
     msgpack,
     sync::lock,
+    watched::Trial,
 };
 use agent_config::{
     Settings,
@@ -40,7 +41,7 @@ use tokio::sync::{Notify, broadcast, watch};
 use super::{
     SettingsReader,
     announcer::Announcer,
-    checks::last_results::LastResults,
+    checks::{last_results::LastResults, trial},
     core_types::{self, checks, member, service},
     events::{EventMessage, listen},
     join,
@@ -417,6 +418,18 @@ impl LocalAgent for Local {
             self.tidy_only(touched, &mut persisted).await;
             commit(persisted).await
         })
+    }
+
+    fn is_configured<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.configured.lock().await.contains_key(&(EntryKind::Service, id.to_owned())) })
+    }
+
+    fn stored_service<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>> {
+        Box::pin(self.read_stored(id))
+    }
+
+    fn try_check(&self, check: &Check) -> BoxFuture<'static, Trial> {
+        trial::probe(check, &self.security)()
     }
 
     fn register_check(&self, check: Check) -> BoxFuture<'_, Result<(), LocalError>> {

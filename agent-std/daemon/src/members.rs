@@ -60,9 +60,9 @@ impl Members {
     }
 
     /// Returns a finding for each member that the leader keeps from the node that it claims, if ACLs are on.
-    pub fn conflicts(&self, state: &State) -> Vec<Finding> {
+    pub fn conflicts(&self, state: &State, find: fn(&MemberInfo, &State) -> Option<Conflict>) -> Vec<Finding> {
         let finding = |member: &MemberInfo| {
-            let conflict = Conflict::of(member, state)?;
+            let conflict = find(member, state)?;
             let is_there = |entry: &NodeEntry| entry.node.address == member.address.ip().to_string();
             let text = match member.status {
                 MemberStatus::Alive => conflict.text(member),

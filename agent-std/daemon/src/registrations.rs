@@ -52,6 +52,7 @@ pub(crate) mod persisted;
 pub(crate) mod reaped;
 mod sidecar_ports;
 mod sidecars;
+mod stored;
 pub(crate) mod tidy;
 mod ttl_reports;
 mod unsynced;

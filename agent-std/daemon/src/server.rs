@@ -53,6 +53,7 @@ use super::{
     wan::Wan,
 };
 use crate::{
+    checks::trial,
     driver::{AgentKind, Handle, Stopped},
     notify, provider_document,
 };
@@ -230,6 +231,10 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
                 Box::pin(async move { _ = handle.with(move |agent, _| agent.wake_board(&name)).await })
             })
         },
+        probes: {
+            let security = security.clone();
+            Arc::new(move |check| trial::probe(check, &security))
+        },
         router,
         keyring: keys(handle.clone(), wan.clone(), config.datacenter.clone()),
         autopilot: config.autopilot.clone(),
@@ -270,6 +275,7 @@ pub async fn start(parts: ServerParts, node_id: &str, seed: u64, tcp: TcpListene
     }
     // Also without the channel: the catalog may have remote boards from other servers, or from a snapshot.
     tasks.spawn(agent_server::remote::run(server.clone()));
+    tasks.spawn(agent_server::watched::run(server.clone()));
     let disk = raft.clone();
     let data_dir = config.data_dir.clone();
     tasks.spawn(agent_monitor::history::run(server.clone(), data_dir, move || disk.is_disk_full()));

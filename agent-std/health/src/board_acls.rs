@@ -66,6 +66,11 @@ pub fn policy_name(board: &str) -> String {
     format!("{ROLE}-{}", board.to_ascii_lowercase().bytes().map(escape).collect::<String>())
 }
 
+/// Whether this is a [`policy_name`].
+pub fn is_policy_name(name: &str) -> bool {
+    name.strip_prefix(ROLE).is_some_and(|board| board.starts_with('-'))
+}
+
 /// Returns the description of a board's policy and token.
 pub fn description(board: &str) -> String {
     format!("board {board}")

@@ -108,8 +108,10 @@ impl Finding {
     /// Returns a function that says whether the catalog may have an outdated state of an instance on `node`.
     pub(crate) fn outdates<'a>(&'a self, node: &'a Node<'a>) -> impl Fn(ServiceView<'_>) -> bool {
         let has_any = |denied: &Denied, checks: &[CheckView<'_>]| checks.iter().any(|it| denied.has_check(it.id()));
-        let outdates_all = matches!(self.kind, ProblemKind::Registration | ProblemKind::Unheard | ProblemKind::Late)
-            || self.denied.as_ref().is_some_and(|denied| has_any(denied, node.own_checks()));
+        let outdates_all = matches!(
+            self.kind,
+            ProblemKind::Registration | ProblemKind::Unheard | ProblemKind::Unchecked | ProblemKind::Late
+        ) || self.denied.as_ref().is_some_and(|denied| has_any(denied, node.own_checks()));
         move |service| {
             let is_denied = |it: &Denied| it.has_service(service.id()) || has_any(it, node.checks_of(service));
             outdates_all || self.denied.as_ref().is_some_and(is_denied)

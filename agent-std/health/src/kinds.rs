@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use agent_base::{
     listed::NodeView,
     model::{Map, SERF_HEALTH},
+    watched,
 };
 use agent_embedded::report::BOARD;
 use serde::Serialize;
@@ -39,6 +40,8 @@ pub enum NodeKind {
     Sleeping,
     /// A device behind an MQTT broker.
     Mqtt,
+    /// A host without an agent that the servers check.
+    Watched,
     /// Registered through the catalog API, without an agent or a gateway.
     External,
 }
@@ -50,6 +53,9 @@ impl NodeKind {
         let liveness = node.checks.iter().copied().find(|check| check.id() == SERF_HEALTH);
         if liveness.is_some_and(|check| RemoteRecord::of(check).is_some() || Awaited::of(check).is_some()) {
             return NodeKind::Board;
+        }
+        if liveness.is_none() && watched::is_marked(node.meta) {
+            return NodeKind::Watched;
         }
         if node.services.iter().any(|service| service.name() == SERVER_SERVICE) {
             return NodeKind::Server;
@@ -84,9 +90,9 @@ impl NodeKind {
         is_from_firmware(node) || !node.id.is_empty() && node.meta.is_some_and(|meta| meta.contains_key(AGENT_META))
     }
 
-    /// Whether this pair of node metadata is a mark of machines, gateways or the leader. Boards may not write those.
+    /// Whether this pair of node metadata is a mark of machines, gateways, watched hosts or the leader. Boards may not write those.
     pub fn is_marked_by(key: &str, value: &str) -> bool {
-        [AGENT_META, UNREGISTERED].contains(&key) || key == DEVICE && [UDP, MQTT].contains(&value)
+        [AGENT_META, UNREGISTERED, watched::MARK].contains(&key) || key == DEVICE && [UDP, MQTT].contains(&value)
     }
 
     /// Whether it is a server or a client.
@@ -119,6 +125,7 @@ impl From<NodeKind> for &'static str {
             NodeKind::Board => "board",
             NodeKind::Sleeping => "sleeping",
             NodeKind::Mqtt => "mqtt",
+            NodeKind::Watched => "watched",
             NodeKind::External => "external",
         }
     }

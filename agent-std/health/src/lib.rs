@@ -44,6 +44,7 @@ mod symptoms;
 mod tests;
 pub mod updates;
 pub mod versions;
+mod watched;
 
 pub use agent_base::{
     listed::{CheckView, NodeView},

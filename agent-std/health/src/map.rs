@@ -43,12 +43,18 @@ struct Group<'a> {
 
 impl<'a> Map<'a> {
     /// Groups nodes by a metadata key, by `name` or by `node kind`. If `by` is none of these, a place is chosen, or the
-    /// kind if there are boards or devices. `nodes` are sorted by name.
+    /// kind if there are boards, devices or watched hosts. `nodes` are sorted by name.
     pub fn new(nodes: &[Item<'a>], by: &str) -> Self {
         let keys = keys(nodes);
         let spelled = |place: &'static str| keys.iter().copied().filter(move |key| key.eq_ignore_ascii_case(place));
         let place = || PLACES.into_iter().flat_map(spelled).find(|key| is_usual(nodes, key));
-        let kind = || nodes.iter().filter_map(NodeKind::of_item).any(NodeKind::is_embedded).then_some(BY_KIND);
+        let kind = || {
+            nodes
+                .iter()
+                .filter_map(NodeKind::of_item)
+                .any(|kind| kind.is_embedded() || kind == NodeKind::Watched)
+                .then_some(BY_KIND)
+        };
         let by = match by {
             BY_NAME => None,
             BY_KIND => Some(BY_KIND),

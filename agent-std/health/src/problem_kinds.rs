@@ -46,6 +46,8 @@ pub enum ProblemKind {
     Broker,
     /// No gateway tracks the deadline of a device.
     Unheard,
+    /// No server has a current result for a watched host.
+    Unchecked,
     /// The heartbeat of a remote board is overdue, but its deadline has not passed yet.
     Late,
     /// A remote board loses its connection between heartbeats.
@@ -114,6 +116,7 @@ impl ProblemKind {
             ProblemKind::Gossip => "gossip",
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
+            ProblemKind::Unchecked => "not checked",
             ProblemKind::Late => "late heartbeat",
             ProblemKind::Nat => "NAT timeout",
             ProblemKind::UnknownBoards => "refused boards",

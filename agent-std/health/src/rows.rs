@@ -322,7 +322,7 @@ fn is_listed_board(node: &Node<'_>, findings: &[Finding]) -> bool {
         NodeKind::Board => true,
         // Consul's servers do not mark a board that cannot register.
         NodeKind::Member | NodeKind::External => refusals.any(|finding| finding.is_board),
-        NodeKind::Server | NodeKind::Client | NodeKind::Sleeping | NodeKind::Mqtt => false,
+        NodeKind::Server | NodeKind::Client | NodeKind::Sleeping | NodeKind::Mqtt | NodeKind::Watched => false,
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Item, remote::RemoteRecord};
 
 /// The features that can only be used if all servers have them.
-const NEED_ALL_SERVERS: [Feature; 7] = [
+const NEED_ALL_SERVERS: [Feature; 8] = [
     Feature::REMOTE_BOARDS,
     Feature::HISTORY,
     Feature::BOARD_REQUESTS,
@@ -16,6 +16,7 @@ const NEED_ALL_SERVERS: [Feature; 7] = [
     Feature::MESH,
     Feature::SITES,
     Feature::ON_CALL,
+    Feature::WATCHED_HOSTS,
 ];
 /// Maximum number of names for one version.
 const NAMES: usize = 5;

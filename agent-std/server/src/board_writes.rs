@@ -15,7 +15,7 @@ use agent_rpc::{
 };
 use agent_store::state::State;
 
-use crate::channel::is_key;
+use crate::{channel::is_key, watched::writes::is_their_check};
 
 /// Whether this is the token of a board. One that may write all nodes is not: machines may share it, and limits on single
 /// nodes would not restrain it.
@@ -48,7 +48,7 @@ pub(crate) fn check_registration(request: &RegisterRequest) -> Result<(), RpcErr
     for check in request.check.iter().chain(request.checks.iter().flatten()) {
         // Only the leader says whether a board is alive, and a maintenance would hide that.
         let id = if check.check_id.is_empty() { &check.name } else { &check.check_id };
-        if [SERF_HEALTH, NODE_MAINTENANCE].contains(&id.as_str()) {
+        if [SERF_HEALTH, NODE_MAINTENANCE].contains(&id.as_str()) || is_their_check(check) {
             return Err(denied());
         }
         // Lists would show the check as one of that service.

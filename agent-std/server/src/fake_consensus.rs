@@ -163,6 +163,7 @@ pub fn server_of(datacenter: &str) -> (crate::server::Server, Arc<FakeConsensus>
             Box::pin(std::future::ready(sent))
         }),
         wake_board: Arc::new(|_| Box::pin(std::future::ready(()))),
+        probes: Arc::new(|_| Arc::new(|| Box::pin(std::future::pending()))),
         router: Router::new(datacenter),
         keyring: keyring(datacenter),
         autopilot: AutopilotConfig::default(),
@@ -229,6 +230,7 @@ pub fn beside(server: &crate::server::Server, tokens: Arc<dyn Tokens>) -> Server
         findings: Arc::clone(&config.findings),
         fire_event: Arc::clone(&config.fire_event),
         wake_board: Arc::clone(&config.wake_board),
+        probes: Arc::clone(&config.probes),
         router: Router::new(&config.datacenter),
         keyring: Arc::clone(&config.keyring),
         autopilot: AutopilotConfig::default(),

@@ -39,6 +39,7 @@ impl Shared {
         found.extend(lock(&self.lagging).find(&state));
         found.extend(root_certificate(&state, GoTime::from_unix(Duration::from_millis(unix_millis))));
         found.extend(self.late_boards(&state));
+        found.extend(self.unchecked_hosts());
         found
     }
 }

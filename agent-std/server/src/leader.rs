@@ -356,7 +356,7 @@ impl Leader {
 
     async fn alive(&self, member: &MemberInfo) -> Result<(), RpcError> {
         let conflict = self.conflict(member);
-        if matches!(conflict, Some(Conflict::Name | Conflict::Id | Conflict::Remote))
+        if conflict.is_some_and(|conflict| conflict != Conflict::Address)
             || self.is_still_remote(member)
             || self.may_be_replaced(member)
             || self.has_name_conflict(member)

@@ -24,5 +24,6 @@ mod support;
 mod tests;
 #[cfg(test)]
 mod tls_tests;
+pub mod watched;
 
 pub use channel::port as board_port;

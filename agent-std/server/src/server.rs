@@ -42,8 +42,15 @@ use tokio::sync::Semaphore;
 pub(crate) use self::outcome::{CallError, Freshness, Lock, Unanswered, outcome};
 use super::{endpoint, snapshot};
 use crate::{
-    acl::tokens::ServerTokens, board_requests::BoardRequests, board_writes::quota::Quotas, leader::Members,
-    remote::RemoteBoards, session_expiry::SessionExpiry, signing::Signing, subscribe::view::FollowedServices,
+    acl::tokens::ServerTokens,
+    board_requests::BoardRequests,
+    board_writes::quota::Quotas,
+    leader::Members,
+    remote::RemoteBoards,
+    session_expiry::SessionExpiry,
+    signing::Signing,
+    subscribe::view::FollowedServices,
+    watched::{Probes, WatchedHosts},
 };
 
 /// Sends a user event to the LAN pool: its name, and its payload as encoded by the agent that fires it. The error says
@@ -85,6 +92,8 @@ pub struct ServerConfig {
     pub fire_event: FireEvent,
     /// Wakes boards for the requests of operators.
     pub wake_board: WakeBoard,
+    /// Runs the checks of watched hosts.
+    pub probes: Probes,
     /// Routes to other datacenters.
     pub router: Router,
     /// Lists and changes the gossip keys.
@@ -125,6 +134,8 @@ pub(super) struct Shared {
     pub sessions: SessionExpiry,
     /// The heartbeats and deadlines of remote boards.
     pub remote: RemoteBoards,
+    /// The tasks of watched hosts, and which of their statuses are current.
+    pub watched: WatchedHosts,
     /// The requests of operators that wait for boards.
     pub board_requests: BoardRequests,
     /// The quotas of boards. Used on the leader only.
@@ -163,6 +174,7 @@ impl Server {
                 coordinates: Mutex::default(),
                 sessions: SessionExpiry::default(),
                 remote: RemoteBoards::default(),
+                watched: WatchedHosts::default(),
                 board_requests: BoardRequests::default(),
                 quotas: Quotas::default(),
                 health: Mutex::default(),

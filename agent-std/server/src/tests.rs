@@ -370,6 +370,7 @@ async fn a_single_server_keeps_its_data_after_a_restart() {
         let server = Server::new(ServerConfig {
             own_member: Arc::new(|| None),
             wake_board: Arc::new(|_| Box::pin(std::future::ready(()))),
+            probes: Arc::new(|_| Arc::new(|| Box::pin(std::future::pending()))),
             datacenter: "dc1".into(),
             store,
             consensus: Arc::new(raft.clone()),

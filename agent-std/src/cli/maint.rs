@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use agent_base::url;
+use agent_base::{
+    model::SERVICE_MAINTENANCE,
+    product::Product,
+    url,
+    watched::{self, CheckedBy},
+};
 use clap::ArgMatches;
 use serde::Deserialize;
 
@@ -25,7 +30,7 @@ pub(super) const SPEC: Spec = Spec {
                 flags::switch("disable", "Disable maintenance mode."),
                 flags::switch("enable", "Enable maintenance mode."),
                 flags::text("reason", "string", "Why; shown as the check's notes."),
-                flags::text("service", "string", "A service id, instead of the whole node."),
+                flags::text("service", "string", "The ID of a service or watched host, instead of the whole node."),
                 flags::format(),
             ])
         },
@@ -38,6 +43,8 @@ pub(super) const SPEC: Spec = Spec {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Check {
+    #[serde(rename = "CheckID")]
+    id: String,
     node: String,
     notes: String,
 }
@@ -69,10 +76,13 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         let path = format!("/v1/agent/service/maintenance/{}", url::escape_path(service));
         (path, format!("Service maintenance is now {word} for {service:?}"))
     };
-    let query: &[(&str, &str)] = if enable { &[("enable", state), ("reason", reason)] } else { &[("enable", state)] };
+    let mut query = if enable { vec![("enable", state), ("reason", reason)] } else { vec![("enable", state)] };
+    if !service.is_empty() && context.product != Product::Consul {
+        query.push((CheckedBy::NAME, CheckedBy::Auto.as_str()));
+    }
     let doing = if enable { "enabling" } else { "disabling" };
     let what = if service.is_empty() { "node" } else { "service" };
-    client.put(&path, query, "").map_err(|error| format!("Error {doing} {what} maintenance: {error}"))?;
+    client.put(&path, &query, "").map_err(|error| format!("Error {doing} {what} maintenance: {error}"))?;
     context.say(&done);
     Ok(())
 }
@@ -84,6 +94,7 @@ fn list(context: &mut Context<'_>, client: &Client, is_json: bool) -> Outcome {
     let _: serde_json::Value = client.get("/v1/agent/self", &[]).map_err(doing)?;
     let checks: BTreeMap<String, Check> =
         client.get("/v1/agent/checks", &[]).map_err(|error| format!("Error getting checks: {error}"))?;
+    let checks = Vec::from_iter(checks.into_iter().chain(of_watched_hosts(client)));
     if is_json {
         let found = checks.iter().filter_map(|(id, check)| {
             let service = match id.as_str() {
@@ -102,6 +113,15 @@ fn list(context: &mut Context<'_>, client: &Client, is_json: bool) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Returns the maintenance checks of watched hosts by their IDs. The command must also work without servers.
+fn of_watched_hosts(client: &Client) -> impl Iterator<Item = (String, Check)> {
+    let mark = format!("{}:{}", watched::MARK, watched::MARKED);
+    let client = client.clone().with_timeout(std::time::Duration::from_secs(2));
+    let failing = client.list::<Check>("/v1/health/state/critical", &[("node-meta", &mark), ("stale", "")]);
+    let planned = failing.into_iter().flatten().filter(|check| check.id.starts_with(SERVICE_MAINTENANCE));
+    planned.map(|check| (check.id.clone(), check))
 }
 
 #[cfg(test)]

@@ -1,18 +1,29 @@
 //! `services`: registers and deregisters services of the agent, from flags or from files, and lists those of the cluster.
 
 pub(super) mod list;
+pub(super) mod moving;
+mod report;
+mod target;
 
-use std::path::Path;
+use std::{
+    net::IpAddr,
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use agent_base::url;
+use agent_base::{
+    product::Product,
+    url,
+    watched::{CheckedBy, Report},
+};
 use agent_config::{
     load::{self, Format},
     schema::{self, Problems, Spelling},
 };
 use clap::ArgMatches;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use self::target::Target;
 use super::{
     CommandKind, Spec,
     client::Client,
@@ -20,6 +31,12 @@ use super::{
     flags, goflags,
     hints::EXAMPLE,
 };
+
+const REGISTER_PATH: &str = "/v1/agent/service/register";
+/// After this time, the remaining services of files are registered without a trial. Each dead host costs its timeout.
+const TRIALS_OF_FILES: Duration = Duration::from_secs(5);
+const NOT_TRIED: &str =
+    "The agent keeps the service itself, and has not tried the check. `lictor status` shows a failure.";
 
 pub(super) const GROUP: Spec = Spec {
     path: "services",
@@ -37,13 +54,17 @@ pub(super) const REGISTER: Spec = Spec {
     about: "Registers the services of configuration files, or one described by flags.\n\n\
             $ {cmd} services register web.json\n\n\
             $ {cmd} services register -name=web -port=8080 -http=/\n\n\
-            With -address, the agent watches another machine, such as a NAS or a printer:\n\n\
+            It runs the check once, and prints the result. With -address, the servers watch another machine, such as a NAS or a \
+            printer, as a node of its own:\n\n\
             $ {cmd} services register -name=nas -address=192.168.1.20 -port=80 -http=/\n\n\
             $ {cmd} services register -name=printer -address=192.168.1.21 -port=631 -tcp",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
                 flags::text("address", "string", "Address of the service; the node's by default."),
+                flags::ours(flags::text(CheckedBy::NAME, "string", {
+                    "Who runs the check: servers, or this agent. The default is auto: the servers if -address is another machine."
+                })),
                 flags::text("http", "string", {
                     "A page of the service, such as / or http://10.0.0.5/health. The service is healthy while the page answers."
                 }),
@@ -57,6 +78,8 @@ pub(super) const REGISTER: Spec = Spec {
                 flags::list("tag", "value", "A tag. May be given several times."),
                 flags::ours(flags::switch("tcp", "The service is healthy while its port accepts connections.")),
                 flags::list("tagged-address", "value", "Named address, name=address:port. May be given several times."),
+                flags::ours(flags::text("timeout", "duration", "How long the check waits for an answer. The default is 10s.")),
+                flags::ours(flags::switch("tls-skip-verify", "-http accepts any certificate, such as a self-signed one.")),
             ])
         },
         run: register,
@@ -68,10 +91,14 @@ pub(super) const DEREGISTER: Spec = Spec {
     path: "services deregister",
     synopsis: "Deregister services with the local agent",
     usage: "[options] [FILE...]",
-    about: "Deregisters the services of configuration files, or one by its id.\n\n$ {cmd} services deregister -id=web",
+    about: "Deregisters the services of configuration files, or one by its id. That may also be a watched host.\n\n\
+            $ {cmd} services deregister -id=web",
     kind: CommandKind::Leaf {
         flags: |command| {
             flags::http_and_server(command).args([
+                flags::ours(flags::text(CheckedBy::NAME, "string", {
+                    "Which one to remove if both have this ID: servers for the watched host, or agent for its service."
+                })),
                 flags::text("id", "string", "Id of the service; not together with files."),
                 flags::text("namespace", "default", "Namespaces exist in Consul Enterprise only."),
             ])
@@ -89,7 +116,20 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         (false, false) => return Err("Service registration requires arguments or -id, not both.".into()),
         (true, false) => vec![from_flags(matches, name)?],
         (false, true) => {
-            let own = ["address", "http", "id", "interval", "kind", "meta", "port", "tag", "tagged-address", "tcp"];
+            let own = [
+                "address",
+                "http",
+                "id",
+                "interval",
+                "kind",
+                "meta",
+                "port",
+                "tag",
+                "tagged-address",
+                "tcp",
+                "timeout",
+                "tls-skip-verify",
+            ];
             flags::refuse(matches, &own, "cannot be used with a file: write it into the file, or use -name instead")?;
             from_files(&files)?
         }
@@ -106,46 +146,41 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         context.hint(&format!("a file describes a service as in {EXAMPLE}"));
         return Ok(());
     }
+    let is_ours = flags::is_given(matches, "http") || flags::is_given(matches, "tcp");
+    let usual = if files.is_empty() { CheckedBy::Auto } else { CheckedBy::Agent };
+    let wish = report::checked_by(matches)?.unwrap_or(usual);
     let client = Client::connect(context, matches)?;
+    report::require_support(&client, wish)?;
+    let began = Instant::now();
     for service in services {
         let name = service["name"].as_str().unwrap_or_default();
-        let surprise = surprise(context, &client, &service);
-        client
-            .put("/v1/agent/service/register", &[], service.to_string())
-            .map_err(|error| format!("Error registering service {name:?}: {error}"))?;
+        let is_plain = context.product == Product::Consul && !is_ours || began.elapsed() > TRIALS_OF_FILES;
+        let sent = if is_plain && !flags::is_given(matches, CheckedBy::NAME) {
+            client.put(REGISTER_PATH, &[], service.to_string()).map(|_| Report::default())
+        } else {
+            report::put(&client, REGISTER_PATH, wish, &service.to_string())
+        };
+        let mut report = sent.map_err(|error| format!("Error registering service {name:?}: {error}"))?;
+        if is_ours && report.trials.is_empty() {
+            report.notes.push(NOT_TRIED.to_owned());
+        }
         context.say(&format!("Registered service: {name}"));
-        surprise.iter().for_each(|text| context.hint(text));
+        report::print(context, &report);
+        surprises(&service).iter().for_each(|text| context.hint(text));
     }
     Ok(())
 }
 
-/// Returns what people who register this service may not expect. Only a terminal shows it.
-fn surprise(context: &Context<'_>, client: &Client, service: &Value) -> Vec<String> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Known {
-        port: i64,
-    }
+/// Returns what people who register this service may not expect of DNS.
+fn surprises(service: &Value) -> Vec<String> {
     let mut found = Vec::new();
-    if !context.terminal.has_hints {
-        return found;
-    }
     let text = |key: &str| service[key].as_str().filter(|text| !text.is_empty());
     let name = text("name").unwrap_or_default();
     if name.len() > 63 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         found.push(format!("DNS will not find {name:?}: use 1 to 63 letters, digits and dashes"));
     }
-    let url = service["check"]["http"].as_str().and_then(|url| url.parse::<hyper::Uri>().ok());
-    let is_elsewhere = |host: &str| !["localhost", "[::1]"].contains(&host) && !host.starts_with("127.");
-    if text("address").is_none() && url.as_ref().and_then(hyper::Uri::host).is_some_and(is_elsewhere) {
-        found.push(format!("DNS returns this node's address for {name}. If it runs on another machine, add -address"));
-    }
-    let id = text("id").unwrap_or(name);
-    let known = client.find::<Known>(&format!("/v1/agent/service/{}", url::escape_path(id)), &[]).ok().flatten();
-    if let Some(Known { port }) = known
-        && port != service["port"].as_i64().unwrap_or(0)
-    {
-        found.push(format!("this replaced {id} with port {port}. Give a second instance its own id"));
+    if let Some(host) = text("address").filter(|address| address.parse::<IpAddr>().is_err()) {
+        found.push(format!("without `recursors`, DNS only returns the alias {host}, which not all programs follow"));
     }
     found
 }
@@ -172,46 +207,38 @@ fn deregister(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         &["datacenter"],
         "here: the service is removed from the agent that is asked",
     );
+    // Consul's command only means the services that were registered through this agent.
+    let usual = (context.product != Product::Consul && files.is_empty()).then_some(CheckedBy::Auto);
+    let wish = report::checked_by(matches)?.or(usual);
     let client = Client::connect(context, matches)?;
+    report::require_support(&client, wish.unwrap_or_default())?;
     for id in ids {
-        client
-            .put(&format!("/v1/agent/service/deregister/{}", url::escape_path(&id)), &[], "")
-            .map_err(|error| format!("Error deregistering service {id:?}: {error}"))?;
+        let path = format!("/v1/agent/service/deregister/{}", url::escape_path(&id));
+        let sent = match wish {
+            Some(wish) => report::put(&client, &path, wish, ""),
+            None => client.put(&path, &[], "").map(|_| Report::default()),
+        };
+        let report = sent.map_err(|error| format!("Error deregistering service {id:?}: {error}"))?;
         context.say(&format!("Deregistered service: {id}"));
+        report::print(context, &report);
     }
     Ok(())
 }
 
 fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
-    flags::excludes(matches, "tcp", &["http"])?;
-    flags::needs(matches, "tcp", "port")?;
-    if !flags::is_given(matches, "tcp") && !flags::is_given(matches, "http") {
-        flags::refuse(matches, &["interval"], "needs -http or -tcp")?;
-    }
-    if flags::value(matches, "http") == Some("") {
-        return Err("-http is empty, so the service would have no check: write -http=/".to_owned());
-    }
+    let Target { address, check } = Target::from_flags(matches)?;
     let text = |flag: &str| flags::value(matches, flag).unwrap_or_default();
-    if text("address").contains('/') && (flags::is_on(matches, "tcp") || text("http").starts_with('/')) {
-        return Err("-address takes a host name or an IP address. Write the port into -port, and the path into -http"
-            .to_owned());
-    }
     let meta: Map<String, Value> =
         flags::pairs(matches, "meta")?.into_iter().map(|(key, value)| (key, value.into())).collect();
     let mut service = json!({
-        "name": name, "id": text("id"), "address": text("address"), "tags": flags::values(matches, "tag"),
+        "name": name, "id": text("id"), "address": address, "tags": flags::values(matches, "tag"),
         "port": text("port").parse::<i64>().unwrap_or(0), "meta": meta,
     });
     if !text("kind").is_empty() {
         service["kind"] = text("kind").into();
     }
-    let interval = if text("interval").is_empty() { "10s" } else { text("interval") };
-    if flags::is_on(matches, "tcp") {
-        service["check"] =
-            json!({ "tcp": format!("{}:{}", host(text("address")), text("port")), "interval": interval });
-    }
-    if !text("http").is_empty() {
-        service["check"] = json!({ "http": page(text("http"), text("address"), text("port"))?, "interval": interval });
+    if let Some(check) = check {
+        service["check"] = check;
     }
     let mut tagged = Map::new();
     for (tag, address) in flags::pairs(matches, "tagged-address")? {
@@ -229,32 +256,6 @@ fn from_flags(matches: &ArgMatches, name: &str) -> Result<Value, String> {
         service["tagged_addresses"] = Value::Object(tagged);
     }
     Ok(service)
-}
-
-/// Returns the URL of a page, which may be given as a path only.
-fn page(given: &str, address: &str, port: &str) -> Result<String, String> {
-    // A path may have a URL in its query.
-    if given.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#'])) {
-        return Ok(given.to_owned());
-    }
-    if given.split(['/', '?', '#']).next().is_some_and(|first| first.contains(':')) {
-        return Err(
-            "-http has a host, but no scheme: write http://HOST:PORT/PATH, or a path that begins with /".to_owned()
-        );
-    }
-    if port.is_empty() {
-        return Err(format!("-http={given} needs -port, or a whole URL"));
-    }
-    Ok(format!("http://{}:{port}/{}", host(address), given.trim_start_matches('/')))
-}
-
-/// Returns the host that a check calls, for the address of its service.
-fn host(address: &str) -> String {
-    match address {
-        "" => "127.0.0.1".to_owned(),
-        address if address.contains(':') => format!("[{address}]"),
-        address => address.to_owned(),
-    }
 }
 
 /// Returns the definitions in `paths`, which are files or folders. As in Consul, the list `services` of a file comes
@@ -345,13 +346,6 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_a_url_or_a_path() {
-        assert_eq!(page("/?next=http://x", "", "80").unwrap(), "http://127.0.0.1:80/?next=http://x");
-        assert_eq!(page("https://h/a", "", "").unwrap(), "https://h/a");
-        assert!(page("localhost:8080/health", "", "80").unwrap_err().contains("no scheme"));
-    }
-
-    #[test]
     fn a_folder_without_services_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().display().to_string();
@@ -396,14 +390,6 @@ mod tests {
 
     #[test]
     fn a_page_of_the_service_can_be_its_check() {
-        for (given, address, port, url) in [
-            ("/", "", "8080", Ok("http://127.0.0.1:8080/")),
-            ("health?x=1", "fd00::5", "80", Ok("http://[fd00::5]:80/health?x=1")),
-            ("https://web.example/", "", "", Ok("https://web.example/")),
-            ("/", "", "", Err("-http=/ needs -port, or a whole URL")),
-        ] {
-            assert_eq!(page(given, address, port), url.map(str::to_owned).map_err(str::to_owned));
-        }
         let line = ["register", "--name=web", "--port=80", "--http=/"];
         let matches = REGISTER.command().try_get_matches_from(line).unwrap();
         let service = from_flags(&matches, "web").unwrap();

@@ -7,6 +7,7 @@ use agent_base::{
     BoxFuture,
     model::{ByteString, Coordinate, HealthCheck, KeyringRequest, KeyringResponse, Map, NodeService},
     peer::Peer,
+    watched::Trial,
 };
 use agent_config::definition::{Check, Service};
 use agent_core::checks::Health;
@@ -215,6 +216,12 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn register_service(&self, service: Service, replace: bool) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Removes a service, its checks and its sidecar. It is no error if the service is unknown.
     fn deregister_service(&self, id: String) -> BoxFuture<'_, Result<(), LocalError>>;
+    /// Whether a config file defines the service with this ID.
+    fn is_configured<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
+    /// The definition of a service and its checks, if all were registered over HTTP and are in the data directory.
+    fn stored_service<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>>;
+    /// Runs an HTTP or TCP check once, without registering it.
+    fn try_check(&self, check: &Check) -> BoxFuture<'static, Trial>;
     /// Registers or replaces a check.
     fn register_check(&self, check: Check) -> BoxFuture<'_, Result<(), LocalError>>;
     /// Removes a check. It is no error if the check is unknown.

@@ -65,6 +65,7 @@ pub enum Endpoint {
     AgentService,
     AgentServiceDeregister,
     AgentServiceMaintenance,
+    AgentServiceMove,
     AgentServiceRegister,
     AgentServices,
     AgentToken,
@@ -168,6 +169,7 @@ impl Endpoint {
                 | Endpoint::AgentService
                 | Endpoint::AgentServiceDeregister
                 | Endpoint::AgentServiceMaintenance
+                | Endpoint::AgentServiceMove
                 | Endpoint::CatalogConnect
                 | Endpoint::CatalogGatewayServices
                 | Endpoint::CatalogService
@@ -280,6 +282,7 @@ pub(super) const TABLE: &[Entry] = &[
     ("/v1/agent/service/", &["GET"], Endpoint::AgentService),
     ("/v1/agent/service/deregister/", &["PUT"], Endpoint::AgentServiceDeregister),
     ("/v1/agent/service/maintenance/", &["PUT"], Endpoint::AgentServiceMaintenance),
+    ("/v1/agent/service/move/", &["PUT"], Endpoint::AgentServiceMove),
     ("/v1/agent/service/register", &["PUT"], Endpoint::AgentServiceRegister),
     ("/v1/agent/services", &["GET"], Endpoint::AgentServices),
     ("/v1/agent/token/", &["PUT"], Endpoint::AgentToken),

@@ -13,12 +13,15 @@ impl Api {
     /// Returns an error if a live server of the request's datacenter lacks a feature. Clients only know the servers of
     /// their own datacenter.
     pub(super) async fn require_feature(&self, ask: &ApiRequest, feature: Feature) -> Result<(), HttpError> {
-        let datacenter = self.datacenter(ask);
+        let supported = self.require_feature_in(&self.datacenter(ask), feature).await;
+        supported.map_err(|why| HttpError::bad(format!("Bad request: {why}")))
+    }
+
+    /// Like [`Api::require_feature`], for this datacenter.
+    pub(super) async fn require_feature_in(&self, datacenter: &str, feature: Feature) -> Result<(), String> {
         for member in self.local.servers(datacenter != self.settings.datacenter).await {
-            if member.status == MemberStatus::Alive as u8 && member.tags.get("dc") == Some(&datacenter) {
-                feature
-                    .require(&member.name, member.peer())
-                    .map_err(|why| HttpError::bad(format!("Bad request: {why}")))?;
+            if member.status == MemberStatus::Alive as u8 && member.tags.get("dc").is_some_and(|dc| dc == datacenter) {
+                feature.require(&member.name, member.peer())?;
             }
         }
         Ok(())

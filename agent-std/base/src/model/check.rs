@@ -12,6 +12,11 @@ pub const UNREACHABLE: &str = "Agent not live or unreachable";
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// Begin of the id of the check that an instance of a service has during its maintenance. The instance's id follows.
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
+/// The name of that check, as in Consul.
+pub const SERVICE_MAINTENANCE_NAME: &str = "Service Maintenance Mode";
+/// Its notes if the user gives no reason, as in Consul.
+pub const SERVICE_MAINTENANCE_REASON: &str =
+    "Maintenance mode is enabled for this service, but no reason was provided. This is a default message.";
 
 /// Whether a check with this id only says that its node or its instance is in maintenance.
 pub fn is_maintenance(check_id: &str) -> bool {

@@ -16,6 +16,20 @@ pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Default timeout for a run over the network, as in Consul.
 pub const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// First runs are spread over this time, which leaves them time to end before the default delay of an alert.
+pub const FIRST_RUNS: Duration = Duration::from_secs(10);
+/// Time after a start at which critical checks run once more.
+pub const SECOND_RUN: Duration = Duration::from_secs(10);
+
+/// Returns the time between the first runs of `count` checks that are due at once.
+pub fn first_run_step(count: usize) -> Duration {
+    /// With two DNS queries for each, four runs per second are within the rate limit of home resolvers, such as the 20
+    /// queries per second of AdGuard Home.
+    const LONGEST: Duration = Duration::from_millis(250);
+    const SHORTEST: Duration = Duration::from_millis(10);
+    (FIRST_RUNS / count.max(1) as u32).clamp(SHORTEST, LONGEST)
+}
+
 /// A valid check definition. Its serialized form is only for this agent's own files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {

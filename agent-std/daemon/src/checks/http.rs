@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent_base::url::unescape;
+use agent_base::{url::unescape, watched::public_url};
 use agent_config::definition::CheckKind;
 use agent_core::checks::Health;
 use agent_rpc::tls::Security;
@@ -39,20 +39,42 @@ struct Check {
     skip_verify: bool,
     /// The name that the certificate must have. If it is `None`, the agent's settings decide.
     server_name: Option<String>,
-    most: usize,
+    shows: Shows,
     /// Whether redirects are followed.
     follows: bool,
     security: Security,
 }
 
+/// What the output has besides the status.
+#[derive(Clone, Copy)]
+enum Shows {
+    /// The URL without known secrets, and the body up to this many bytes.
+    Body(usize),
+    /// Only the [`public_url`]. A page may be behind a password, or repeat its request.
+    PublicUrl,
+}
+
 /// Returns the job of an HTTP check, or `None` for all other checks. It keeps at most `most` bytes of the answer.
 pub fn job(kind: &CheckKind, most: usize, security: &Security) -> Option<HostJob> {
+    job_that(Shows::Body(most), kind, security)
+}
+
+/// Like [`job`], for a watched host.
+pub fn public_job(kind: &CheckKind, security: &Security) -> Option<HostJob> {
+    job_that(Shows::PublicUrl, kind, security)
+}
+
+fn job_that(shows: Shows, kind: &CheckKind, security: &Security) -> Option<HostJob> {
     let CheckKind::Http { url, method, headers, body, tls_skip_verify, tls_server_name, disable_redirects, .. } = kind
     else {
         return None;
     };
     let method = if method.is_empty() { "GET" } else { method };
-    let shown = ShownUrl::new(url, headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization")));
+    let has_credentials = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
+    let shown = match shows {
+        Shows::Body(_) => ShownUrl::new(url, has_credentials),
+        Shows::PublicUrl => ShownUrl::new(&public_url(url), has_credentials),
+    };
     let check = parse(url, method).map(|(parsed_url, parsed_method)| Check {
         name: shown.as_str().to_owned(),
         url: parsed_url,
@@ -61,7 +83,7 @@ pub fn job(kind: &CheckKind, most: usize, security: &Security) -> Option<HostJob
         body: body.clone().into(),
         skip_verify: *tls_skip_verify,
         server_name: Some(tls_server_name.clone()).filter(|name| !name.is_empty()),
-        most,
+        shows,
         follows: !disable_redirects,
         security: security.clone(),
     });
@@ -202,6 +224,9 @@ impl Check {
             429 => Health::Warning,
             _ => Health::Critical,
         };
+        let Shows::Body(most) = self.shows else {
+            return (health, format!("HTTP {} {}: {status}", self.method, self.name));
+        };
         // hyper only keeps the server's own words if they are not the usual ones.
         let reason = response.extensions().get::<ReasonPhrase>().map(|reason| reason.as_bytes().to_vec());
         let reason = reason.map(|reason| String::from_utf8_lossy(&reason).into_owned());
@@ -211,13 +236,13 @@ impl Check {
         let read = async {
             while let Some(Ok(frame)) = body.frame().await {
                 kept.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
-                if kept.len() >= self.most {
+                if kept.len() >= most {
                     break;
                 }
             }
         };
         let _ = timeout_at(deadline, read).await;
-        kept.truncate(self.most);
+        kept.truncate(most);
         let text = String::from_utf8_lossy(&kept);
         (health, format!("HTTP {} {}: {} {reason} Output: {text}", self.method, self.name, status.as_u16()))
     }

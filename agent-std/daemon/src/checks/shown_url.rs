@@ -4,8 +4,7 @@ use std::net::IpAddr;
 
 const HIDDEN: &str = "xxxxx";
 /// The value of a parameter is hidden if its name ends with one of these words.
-const SECRET_WORDS: [&str; 9] =
-    ["password", "passwd", "pass", "pwd", "secret", "token", "apikey", "api_key", "api-key"];
+const SECRET_WORDS: [&str; 8] = ["password", "passwd", "pass", "pwd", "secret", "token", "key", "auth"];
 
 /// A URL without its secrets.
 pub(super) struct ShownUrl {

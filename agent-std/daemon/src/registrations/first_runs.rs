@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent_config::definition::{FIRST_RUNS, SECOND_RUN, first_run_step};
 use agent_core::{
     agent::Agent,
     checks::Health,
@@ -10,16 +11,6 @@ use agent_core::{
 };
 
 use crate::local::Local;
-
-/// The runs are spread over this time, which leaves them time to end before the default delay of an alert.
-const SPREAD: Duration = Duration::from_secs(10);
-/// Longest time between two runs. With two DNS queries for each, four per second are within the rate limit of home
-/// resolvers, such as the 20 queries per second of AdGuard Home.
-const LONGEST_STEP: Duration = Duration::from_millis(250);
-/// Shortest time between two runs.
-const SHORTEST_STEP: Duration = Duration::from_millis(10);
-/// Time after the start at which critical checks run once more.
-const SECOND_RUN: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl Local {
     /// Runs critical checks once more after the start, because the agent is often ready before the services that it checks.
@@ -49,9 +40,9 @@ fn runs(check: &Check<'_>) -> bool {
 /// Takes checks with their intervals, and returns them with the delays of their runs. It leaves out those that run as soon
 /// anyway, because additional runs would add to the load.
 fn delays<T>(checks: Vec<(T, Duration)>) -> impl Iterator<Item = (T, Duration)> {
-    let count = checks.len().max(1) as u32;
-    let step = (SPREAD / count).clamp(SHORTEST_STEP, LONGEST_STEP);
-    let total = SPREAD.min(LONGEST_STEP.saturating_mul(count.into()));
+    let step = first_run_step(checks.len());
+    let total = FIRST_RUNS.min(step * checks.len() as u32);
+    let [step, total] = [step, total].map(|time| Duration::from_micros(time.as_nanos().div_ceil(1000) as u64));
     let late = checks.into_iter().filter(move |(_, interval)| *interval > total);
     late.zip(0..).map(move |((check, _), nth)| (check, step.saturating_mul(nth)))
 }

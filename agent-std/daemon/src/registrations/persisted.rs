@@ -172,6 +172,17 @@ impl PersistedRegistrations {
         entries
     }
 
+    /// Reads one file. `None` if nothing with this key is stored.
+    pub fn read(&self, key: &Key) -> Result<Option<Entry>, LocalError> {
+        let Some(Writer { folder, .. }) = &self.writer else { return Ok(None) };
+        if !self.has(key) {
+            return Ok(None);
+        }
+        read(&path(folder, key)).map(Some).map_err(|(Unreadable::Damaged(why) | Unreadable::Other(why))| {
+            LocalError::Failed(format!("the file of {:?} cannot be read: {why}", key.1))
+        })
+    }
+
     /// Adds or replaces an entry. The next [`PersistedRegistrations::commit`] writes its file.
     pub fn put(&mut self, entry: Entry) {
         let key = entry.key();

@@ -8,6 +8,7 @@ use agent_core::pool::MemberStatus;
 use agent_health::{Announced, Delivery, Finding, ProblemKind};
 use agent_server::{
     board_port,
+    leader::Conflict,
     server::{Findings, Server},
 };
 use agent_store::{raft::Raft, state::Store};
@@ -40,14 +41,13 @@ pub(super) fn gatherer(config: Arc<Settings>, raft: Raft, store: Arc<Store>, mem
         let state = store.state();
         // Gossip says nothing about a remote board, even if it has been a member.
         found.retain(|finding| !agent_server::remote::is_remote(&state, &finding.node));
-        if config.acl.enabled {
-            let conflicts = members.conflicts(&state);
-            // What such a member announces is not about a node that has no agent.
-            let has_no_agent = |name: &&String| state.node(name).is_some_and(|it| !it.checks.contains(SERF_HEALTH));
-            let ignored: HashSet<&String> = conflicts.iter().map(|it| &it.node).filter(has_no_agent).collect();
-            found.retain(|finding| !ignored.contains(&finding.node));
-            found.extend(conflicts);
-        }
+        let conflicts =
+            members.conflicts(&state, if config.acl.enabled { Conflict::of } else { Conflict::without_acls });
+        // What such a member announces is not about a node that has no agent.
+        let has_no_agent = |name: &&String| state.node(name).is_some_and(|it| !it.checks.contains(SERF_HEALTH));
+        let ignored: HashSet<&String> = conflicts.iter().map(|it| &it.node).filter(has_no_agent).collect();
+        found.retain(|finding| !ignored.contains(&finding.node));
+        found.extend(conflicts);
         found.extend(members.unproved());
         found.extend(super::unreported::findings(&state));
         found

@@ -67,6 +67,18 @@ impl LocalAgent for Idle {
     fn deregister_service(&self, _: String) -> Done<'_> {
         ready(Ok(()))
     }
+    fn is_configured<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
+    fn stored_service<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn try_check(&self, _: &Check) -> BoxFuture<'static, agent_base::watched::Trial> {
+        Box::pin(async { <_>::default() })
+    }
+
     fn register_check(&self, _: Check) -> Done<'_> {
         ready(Ok(()))
     }

@@ -202,7 +202,10 @@ fn lines(message: &Message, limit: usize, room: usize) -> Vec<String> {
         let cause = (word, alert.kind, subject(alert), output, alert.is_flapping, at_site(alert));
         let (nodes, lasted) = causes.entry(cause).or_default();
         lasted.extend(alert.lasted());
-        nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
+        let is_named = alert.check == agent_base::watched::CHECK && alert.node == alert.service;
+        if !is_named {
+            nodes.extend(Some(alert.node.as_str()).filter(|node| !node.is_empty() && nodes.last() != Some(node)));
+        }
     }
     let lines = causes.into_iter().map(|((word, _, subject, output, is_flapping, site), (nodes, lasted))| {
         let place = match nodes.len() {

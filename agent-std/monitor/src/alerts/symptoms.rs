@@ -26,9 +26,15 @@ use crate::{
 
 /// Problems without alerts. A message about a receiver that is down would only arrive after the end of that problem, each server
 /// reports a lost leader itself, a board that has never joined may be in a drawer, a late one fails soon or recovers, and one
-/// behind a NAT that forgets it still works.
-pub const QUIET: [ProblemKind; 5] =
-    [ProblemKind::Delivery, ProblemKind::NoLeader, ProblemKind::NeverJoined, ProblemKind::Late, ProblemKind::Nat];
+/// behind a NAT that forgets it still works. Watched hosts are unchecked after each start, and a lasting cause has its own alert.
+pub const QUIET: [ProblemKind; 6] = [
+    ProblemKind::Delivery,
+    ProblemKind::NoLeader,
+    ProblemKind::NeverJoined,
+    ProblemKind::Late,
+    ProblemKind::Nat,
+    ProblemKind::Unchecked,
+];
 /// After a restore, agents have this long to repeat that a check fails. The leader last asks them for that after 80 s.
 const SYNC_AFTER_RESTORE: Duration = Duration::from_secs(90);
 

@@ -185,11 +185,15 @@ fn moment(time: StoredTime) -> Moment {
 }
 
 fn problem(symptom: &Symptom<'_>, start: StoredTime) -> StoredEntry {
+    // A watched host has no other sign of life than the check of its service.
+    let is_of_host = symptom.check.is_some_and(|check| check.id() == agent_base::watched::CHECK);
     let effect = match (symptom.kind, symptom.status) {
-        _ if !symptom.service.is_empty() => Effect::Up,
+        _ if !symptom.service.is_empty() && !is_of_host => Effect::Up,
         (_, Severity::Maintenance) => Effect::Planned,
         (ProblemKind::Failed | ProblemKind::Check, Severity::Critical) => Effect::Down,
-        (ProblemKind::Late | ProblemKind::Unheard | ProblemKind::NeverJoined, _) => Effect::Unknown,
+        (ProblemKind::Late | ProblemKind::Unheard | ProblemKind::Unchecked | ProblemKind::NeverJoined, _) => {
+            Effect::Unknown
+        }
         _ => Effect::Up,
     };
     StoredEntry {

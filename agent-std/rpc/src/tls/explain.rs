@@ -11,6 +11,8 @@ use super::roots::AuthorityExpired;
 pub(super) struct Words {
     authorities: &'static str,
     own: &'static str,
+    /// Follows the reason for which a certificate is rejected.
+    way_around: &'static str,
 }
 
 /// Returns the cause of a TLS error between agents. In the text, "it" is the peer.
@@ -20,17 +22,26 @@ pub fn explain(error: &io::Error) -> String {
 
 impl Words {
     /// The names in configuration files.
-    pub const OF_SETTINGS: &Words = &Words { authorities: "ca_file", own: "cert_file" };
+    pub const OF_SETTINGS: &Words = &Words { authorities: "ca_file", own: "cert_file", way_around: "" };
+    /// The words for checks, which use `ca_file` only with `enable_agent_tls_for_checks`.
+    pub const OF_CHECKS: &Words = &Words {
+        authorities: "the system's CAs, or ca_file with enable_agent_tls_for_checks",
+        own: "cert_file",
+        way_around: ". To accept it, such as a self-signed one, use -tls-skip-verify or tls_skip_verify",
+    };
     /// The names of command-line options.
-    pub const OF_COMMANDS: &Words = &Words { authorities: "-ca-file", own: "-client-cert" };
+    pub const OF_COMMANDS: &Words = &Words { authorities: "-ca-file", own: "-client-cert", way_around: "" };
     /// The names in auth methods. The agent never presents a certificate there.
-    pub const OF_AUTH_METHODS: &Words =
-        &Words { authorities: "JWKSCACert and OIDCDiscoveryCACert", own: "the settings of that server" };
+    pub const OF_AUTH_METHODS: &Words = &Words {
+        authorities: "JWKSCACert and OIDCDiscoveryCACert",
+        own: "the settings of that server",
+        way_around: "",
+    };
 
     /// See [`explain()`].
     pub fn explain(&self, error: &io::Error) -> String {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-            Some(Error::InvalidCertificate(error)) => self.of_certificate(error),
+            Some(Error::InvalidCertificate(error)) => self.of_certificate(error) + self.way_around,
             Some(Error::AlertReceived(alert)) => self.of_alert(*alert),
             Some(Error::NoCertificatesPresented) => {
                 "it presented no certificate: set cert_file and key_file there".to_owned()

@@ -256,7 +256,7 @@ impl Security {
             skip_verify,
             calls_agent: false,
             advice: None,
-            words: Words::OF_SETTINGS,
+            words: Words::OF_CHECKS,
         })
     }
 

@@ -14,6 +14,7 @@ use crate::{
     endpoint::sort_by_distance::by_distance,
     leader::{with_new_address, with_node_fields},
     server::Unanswered,
+    watched::writes::{self, NewMeta, Write},
 };
 
 /// The reply to an agent's registration. Consul's agents and our older ones ignore its field.
@@ -148,6 +149,14 @@ fn authorized<'a>(
     if !may.allows_all() {
         require_rights(may, &request, &state)?;
     }
+    let keeps_node = request.skip_node_update && state.node(&request.node).is_some();
+    let write = Write {
+        node: &request.node,
+        meta: if keeps_node { NewMeta::Same } else { NewMeta::Set(request.node_meta.as_ref()) },
+        check: request.check.iter().chain(request.checks.iter().flatten()).find(|it| writes::is_their_check(it)),
+    };
+    writes::protect_from_namesake(call.shared, &request.node).map_err(CallError::refused)?;
+    write.validate(call.shared, &request.token, may).map_err(CallError::refused)?;
     Ok(request)
 }
 
@@ -266,6 +275,11 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
                 "Node name {name} is reserved by another member, which has it in another letter case"
             )));
         }
+        if !args.service_id.is_empty() || !args.check_id.is_empty() {
+            writes::protect_from_namesake(call.shared, &args.node).map_err(CallError::refused)?;
+        }
+        let write = Write { node: &args.node, meta: NewMeta::Same, check: None };
+        write.validate(call.shared, &args.token, may).map_err(CallError::refused)?;
         Ok(Command::Deregister(args.clone()))
     };
     call.write(prepare, |_| Empty {}).await.map_err(mark_passing)

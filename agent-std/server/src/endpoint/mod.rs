@@ -34,6 +34,7 @@ mod transitions;
 mod txn;
 mod unsupported;
 mod validate;
+mod watched;
 
 use std::{borrow::Cow, collections::HashSet, future::ready, sync::Arc, time::Duration};
 
@@ -151,6 +152,12 @@ pub(super) fn dispatch<'a>(shared: &'a Arc<Shared>, method: &'a str, args: Args<
         "Operator.Silence" => Box::pin(silences::change(call)),
         "Txn.Apply" => Box::pin(txn::apply(call)),
         "Txn.Read" => Box::pin(txn::read(call)),
+        "Watch.Get" => Box::pin(watched::get(call)),
+        "Watch.Try" => Box::pin(watched::try_once(call)),
+        "Watch.Set" => Box::pin(watched::set(call)),
+        "Watch.Maintain" => Box::pin(watched::maintain(call)),
+        "Watch.Remove" => Box::pin(watched::remove(call)),
+        "Watch.Unchecked" => Box::pin(watched::unchecked(call)),
         "ACL.ReplicationStatus" => Box::pin(unsupported::acl_replication(call)),
         "Catalog.GatewayServices" => Box::pin(unsupported::behind_gateway(call, "Services")),
         "FederationState.Get" => Box::pin(unsupported::none(call, "State", || EmptyField::Nil(()))),

@@ -6,7 +6,10 @@ use super::{
     permissions::{Change, allows},
     *,
 };
-use crate::board_writes::is_board_token;
+use crate::{
+    board_writes::is_board_token,
+    watched::writes::{NewMeta, Write, is_their_check},
+};
 
 /// 128 MiB: the limit for what a transaction reads, as JSON. Each of its operations can read all keys.
 const MAX_READ: usize = 128 << 20;
@@ -35,6 +38,11 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
             errors.extend(write.map(|n| {
                 error(n, "Permission denied: a board's token cannot change the catalog in a transaction".into())
             }));
+        }
+        for (n, op) in ops.iter().enumerate().filter(|(_, op)| changes_catalog(op)) {
+            if let Some(Err(why)) = as_write(op).map(|write| write.validate(call.shared, &args.token, may)) {
+                errors.push(error(n, why));
+            }
         }
         for (n, op) in ops.iter().enumerate().filter(|(_, op)| verb(op) == "lock") {
             let (key, session) = op.kv.as_ref().map_or(("", ""), |op| (&op.dir_ent.key, &op.dir_ent.session));
@@ -109,6 +117,24 @@ fn verb(op: &TxnOp) -> &str {
 
 fn changes_catalog(op: &TxnOp) -> bool {
     op.kv.is_none() && !READS.contains(&verb(op))
+}
+
+/// Returns a change of the catalog as the rules for watched hosts see it.
+fn as_write(op: &TxnOp) -> Option<Write<'_>> {
+    let sets = matches!(verb(op), "set" | "cas");
+    let on = |node| Write { node, meta: NewMeta::Same, check: None };
+    Some(match op {
+        TxnOp { node: Some(op), .. } if sets => {
+            Write { meta: NewMeta::Set(op.node.meta.as_ref()), ..on(&op.node.node) }
+        }
+        TxnOp { node: Some(op), .. } => on(&op.node.node),
+        TxnOp { service: Some(op), .. } => on(&op.node),
+        TxnOp { check: Some(op), .. } if sets && is_their_check(&op.check) => {
+            Write { check: Some(&op.check), ..on(&op.check.node) }
+        }
+        TxnOp { check: Some(op), .. } => on(&op.check.node),
+        _ => return None,
+    })
 }
 
 /// Fills in the fields that the server sets.

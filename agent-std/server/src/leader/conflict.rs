@@ -16,7 +16,7 @@ use agent_rpc::RpcError;
 use agent_store::state::{NodeEntry, State};
 
 use super::{LOG, Leader};
-use crate::remote;
+use crate::{remote, watched::is_watched};
 
 /// Node metadata of a board that gossip has at another address. The board finds a difference at its next sync, and writes
 /// its node again, even if it has nothing else to register.
@@ -35,14 +35,22 @@ pub enum Conflict {
     Address,
     /// Another board, which is remote and alive, has its name or ID.
     Remote,
+    /// A watched host has its name. This conflict also exists without ACLs.
+    Watched,
 }
 
 impl Conflict {
+    /// Returns the conflict of a live member in a cluster without ACLs.
+    pub fn without_acls(member: &MemberInfo, state: &State) -> Option<Self> {
+        state.node(&member.name).is_some_and(is_watched).then_some(Conflict::Watched)
+    }
+
     /// Returns the conflict of a live member in a cluster with ACLs.
     pub fn of(member: &MemberInfo, state: &State) -> Option<Self> {
         let (node, id) = (state.node(&member.name), member.tag("id").unwrap_or_default());
         let is_remote = |entry: &NodeEntry| remote::live_record(entry).is_some();
         match node {
+            Some(entry) if is_watched(entry) => Some(Conflict::Watched),
             // A live server has proved its record.
             _ if member.is_server() => None,
             // The board is being converted, see `is_still_remote`.
@@ -69,6 +77,10 @@ impl Conflict {
             }
             Conflict::Remote => {
                 "has the name or node ID of a remote board, and is ignored. Provision one of them again"
+            }
+            Conflict::Watched => {
+                "has the name of a watched host, and is ignored. Rename it, or remove that host with `lictor services \
+                 deregister`, and register it with another -id"
             }
             Conflict::Address => {
                 "is not at the address that a token has registered for its node. Either two agents use this name, or it \
@@ -112,7 +124,8 @@ pub(crate) fn with_new_address(request: &RegisterRequest, state: &State) -> Opti
 impl Leader {
     /// Returns the conflict of a live member. It is reconciled again until the conflict ends.
     pub(super) fn conflict(&self, member: &MemberInfo) -> Option<Conflict> {
-        let conflict = self.server.acls().and_then(|_| Conflict::of(member, &self.server.store().state()));
+        let find = if self.server.acls().is_some() { Conflict::of } else { Conflict::without_acls };
+        let conflict = find(member, &self.server.store().state());
         match conflict {
             Some(conflict) if self.conflicts().insert(member.name.clone()) => {
                 log::warn!(target: LOG, "member is not registered: member={} error=\"{}\"", member.name, {
@@ -177,6 +190,7 @@ impl Leader {
         self.conflicts().remove(&member.name);
         let state = self.server.store().state();
         remote::is_remote(&state, &member.name)
+            || state.node(&member.name).is_some_and(is_watched)
             || self.server.acls().is_some() && state.node(&member.name).is_some_and(has_no_agent)
     }
 }

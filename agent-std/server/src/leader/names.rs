@@ -90,7 +90,7 @@ impl Leader {
             ..TxnOp::default()
         });
         let checks = former.checks.iter().map(|check| {
-            let mut check = check.to_model();
+            let mut check = check.to_stored_model();
             check.node.clone_from(&node);
             TxnOp { check: Some(TxnCheckOp { verb: "set".into(), check }), ..TxnOp::default() }
         });

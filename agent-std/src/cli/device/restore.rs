@@ -306,8 +306,8 @@ impl Restore {
     /// Checks that a token may be created for this name.
     fn check_name(&self, name: &str, tokens: &[Value], has_other_token: bool) -> Result<(), String> {
         let kind = self.nodes.owner(&self.client, name, !tokens.is_empty())?;
-        if kind.is_some_and(|kind| kind.is_machine() || kind.is_device()) {
-            return Err(format!("{name} is now the name of a machine or of a sleeping device"));
+        if kind.is_some_and(|kind| kind.is_machine() || kind.is_device() || kind == agent_health::NodeKind::Watched) {
+            return Err(format!("{name} is now the name of a machine, a watched host or a sleeping device"));
         }
         if self.is_forced {
             return Ok(());

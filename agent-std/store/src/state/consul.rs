@@ -214,7 +214,7 @@ impl State {
             for check in &entry.checks {
                 // Consul compares these names exactly, but the case of the node's name may have changed since the check
                 // was registered.
-                let check = Some(HealthCheck { node: entry.node.node.clone(), ..check.to_model() });
+                let check = Some(HealthCheck { node: entry.node.node.clone(), ..check.to_stored_model() });
                 out.put(REGISTRATION, &Registration { check, ..Registration::of(&entry.node) })?;
             }
         }

@@ -8,8 +8,11 @@
 
 use std::{borrow::Borrow, cmp::Ordering, ops::Deref, sync::Arc};
 
-use agent_base::model::{
-    CheckDefinition, Connect, HealthCheck, LaterFields, Map, NodeService, Proxy, ServiceAddress, Weights, is_zero,
+use agent_base::{
+    model::{
+        CheckDefinition, Connect, HealthCheck, LaterFields, Map, NodeService, Proxy, ServiceAddress, Weights, is_zero,
+    },
+    watched,
 };
 
 use super::{
@@ -420,8 +423,22 @@ impl CheckRecord {
         self.texts.get(7)
     }
 
-    /// Converts the record to the form that is sent.
+    /// [`HealthCheck::definition`], with its secrets.
+    pub fn definition(&self) -> Option<&CheckDefinition> {
+        self.definition.as_deref()
+    }
+
+    /// Converts the record to the form that is sent. The check of a watched host loses its secrets.
     pub fn to_model(&self) -> HealthCheck {
+        let mut check = self.to_stored_model();
+        if self.id() == watched::CHECK {
+            check.definition = watched::without_secrets(check.definition);
+        }
+        check
+    }
+
+    /// Converts the whole record, for snapshots and commands.
+    pub fn to_stored_model(&self) -> HealthCheck {
         HealthCheck {
             node: self.node().into(),
             check_id: self.id().into(),

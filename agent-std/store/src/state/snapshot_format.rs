@@ -115,7 +115,7 @@ impl State {
             let record = NodeRecord {
                 node: (*entry.node).clone(),
                 services: entry.services.iter().map(|service| service.to_model()).collect(),
-                checks: entry.checks.iter().map(|check| check.to_model()).collect(),
+                checks: entry.checks.iter().map(|check| check.to_stored_model()).collect(),
                 coordinates: entry.coordinates().collect(),
                 transitions: entry.transitions.iter().map(|(id, all)| (id.to_string(), all.to_vec())).collect(),
                 registered: entry.checks.iter().map(|check| check.registered).collect(),

@@ -234,7 +234,9 @@ async fn findings(api: &Api, ask: &ApiRequest) -> Result {
         None => own_view::findings(api, ask, &[]).await,
     };
     if ask.params.has("registrations") {
-        found.findings.retain(|finding| matches!(finding.kind, ProblemKind::Registration | ProblemKind::Refused));
+        found.findings.retain(|finding| {
+            matches!(finding.kind, ProblemKind::Registration | ProblemKind::Refused | ProblemKind::Unchecked)
+        });
     }
     Ok(Reply::json(&found))
 }
@@ -292,7 +294,10 @@ async fn made(
         Err(error) if error.kind == ErrorKind::UnknownMethod => Ok(None),
         Err(error) => Err(unknown_site::classify(api, ask, error).await),
         Ok::<ListingReply, _>(reply) => {
-            Ok(Peer::from_reply(&reply.version, reply.model > 0).supports(needed).then_some(reply))
+            let author = Peer::from_reply(&reply.version, reply.model > 0);
+            let hides_hosts =
+                !author.supports(Feature::WATCHED_HOSTS) && !own_view::unchecked_hosts(api, ask).await.is_empty();
+            Ok((author.supports(needed) && !hides_hosts).then_some(reply))
         }
     }
 }

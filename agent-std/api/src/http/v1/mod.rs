@@ -32,6 +32,7 @@ mod snapshot;
 mod status;
 mod txn;
 mod unknown_site;
+mod watched;
 
 pub(super) use internal::NodeListCache;
 pub(super) use metrics::accepts_prometheus;
@@ -104,6 +105,7 @@ fn carry_out<'a>(api: &'a Api, endpoint: Endpoint, ask: &'a ApiRequest) -> BoxFu
         Endpoint::AgentService => Box::pin(services::one(api, ask)),
         Endpoint::AgentServiceDeregister => Box::pin(services::deregister(api, ask)),
         Endpoint::AgentServiceMaintenance => Box::pin(services::maintenance(api, ask)),
+        Endpoint::AgentServiceMove => Box::pin(watched::move_to_servers(api, ask)),
         Endpoint::AgentServiceRegister => Box::pin(services::register(api, ask)),
         Endpoint::AgentServices => Box::pin(services::list(api, ask)),
         Endpoint::AgentToken => Box::pin(agent::token(api, ask)),

@@ -5,7 +5,7 @@ use agent_base::{
     go_duration,
     model::{
         CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, LaterFields, Map, NodeService, PASSING, Proxy,
-        ServiceAddress, WARNING, Weights,
+        SERVICE_MAINTENANCE_NAME, SERVICE_MAINTENANCE_REASON, ServiceAddress, WARNING, Weights,
     },
 };
 use agent_config::{
@@ -22,12 +22,11 @@ use super::{
     checks::{filtered, warn_of_obstacle},
     enable,
     rights::may_write,
+    watched,
 };
 use crate::http::{body, reply::Body};
 
 const MAINTENANCE: &str = "_service_maintenance:";
-const REASON: &str =
-    "Maintenance mode is enabled for this service, but no reason was provided. This is a default message.";
 
 /// A service as agents show it: without Raft indexes, and with settings for the service mesh only where they count.
 #[derive(Clone, Debug, Serialize)]
@@ -170,7 +169,7 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     // The owner of a config file sees a warning in the log, but the sender of a request does not.
     raw.check_upstreams().map_err(HttpError::bad)?;
     let warnings = raw.warnings();
-    let mut service = raw.resolve().map_err(HttpError::bad)?;
+    let service = raw.resolve().map_err(HttpError::bad)?;
     let script = service.and_sidecar().flat_map(|it| &it.checks).any(|check| check.kind.runs_program());
     if script && !api.settings.enable_script_checks {
         return Err(HttpError::new(500, remote_scripts_off(api.settings.enable_local_script_checks)));
@@ -185,9 +184,17 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
         }
         None => {}
     }
-    api.lend_token(ask, &mut service.token);
     warnings.iter().for_each(|warning| log::warn!("service {:?}: {warning}", service.id));
     service.and_sidecar().flat_map(|it| &it.checks).for_each(warn_of_obstacle);
+    match watched::checked_by(ask)? {
+        Some(wish) => Ok(Reply::json(&Box::pin(watched::register(api, ask, service, wish)).await?)),
+        None => register_here(api, ask, service).await,
+    }
+}
+
+/// Registers a service with this agent. The caller has checked the rights.
+pub(super) async fn register_here(api: &Api, ask: &ApiRequest, mut service: Service) -> Result {
+    api.lend_token(ask, &mut service.token);
     // Without a value, the parameter has the same effect as with `true`.
     let replace = ask.params.has(REPLACE) && matches!(ask.params.first(REPLACE), "" | "true");
     api.local.register_service(service, replace).await?;
@@ -208,16 +215,22 @@ pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> Result {
         return Err(HttpError::new(500, "ServiceID missing"));
     }
     let may = &*api.authorizer(ask).await?;
-    let has_acls = api.options.has_acls();
-    if !may.allows_all() || has_acls {
-        match api.local.service(ask.rest.clone()).await {
-            Some(service) => may_write(may, Resource::Service(&service.service))?,
-            None if has_acls => return Err(unknown(&ask.rest)),
-            None => {}
-        }
+    if watched::is_meant(api, ask).await? {
+        return watched::deregister(api, ask).await;
     }
-    api.local.deregister_service(ask.rest.clone()).await?;
-    Ok(Reply::empty())
+    let known = api.local.service(ask.rest.clone()).await;
+    let is_refused = known.is_none() && api.options.has_acls();
+    if let Some(service) = &known {
+        may_write(may, Resource::Service(&service.service))?;
+    }
+    if !is_refused {
+        api.local.deregister_service(ask.rest.clone()).await?;
+    }
+    if watched::checked_by(ask)?.is_none() {
+        return if is_refused { Err(unknown(&ask.rest)) } else { Ok(Reply::empty()) };
+    }
+    let report = watched::report_of_removal(api, ask, known.as_ref()).await;
+    if is_refused { Err(HttpError::new(404, report.notes.join(" "))) } else { Ok(Reply::json(&report)) }
 }
 
 pub(super) async fn maintenance(api: &Api, ask: &ApiRequest) -> Result {
@@ -227,6 +240,9 @@ pub(super) async fn maintenance(api: &Api, ask: &ApiRequest) -> Result {
     }
     let on = enable(ask)?;
     let may = &*api.authorizer(ask).await?;
+    if watched::is_meant(api, ask).await? {
+        return watched::maintain(api, ask, on.then(|| ask.params.first("reason").to_owned())).await;
+    }
     let Some(service) = api.local.service(id.clone()).await else {
         return Err(match api.options.has_acls() {
             true => unknown(id),
@@ -234,13 +250,22 @@ pub(super) async fn maintenance(api: &Api, ask: &ApiRequest) -> Result {
         });
     };
     may_write(may, Resource::Service(&service.service))?;
-    let check_id = format!("{MAINTENANCE}{id}");
     if on {
-        begin_maintenance(api, ask, &check_id, "Service Maintenance Mode", id, REASON).await?;
+        begin_service_maintenance(api, ask, id, SERVICE_MAINTENANCE_REASON).await?;
     } else {
-        api.local.deregister_check(check_id).await?;
+        api.local.deregister_check(format!("{MAINTENANCE}{id}")).await?;
     }
     Ok(Reply::empty())
+}
+
+/// Puts a service of this agent into maintenance. `reason` counts if the request has none.
+pub(super) async fn begin_service_maintenance(
+    api: &Api,
+    ask: &ApiRequest,
+    id: &str,
+    reason: &str,
+) -> std::result::Result<(), HttpError> {
+    begin_maintenance(api, ask, &format!("{MAINTENANCE}{id}"), SERVICE_MAINTENANCE_NAME, id, reason).await
 }
 
 /// One instance with its health.

@@ -114,6 +114,9 @@ impl Enrolment {
     /// Returns what has this name. `tokens` are those of a board with it.
     fn check_owner(&self, name: &str, tokens: &[Value]) -> Result<Option<NodeKind>, String> {
         match self.nodes.owner(&self.client, name, !tokens.is_empty())? {
+            Some(NodeKind::Watched) => {
+                Err(format!("{name} is the name of a watched host: choose another one, or deregister that"))
+            }
             Some(kind) if kind.is_machine() => Err(format!("{name} is the name of a machine: choose another one")),
             Some(kind) if kind.is_device() => {
                 Err(format!("{name} is the name of a sleeping device: choose another one"))

@@ -1,0 +1,117 @@
+//! The calls of the RPC service `Watch`, and what the HTTP API reports about a registration.
+
+use serde::{Deserialize, Serialize};
+
+use super::public_url;
+use crate::model::{HealthCheck, NodeService};
+
+/// A watched host. Its node has the ID of the service as its name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Host {
+    /// The agent through which it was first registered.
+    pub agent: String,
+    /// The site of that agent, if it has one.
+    pub site: String,
+    /// Its service.
+    pub service: NodeService,
+    /// The check, with its definition and its last result.
+    pub check: HealthCheck,
+    /// The reason of its maintenance. An empty one keeps the former reason. With `None`, `Watch.Maintain` ends a
+    /// maintenance, and `Watch.Set` leaves it as it is.
+    pub maintenance: Option<String>,
+}
+
+impl Host {
+    /// Whether both have the same service and target, as far as readers of the catalog can tell.
+    pub fn has_target_of(&self, other: &Host) -> bool {
+        let target = |host: &Host| (public_url(&host.check.definition.http), host.check.definition.tcp.clone());
+        self.service.service == other.service.service && target(self) == target(other)
+    }
+}
+
+/// The arguments of all methods except `Watch.Unchecked`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HostRequest {
+    /// Only `Watch.Try` and `Watch.Set` need all of it. The others find the host by the ID of its service.
+    pub host: Host,
+    /// Secret of the ACL token.
+    pub token: String,
+}
+
+/// The reply of `Watch.Get`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HostReply {
+    /// The host without its secrets. `None` if there is none, or if the token may not read its service.
+    pub host: Option<Host>,
+}
+
+/// The result of one run of a check. `Watch.Try` replies with it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Trial {
+    /// The URL without its secrets, or `host:port`.
+    pub target: String,
+    /// `passing`, `warning` or `critical`.
+    pub status: String,
+    /// The output of the run.
+    pub output: String,
+}
+
+/// The reply of `Watch.Unchecked`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UncheckedReply {
+    /// The `CreateIndex` of each watched host for which the leader has no current result. Names would need a token.
+    pub nodes: Vec<u64>,
+}
+
+/// Who runs the check of a service: the parameter `checked-by` of the agent's routes for services.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckedBy {
+    /// The servers, unless the check needs the view of the agent that gets the request.
+    #[default]
+    Auto,
+    /// The servers.
+    Servers,
+    /// The agent that gets the request.
+    Agent,
+}
+
+impl CheckedBy {
+    /// The name of the parameter, and of the flag.
+    pub const NAME: &str = "checked-by";
+
+    /// Its value in a request.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            CheckedBy::Auto => "auto",
+            CheckedBy::Servers => "servers",
+            CheckedBy::Agent => "agent",
+        }
+    }
+
+    /// Reads a value.
+    ///
+    /// # Errors
+    /// The text names the valid values.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let found = [CheckedBy::Auto, CheckedBy::Servers, CheckedBy::Agent].into_iter().find(|it| it.as_str() == text);
+        found.ok_or_else(|| format!("{} must be auto, servers or agent, not {text:?}", Self::NAME))
+    }
+}
+
+/// What a request with [`CheckedBy`] has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Report {
+    /// Whether the service is that of a watched host.
+    pub watched: bool,
+    /// The results of its HTTP and TCP checks.
+    pub trials: Vec<Trial>,
+    /// What the user may not expect, as sentences.
+    pub notes: Vec<String>,
+}

@@ -1,0 +1,19 @@
+//! The findings of [watched hosts](agent_base::watched). Without them, a host that nobody checks would pass for ever.
+
+use crate::{Finding, ProblemKind};
+
+impl Finding {
+    /// The status of the watched host `node` may be out of date.
+    pub fn unchecked(node: &str) -> Self {
+        let text = "unknown: the servers have no current result for it. They check it within seconds of a start or \
+                    restore, if their leader runs Lictor 0.4 or later and can write";
+        Finding::new(ProblemKind::Unchecked, node, text)
+    }
+
+    /// The node has the mark of a watched host, but not exactly its check.
+    pub fn irregular_host(node: &str) -> Self {
+        let text = "unknown: its service lacks the check lictor-watch, or it has another check that nobody runs. \
+                    Deregister the node, and register the host again";
+        Finding::new(ProblemKind::Unchecked, node, text)
+    }
+}

@@ -1,0 +1,253 @@
+//! The RPC service `Watch`, by which Lictor's agents change [watched hosts](crate::watched).
+//!
+//! It writes ordinary records of the catalog. But it needs no right to the node, which only exists for its service.
+
+use agent_base::{
+    site,
+    watched::{self, AGENT, CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
+};
+use agent_config::definition::Check;
+use agent_health::SERVER_SERVICE;
+
+use super::*;
+use crate::{
+    server::Unanswered,
+    watched::{
+        is_watched,
+        writes::{self, NewMeta, Write},
+    },
+};
+
+/// How long a trial waits for its turn.
+const TRIAL_WAIT: Duration = Duration::from_secs(60);
+
+/// A request on the leader.
+struct Request<'a> {
+    shared: &'a Shared,
+    args: &'a HostRequest,
+    state: Arc<State>,
+    may: Arc<dyn Authorizer>,
+}
+
+pub(super) async fn get(call: Call<'_>) -> CallResult {
+    let args: &HostRequest = &call.decode()?;
+    let local = || async move {
+        let request = Request::new(call.shared, args).await?;
+        let readable = request.stored().filter(|(_, service)| request.may.reads(Resource::Service(service.name())));
+        let host = readable.map(|(entry, service)| Host {
+            agent: entry.node.meta.as_ref().and_then(|meta| meta.get(AGENT)).cloned().unwrap_or_default(),
+            site: entry.site().to_owned(),
+            service: service.to_model(),
+            check: entry.checks.get(CHECK).map(|check| check.to_model()).unwrap_or_default(),
+            maintenance: request.stored_reason().map(str::to_owned),
+        });
+        Ok(Reply::new(HostReply { host }))
+    };
+    call.shared.answer("", Freshness::Default, call.method, call.args, local).await
+}
+
+/// Runs the check of a host once, if [`set`] would accept that host.
+pub(super) async fn try_once(call: Call<'_>) -> CallResult {
+    let args: &HostRequest = &call.decode()?;
+    let local = || async move {
+        let check = Request::new(call.shared, args).await?.accepted_check().map_err(CallError::refused)?;
+        let check = Check::of_watched_host(&check.definition).map_err(CallError::refused)?;
+        let turn = tokio::time::timeout(TRIAL_WAIT, call.shared.watched.trials.acquire()).await;
+        let _turn = turn.map_err(|_| CallError::refused("the leader tries too many checks at once"))?;
+        Ok(Reply::new((call.shared.config.probes)(&check)().await))
+    };
+    call.shared.answer("", Freshness::Default, call.method, call.args, local).await
+}
+
+pub(super) async fn set(call: Call<'_>) -> CallResult {
+    write(call, |request| request.set()).await
+}
+
+pub(super) async fn maintain(call: Call<'_>) -> CallResult {
+    write(call, |request| request.maintain()).await
+}
+
+pub(super) async fn remove(call: Call<'_>) -> CallResult {
+    write(call, |request| request.remove()).await
+}
+
+pub(super) async fn unchecked(call: Call<'_>) -> CallResult {
+    let local = || async move {
+        call.shared.may_read(Freshness::Default).await?;
+        Ok(Reply::new(UncheckedReply { nodes: call.shared.hosts().unchecked() }))
+    };
+    call.shared.answer("", Freshness::Default, call.method, call.args, local).await
+}
+
+async fn write(call: Call<'_>, operations: fn(&Request<'_>) -> Result<Vec<TxnOp>, String>) -> CallResult {
+    let args: &HostRequest = &call.decode()?;
+    let local = || async move {
+        let ops = operations(&Request::new(call.shared, args).await?).map_err(CallError::refused)?;
+        ops.iter().try_for_each(validate::operation).map_err(CallError::refused)?;
+        let outcome = call.shared.propose(Command::Txn(ops)).await?;
+        if outcome.txn.is_some_and(|reply| reply.errors.is_some()) {
+            return Err(CallError::refused("another request has changed this node at the same time: try again").into());
+        }
+        Ok(Reply::new(Empty {}))
+    };
+    call.shared.answer("", Freshness::Default, call.method, call.args, local).await
+}
+
+impl<'a> Request<'a> {
+    async fn new(shared: &'a Shared, args: &'a HostRequest) -> Result<Self, Unanswered> {
+        shared.may_read(Freshness::Default).await?;
+        Ok(Request { shared, args, may: shared.authorizer(&args.token)?, state: shared.config.store.state() })
+    }
+
+    fn set(&self) -> Result<Vec<TxnOp>, String> {
+        let check = self.accepted_check()?;
+        let modify_index = self.stored().map_or(0, |(_, service)| service.modify_index);
+        let service = NodeService { modify_index, ..self.args.host.service.clone() };
+        let service = TxnServiceOp { verb: "cas".into(), node: self.id().into(), service };
+        let mut ops = vec![
+            node_op("cas", self.new_node()),
+            TxnOp { service: Some(service), ..TxnOp::default() },
+            check_op("set", check),
+        ];
+        if self.args.host.maintenance.is_some() {
+            ops.push(self.maintenance_op());
+        }
+        Ok(ops)
+    }
+
+    fn maintain(&self) -> Result<Vec<TxnOp>, String> {
+        let entry = self.writable_node()?;
+        Ok(vec![node_op("cas", (*entry.node).clone()), self.maintenance_op()])
+    }
+
+    /// The service goes with its node, so it does not count as lost.
+    fn remove(&self) -> Result<Vec<TxnOp>, String> {
+        let entry = self.writable_node()?;
+        if entry.services.len() > 1 {
+            return Err("its node has other services: remove them or the node with /v1/catalog/deregister".to_owned());
+        }
+        Ok(vec![node_op("delete-cas", (*entry.node).clone())])
+    }
+
+    /// The ID of the service, and the name of its node.
+    fn id(&self) -> &str {
+        &self.args.host.service.id
+    }
+
+    fn stored(&self) -> Option<(&NodeEntry, &ServiceRecord)> {
+        let entry = self.state.node(self.id()).filter(|entry| is_watched(entry))?;
+        Some((entry, entry.services.get(self.id())?))
+    }
+
+    fn stored_reason(&self) -> Option<&str> {
+        Some(self.stored()?.0.checks.get(&*format!("{SERVICE_MAINTENANCE}{}", self.id()))?.notes())
+    }
+
+    fn writable_node(&self) -> Result<&NodeEntry, String> {
+        let (entry, service) = self.stored().ok_or("no watched host has this ID")?;
+        writes::require_trust(&self.state, &self.args.token, &*self.may)?;
+        self.require_service(service.name())?;
+        Ok(entry)
+    }
+
+    fn require_service(&self, name: &str) -> Result<(), String> {
+        if self.may.allows(Access::Write, Resource::Service(name)) {
+            return Ok(());
+        }
+        Err(format!("Permission denied: Missing service:write on {name}"))
+    }
+
+    /// Returns the check to store, if the token may register the host.
+    fn accepted_check(&self) -> Result<HealthCheck, String> {
+        let Host { service, check, .. } = &self.args.host;
+        self.require_service(&service.service)?;
+        let is_complete = !self.id().is_empty() && !service.service.is_empty() && !service.address.is_empty();
+        if !is_complete || !service.kind.is_empty() || service.destination().is_some() {
+            return Err("a watched host needs a plain service with a name and an address".to_owned());
+        }
+        if name_case::same(&service.service, SERVER_SERVICE) {
+            return Err(format!("only servers have the service {SERVER_SERVICE}"));
+        }
+        if self.stored().is_some() {
+            self.writable_node()?;
+        } else {
+            self.require_free_name()?;
+        }
+        let check = HealthCheck {
+            node: self.id().into(),
+            check_id: CHECK.into(),
+            service_id: self.id().into(),
+            kind: check.definition.kind().into(),
+            definition: self.with_stored_secrets(check.definition.clone()),
+            ..check.clone()
+        };
+        let node = self.new_node();
+        let write = Write { node: self.id(), meta: NewMeta::Set(node.meta.as_ref()), check: Some(&check) };
+        write.validate(self.shared, &self.args.token, &*self.may)?;
+        Ok(check)
+    }
+
+    /// A node's name is also a name in DNS, so the token of one service must not choose it freely.
+    fn require_free_name(&self) -> Result<(), String> {
+        let id = self.id();
+        if self.require_service(id).is_err() && !self.may.allows(Access::Write, Resource::Node(id)) {
+            return Err(format!("Permission denied: Missing node:write on {id}"));
+        }
+        let is_taken = self.state.node(id).is_some_and(|entry| !is_watched(entry) || !entry.services.is_empty());
+        if is_taken || writes::is_member(self.shared, id) {
+            return Err(format!("another node has the name {id}, so a watched host needs another ID"));
+        }
+        Ok(())
+    }
+
+    /// A caller who has only read the catalog sends the URL and the headers back as they were shown.
+    fn with_stored_secrets(&self, given: CheckDefinition) -> CheckDefinition {
+        let Some(stored) = self.stored().and_then(|(entry, _)| entry.checks.get(CHECK)?.definition()) else {
+            return given;
+        };
+        let shown = watched::without_secrets(stored.clone());
+        if (&shown.http, &shown.header) != (&given.http, &given.header) {
+            return given;
+        }
+        CheckDefinition { http: stored.http.clone(), header: stored.header.clone(), ..given }
+    }
+
+    /// Returns the node to write. An existing one only changes its address.
+    fn new_node(&self) -> Node {
+        let Host { agent, site, service, .. } = &self.args.host;
+        if let Some(entry) = self.state.node(self.id()) {
+            return Node { address: service.address.clone(), ..(*entry.node).clone() };
+        }
+        let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned()), (AGENT.to_owned(), agent.clone())]);
+        if !site.is_empty() {
+            meta.insert(site::META.to_owned(), site.clone());
+        }
+        Node {
+            node: self.id().into(),
+            address: service.address.clone(),
+            datacenter: self.shared.config.datacenter.clone(),
+            meta: Some(meta),
+            ..Node::default()
+        }
+    }
+
+    fn maintenance_op(&self) -> TxnOp {
+        let check_id = format!("{SERVICE_MAINTENANCE}{}", self.id());
+        let check = HealthCheck { node: self.id().into(), check_id, service_id: self.id().into(), ..<_>::default() };
+        let notes = match self.args.host.maintenance.as_deref() {
+            None => return check_op("delete", check),
+            Some("") => self.stored_reason().unwrap_or(SERVICE_MAINTENANCE_REASON),
+            Some(reason) => reason,
+        };
+        let name = SERVICE_MAINTENANCE_NAME.into();
+        check_op("set", HealthCheck { name, kind: "maintenance".into(), notes: notes.into(), ..check })
+    }
+}
+
+fn node_op(verb: &str, node: Node) -> TxnOp {
+    TxnOp { node: Some(TxnNodeOp { verb: verb.into(), node }), ..TxnOp::default() }
+}
+
+fn check_op(verb: &str, check: HealthCheck) -> TxnOp {
+    TxnOp { check: Some(TxnCheckOp { verb: verb.into(), check }), ..TxnOp::default() }
+}
