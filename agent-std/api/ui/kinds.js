@@ -13,6 +13,7 @@ export const KINDS = {
   board: ['board', 'M6 6h12v12H6zM10 10h4v4h-4zM9 2v4M15 2v4M9 18v4M15 18v4M2 9h4M2 15h4M18 9h4M18 15h4'],
   sleeping: ['sleeping device', 'M20 14.5A8.5 8.5 0 1 1 9.5 4A7 7 0 0 0 20 14.5z'],
   mqtt: ['MQTT device', 'M4 4a16 16 0 0 1 16 16M4 11a9 9 0 0 1 9 9M4 18a2 2 0 0 1 2 2H4z'],
+  watched: ['watched host', 'M2 12s4-7 10-7s10 7 10 7s-4 7-10 7s-10-7-10-7zM12 9a3 3 0 1 0 0 6a3 3 0 0 0 0-6z'],
   external: ['external node', 'M10 5H4v15h15v-6M14 3h7v7M21 3l-9 9'],
 };
 /** The same for what is not one node. @type {Record<string, [string, string]>} */

@@ -235,13 +235,13 @@ export const say = {
   everywhere: (/** @type {string} */ what, /** @type {boolean} */ isOfService) => `${what}${isOfService ? ' on all nodes' : ''}, also those that are not in this row`,
   endSilence: (/** @type {string} */ what) => `Send alerts for ${what} again?`,
   /** The titles of problems whose kinds are spelled otherwise, as in `ProblemKind::title`. */
-  kinds: new Map([['failed', 'no answer'], ['never-joined', 'never joined'], ['restarts', 'keeps restarting'], ['crash-loop', 'crash loop'], ['late', 'late heartbeat'], ['nat', 'NAT timeout'], ['unknown-boards', 'refused boards'], ['unheard', 'no gateway'], ['refused', 'token refused'], ['update', 'OTA update'], ['split', 'split cluster'], ['disk', 'disk full'], ['config', 'config file'], ['root', 'root certificate'], ['mesh', 'service mesh'], ['broker', 'MQTT broker'], ['delivery', 'alert delivery']]),
+  kinds: new Map([['failed', 'no answer'], ['never-joined', 'never joined'], ['restarts', 'keeps restarting'], ['crash-loop', 'crash loop'], ['late', 'late heartbeat'], ['nat', 'NAT timeout'], ['unknown-boards', 'refused boards'], ['unheard', 'no gateway'], ['unchecked', 'not checked'], ['refused', 'token refused'], ['update', 'OTA update'], ['split', 'split cluster'], ['disk', 'disk full'], ['config', 'config file'], ['root', 'root certificate'], ['mesh', 'service mesh'], ['broker', 'MQTT broker'], ['delivery', 'alert delivery']]),
 
   // Boards and devices.
   neverJoined: 'never joined',
   keepsRestarting: 'keeps restarting',
   logs: 'Only the ELF file of its firmware can decode a board’s log. This prints its latest lines, also those before its last restart:',
-  watched: (/** @type {string} */ node, /** @type {string} */ interval) => `The agent ${node} checks this every ${interval.replace(/\D/, ' $&')}:`,
+  watched: (/** @type {string} */ agent, /** @type {string} */ interval) => `${agent ? `The agent ${agent} checks` : 'The servers check'} this every ${interval.replace(/m0s$/, 'min').replace(/\d(?=[a-z])/, '$& ')}:`,
   oldValues: 'The values below are the last known ones.',
   byCable: 'flashed by cable',
   missed: (/** @type {string} */ time) => `no report since ${time}`,

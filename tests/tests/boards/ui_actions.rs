@@ -224,9 +224,8 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     })?;
     site.browser.is_usable("watch")?;
     let check = |site: &Site| -> Result<Value> {
-        let checks = site.cluster.get("/v1/agent/checks")?;
-        let own = checks.as_object().into_iter().flat_map(|all| all.values()).filter(|it| it["ServiceName"] == "nas");
-        Ok(own.map(|check| json!([check["Type"], check["Status"]])).collect())
+        let checks = site.cluster.get("/v1/health/node/nas")?;
+        Ok(list(&checks).iter().map(|check| json!([check["Type"], check["Status"]])).collect())
     };
     assert_eq!(check(site)?, json!([["tcp", "passing"]]));
 
@@ -249,7 +248,7 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
         [(url.replace("leader", "none"), "critical", "404"), (url.clone(), "passing", "200 OK")]
     {
         site.open("services/nas")?;
-        site.browser.sees(&["The agent server-1 checks this every 30 s"])?;
+        site.browser.sees(&["The servers check this every 30 s"])?;
         site.browser.click("Change")?;
         site.browser.fill("[name=target]", &target)?;
         site.browser.click("Save and try")?;
@@ -266,8 +265,22 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     site.browser.sees(&[&url, "Availability, 7 days"])?;
     site.browser.is_usable("service-watched")?;
 
-    site.browser.open(&site.cluster.servers[1].http, "/ui/dc1/watch/nas")?;
-    site.is_denied("Remove", "The agent server-1 runs this check")?;
+    // The form keeps a secret that it cannot show.
+    let page = Receiver::start()?;
+    site.watch("camera", &page.url("/?apikey=s3cret"))?;
+    site.browser.click("Save and try")?;
+    site.ends("passing", "camera answers")?;
+    site.open("nodes/camera")?;
+    site.browser.sees(&["watched host", "apikey=xxxxx"])?;
+    site.browser.is_usable("node-watched")?;
+    site.browser.click("Change")?;
+    site.browser.click("Save and try")?;
+    site.ends("passing", "camera answers")?;
+    assert!(page.requests().iter().all(|request| request.head.contains("apikey=s3cret")));
+    assert!(!site.cluster.get("/v1/health/service/camera")?.to_string().contains("s3cret"));
+    site.browser.confirm("Remove")?;
+    site.ends("passing", "camera is no longer watched")?;
+
     site.open("watch/nas")?;
     site.during_failover(|site| {
         site.browser.confirm("Remove")?;
@@ -278,16 +291,18 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
         wait::check(left == json!([]), || left.to_string())
     })?;
 
-    // A failing service is retired by way of maintenance, so that it does not count as lost.
-    site.watch("typo", &port)?;
+    // A check of localhost stays with the agent of the page.
+    site.watch("typo", &port.replace("127.0.0.1", "localhost"))?;
     site.browser.click("Save and try")?;
-    site.ends("critical", "the check of typo fails")?;
+    site.ends("critical", "stays with the agent server-1")?;
+    site.browser.open(&site.cluster.servers[1].http, "/ui/dc1/watch/typo")?;
+    site.is_denied("Remove", "The agent server-1 runs this check")?;
+    site.open("watch/typo")?;
     site.browser.confirm("Remove")?;
     site.browser.sees(&["typo is no longer watched"])?;
-    wait::until("the maintenance before the removal", TIMEOUT, || {
+    wait::until("a removal that is no loss", TIMEOUT, || {
         let history = site.cluster.get("/v1/health/history?service=typo")?;
-        let has = |field: &str, value: &str| list(&history["Entries"]).iter().any(|entry| entry[field] == value);
-        wait::check(has("Type", "removed") && has("Kind", "maintenance"), || history.to_string())
+        wait::check(list(&history["Entries"]).iter().any(|entry| entry["Type"] == "removed"), || history.to_string())
     })
 }
 

@@ -8,7 +8,7 @@ import { failed } from '../states.js';
 import { milliseconds, number, say, titles } from '../text.js';
 import { formerHistory, historySection, isKept, readHistory } from './history.js';
 import { leader } from './lists.js';
-import { checkStatus, historyOrNull } from './service.js';
+import { checkStatus, historyOrNull, watchLine } from './service.js';
 import { choice, names, readSilences, same, silenceButton, silences } from './silences.js';
 
 /** Sections of this page by their names in the URLs of Consul's UI. @type {Record<string, string>} */
@@ -102,7 +102,8 @@ export default function node(view, name, tab) {
       const isNew = data.Checks.some(isExpected);
       // Consul's servers do not write this into the catalog, so gossip counts too.
       const problem = !isDead && (member?.Problem || registrationProblem(data.Checks));
-      const level = (/** @type {string} */ name) => (problem && name === 'passing' ? 'warning' : name);
+      const isUnchecked = kind === 'watched' && Boolean(row?.Findings);
+      const level = (/** @type {string} */ name) => ((problem || isUnchecked) && name === 'passing' ? 'warning' : name);
       const trouble = member?.Trouble || row?.Findings?.join('; ') || problem;
       const checks = [...data.Checks].sort((a, b) => severity(statusOf(b)) - severity(statusOf(a)) || a.Name.localeCompare(b.Name));
       const leading = data.Services.some((/** @type {any} */ one) => one.Service === 'consul' && [`${data.Address}:${one.Port}`, `[${data.Address}]:${one.Port}`].includes(leads));
@@ -118,11 +119,12 @@ export default function node(view, name, tab) {
       return [
         h('p', { class: 'lead' }, nodeStatus({ Status: row?.Findings && !isDead ? row.Status : level(worst(checks)), Failed: isDead, NeverJoined: isNew, Problem: problem, Restarting: row?.Restarting }), KINDS[kind] && h('span', { class: 'dim' }, icon(kind, true), KINDS[kind][0]), leading && leader(), isOld && (isDevice || kind === 'board') && h('span', { class: 'dim' }, say.oldValues), h('span', { class: 'actions' }, isKept(past) && silenceButton(targets(data, past).map(choice), view), kind === 'board' ? ofBoard?.buttons : !isDevice && buttons(data, members, denied, view))),
         ofBoard?.reasons,
+        kind === 'watched' && data.Services.map((/** @type {any} */ Service) => watchLine({ Node: data, Service, Checks: data.Checks }, view)),
         trouble && h('p', { class: 'notice', key: 'trouble' }, prose(trouble)),
         unapplied && h('p', { class: 'notice', key: 'unapplied' }, say.unapplied(unapplied)),
         silences(quiet?.filter((/** @type {any} */ one) => (one.Node ? names(one.Node, data.Node, data.Meta?.site) : !one.Service || data.Services.some((/** @type {any} */ own) => same(one.Service, own.Service)))), view),
         profile(kind === 'board' && !isNew ? boardFacts(data) : isDevice ? deviceFacts(data, device, view) : null, { Room: room, Site: site, ...network, Connection: remote && say.remoteFrom(remote.Source), Heartbeat: remote && `every ${remote.Interval} s`, Version: remote ? short(`lictor ${remote.Version}`) : member?.Version, 'Round trip': away && say.distance(milliseconds(away)), Gateway: isDevice && data.Meta.gateway, Broker: isDevice && data.Meta.broker }),
-        !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
+        !isNew && section('checks', ['Checks ', badge(checks.length)], checks.length ? [(isDead || problem) && h('p', { class: 'dim' }, isDead ? say.deadNode : say.outdatedNode), history && axis(begin, view.now()), firstRows(checks, 'checks', view, (rows) => rows.map((one) => check(one, history, begin, view, isDead || isUnchecked || Boolean(problem)))), historyNote(history !== null)] : h('p', { class: 'dim' }, say.noChecks), { open: true, class: isDead || problem ? 'section outdated' : 'section' }),
         historySection(past, view),
         data.Services.length > 0 && section('services', ['Services ', badge(data.Services.length)], firstRows(data.Services, 'services', view, (rows) => table('Services', ['Service', 'Status', 'Instance', 'Port', 'Tags'], rows, (one) => one.ID, (one) => [
           h('a', { href: view.link([view.dc, 'services', one.Service]) }, short(one.Service)),
@@ -131,7 +133,7 @@ export default function node(view, name, tab) {
           h('span', { class: 'fixed' }, one.Port || '–'),
           tags(one.Tags),
         ], { class: 'rows instances' })), { open: true }),
-        ((!isDevice && !isNew) || opened === 'sessions') && section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
+        ((!isDevice && !isNew && kind !== 'watched') || opened === 'sessions') && section('sessions', 'Sessions', loaded('sessions', (found) => sessions(found, view)), when('sessions', () => view.read(`session/node/${own}`))),
         (isMember || opened === 'trips') && section('trips', 'Round-trip times', loaded('trips', (found) => trips(found, data.Node, view)), when('trips', () => view.read('coordinate/nodes', { stale: '1' }))),
         data.Node !== agent.node && !agent.readOnly && isMember && kind !== 'board' && section('maintenance', 'Maintenance', [h('p', null, say.maintenance), h('p', null, copied('lictor maint -enable -reason="…"')), h('p', null, copied('lictor maint -disable'))]),
         section('metadata', 'Metadata', facts({ ID: data.ID }, data.TaggedAddresses, data.Meta), { open: opened === 'metadata' }),

@@ -18,9 +18,24 @@ const REFRESH = 15_000;
 const OPEN = 3;
 /** Number of changes that are shown at first. */
 const CHANGES = 5;
-/** The metadata of a service that the form of `later/watch.js` has registered: what is checked, and how often. */
+/** The mark of a watched host, and the ID of its check. A service that an agent watches for the form has its target in this metadata. */
 export const WATCH = 'lictor-watch';
 export const INTERVAL = 'lictor-watch-interval';
+
+/** How an instance is watched, if it is. `agent` is empty if the servers check it. @param {any} instance @returns {{agent: string, target: string, interval: string, check?: any} | undefined} */
+export function watchOf({ Node: node, Service: own, Checks: checks }) {
+  const check = node.Meta?.[WATCH] && checks.find((/** @type {any} */ one) => one.CheckID === WATCH && one.ServiceID === own.ID);
+  if (check) return { agent: '', target: check.Definition.HTTP ?? check.Definition.TCP, interval: check.Definition.Interval ?? '', check };
+  return own.Meta?.[WATCH] && { agent: node.Node, target: own.Meta[WATCH], interval: own.Meta[INTERVAL] ?? '' };
+}
+
+/** Says who watches an instance, with a link to the form. @param {any} one @param {import('../main.js').View} view */
+export function watchLine(one, view) {
+  const watch = watchOf(one);
+  const { ID: id, Service: name } = one.Service;
+  const href = view.link([view.dc, 'watch', name], id === name ? {} : { id });
+  return watch && h('p', { key: `watch ${one.Node.Node} ${id}` }, say.watched(watch.agent, watch.interval), ' ', h('code', null, watch.target), ' ', !agent.readOnly && h('a', { class: 'button', href }, 'Change'));
+}
 
 /** Changes of checks. `null`: the servers store no history. @param {Promise<any>} read */
 export const historyOrNull = (read) =>
@@ -65,10 +80,9 @@ export default function service(view, name, only, opened) {
     draw(all, { history, members, findings, rules, row, past, quiet }) {
       const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
-      const isGone = (/** @type {any} */ one) => members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
+      const isGone = (/** @type {any} */ one) => !one.Node.Meta?.[WATCH] && members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
       if (!instances.length) return [isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls)), formerHistory(past, view)];
       const dns = dnsName(view, 'service', name);
-      const watch = instances.find((/** @type {any} */ one) => one.Service.Meta?.[WATCH]);
       const dig = dns && agent.dns && `dig @${agent.dns.replace(/:\d+$/, '').replace(/[[\]]/g, '')} -p ${agent.dns.split(':').pop()} ${dns} SRV`;
       const known = history?.filter((/** @type {any} */ one) => one.From && (!only || instances.some((/** @type {any} */ own) => own.Node.Node === one.Node && ['', own.Service.ID].includes(one.ServiceID))));
       const healthy = instances.filter((/** @type {any} */ one) => ['passing', 'warning'].includes(one.status)).length;
@@ -82,7 +96,7 @@ export default function service(view, name, only, opened) {
         h('p', { class: 'lead' }, only ? [status(level, refused.length && most), h('span', null, say.instanceOf(name))] : row?.Unknown || row?.Status === 'maintenance' ? health(row.Status, row.Healthy, row.Instances, row.Unknown) : refused.length ? status(level, say.healthy(healthy, instances.length)) : health(level, healthy, instances.length), refused.length > 0 && h('span', { class: 'dim' }, say.lastKnown), dashboard(name, view.dc), quiet && h('span', { class: 'actions' }, silenceButton(targets.map(choice), view))),
         refused.length > 0 && h('p', { class: 'notice', key: 'refused' }, prose(refused[0]), refused.length > 1 && say.others(refused.length - 1)),
         silences(quiet?.filter((/** @type {any} */ one) => same(one.Service, name) && (!only || !one.Node || same(one.Node, only.node))), view),
-        watch && h('p', { key: 'watch' }, say.watched(watch.Node.Node, watch.Service.Meta[INTERVAL] ?? ''), ' ', h('code', null, watch.Service.Meta[WATCH]), ' ', !agent.readOnly && h('a', { class: 'button', href: view.link([view.dc, 'watch', name]) }, 'Change')),
+        instances.filter(watchOf).slice(0, OPEN).map((/** @type {any} */ one) => watchLine(one, view)),
         profile(null, { 'DNS name': dns ? copied(dns) : say.noDns, 'Look it up': dig && copied(dig) }),
         section('instances', only ? 'Checks' : 'Instances', firstRows(instances, 'instances', view, (rows) => rows.map((one, at) => instance(one, history, view, name, Boolean(only), Boolean(only) || (at < OPEN && one.status === 'critical'), isGone(one)))), { open: true }),
         !only && historySection(past, view),
