@@ -24,6 +24,7 @@ pub mod start;
 pub mod table;
 pub mod timelines;
 pub mod watch;
+pub mod watched_hosts;
 
 use std::{
     thread,

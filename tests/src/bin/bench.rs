@@ -6,14 +6,14 @@ use agent_tests::{
     Result,
     bench::{
         Plan, catalog, changes, failover, gossip, history, hostile_board, idle, kv, lists, proxy, reads, remote,
-        restore, services, start, table::Table, timelines, watch,
+        restore, services, start, table::Table, timelines, watch, watched_hosts,
     },
 };
 
 /// The name of a part, and the function that measures it.
 type Part = (&'static str, fn(&mut Table, Plan) -> Result<()>);
 
-const PARTS: [Part; 17] = [
+const PARTS: [Part; 18] = [
     ("start", |table, plan| start::run(table, plan.rounds)),
     ("idle", |table, plan| idle::run(table, plan.idle)),
     ("kv", |table, plan| kv::run(table, plan.load)),
@@ -25,6 +25,7 @@ const PARTS: [Part; 17] = [
     ("changes", |table, plan| changes::run(table, plan.nodes, plan.idle)),
     ("history", |table, plan| history::run(table, plan.nodes)),
     ("timelines", |table, plan| timelines::run(table, plan.nodes)),
+    ("hosts", |table, plan| watched_hosts::run(table, plan.idle)),
     ("restore", |table, plan| restore::run(table, plan.nodes)),
     ("failover", |table, plan| failover::run(table, plan.rounds)),
     ("proxy", |table, plan| proxy::run(table, plan.load)),

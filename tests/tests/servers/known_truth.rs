@@ -8,7 +8,7 @@
 //! cluster    the servers, two clients, a board and the receiver
 //! run        plays a schedule, and probes the leader meanwhile
 //! faults     disturbs the servers
-//! workload   fails and recovers checks and services
+//! workload   fails and recovers checks, services and watched hosts
 //! machines   switches a client and the board off and on, and heats the board's sensor
 //! subject    something that can fail, and its name in alerts, the history and `status`
 //! truth      what the test has done and measured

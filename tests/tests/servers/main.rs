@@ -30,3 +30,6 @@ mod subscribe;
 mod upgrade;
 #[cfg(feature = "long")]
 mod upgrade_site;
+#[cfg(feature = "long")]
+mod upgrade_watches;
+mod watched_hosts;

@@ -118,6 +118,7 @@ pub const MODULES: &[Module] = &[
     module("subscribe", Servers, 25),
     // It builds an earlier release.
     Module { name: "upgrade", area: Servers, seconds: 600, alone: false, long: true },
+    Module { name: "upgrade_watches", area: Servers, seconds: 90, alone: false, long: true },
     Module { name: "upgrade_site", area: Servers, seconds: 900, alone: false, long: true },
     module("dial", Peers, 10),
     module("lookups", Peers, 15),
@@ -188,6 +189,7 @@ pub const MODULES: &[Module] = &[
     module("ui_access", Cli, 50),
     module("ui_acls", Cli, 40),
     module("on_call", Servers, 5),
+    module("watched_hosts", Servers, 30),
     Module { name: "ui_actions", area: Boards, seconds: 240, alone: false, long: true },
     Module { name: "ui_phone", area: Cli, seconds: 30, alone: false, long: true },
     Module { name: "ui_timelines", area: Cli, seconds: 40, alone: false, long: true },

@@ -33,6 +33,10 @@ const GOSSIP: Duration = Duration::from_secs(30);
 const UNKNOWN_NODE: Duration = Duration::from_secs(10).saturating_add(NOTICE);
 /// "A new status is sent at once" (checks.md). The board reads its sensor every 2 s.
 const SYNC: Duration = Duration::from_secs(2).saturating_add(NOTICE);
+/// The interval of watched hosts.
+pub const INTERVAL: Duration = Duration::from_secs(1);
+/// A new leader checks each watched host "within its interval" (watched-hosts.md). It reads the catalog once a second.
+const WATCH: Duration = INTERVAL.saturating_add(NOTICE);
 /// If the servers do not answer, an agent tries again "every 15 to 30 s" (checks.md), after a timeout of 15 s.
 pub const RETRY: Duration = Duration::from_secs(45);
 
@@ -93,6 +97,7 @@ fn recovery_known(truth: &Truth, subject: &Subject, up: Span) -> Time {
 pub fn sync_deadline(truth: &Truth, subject: &Subject, time: Time) -> Time {
     match subject.source {
         Source::CatalogApi => time,
+        Source::Servers => undisturbed(truth, subject, time, WATCH),
         Source::Gossip => undisturbed(truth, subject, time, GOSSIP),
         Source::Agent => {
             let at_once = truth.after_working(time, SYNC);

@@ -114,6 +114,7 @@ impl Run {
             self.truth.note(format!("  {error}"));
         }
         self.leader = leader.ok();
+        self.workload.advance(Source::Servers, &self.cluster.app.http, &self.inbox, &mut self.truth)?;
         self.workload.advance(Source::Agent, &self.cluster.app.http, &self.inbox, &mut self.truth)
     }
 

@@ -61,6 +61,8 @@ impl Schedule {
                 steps[number.saturating_sub(rng.below(3))].saves_snapshot = true;
             }
         }
+        // Drawn last, so that a seed has the same faults with and without them.
+        steps.iter_mut().for_each(|step| step.add_watched_hosts(rng));
         Schedule { seed, servers, steps }
     }
 }
@@ -90,13 +92,21 @@ impl Step {
         // One outage always begins just before the fault, so that its age must survive the fault.
         let delay = lead - seconds(rng, 1..2);
         let mut outages = vec![Plan { target: Target::ExternalCheck, delay, ending: Ending::OnceDue }];
-        for target in Target::ALL {
+        for target in [Target::ExternalCheck, Target::ClientCheck, Target::Service] {
             let delay = seconds(rng, 0..(lead + length).as_secs());
             outages.push(Plan { target, delay, ending: draw_ending(rng, target) });
         }
         let change = Change::ALL.get(rng.below(Change::ALL.len() + 1)).copied();
         let clock_step = pick(rng, &CLOCK_STEPS) * pick(rng, &[1, -1]);
         Step { saves_snapshot: false, change, outages, lead, fault, victims, length, clock_step }
+    }
+
+    /// One host fails just before the fault, and one at any time. Those of later steps must stay quiet meanwhile.
+    fn add_watched_hosts(&mut self, rng: &mut Rng) {
+        let target = Target::WatchedHost;
+        self.outages.push(Plan { target, delay: self.lead - seconds(rng, 1..3), ending: Ending::OnceDue });
+        let delay = seconds(rng, 0..(self.lead + self.length).as_secs());
+        self.outages.push(Plan { target, delay, ending: draw_ending(rng, target) });
     }
 }
 

@@ -11,9 +11,11 @@ pub enum Source {
     Gossip,
     Agent,
     CatalogApi,
+    /// The leader checks a watched host.
+    Servers,
 }
 
-/// A node or a check. A service has one check, whose ID and name are the name of the service.
+/// A node or a check. An agent's service has one check, whose ID and name are the name of the service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     pub source: Source,
@@ -47,6 +49,9 @@ impl Subject {
     fn is_part_of(&self, problem: &Value) -> bool {
         if self.source == Source::Gossip {
             return problem["Kind"] == "failed" && list(&problem["Nodes"]).iter().any(|node| *node == self.node);
+        }
+        if self.source == Source::Servers {
+            return problem["Kind"] == "check" && list(&problem["Nodes"]).iter().any(|node| *node == self.node);
         }
         let mut names = vec![text(problem, "Name"), text(problem, "ServiceName")];
         names.extend(list(&problem["Services"]).iter().map(|service| text(service, "Name")));

@@ -1,10 +1,10 @@
-//! Fails and recovers checks and services. Each outage has a subject of its own, so no alert can stand for another.
+//! Fails and recovers checks, services and watched hosts. Each outage has a subject of its own, so no alert can stand for another.
 //!
 //! A new kind of subject is a [`Target`], with its arms in `Item::new`, `Item::register` and `Item::write`.
 
 use std::time::Duration;
 
-use agent_tests::{Result, cluster::SETTLE_TIMEOUT, http::Client, wait};
+use agent_tests::{Result, cluster::SETTLE_TIMEOUT, http::Client, receiver::Receiver, wait};
 use serde_json::json;
 
 use super::{
@@ -28,10 +28,7 @@ pub enum Target {
     ExternalCheck,
     ClientCheck,
     Service,
-}
-
-impl Target {
-    pub const ALL: [Target; 3] = [Target::ExternalCheck, Target::ClientCheck, Target::Service];
+    WatchedHost,
 }
 
 /// How an outage ends.
@@ -66,6 +63,8 @@ struct Item {
     step: usize,
     plan: Plan,
     phase: Phase,
+    /// What the servers request of a watched host.
+    page: Option<Receiver>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +81,7 @@ impl Workload {
         let mut items = Vec::new();
         for (number, step) in schedule.steps.iter().enumerate() {
             for plan in &step.outages {
-                items.push(Item::new(items.len(), number, *plan));
+                items.push(Item::new(items.len(), number, *plan)?);
             }
         }
         cluster.app.http.put("/v1/agent/service/register", &json!({"Name": JOBS}).to_string())?;
@@ -134,13 +133,15 @@ impl Workload {
 }
 
 impl Item {
-    fn new(number: usize, step: usize, plan: Plan) -> Self {
+    fn new(number: usize, step: usize, plan: Plan) -> Result<Self> {
         let subject = match plan.target {
             Target::ExternalCheck => Subject::new(Source::CatalogApi, RACK, &format!("outlet-{number:02}")),
             Target::ClientCheck => Subject::new(Source::Agent, APP, &format!("job-{number:02}")),
             Target::Service => Subject::new(Source::Agent, APP, &format!("shop-{number:02}")),
+            Target::WatchedHost => Subject::new(Source::Servers, &format!("host-{number:02}"), "lictor-watch"),
         };
-        Item { subject, step, plan, phase: Phase::FailsAt(NEVER) }
+        let page = (plan.target == Target::WatchedHost).then(Receiver::start).transpose()?;
+        Ok(Item { subject, step, plan, phase: Phase::FailsAt(NEVER), page })
     }
 
     fn advance(&mut self, api: &Client, inbox: &Inbox, truth: &mut Truth) -> Result<()> {
@@ -200,6 +201,11 @@ impl Item {
         let mut check = json!({"Name": name, "TTL": "1h", "Status": "passing"});
         match self.plan.target {
             Target::ExternalCheck => self.write("passing", api),
+            Target::WatchedHost => {
+                let check = json!({"HTTP": self.page()?.url("/"), "Interval": format!("{:?}", margins::INTERVAL)});
+                let service = json!({"Name": self.subject.node, "Address": "127.0.0.1", "Check": check});
+                api.put("/v1/agent/service/register?checked-by=servers", &service.to_string()).map(drop)
+            }
             Target::ClientCheck => {
                 check["ServiceID"] = json!(JOBS);
                 api.put("/v1/agent/check/register", &check.to_string()).map(drop)
@@ -214,6 +220,10 @@ impl Item {
         }
     }
 
+    fn page(&self) -> Result<&Receiver> {
+        Ok(self.page.as_ref().ok_or("only watched hosts have a page")?)
+    }
+
     fn write(&self, status: &str, api: &Client) -> Result<()> {
         let name = &self.subject.check;
         // `lictor status` would group checks with the same output.
@@ -222,6 +232,10 @@ impl Item {
             Target::ExternalCheck => {
                 let check = json!({"Name": name, "Status": status, "Output": output});
                 ("/v1/catalog/register".to_owned(), json!({"Node": RACK, "Address": "127.0.0.1", "Check": check}))
+            }
+            Target::WatchedHost => {
+                self.page()?.set_down(status == "critical");
+                return Ok(());
             }
             Target::ClientCheck | Target::Service => {
                 (format!("/v1/agent/check/update/{name}"), json!({"Status": status, "Output": output}))

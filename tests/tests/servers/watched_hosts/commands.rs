@@ -1,0 +1,105 @@
+//! What `services register`, `deregister`, `move` and `maint` do, and what they say.
+
+use std::{fs, net::TcpListener};
+
+use serde_json::json;
+
+use super::*;
+
+#[test]
+fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
+    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    has(&run(&cluster, &register("nas", &page))?, &format!("The servers check {}: passing", page.url("/")));
+    resolves(&cluster.servers[0], "nas.node.consul")?;
+    resolves(&cluster.servers[0], "nas.service.consul")?;
+    has(&run(&cluster, "status")?, "No check fails");
+    assert_eq!(cluster.get("/v1/internal/ui/overview?by=auto")?["Kinds"]["Nodes"]["nas"], "watched");
+
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let place = format!("-address=127.0.0.1 -port={}", silent.local_addr()?.port());
+    let printed = run(&cluster, &format!("services register -name=nas {place} -http=/ -timeout=200ms"))?;
+    has(&printed, ": critical");
+    has(&printed, "This replaces nas at 127.0.0.1. A second instance needs its own ID");
+    // Without a check, the former one stays.
+    has(&run(&cluster, &format!("services register -name=nas {place} -tag=big"))?, ": critical");
+    let stored = cluster.get("/v1/health/checks/nas")?;
+    assert_eq!([&stored[0]["Definition"]["Timeout"], &stored[0]["ServiceTags"][0]], ["200ms", "big"]);
+
+    has(&run(&cluster, &format!("services register -name=tv {place}"))?, "tv has no check");
+    is_refused(run(&cluster, "services deregister -id=nsa"), "no service with the ID nsa");
+    Ok(())
+}
+
+#[test]
+fn an_untrusted_certificate_can_be_accepted() -> Result<()> {
+    let port = agent_tests::ports::spare()?;
+    let settings = json!({"ports": {"https": port}, "verify_incoming": false, "verify_incoming_rpc": true});
+    let mut cluster = SecureCluster::start(1)?;
+    fs::write(cluster.servers[0].path("zz.json"), settings.to_string())?;
+    cluster.restart()?;
+    let address = cluster.network.address(1);
+    let line =
+        format!("services register -name=nas -address={address} -http=https://{address}:{port}/v1/status/leader");
+    has(&run(&cluster, &line)?, "use -tls-skip-verify");
+    has(&run(&cluster, &format!("{line} -tls-skip-verify"))?, ": passing");
+    Ok(())
+}
+
+#[test]
+fn what_needs_an_agent_stays_there() -> Result<()> {
+    let (mut cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    cluster.add_clients(2, &[], &json!({}))?;
+    let at_client = |at: usize, line: &str| run_as(&cluster, &cluster.clients[at], &cluster.token, line);
+
+    has(&run(&cluster, &register("web", &page).replace("127.0.0.1", "localhost"))?, "another host on each server");
+    has(&run(&cluster, &register("client-1", &page))?, "another node has the name client-1");
+    let file =
+        json!({"service": {"name": "db", "address": "127.0.0.1", "check": {"http": page.url("/"), "interval": "1s"}}});
+    fs::write(cluster.path("db.json"), file.to_string())?;
+    has(&run(&cluster, "services register db.json")?, "This agent checks");
+    for service in ["web", "client-1", "db"] {
+        is_on(&cluster, service, &["server-1"])?;
+    }
+
+    // Two clients run one script for different hosts.
+    has(&at_client(0, &register("printer", &page))?, "The servers check");
+    has(&at_client(1, "services register -name=printer -address=127.0.0.2 -port=1 -tcp")?, "another client");
+    is_on(&cluster, "printer", &["client-2", "printer"])?;
+    at_client(1, "services deregister -id=printer")?;
+    is_refused(at_client(1, "services deregister -id=printer"), "still watch printer");
+    is_on(&cluster, "printer", &["printer"])?;
+
+    cluster.clients[1].set(&json!({"node_meta": {"site": "acme"}}))?;
+    at_client(1, "reload")?;
+    has(&at_client(1, &register("pump", &page))?, "is at the site acme");
+    is_on(&cluster, "pump", &["client-2"])
+}
+
+#[test]
+fn a_service_moves_both_ways_with_its_maintenance() -> Result<()> {
+    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let at_agent = register("nas", &page) + " -checked-by=agent";
+    run(&cluster, &at_agent)?;
+    run(&cluster, "maint -enable -service=nas -reason=disks")?;
+    let check = json!({"HTTP": page.url("/"), "Interval": "1s", "Timeout": "1s"});
+    let own = json!({"Name": "app", "Address": "127.0.0.1", "Check": check});
+    cluster.request("PUT", "/v1/agent/service/register", &own.to_string())?;
+
+    let printed = run(&cluster, "services move")?;
+    has(&printed, "Moved service: nas");
+    has(&printed, "app stays with this agent");
+    is_on(&cluster, "nas", &["nas"])?;
+    has(&run(&cluster, "maint")?, "disks");
+
+    has(&run(&cluster, &at_agent)?, "This replaces the watched host nas");
+    is_on(&cluster, "nas", &["server-1"])?;
+    has(&run(&cluster, "maint")?, "disks");
+
+    // Consul's routes reach a host that was registered through this agent.
+    run(&cluster, &register("nas", &page))?;
+    cluster.request("PUT", "/v1/agent/service/maintenance/nas?enable=false", "")?;
+    wait::until("the end of the maintenance", SETTLE_TIMEOUT, || resolves(&cluster.servers[0], "nas.service.consul"))?;
+    cluster.request("PUT", "/v1/agent/service/deregister/nas", "")?;
+    assert_eq!(cluster.get("/v1/catalog/node/nas")?, json!(null));
+    Ok(())
+}

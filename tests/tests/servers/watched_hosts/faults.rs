@@ -1,0 +1,112 @@
+//! A watched host outlasts its server, and does not pass while nobody checks it.
+
+use std::{fs, net::TcpListener};
+
+use agent_tests::{
+    cluster::{Agent, Role},
+    ports::Network,
+    subject::Program,
+};
+use serde_json::json;
+
+use super::*;
+
+fn lists(cluster: &SecureCluster, server: &Server, words: &str) -> Result<()> {
+    wait::until(words, SETTLE_TIMEOUT, || {
+        let listed = run_as(cluster, server, &cluster.token, "services list")?;
+        wait::check(listed.lines().any(|line| line.starts_with("nas ") && line.contains(words)), || listed)
+    })
+}
+
+#[test]
+fn another_server_takes_over_and_without_a_leader_the_host_is_unknown() -> Result<()> {
+    let (mut cluster, page) = (SecureCluster::start(3)?, Receiver::start()?);
+    let leader = cluster.get("/v1/status/leader")?;
+    let leads = |server: &Server| leader.as_str().unwrap().starts_with(&format!("{}:", server.dns.ip()));
+    cluster.servers.sort_by_key(leads);
+    run_as(&cluster, &cluster.servers[2], &cluster.token, &register("nas", &page))?;
+    wait::until("the name", SETTLE_TIMEOUT, || resolves(&cluster.servers[0], "nas.service.consul"))?;
+
+    cluster.servers[2].process.kill()?;
+    let before = page.requests().len();
+    wait::until("the next leader's checks", SETTLE_TIMEOUT, || {
+        resolves(&cluster.servers[0], "nas.service.consul").unwrap();
+        wait::check(page.requests().len() > before + 3, String::new)
+    })?;
+    let history = cluster.get("/v1/health/history?node=nas")?;
+    assert!(list(&history["Entries"]).iter().all(|entry| entry["Type"] != "problem"), "{history}");
+    for (is_down, status) in [(true, "critical"), (false, "passing")] {
+        page.set_down(is_down);
+        becomes(&cluster, "nas", status)?;
+    }
+
+    cluster.servers[1].process.kill()?;
+    lists(&cluster, &cluster.servers[0], "1 unknown")?;
+    resolves(&cluster.servers[0], "nas.service.consul")?;
+    cluster.servers[1].start()?;
+    lists(&cluster, &cluster.servers[0], "1 of 1 healthy")
+}
+
+#[test]
+fn a_restored_host_is_unknown_until_its_first_result() -> Result<()> {
+    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    run(&cluster, &(register("nas", &page) + " -timeout=1m"))?;
+    run(&cluster, "snapshot save backup")?;
+    run(&cluster, "services deregister -id=nas")?;
+    let address = page.url("").replace("http://", "");
+    drop(page);
+    let silent = wait::until("the port", SETTLE_TIMEOUT, || Ok(TcpListener::bind(&address)?))?;
+
+    run(&cluster, "snapshot restore backup")?;
+    has(&run(&cluster, "services list")?, "1 unknown");
+    has(&run(&cluster, "status")?, "not checked");
+    drop(silent);
+    becomes(&cluster, "nas", "critical")
+}
+
+#[test]
+fn an_outage_is_that_of_the_host_and_its_removal_ends_the_alert() -> Result<()> {
+    let (cluster, page, receiver) = (SecureCluster::start(1)?, Receiver::start()?, Receiver::start()?);
+    let notify = json!({"lictor": {"notify": {"url": receiver.url("/"), "after": "1s"}}});
+    fs::write(cluster.servers[0].path("notify.json"), notify.to_string())?;
+    run(&cluster, "reload")?;
+    let receives = |statuses: &[&str]| {
+        wait::until("the alerts", SETTLE_TIMEOUT, || {
+            let mut all = receiver.messages();
+            all.retain(|message| list(&message["alerts"]).iter().any(|alert| alert["node"] == "nas"));
+            wait::check(all.iter().map(|it| text(it, "status")).eq(statuses.iter().copied()), || format!("{all:?}"))
+        })
+    };
+    run(&cluster, &register("nas", &page))?;
+    let index = || cluster.get("/v1/health/checks/nas").map(|checks| checks[0]["ModifyIndex"].clone());
+    let registered = index()?;
+    wait::until("some runs", SETTLE_TIMEOUT, || wait::check(page.requests().len() > 3, String::new))?;
+    assert_eq!(index()?, registered);
+
+    page.set_down(true);
+    receives(&["firing"])?;
+    assert_eq!(cluster.get("/v1/internal/ui/list/nodes?status=critical")?["Matched"], 1);
+    run(&cluster, "services deregister -id=nas")?;
+    receives(&["firing", "resolved"])?;
+    has(&run(&cluster, "status")?, "No check fails");
+    Ok(())
+}
+
+#[test]
+fn an_agent_with_its_name_does_not_end_the_watch() -> Result<()> {
+    let (network, page) = (Network::free(2)?, Receiver::start()?);
+    let mut server = Agent::start(network, 1, Program::Lictor, Role::Server(1), &json!({}))?;
+    server.ready()?;
+    let nas = json!({"Name": "nas", "Address": "127.0.0.1", "Check": {"HTTP": page.url("/"), "Interval": "1s"}});
+    server.http.put("/v1/agent/service/register?checked-by=servers", &nas.to_string())?;
+    let client = Agent::start(network, 2, Program::Lictor, Role::Client(1), &json!({"node_name": "nas"}))?;
+    wait::until("the conflict", SETTLE_TIMEOUT, || {
+        let status = server.command("status", &[])?;
+        wait::check(status.contains("name of a watched host") && client.log().contains("reserved"), || status)
+    })?;
+    page.set_down(true);
+    wait::until("the outage", SETTLE_TIMEOUT, || server.shows_check("nas", CHECK, "critical"))?;
+
+    server.http.put("/v1/agent/service/deregister/nas", "")?;
+    wait::until("the agent's node", SETTLE_TIMEOUT, || server.shows_check("nas", "serfHealth", "passing"))
+}
