@@ -158,6 +158,7 @@ mod tests {
                 {"Feature": "the service mesh", "Needs": "Lictor 0.2.0 with connect.enabled", "Servers": ["s3"]},
                 {"Feature": "sites", "Needs": "Lictor 0.3.0", "Servers": ["s1", "s2", "s3"]},
                 {"Feature": "the rule on_call", "Needs": "Lictor 0.3.0", "Servers": ["s1", "s2", "s3"]},
+                {"Feature": "watched hosts", "Needs": "Lictor 0.4.0", "Servers": ["s1", "s2", "s3"]},
             ],
         });
         assert_eq!(json!(Versions::new(members)), expected);
@@ -165,7 +166,7 @@ mod tests {
 
     #[test]
     fn consul_and_unused_settings_hold_nothing_back() {
-        for build in ["1.8.7:", "1.8.7:lictor-0.3.0+later"] {
+        for build in ["1.8.7:", "1.8.7:lictor-0.4.0+later"] {
             assert!(Versions::new(vec![server("s1", build, "")]).held_back.is_empty(), "{build}");
         }
     }

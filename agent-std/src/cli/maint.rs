@@ -94,7 +94,10 @@ fn list(context: &mut Context<'_>, client: &Client, is_json: bool) -> Outcome {
     let _: serde_json::Value = client.get("/v1/agent/self", &[]).map_err(doing)?;
     let checks: BTreeMap<String, Check> =
         client.get("/v1/agent/checks", &[]).map_err(|error| format!("Error getting checks: {error}"))?;
-    let checks = Vec::from_iter(checks.into_iter().chain(of_watched_hosts(client)));
+    let mut checks = Vec::from_iter(checks);
+    if context.product != Product::Consul {
+        checks.extend(of_watched_hosts(client));
+    }
     if is_json {
         let found = checks.iter().filter_map(|(id, check)| {
             let service = match id.as_str() {

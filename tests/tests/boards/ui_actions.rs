@@ -104,7 +104,7 @@ impl Site {
 
     fn watch(&self, name: &str, target: &str) -> Result<()> {
         self.open("watch")?;
-        self.browser.sees(&["The agent server-1"])?;
+        self.browser.sees(&["The servers check the host"])?;
         self.browser.fill("[name=name]", name)?;
         self.browser.fill("[name=target]", target)
     }

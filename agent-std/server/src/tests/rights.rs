@@ -118,7 +118,8 @@ const REFUSED: &[&str] = &[
     "PreparedQuery.Explain",
     "Session.Apply",
 ];
-/// Methods that need other arguments. The tests below call them, or those of the mesh, the history and remote boards.
+/// Methods that need other arguments. The tests below call them, or those of the mesh, the history, remote boards and
+/// watched hosts.
 const OTHERS: &[&str] = &[
     "Board.Heartbeats",
     "Board.Poll",
@@ -141,6 +142,11 @@ const OTHERS: &[&str] = &[
     "Session.Renew",
     "Txn.Apply",
     "Txn.Read",
+    "Watch.Get",
+    "Watch.Maintain",
+    "Watch.Remove",
+    "Watch.Set",
+    "Watch.Try",
 ];
 /// Methods that need no rights, or that always return nothing.
 const OPEN: &[&str] = &[
@@ -159,6 +165,8 @@ const OPEN: &[&str] = &[
     "Status.RaftStats",
     "Status.Time",
     "Status.TokenIndex",
+    // It only returns Raft indexes.
+    "Watch.Unchecked",
 ];
 
 /// A new method must be added to one of the lists. The test reads the source, because only that has all names.

@@ -82,6 +82,8 @@ To use sites, these servers need Lictor 0.3.0: s1, s2
 
 To use the rule on_call, these servers need Lictor 0.3.0: s1, s2
 
+To use watched hosts, these servers need Lictor 0.4.0: s1, s2
+
 No check fails.";
     assert!(shown.text().ends_with(expected), "{}", shown.text());
     assert_eq!(check::judge(&shown, None).0, 0);

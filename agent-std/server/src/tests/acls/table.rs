@@ -36,7 +36,7 @@ fn args(method: &str) -> Value {
         "QueryIDOrName": "n", "Query": {"Name": "n", "Service": {"Service": "n"}}, "Session": {"Node": "n"},
         "Coord": {"Vec": [0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0], "Error": 1.0, "Adjustment": 0.0, "Height": 0.1},
         "Op": op, "Kind": "service-defaults", "Operation": "list",
-        "DirEnt": {"Key": "n"},
+        "DirEnt": {"Key": "n"}, "Host": {"Service": {"ID": "nas", "Service": "nas"}},
     })
 }
 
@@ -54,6 +54,8 @@ async fn every_method_accepts_the_right_tokens() {
     let tokens = ["", NOBODY, "anonymous", &reads, &writes, MASTER];
     let register = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "n"}});
     ask(&rpc, "Catalog.Register", MASTER, register).await;
+    let host = json!({"Node": "nas", "Address": "10.0.0.2", "NodeMeta": {"lictor-watch": "true"}, "Service": {"Service": "nas"}});
+    ask(&rpc, "Catalog.Register", MASTER, host).await;
     let mut found = BTreeMap::new();
     for method in methods() {
         let mut row = String::new();
