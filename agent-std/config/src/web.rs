@@ -39,6 +39,14 @@ settings! {
     }
 }
 
+impl HttpConfig {
+    /// Whether `block_endpoints` has this path. Leading slashes are ignored: in Consul, a prefix without one blocks nothing.
+    pub fn blocks(&self, path: &str) -> bool {
+        let path = path.trim_start_matches('/');
+        self.block_endpoints.iter().any(|prefix| path.starts_with(prefix.trim_start_matches('/')))
+    }
+}
+
 fn seconds(value: &Value) -> Option<f64> {
     duration::parse(value.as_str()?).ok().map(|span| span.as_secs_f64())
 }

@@ -49,6 +49,7 @@ use super::{
     registrations::{
         self, Configured,
         persisted::{Entry, EntryKind, PersistedRegistrations, Report},
+        watched_ids::WatchedIds,
     },
     shutdown::LeaveError,
     wan::Wan,
@@ -72,6 +73,8 @@ pub type MoreStats = Arc<dyn Fn(&mut BTreeMap<String, BTreeMap<String, String>>)
 
 /// Returns what a server with these settings knows about alerts.
 pub type ReadAlerts = Box<dyn Fn(&Settings) -> agent_api::http::local::Alerts + Send + Sync>;
+/// Whether a server has a watched host with this ID.
+pub type HasWatchedHost = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// This agent.
 pub struct Local {
@@ -88,6 +91,9 @@ pub struct Local {
     more: MoreStats,
     /// `None` on a client.
     pub(super) alerts: Option<ReadAlerts>,
+    /// `None` on a client.
+    pub(super) has_watched_host: Option<HasWatchedHost>,
+    watched_ids: WatchedIds,
     wan: Option<Wan>,
     /// The agent's own tokens.
     pub(super) own: Arc<OwnTokens>,
@@ -173,6 +179,7 @@ impl Local {
         let security = Security::default();
         let (members, bad_config) = (Members::default(), Announcer::new(&handle));
         Local {
+            watched_ids: WatchedIds::load(&config),
             handle,
             scripts,
             rpc,
@@ -183,6 +190,7 @@ impl Local {
             current,
             more,
             alerts: None,
+            has_watched_host: None,
             wan,
             own,
             security,
@@ -426,6 +434,19 @@ impl LocalAgent for Local {
 
     fn stored_service<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>> {
         Box::pin(self.read_stored(id))
+    }
+
+    fn may_be_watched(&self, id: &str) -> bool {
+        self.watched_ids.has(id) || self.has_watched_host.as_ref().is_some_and(|has| has(id))
+    }
+
+    fn note_watched<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), LocalError>> {
+        let failed = |error| LocalError::Failed(format!("the folder watched in data_dir cannot be written: {error}"));
+        Box::pin(async move { self.watched_ids.insert(id).await.map_err(failed) })
+    }
+
+    fn forget_watched<'a>(&'a self, id: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.watched_ids.remove(id))
     }
 
     fn try_check(&self, check: &Check) -> BoxFuture<'static, Trial> {

@@ -48,6 +48,14 @@ impl Running {
         match *self {}
     }
 
+    pub fn has_watched_host(&self, _: &str) -> bool {
+        match *self {}
+    }
+
+    pub async fn follow_blocked_endpoints(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>) {
+        match *self {}
+    }
+
     pub async fn send_alerts(self: Arc<Self>, _: tokio::sync::watch::Receiver<Arc<Settings>>) {
         match *self {}
     }

@@ -56,6 +56,7 @@ mod stored;
 pub(crate) mod tidy;
 mod ttl_reports;
 mod unsynced;
+pub(crate) mod watched_ids;
 
 /// Consul's `check_deregister_interval_min`. With a shorter time, a healthy service could be removed before its check
 /// has run for the first time.
@@ -345,6 +346,7 @@ impl Local {
                 Some(HostJob::Script(Script { args: args.clone(), output_max: check.output_max_size }))
             }
             CheckKind::Alias { node, service } => Some(self.alias(check, node, service)),
+            CheckKind::Http { .. } if check.hides_url_and_page => http::public_job(&check.kind, &self.security),
             CheckKind::Http { .. } => http::job(&check.kind, check.output_max_size, &self.security),
             CheckKind::Grpc { .. } => grpc::job(&check.kind, &self.security),
             CheckKind::Tcp { .. } | CheckKind::Probe { .. } => probe::job(&check.kind, &self.security),

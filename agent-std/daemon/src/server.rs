@@ -362,6 +362,22 @@ impl Running {
         notify::alerts(settings, &self.server.store().state())
     }
 
+    /// Whether this server's catalog has a watched host with this ID.
+    pub fn has_watched_host(&self, id: &str) -> bool {
+        self.server.store().state().node(id).is_some_and(agent_server::watched::is_watched)
+    }
+
+    /// A server that accepts no checks over HTTP must not get them through other agents.
+    pub async fn follow_blocked_endpoints(self: Arc<Self>, mut settings: watch::Receiver<Arc<Settings>>) {
+        loop {
+            let is_blocked = settings.borrow_and_update().http_config.blocks("/v1/agent/service/register");
+            self.server.block_watched_hosts(is_blocked);
+            if settings.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Sends alerts whenever `settings` ask for them. It never ends by itself.
     pub async fn send_alerts(self: Arc<Self>, settings: watch::Receiver<Arc<Settings>>) {
         notify::run(self.alerts.clone(), settings).await;

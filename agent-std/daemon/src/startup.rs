@@ -200,6 +200,8 @@ impl Startup {
         let (lan, wan) = (gossip.lan.clone(), gossip.wan.clone());
         let mut local = Local::new(lan, wan, scripts, calls.rpc.clone(), config.clone(), read, stats);
         if let Some(running) = calls.running.clone() {
+            let server = running.clone();
+            local.has_watched_host = Some(Box::new(move |id| server.has_watched_host(id)));
             local.alerts = Some(Box::new(move |settings| running.alerts(settings)));
         }
         let local = Arc::new(local.secured(security.clone()).with_members(gossip.members.clone()));
@@ -226,6 +228,7 @@ impl Startup {
         if let Some(running) = &calls.running {
             tasks.spawn(super::tokens::pass_to_server(local.own.clone(), running.clone()));
             tasks.spawn(running.clone().send_alerts(local.settings()));
+            tasks.spawn(running.clone().follow_blocked_endpoints(local.settings()));
         }
         tasks.spawn(recursors::follow(local.clone()));
         tasks.spawn(local.clone().repeat_first_runs());

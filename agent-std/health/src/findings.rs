@@ -110,7 +110,11 @@ impl Finding {
         let has_any = |denied: &Denied, checks: &[CheckView<'_>]| checks.iter().any(|it| denied.has_check(it.id()));
         let outdates_all = matches!(
             self.kind,
-            ProblemKind::Registration | ProblemKind::Unheard | ProblemKind::Unchecked | ProblemKind::Late
+            ProblemKind::Registration
+                | ProblemKind::Unheard
+                | ProblemKind::Unchecked
+                | ProblemKind::InvalidWatch
+                | ProblemKind::Late
         ) || self.denied.as_ref().is_some_and(|denied| has_any(denied, node.own_checks()));
         move |service| {
             let is_denied = |it: &Denied| it.has_service(service.id()) || has_any(it, node.checks_of(service));

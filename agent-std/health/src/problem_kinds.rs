@@ -48,6 +48,8 @@ pub enum ProblemKind {
     Unheard,
     /// No server has a current result for a watched host.
     Unchecked,
+    /// A node has the mark of a watched host, but not exactly its check.
+    InvalidWatch,
     /// The heartbeat of a remote board is overdue, but its deadline has not passed yet.
     Late,
     /// A remote board loses its connection between heartbeats.
@@ -117,6 +119,7 @@ impl ProblemKind {
             ProblemKind::Broker => "MQTT broker",
             ProblemKind::Unheard => "no gateway",
             ProblemKind::Unchecked => "not checked",
+            ProblemKind::InvalidWatch => "invalid watch",
             ProblemKind::Late => "late heartbeat",
             ProblemKind::Nat => "NAT timeout",
             ProblemKind::UnknownBoards => "refused boards",

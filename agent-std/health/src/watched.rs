@@ -5,15 +5,15 @@ use crate::{Finding, ProblemKind};
 impl Finding {
     /// The status of the watched host `node` may be out of date.
     pub fn unchecked(node: &str) -> Self {
-        let text = "unknown: the servers have no current result for it. They check it within seconds of a start or \
-                    restore, if their leader runs Lictor 0.4 or later and can write";
+        let text = "unknown: the servers have no current result for it. They check it within seconds if they have a \
+                    leader that can write, and that runs Lictor 0.4 or later";
         Finding::new(ProblemKind::Unchecked, node, text)
     }
 
     /// The node has the mark of a watched host, but not exactly its check.
-    pub fn irregular_host(node: &str) -> Self {
+    pub fn invalid_host(node: &str) -> Self {
         let text = "unknown: its service lacks the check lictor-watch, or it has another check that nobody runs. \
                     Deregister the node, and register the host again";
-        Finding::new(ProblemKind::Unchecked, node, text)
+        Finding::new(ProblemKind::InvalidWatch, node, text)
     }
 }

@@ -149,7 +149,8 @@ impl Observer {
         read(Health::of_part(view.as_slice(), findings).with_lost(self.losses.get(key).into_iter().flatten()))
     }
 
-    fn findings_of(&self, key: &str) -> &[Finding] {
+    /// The last findings of a node.
+    pub fn findings_of(&self, key: &str) -> &[Finding] {
         self.findings.get(key).map_or(&[], Vec::as_slice)
     }
 

@@ -12,7 +12,10 @@ mod hosts;
 pub(crate) mod writes;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -30,6 +33,7 @@ use agent_rpc::Rpc;
 use agent_store::state::NodeEntry;
 use tokio::{
     sync::Semaphore,
+    task::JoinSet,
     time::{sleep, timeout},
 };
 
@@ -62,6 +66,8 @@ pub(crate) struct WatchedHosts {
     runs: Semaphore,
     writes: Semaphore,
     pub trials: Semaphore,
+    /// See [`Server::block_watched_hosts`].
+    is_blocked: AtomicBool,
 }
 
 impl Default for WatchedHosts {
@@ -72,6 +78,7 @@ impl Default for WatchedHosts {
             runs: Semaphore::new(runs),
             writes: Semaphore::new(MAX_WRITES),
             trials: Semaphore::new(MAX_TRIALS),
+            is_blocked: AtomicBool::new(false),
         }
     }
 }
@@ -83,7 +90,8 @@ pub fn is_watched(entry: &NodeEntry) -> bool {
 
 /// Runs for ever, and checks the hosts while this server leads.
 pub async fn run(server: Server) {
-    let mut checkers = tokio::task::JoinSet::new();
+    let mut checkers = JoinSet::new();
+    server.shared.hosts().begin(server.consensus().view().last_index);
     loop {
         let view = server.consensus().view();
         let has_hosts = server.shared.hosts().count() > 0;
@@ -111,6 +119,13 @@ async fn follow_leader(server: &Server) {
         && server.store().state().restored_index() == restored_index
     {
         server.shared.hosts().confirm_all_but(&nodes.into_iter().collect());
+    }
+}
+
+impl Server {
+    /// Sets whether this server refuses to register checks. It then accepts none for watched hosts while it leads.
+    pub fn block_watched_hosts(&self, is_blocked: bool) {
+        self.shared.watched.is_blocked.store(is_blocked, Ordering::Relaxed);
     }
 }
 

@@ -63,7 +63,7 @@ pub(super) const REGISTER: Spec = Spec {
             flags::http_and_server(command).args([
                 flags::text("address", "string", "Address of the service; the node's by default."),
                 flags::ours(flags::text(CheckedBy::NAME, "string", {
-                    "Who runs the check: servers, or this agent. The default is auto: the servers if -address is another machine."
+                    "Who runs the check: servers, or this agent. The default is auto: the servers, if they can check -address."
                 })),
                 flags::text("http", "string", {
                     "A page of the service, such as / or http://10.0.0.5/health. The service is healthy while the page answers."

@@ -220,6 +220,18 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn is_configured<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
     /// The definition of a service and its checks, if all were registered over HTTP and are in the data directory.
     fn stored_service<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>>;
+    /// Whether a watched host with this ID was registered through this agent, or is in this server's catalog.
+    fn may_be_watched(&self, _id: &str) -> bool {
+        false
+    }
+    /// Makes [`LocalAgent::may_be_watched`] true, also after a restart.
+    fn note_watched<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<(), LocalError>> {
+        Box::pin(std::future::ready(Err(LocalError::Failed("this agent registers no watched hosts".to_owned()))))
+    }
+    /// Takes [`LocalAgent::note_watched`] back.
+    fn forget_watched<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
     /// Runs an HTTP or TCP check once, without registering it.
     fn try_check(&self, check: &Check) -> BoxFuture<'static, Trial>;
     /// Registers or replaces a check.

@@ -96,13 +96,8 @@ impl Options {
     /// Whether `http_config.block_endpoints` blocks the endpoint of this path. `raw` is the path as it was received.
     pub(super) fn blocks(&self, raw: &str) -> bool {
         let settings = self.current();
-        let blocked = &settings.http_config.block_endpoints;
-        // Ignore leading slashes. In Consul, a prefix without one does not block anything.
-        let below = |path: &str| {
-            let path = path.trim_start_matches('/');
-            blocked.iter().any(|prefix| path.starts_with(prefix.trim_start_matches('/')))
-        };
-        !blocked.is_empty() && url::unescape(raw, false).is_ok_and(|path| below(&path))
+        let config = &settings.http_config;
+        !config.block_endpoints.is_empty() && url::unescape(raw, false).is_ok_and(|path| config.blocks(&path))
     }
 
     /// Whether `http_config.allow_write_http_from` lets this client use this method. A client on a Unix socket has no

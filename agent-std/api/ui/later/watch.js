@@ -109,6 +109,9 @@ function parse(text) {
     return told.badTarget;
   }
   if (url.username || url.password) return told.hasPassword;
+  // Browsers and resolvers read 10.0.5 as 10.0.0.5, and 010 as 8.
+  const typed = text.replace(/^https?:\/\//i, '').split(/[/:?#]/)[0];
+  if (/^[\d.]+$/.test(typed) && !/^((0|[1-9]\d*)(\.|$)){4}$/.test(typed)) return told.badNumbers;
   if (url.port === '0') return told.badTarget;
   const Port = Number(url.port) || (url.protocol === 'https:' ? 443 : 80);
   return { Address: url.hostname.replace(/^\[|\]$/g, ''), Port, check: isWeb ? { Name: 'HTTP', HTTP: url.href.replace(/#.*/, '') } : { Name: 'TCP', TCP: url.host } };
@@ -121,7 +124,13 @@ function targetOf(text, known) {
     const { Address, Port } = known.Service;
     return { Address: Address || known.Node.Address, Port, check: { ...watch.check.Definition, Name: watch.check.Name, Notes: watch.check.Notes } };
   }
-  return text.includes(HIDDEN) ? told.hasHidden(HIDDEN) : parse(text);
+  if (watch?.check?.Definition.Header) return told.hasHeaders;
+  if (text.includes(HIDDEN)) return told.hasHidden(HIDDEN);
+  const [target, former] = [text, watch?.target ?? ''].map(parse);
+  if (typeof target === 'string' || typeof former === 'string') return target;
+  // A command can give the service another address and port than its check has.
+  const Address = target.Address === former.Address ? known.Service.Address || target.Address : target.Address;
+  return { ...target, Address, Port: target.Port === former.Port ? known.Service.Port : target.Port };
 }
 
 /** Whether the servers check it. The last save knows that before the catalog does. @param {View} view @param {any} known */
@@ -138,6 +147,7 @@ const save = (view, { name, target: text, interval, timeout, skipVerify }, known
     // Another instance would change what DNS answers for that service.
     const isNew = !known && !view.local.saved;
     if (isNew && ((await view.read(`catalog/service/${name}`)).length || Object.hasOwn(await view.read('agent/services'), name))) return ['critical', told.taken(name)];
+    if (isNew && (await view.read(`catalog/node/${name}`))) return ['critical', told.takenByNode(name)];
     const { ID = name, Tags, Weights, Meta, Address, Port, TaggedAddresses } = known?.Service ?? {};
     const isSamePlace = Address === place.Address && Port === place.Port;
     // The ID only counts if the agent keeps the check. Those of 0.3.0 end with a time.
@@ -155,7 +165,7 @@ const save = (view, { name, target: text, interval, timeout, skipVerify }, known
     const report = await view.read('agent/service/register', { 'checked-by': isOfServers(view, known) ? 'servers' : 'auto' }, { method: 'PUT', body });
     view.local.saved = report;
     const [result] = report.Trials;
-    const notes = report.Watched ? [] : report.Notes.map((/** @type {string} */ note) => h('p', null, prose(note)));
+    const notes = report.Watched && !isNew ? [] : report.Notes.map((/** @type {string} */ note) => h('p', null, prose(note)));
     const more = [output(result?.Output), notes, h('p', null, h('a', { href: view.link([view.dc, 'services', name]) }, `Open ${name}`))];
     return result?.Status === 'passing' ? ['passing', told.works(name), more] : ['critical', told.fails(name), more];
   });

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::public_url;
-use crate::model::{HealthCheck, NodeService};
+use crate::model::{CRITICAL, HealthCheck, NodeService, SERVICE_MAINTENANCE, SERVICE_MAINTENANCE_NAME};
 
 /// A watched host. Its node has the ID of the service as its name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -23,6 +23,22 @@ pub struct Host {
 }
 
 impl Host {
+    /// Returns the check that puts its service into maintenance.
+    pub fn maintenance_check(&self, reason: &str) -> HealthCheck {
+        let id = &self.service.id;
+        HealthCheck {
+            node: id.clone(),
+            check_id: format!("{SERVICE_MAINTENANCE}{id}"),
+            name: SERVICE_MAINTENANCE_NAME.into(),
+            status: CRITICAL.into(),
+            notes: reason.into(),
+            service_id: id.clone(),
+            service_name: self.service.service.clone(),
+            kind: "maintenance".into(),
+            ..HealthCheck::default()
+        }
+    }
+
     /// Whether both have the same service and target, as far as readers of the catalog can tell.
     pub fn has_target_of(&self, other: &Host) -> bool {
         let target = |host: &Host| (public_url(&host.check.definition.http), host.check.definition.tcp.clone());

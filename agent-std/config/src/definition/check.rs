@@ -66,6 +66,9 @@ pub struct Check {
     pub failures_before_critical: u8,
     /// Maximum length of the stored output in bytes.
     pub output_max_size: usize,
+    /// Whether the output of an HTTP check only shows what that of a watched host would.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub hides_url_and_page: bool,
 }
 
 /// How a check determines its state.

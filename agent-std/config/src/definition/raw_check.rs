@@ -277,6 +277,7 @@ impl RawCheck {
             failures_before_warning: count(self.failures_before_warning),
             failures_before_critical: count(self.failures_before_critical),
             output_max_size,
+            hides_url_and_page: false,
         };
         if check.obstacle().is_some() {
             // The check cannot run, so no other state would be true.

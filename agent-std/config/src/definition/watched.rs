@@ -8,7 +8,7 @@ use agent_base::{
 };
 use serde_json::json;
 
-use super::{Check, CheckKind, RawCheck, Service};
+use super::{Check, CheckKind, OUTPUT_MAX_SIZE, RawCheck, Service};
 
 /// The longest timeout of a check whose first result a request waits for.
 pub const MAX_WATCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -123,6 +123,9 @@ impl Service {
         }
         if check.success_before_passing > 1 || check.failures_before_critical > 1 || check.failures_before_warning > 0 {
             return Err("servers do not count the successes or failures of a check".to_owned());
+        }
+        if check.output_max_size != OUTPUT_MAX_SIZE {
+            return Err("servers store no page, so output_max_size has no effect".to_owned());
         }
         let definition = check.to_definition().ok_or("servers only run HTTP and TCP checks")?;
         Check::of_watched_host(&definition)?;

@@ -26,7 +26,7 @@ use crate::{
 
 /// Problems without alerts. A message about a receiver that is down would only arrive after the end of that problem, each server
 /// reports a lost leader itself, a board that has never joined may be in a drawer, a late one fails soon or recovers, and one
-/// behind a NAT that forgets it still works. Watched hosts are unchecked after each start, and a lasting cause has its own alert.
+/// behind a NAT that forgets it still works. Watched hosts are unchecked after each start.
 pub const QUIET: [ProblemKind; 6] = [
     ProblemKind::Delivery,
     ProblemKind::NoLeader,
@@ -148,8 +148,13 @@ impl Symptoms {
     fn gone_from(&self, key: &NodeKey, alerts: &[(&Alert, Option<Absence>)], state: &State) -> Vec<(Key, Gone)> {
         let node = self.observer.node(key);
         let newest = node.map(newest_passing).unwrap_or_default();
-        let awaits_sync =
-            self.sync_until.is_some() && node.is_some_and(|node| NodeKind::of(&outline(node)) != NodeKind::External);
+        let awaits_sync = match node.map(|node| NodeKind::of(&outline(node))) {
+            None | Some(NodeKind::External) => false,
+            Some(NodeKind::Watched) => {
+                self.observer.findings_of(key).iter().any(|it| it.kind == ProblemKind::Unchecked)
+            }
+            Some(_) => self.sync_until.is_some(),
+        };
         self.observer.with_health(key, &Extent::WHOLE, |health| {
             let by_catalog = health.absence();
             let absence = |alert: &Alert, former: Option<Absence>| {

@@ -191,9 +191,14 @@ fn problem(symptom: &Symptom<'_>, start: StoredTime) -> StoredEntry {
         _ if !symptom.service.is_empty() && !is_of_host => Effect::Up,
         (_, Severity::Maintenance) => Effect::Planned,
         (ProblemKind::Failed | ProblemKind::Check, Severity::Critical) => Effect::Down,
-        (ProblemKind::Late | ProblemKind::Unheard | ProblemKind::Unchecked | ProblemKind::NeverJoined, _) => {
-            Effect::Unknown
-        }
+        (
+            ProblemKind::Late
+            | ProblemKind::Unheard
+            | ProblemKind::Unchecked
+            | ProblemKind::InvalidWatch
+            | ProblemKind::NeverJoined,
+            _,
+        ) => Effect::Unknown,
         _ => Effect::Up,
     };
     StoredEntry {

@@ -157,6 +157,12 @@ fn authorized<'a>(
     };
     writes::protect_from_namesake(call.shared, &request.node).map_err(CallError::refused)?;
     write.validate(call.shared, &request.token, may).map_err(CallError::refused)?;
+    if write.check.is_some() {
+        let RegisterRequest { node, check, checks, .. } = request.to_mut();
+        for check in check.iter_mut().chain(checks.iter_mut().flatten()).filter(|it| writes::is_their_check(it)) {
+            writes::complete(&state, node, check);
+        }
+    }
     Ok(request)
 }
 

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     board_writes::is_board_token,
-    watched::writes::{NewMeta, Write, is_their_check},
+    watched::writes::{self, NewMeta, Write, is_their_check},
 };
 
 /// 128 MiB: the limit for what a transaction reads, as JSON. Each of its operations can read all keys.
@@ -151,6 +151,11 @@ fn completed(mut op: TxnOp, call: &Call<'_>, writer: AccessorId) -> TxnOp {
         && check.check_id.is_empty()
     {
         check.check_id.clone_from(&check.name);
+    }
+    if let Some(TxnCheckOp { check, .. }) = &mut op.check
+        && is_their_check(check)
+    {
+        writes::complete(&call.shared.config.store.state(), &check.node.clone(), check);
     }
     op
 }

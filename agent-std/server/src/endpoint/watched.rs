@@ -4,7 +4,7 @@
 
 use agent_base::{
     site,
-    watched::{self, AGENT, CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
+    watched::{AGENT, CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
 };
 use agent_config::definition::Check;
 use agent_health::SERVER_SERVICE;
@@ -109,15 +109,19 @@ impl<'a> Request<'a> {
             TxnOp { service: Some(service), ..TxnOp::default() },
             check_op("set", check),
         ];
-        if self.args.host.maintenance.is_some() {
-            ops.push(self.maintenance_op());
-        }
+        // A maintenance that goes on gets the new name and tags of its service.
+        let reason = self.args.host.maintenance.as_deref().or(self.stored_reason());
+        ops.extend(reason.map(|reason| self.maintenance_op(reason)));
         Ok(ops)
     }
 
     fn maintain(&self) -> Result<Vec<TxnOp>, String> {
         let entry = self.writable_node()?;
-        Ok(vec![node_op("cas", (*entry.node).clone()), self.maintenance_op()])
+        let op = match &self.args.host.maintenance {
+            Some(reason) => self.maintenance_op(reason),
+            None => check_op("delete", self.args.host.maintenance_check("")),
+        };
+        Ok(vec![node_op("cas", (*entry.node).clone()), op])
     }
 
     /// The service goes with its node, so it does not count as lost.
@@ -178,7 +182,7 @@ impl<'a> Request<'a> {
             check_id: CHECK.into(),
             service_id: self.id().into(),
             kind: check.definition.kind().into(),
-            definition: self.with_stored_secrets(check.definition.clone()),
+            definition: writes::with_stored_secrets(&self.state, self.id(), &check.definition),
             ..check.clone()
         };
         let node = self.new_node();
@@ -200,18 +204,6 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// A caller who has only read the catalog sends the URL and the headers back as they were shown.
-    fn with_stored_secrets(&self, given: CheckDefinition) -> CheckDefinition {
-        let Some(stored) = self.stored().and_then(|(entry, _)| entry.checks.get(CHECK)?.definition()) else {
-            return given;
-        };
-        let shown = watched::without_secrets(stored.clone());
-        if (&shown.http, &shown.header) != (&given.http, &given.header) {
-            return given;
-        }
-        CheckDefinition { http: stored.http.clone(), header: stored.header.clone(), ..given }
-    }
-
     /// Returns the node to write. An existing one only changes its address.
     fn new_node(&self) -> Node {
         let Host { agent, site, service, .. } = &self.args.host;
@@ -231,16 +223,10 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn maintenance_op(&self) -> TxnOp {
-        let check_id = format!("{SERVICE_MAINTENANCE}{}", self.id());
-        let check = HealthCheck { node: self.id().into(), check_id, service_id: self.id().into(), ..<_>::default() };
-        let notes = match self.args.host.maintenance.as_deref() {
-            None => return check_op("delete", check),
-            Some("") => self.stored_reason().unwrap_or(SERVICE_MAINTENANCE_REASON),
-            Some(reason) => reason,
-        };
-        let name = SERVICE_MAINTENANCE_NAME.into();
-        check_op("set", HealthCheck { name, kind: "maintenance".into(), notes: notes.into(), ..check })
+    /// Returns the operation for a maintenance with this reason.
+    fn maintenance_op(&self, reason: &str) -> TxnOp {
+        let former = self.stored_reason().unwrap_or(SERVICE_MAINTENANCE_REASON);
+        check_op("set", self.args.host.maintenance_check(if reason.is_empty() { former } else { reason }))
     }
 }
 

@@ -7,9 +7,7 @@ use std::{
 };
 
 use agent_base::{
-    clock::UnixTime,
     model::{CRITICAL, CheckDefinition},
-    time::unix_millis,
     watched::CHECK,
 };
 use agent_config::definition::first_run_step;
@@ -26,13 +24,15 @@ const GRACE: Duration = Duration::from_secs(30);
 pub(crate) struct Hosts {
     nodes: Nodes,
     restored_index: u64,
+    /// The end of the log when this server started. The results up to there may be of any age.
+    start_index: Option<u64>,
     by_key: BTreeMap<NodeKey, Host>,
 }
 
 struct Host {
     entry: Arc<NodeEntry>,
     /// Whether its node lacks the check that servers run, or has the definition of another one.
-    is_irregular: bool,
+    is_invalid: bool,
     current_until: Option<Instant>,
     checker: Option<Checker>,
 }
@@ -47,20 +47,34 @@ impl Drop for Checker {
 }
 
 impl Hosts {
+    /// Takes the index of the last log entry at this server's start.
+    pub(super) fn begin(&mut self, start_index: u64) {
+        self.start_index = Some(start_index);
+    }
+
     /// Reads the nodes that have changed.
     pub(super) fn advance(&mut self, state: &State) {
         if self.restored_index != state.restored_index() {
-            *self = Hosts { restored_index: state.restored_index(), ..Hosts::default() };
+            *self = Hosts { restored_index: state.restored_index(), start_index: self.start_index, ..Hosts::default() };
         }
         for (key, entry) in self.nodes.advance(state) {
             let former = self.by_key.remove(&key);
             let Some(entry) = entry.filter(|entry| is_watched(entry)) else { continue };
             let mut host = Host::new(entry);
-            if let Some(former) = former {
-                host.continue_from(former);
+            if let Some(former) = former.filter(|former| former.continues_as(&host)) {
+                host.current_until = former.current_until;
+                host.checker = former.checker;
+            } else if host.check().is_some_and(|check| self.has_new_trial(check)) {
+                host.current_until = Some(Instant::now() + GRACE);
             }
             self.by_key.insert(key, host);
         }
+    }
+
+    /// Whether a check was written with a result since this server's start, and since the last restore.
+    fn has_new_trial(&self, check: &CheckRecord) -> bool {
+        let is_new = self.start_index.is_some_and(|start| check.modify_index > start.max(self.restored_index));
+        is_new && !check.output().is_empty()
     }
 
     /// Calls `spawn` for each host without a task. Critical hosts run first, because they may cause an alert.
@@ -116,7 +130,7 @@ impl Hosts {
 
     pub(super) fn findings(&self) -> Vec<Finding> {
         let now = Instant::now();
-        let doubtful = self.by_key.values().filter(|host| host.is_irregular || !host.is_current(now));
+        let doubtful = self.by_key.values().filter(|host| host.is_invalid || !host.is_current(now));
         doubtful.filter_map(Host::finding).collect()
     }
 
@@ -128,23 +142,15 @@ impl Hosts {
 impl Host {
     fn new(entry: Arc<NodeEntry>) -> Self {
         let has_others = entry.checks.iter().any(|check| check.id() != CHECK && check.definition().is_some());
-        let mut host = Host { entry, is_irregular: has_others, current_until: None, checker: None };
-        host.is_irregular |= host.definition().is_none();
-        // A registration comes with the result of its trial.
-        let is_new = |check: &CheckRecord| UnixTime(unix_millis()).distance(UnixTime(check.registered)) < GRACE;
-        if host.check().is_some_and(|check| !check.output().is_empty() && is_new(check)) {
-            host.current_until = Some(Instant::now() + GRACE);
-        }
+        let mut host = Host { entry, is_invalid: has_others, current_until: None, checker: None };
+        host.is_invalid |= host.definition().is_none();
         host
     }
 
-    /// Takes over from the earlier version of its node.
-    fn continue_from(&mut self, mut former: Host) {
-        if former.definition() != self.definition() {
-            former.stop_checker();
-        }
-        self.current_until = former.current_until;
-        self.checker = former.checker;
+    /// Whether the next version of its node has the same check, and that has not lost its result.
+    fn continues_as(&self, next: &Host) -> bool {
+        let has_result = |host: &Host| host.check().is_some_and(|check| !check.output().is_empty());
+        self.definition() == next.definition() && (has_result(next) || !has_result(self))
     }
 
     fn stop_checker(&mut self) {
@@ -173,8 +179,8 @@ impl Host {
     /// Returns the finding for a status that is in doubt. An outage goes on until a result ends it.
     fn finding(&self) -> Option<Finding> {
         let name = &self.entry.node.node;
-        if self.is_irregular {
-            return Some(Finding::irregular_host(name));
+        if self.is_invalid {
+            return Some(Finding::invalid_host(name));
         }
         (!self.is_critical()).then(|| Finding::unchecked(name))
     }

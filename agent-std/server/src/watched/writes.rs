@@ -1,14 +1,15 @@
 //! What may be written to a watched host, besides the usual [permissions](crate::endpoint::permissions). These rules
 //! hold for `Watch`, `Catalog` and transactions alike.
 
+use std::sync::atomic::Ordering;
+
 use agent_base::{
     feature::Feature,
-    model::{HealthCheck, Map},
+    model::{CheckDefinition, HealthCheck, Map, SERF_HEALTH},
     name_case::same,
-    watched::{self, CHECK},
+    watched::{self, CHECK, HIDDEN},
 };
 use agent_config::definition::Check;
-use agent_core::pool::MemberStatus;
 use agent_health::board_acls;
 use agent_rpc::authorizer::Authorizer;
 use agent_store::state::State;
@@ -62,11 +63,24 @@ impl Write<'_> {
             return Err(reserved(self.node));
         }
         require_trust(&state, secret, may)?;
+        if state.node(self.node).is_some_and(|entry| entry.checks.contains(SERF_HEALTH)) {
+            return Err(format!("{} is the node of an agent, so it cannot be a watched host", self.node));
+        }
         if let Some(check) = self.check {
+            if shared.watched.is_blocked.load(Ordering::Relaxed) {
+                return Err("the leader's http_config.block_endpoints forbids registering services".to_owned());
+            }
             if check.service_id.is_empty() {
                 return Err(format!("the check {CHECK} needs a ServiceID"));
             }
-            Check::of_watched_host(&check.definition)?;
+            let definition = with_stored_secrets(&state, self.node, &check.definition);
+            Check::of_watched_host(&definition)?;
+            let headers = definition.header.iter().flat_map(Map::values).flatten().flatten().map(String::as_str);
+            if definition.http.split(['/', '?', '&', '=', '@']).chain(headers).any(|part| part == HIDDEN) {
+                return Err(format!(
+                    "{HIDDEN} stands for a hidden value: send the whole URL and headers to change them"
+                ));
+            }
             // An older server would show the secrets, and would not check the host while it leads.
             support::feature(&shared.config, Feature::WATCHED_HOSTS)?;
         }
@@ -74,6 +88,31 @@ impl Write<'_> {
             return Err(format!("the servers already watch {MAX_HOSTS} hosts, which is the limit"));
         }
         Ok(())
+    }
+}
+
+/// A caller who has only read the catalog sends the URL and the headers back as they were shown.
+pub(crate) fn with_stored_secrets(state: &State, node: &str, given: &CheckDefinition) -> CheckDefinition {
+    let mut definition = given.clone();
+    if let Some(stored) = state.node(node).and_then(|entry| entry.checks.get(CHECK)?.definition()) {
+        let shown = watched::without_secrets(stored.clone());
+        if shown.http == given.http && shown.header == given.header {
+            definition.http.clone_from(&stored.http);
+            definition.header.clone_from(&stored.header);
+        }
+    }
+    definition
+}
+
+/// Completes a check that comes without a trial. Only the servers have its result, so an unchanged check keeps theirs, and
+/// another one has no output until they have run it.
+pub(crate) fn complete(state: &State, node: &str, check: &mut HealthCheck) {
+    check.definition = with_stored_secrets(state, node, &check.definition);
+    check.output.clear();
+    let stored = state.node(node).and_then(|entry| entry.checks.get(CHECK));
+    if let Some(stored) = stored.filter(|stored| stored.definition() == Some(&check.definition)) {
+        check.status = stored.status().into();
+        check.output = stored.output().into();
     }
 }
 
@@ -86,9 +125,9 @@ pub(crate) fn protect_from_namesake(shared: &Shared, node: &str) -> Result<(), S
     Ok(())
 }
 
-/// Whether a member of the gossip pool has this name.
+/// Whether a member of the gossip pool has this name. One that has left may return.
 pub(crate) fn is_member(shared: &Shared, name: &str) -> bool {
-    (shared.config.members)().iter().any(|member| member.status != MemberStatus::Left && same(&member.name, name))
+    (shared.config.members)().iter().any(|member| same(&member.name, name))
 }
 
 fn reserved(node: &str) -> String {

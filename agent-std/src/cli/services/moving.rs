@@ -19,8 +19,8 @@ pub(crate) const SPEC: Spec = Spec {
     synopsis: "Moves the hosts that this agent watches to the servers",
     usage: "[options] [ID...]",
     about: "Before 0.4, an agent kept the addresses that it watched in its own data directory. This command makes each a watched \
-            host, which the servers check and every snapshot has. Without IDs, it tries all services of the agent that have an \
-            address of their own. It says why a service stays, and can be repeated.\n\n$ {cmd} services move",
+            host, which the servers check and every snapshot has. Without IDs, it tries all services of the agent. \
+            It says why a service stays, and can be repeated.\n\n$ {cmd} services move",
     kind: CommandKind::Leaf {
         flags: |command| {
             let help = "With servers, the named services also move if they seem to need this agent.";
@@ -38,16 +38,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err("-checked-by needs the IDs of the services".into());
     }
     let client = Client::connect(context, matches)?;
-    let ids = if named.is_empty() { with_address(&client)? } else { named.clone() };
+    let ids = if named.is_empty() { all_ids(&client)? } else { named.clone() };
     if ids.is_empty() {
-        context.say("The token sees no service on this agent that has an address of its own.");
+        context.say("The token sees no service on this agent.");
     }
     let mut failures = 0;
+    let mut has_moved = false;
     for id in ids {
         match report::put(&client, &format!("/v1/agent/service/move/{}", url::escape_path(&id)), wish, "") {
             Ok(report) if report.watched => {
                 context.say(&format!("Moved service: {id}"));
                 report::print(context, &report);
+                has_moved = true;
             }
             Ok(report) => {
                 context.say(&format!("{id} stays with this agent: {}", report.notes.join(" ")));
@@ -59,15 +61,18 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
             }
         }
     }
+    if has_moved {
+        context.say("Save a new snapshot now. Restoring an earlier one would end the watching of these hosts.");
+    }
     if failures > 0 {
         return Err(format!("Services that have not moved: {failures}").into());
     }
     Ok(())
 }
 
-/// Returns the IDs of the agent's services that have an address of their own.
-fn with_address(client: &Client) -> Result<Vec<String>, String> {
+/// Returns the IDs of the agent's services.
+fn all_ids(client: &Client) -> Result<Vec<String>, String> {
     let all: BTreeMap<String, Value> =
         client.get("/v1/agent/services", &[]).map_err(|error| format!("Error listing services: {error}"))?;
-    Ok(all.into_iter().filter(|(_, service)| service["Address"] != "").map(|(id, _)| id).collect())
+    Ok(all.into_keys().collect())
 }

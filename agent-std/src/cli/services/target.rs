@@ -1,16 +1,22 @@
 //! The address and the check that the flags of `services register` describe. What would check another host than the user
 //! means is refused.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv6Addr},
+    time::Duration,
+};
 
-use agent_base::{go_duration, model::Nanos, watched::CheckedBy};
+use agent_base::{dial, go_duration, model::Nanos, os::interface_addresses, watched::CheckedBy};
 use agent_config::definition::RawCheck;
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::cli::flags;
 
-const HTTPS_PORT: &str = "443";
+/// A word with one of these endings is a page, and no domain.
+const PAGE_ENDINGS: [&str; 10] = ["asp", "aspx", "cgi", "htm", "html", "json", "jsp", "php", "txt", "xml"];
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The address of a service, and the definition of its check.
 pub(super) struct Target {
@@ -38,7 +44,7 @@ impl Target {
         let mut check = if flags::is_on(matches, "tcp") {
             json!({ "tcp": format!("{}:{}", host(address), text("port")) })
         } else {
-            json!({ "http": page(text("http"), text("name"), address, text("port"))? })
+            json!({ "http": page(matches, address)? })
         };
         check["interval"] = duration(matches, "interval")?.unwrap_or("10s").into();
         if let Some(timeout) = duration(matches, "timeout")? {
@@ -48,6 +54,7 @@ impl Target {
             check["tls_skip_verify"] = true.into();
         }
         let checked = checked_host(&check)?;
+        require_plain_numbers(&checked)?;
         if !flags::is_given(matches, CheckedBy::NAME) {
             require_same_host(address, &checked, text("http"))?;
         }
@@ -64,12 +71,17 @@ fn bare_address(given: &str) -> Result<&str, String> {
             "-address takes a host name or an IP address. Write the port into -port, and the path into -http".into()
         );
     }
-    // Resolvers read 10.0.5 as 10.0.0.5, and 010 as 8.
+    require_plain_numbers(bare)?;
+    Ok(bare)
+}
+
+/// Resolvers read 10.0.5 as 10.0.0.5, and 010 as 8.
+fn require_plain_numbers(bare: &str) -> Result<(), String> {
     let is_numeric = !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     if is_numeric && bare.parse::<IpAddr>().is_err() {
-        return Err(format!("-address={bare} is no IP address: write four numbers up to 255, without leading zeros"));
+        return Err(format!("{bare} is no IP address: write four numbers up to 255, without leading zeros"));
     }
-    Ok(bare)
+    Ok(())
 }
 
 fn duration<'a>(matches: &'a ArgMatches, flag: &str) -> Result<Option<&'a str>, String> {
@@ -80,8 +92,9 @@ fn duration<'a>(matches: &'a ArgMatches, flag: &str) -> Result<Option<&'a str>, 
     Ok(Some(given))
 }
 
-/// Returns the URL of a page of the service `name`. The page may be given as a path only.
-fn page(given: &str, name: &str, address: &str, port: &str) -> Result<String, String> {
+/// Returns the URL of `-http`, which may only have a path.
+fn page(matches: &ArgMatches, address: &str) -> Result<String, String> {
+    let [given, name, port] = ["http", "name", "port"].map(|flag| flags::value(matches, flag).unwrap_or_default());
     // A path may have a URL in its query.
     if given.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#'])) {
         return Ok(given.to_owned());
@@ -95,7 +108,9 @@ fn page(given: &str, name: &str, address: &str, port: &str) -> Result<String, St
     if port.is_empty() {
         return Err("a path in -http needs -port. Or write the whole URL".to_owned());
     }
-    let scheme = if port == HTTPS_PORT { "https" } else { "http" };
+    // Port 80 may redirect to HTTPS.
+    let has_tls = port == "443" || port != "80" && flags::is_on(matches, "tls-skip-verify");
+    let scheme = if has_tls { "https" } else { "http" };
     Ok(format!("{scheme}://{}:{port}/{}", host(address), given.trim_start_matches('/')))
 }
 
@@ -106,13 +121,23 @@ fn may_begin_with_host(given: &str, name: &str, address: &str) -> bool {
     if first.is_empty() {
         return false;
     }
-    if first.contains(':') || first.parse::<IpAddr>().is_ok() {
+    if first.contains(':') || first.parse::<IpAddr>().is_ok() || first.eq_ignore_ascii_case(address) {
         return true;
     }
-    if address.is_empty() {
-        return path.contains(['.', '/']) || first.eq_ignore_ascii_case(name);
+    let is_domain = first.rsplit_once('.').is_some_and(|(start, end)| {
+        !start.is_empty() && end.chars().all(char::is_alphabetic) && !PAGE_ENDINGS.contains(&&*end.to_lowercase())
+    });
+    if !address.is_empty() {
+        return is_domain && path.contains('/');
     }
-    first.eq_ignore_ascii_case(address) || first.contains('.') && path.contains('/')
+    is_domain || given.starts_with("//") || first.eq_ignore_ascii_case(name) || resolves(first)
+}
+
+fn resolves(name: &str) -> bool {
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return false };
+    let found = runtime.block_on(async { dial::resolve(name, 0, Instant::now() + LOOKUP_TIMEOUT).await });
+    runtime.shutdown_background();
+    found.is_ok()
 }
 
 /// Returns the host that a check calls, for the address of its service.
@@ -137,9 +162,9 @@ fn checked_host(check: &Value) -> Result<String, String> {
     }
 }
 
-/// A name may stand for any address, and a service on this machine may be checked by loopback.
+/// A name may stand for any address, and a service on this machine may be checked at another address of it.
 fn require_same_host(address: &str, checked: &str, url: &str) -> Result<(), String> {
-    const ADVICE: &str = "If that is intended, add -checked-by=auto";
+    const ADVICE: &str = "If that is intended, say who runs the check: -checked-by=servers or agent";
     if address.is_empty() || address.eq_ignore_ascii_case(checked) {
         return Ok(());
     }
@@ -151,6 +176,7 @@ fn require_same_host(address: &str, checked: &str, url: &str) -> Result<(), Stri
     if let (Ok(address), Ok(checked)) = (address.parse::<IpAddr>(), checked.parse::<IpAddr>())
         && address != checked
         && !checked.is_loopback()
+        && !interface_addresses().is_ok_and(|all| all.iter().any(|own| own.ip == checked))
     {
         return Err(format!("-http checks {checked}, but -address is {address}. {ADVICE}"));
     }
@@ -171,12 +197,12 @@ mod tests {
     fn a_page_is_a_url_or_a_path() {
         for (flags, url) in [
             ("-port=80 -http=/?next=http://x", "http://127.0.0.1:80/?next=http://x"),
-            ("-port=80 -http=health", "http://127.0.0.1:80/health"),
+            ("-address=nas -port=80 -http=v1.0/health", "http://nas:80/v1.0/health"),
             ("-http=https://web.example/", "https://web.example/"),
             ("-address=fd00::5 -port=80 -http=api/health?x=1", "http://[fd00::5]:80/api/health?x=1"),
             ("-address=[fd00::5] -port=443 -http=index.html", "https://[fd00::5]:443/index.html"),
             ("-address=10.0.0.2 -http=http://127.0.0.1/", "http://127.0.0.1/"),
-            ("-address=10.0.0.2 -http=http://10.0.0.3/ -checked-by=auto", "http://10.0.0.3/"),
+            ("-address=10.0.0.2 -http=http://192.0.2.3/ -checked-by=auto", "http://192.0.2.3/"),
         ] {
             assert_eq!(target(flags).unwrap().check, Some(json!({"http": url, "interval": "10s"})), "{flags}");
         }
@@ -187,12 +213,14 @@ mod tests {
     fn what_would_check_another_host_or_none_is_refused() {
         for (flags, cause) in [
             ("-port=80 -http=10.0.0.9/health", "no scheme"),
+            ("-port=80 -http=localhost/health", "no scheme"),
+            ("-http=http://10.0.0.024/", "four numbers"),
             ("-port=80 -http=nas", "no scheme"),
             ("-port=80 -http=storage.lan", "no scheme"),
             ("-port=80 -http=//storage/health", "no scheme"),
             ("-port=80 -http=localhost:8080/health", "no scheme"),
             ("-address=10.0.0.2 -port=80 -http=storage.lan/health", "no scheme"),
-            ("-address=10.0.0.2 -http=http://10.0.0.3/", "checks 10.0.0.3, but -address is 10.0.0.2"),
+            ("-address=10.0.0.2 -http=http://192.0.2.3/", "checks 192.0.2.3, but -address is 10.0.0.2"),
             ("-address=nas -http=http://user:12/34@nas/", "%2F"),
             ("-address=nas:80 -port=80 -tcp", "Write the port into -port"),
             ("-address=10.0.5 -port=80 -tcp", "four numbers"),

@@ -25,6 +25,7 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
     let stored = cluster.get("/v1/health/checks/nas")?;
     assert_eq!([&stored[0]["Definition"]["Timeout"], &stored[0]["ServiceTags"][0]], ["200ms", "big"]);
 
+    is_refused(run(&cluster, "services register -name=nas -address=127.0.0.2"), "Give its new address a check");
     has(&run(&cluster, &format!("services register -name=tv {place}"))?, "tv has no check");
     is_refused(run(&cluster, "services deregister -id=nsa"), "no service with the ID nsa");
     Ok(())
@@ -63,7 +64,7 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
 
     // Two clients run one script for different hosts.
     has(&at_client(0, &register("printer", &page))?, "The servers check");
-    has(&at_client(1, "services register -name=printer -address=127.0.0.2 -port=1 -tcp")?, "another client");
+    has(&at_client(1, "services register -name=printer -address=127.0.0.2 -port=1 -tcp")?, "another agent");
     is_on(&cluster, "printer", &["client-2", "printer"])?;
     at_client(1, "services deregister -id=printer")?;
     is_refused(at_client(1, "services deregister -id=printer"), "still watch printer");
@@ -72,7 +73,24 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
     cluster.clients[1].set(&json!({"node_meta": {"site": "acme"}}))?;
     at_client(1, "reload")?;
     has(&at_client(1, &register("pump", &page))?, "is at the site acme");
-    is_on(&cluster, "pump", &["client-2"])
+    is_on(&cluster, "pump", &["client-2"])?;
+
+    // A client leaves a server's host alone, and keeps what the leader cannot confirm.
+    run(&cluster, &register("nas", &page))?;
+    is_refused(at_client(0, "services deregister -id=nas"), "still watch nas");
+    page.set_down(true);
+    has(&at_client(0, &(register("app", &page) + "?pin=s3cret"))?, "fails on the leader");
+    wait::until("an output without the secret", SETTLE_TIMEOUT, || {
+        let checks = cluster.get("/v1/health/checks/app")?.to_string();
+        assert!(!checks.contains("s3cret"), "{checks}");
+        wait::check(checks.contains("pin=xxxxx"), || checks)
+    })?;
+
+    cluster.servers[0].stop()?;
+    let client = &cluster.clients[0];
+    let refusal = client.request("PUT", "/v1/agent/service/deregister/printer", &cluster.token, "").unwrap_err();
+    assert!(!refusal.to_string().contains("Unknown service"), "{refusal}");
+    client.request("PUT", "/v1/agent/service/deregister/app", &cluster.token, "").map(drop)
 }
 
 #[test]
@@ -99,6 +117,11 @@ fn a_service_moves_both_ways_with_its_maintenance() -> Result<()> {
     run(&cluster, &register("nas", &page))?;
     cluster.request("PUT", "/v1/agent/service/maintenance/nas?enable=false", "")?;
     wait::until("the end of the maintenance", SETTLE_TIMEOUT, || resolves(&cluster.servers[0], "nas.service.consul"))?;
+    assert_eq!(cluster.get("/v1/agent/health/service/name/nas")?[0]["AggregatedStatus"], "passing");
+    let again = json!({"Name": "nas", "Address": "127.0.0.2", "Check": check});
+    cluster.request("PUT", "/v1/agent/service/register", &again.to_string())?;
+    is_on(&cluster, "nas", &["server-1"])?;
+    run(&cluster, &register("nas", &page))?;
     cluster.request("PUT", "/v1/agent/service/deregister/nas", "")?;
     assert_eq!(cluster.get("/v1/catalog/node/nas")?, json!(null));
     Ok(())

@@ -36,6 +36,10 @@ fn servers_only_check_what_has_the_mark_and_never_a_script() -> Result<()> {
     becomes(&cluster, "nas", "passing")?;
     wait::until("some runs", SETTLE_TIMEOUT, || wait::check(page.requests().len() > 2, String::new))?;
     assert!(page.requests().iter().all(|request| request.head.starts_with("GET /nas ")));
+    // A repeated registration has no status, which would mean critical.
+    write(&external("nas", &page))?;
+    cluster.shows_check("nas", CHECK, "passing")?;
+    is_refused(write(&external("server-1", &page)), "node of an agent");
     is_refused(write(&json!({"Node": "nas", "Address": "127.0.0.1"})), "reserved by a watched host");
     is_refused(cluster.provision("nas", &[]), "nas is the name of a watched host");
 
@@ -70,7 +74,15 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
     on_servers(&owner, register("nas", &page))?;
     is_refused(run_as(&cluster, server, &other, "services deregister -id=nas"), "service:write");
     run_as(&cluster, server, &owner, "services deregister -id=nas")?;
-    is_on(&cluster, "nas", &[])
+    is_on(&cluster, "nas", &[])?;
+
+    server.set(&json!({"http_config": {"block_endpoints": ["/v1/agent/service/"]}}))?;
+    run(&cluster, "reload")?;
+    wait::until("the refusal", SETTLE_TIMEOUT, || {
+        let written =
+            format!("{:?}", cluster.request("PUT", "/v1/catalog/register", &external("nas", &page).to_string()));
+        wait::check(written.contains("block_endpoints"), || written)
+    })
 }
 
 #[test]
@@ -83,6 +95,13 @@ fn only_the_host_and_a_snapshot_get_the_secrets() -> Result<()> {
     let url = page.url(PATH).replace("://", "://me:s3cret@");
     let mut seen = run(&cluster, &format!("services register -name=nas -address=127.0.0.1 -interval=1s -http={url}"))?;
     seen += &run(&cluster, "services register -name=nas -address=127.0.0.1 -tag=again")?;
+    let mut shown = cluster.get("/v1/health/checks/nas")?[0].take();
+    let write = |check: &Value| {
+        cluster.request("PUT", "/v1/txn", &json!([{"Check": {"Verb": "set", "Check": check}}]).to_string())
+    };
+    write(&shown)?;
+    shown["Definition"]["HTTP"] = page.url("/other?pin=xxxxx").into();
+    is_refused(write(&shown), "stands for a hidden value");
     run(&cluster, "snapshot save backup")?;
     run(&cluster, "snapshot restore backup")?;
     for path in ["health/service/nas", "health/node/nas", "health/state/any", "health/history", "internal/ui/nodes"] {

@@ -235,7 +235,10 @@ async fn findings(api: &Api, ask: &ApiRequest) -> Result {
     };
     if ask.params.has("registrations") {
         found.findings.retain(|finding| {
-            matches!(finding.kind, ProblemKind::Registration | ProblemKind::Refused | ProblemKind::Unchecked)
+            matches!(
+                finding.kind,
+                ProblemKind::Registration | ProblemKind::Refused | ProblemKind::Unchecked | ProblemKind::InvalidWatch
+            )
         });
     }
     Ok(Reply::json(&found))

@@ -226,6 +226,7 @@ async fn begin_maintenance(
         failures_before_warning: 0,
         failures_before_critical: 0,
         output_max_size: 4096,
+        hides_url_and_page: false,
     };
     api.lend_token(ask, &mut check.token);
     Ok(api.local.register_check(check).await?)

@@ -7,6 +7,7 @@ use agent_base::{
         CONNECT_PROXY, CRITICAL, Connect, GATEWAY_KINDS, HealthCheck, LaterFields, Map, NodeService, PASSING, Proxy,
         SERVICE_MAINTENANCE_NAME, SERVICE_MAINTENANCE_REASON, ServiceAddress, WARNING, Weights,
     },
+    watched::{CheckedBy, Host},
 };
 use agent_config::{
     definition::{RawService, Service, remote_scripts_off},
@@ -106,7 +107,11 @@ pub(super) async fn one(api: &Api, ask: &ApiRequest) -> Result {
         changes.borrow_and_update();
         // The token may lose its rights during the wait.
         let may = api.authorizer(ask).await?;
-        let Some(service) = api.local.service(ask.rest.clone()).await else {
+        let found = match api.local.service(ask.rest.clone()).await {
+            None => Box::pin(watched::own_host(api, ask, &ask.rest)).await?.map(|host| host.service),
+            local => local,
+        };
+        let Some(service) = found else {
             return Err(HttpError::new(404, format!("unknown service ID: {}", ask.rest)));
         };
         may.require(Access::Read, Resource::Service(&service.service))?;
@@ -188,6 +193,11 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     service.and_sidecar().flat_map(|it| &it.checks).for_each(warn_of_obstacle);
     match watched::checked_by(ask)? {
         Some(wish) => Ok(Reply::json(&Box::pin(watched::register(api, ask, service, wish)).await?)),
+        // The service replaces the host, as it would replace a service with its ID.
+        None if watched::own_host(api, ask, &service.id).await?.is_some() => {
+            Box::pin(watched::register(api, ask, service, CheckedBy::Agent)).await?;
+            Ok(Reply::empty())
+        }
         None => register_here(api, ask, service).await,
     }
 }
@@ -309,13 +319,23 @@ async fn checks_of(api: &Api, id: &str) -> Vec<HealthCheck> {
     own
 }
 
+/// Returns the service of a watched host, and its checks.
+fn with_checks(host: Host) -> (NodeService, Vec<HealthCheck>) {
+    let maintenance = host.maintenance.as_deref().map(|reason| host.maintenance_check(reason));
+    (host.service, maintenance.into_iter().chain([host.check]).collect())
+}
+
 pub(super) async fn health_by_id(api: &Api, ask: &ApiRequest) -> Result {
     let text = ask.params.first("format") == "text";
     if ask.rest.is_empty() {
         return Err(HttpError::new(500, "Bad request: Missing serviceID"));
     }
     let may = api.authorizer(ask).await?;
-    let Some(service) = api.local.service(ask.rest.clone()).await else {
+    let found = match api.local.service(ask.rest.clone()).await {
+        Some(service) => Some((service, checks_of(api, &ask.rest).await)),
+        None => watched::own_host(api, ask, &ask.rest).await?.map(with_checks),
+    };
+    let Some((service, checks)) = found else {
         let reason = format!("ServiceId {} not found", ask.rest);
         let reply = match text {
             true => Reply::json(&reason),
@@ -324,7 +344,6 @@ pub(super) async fn health_by_id(api: &Api, ask: &ApiRequest) -> Result {
         return Ok(reply.with_status(404).with_header("X-Consul-Reason", reason));
     };
     may.require(Access::Read, Resource::Service(&service.service))?;
-    let checks = checks_of(api, &ask.rest).await;
     let word = worst(checks.iter());
     let reply = match text {
         true => plain(word),
@@ -342,6 +361,16 @@ pub(super) async fn health_by_name(api: &Api, ask: &ApiRequest) -> Result {
     let mut found = Vec::new();
     for service in api.local.instances(ask.rest.clone()).await {
         let checks = checks_of(api, &service.id).await;
+        found.push(Health {
+            aggregated_status: worst(checks.iter()),
+            service: Some(service.into()),
+            checks: Some(checks),
+        });
+    }
+    if found.is_empty()
+        && let Some((service, checks)) = watched::own_host(api, ask, &ask.rest).await?.map(with_checks)
+        && service.service == ask.rest
+    {
         found.push(Health {
             aggregated_status: worst(checks.iter()),
             service: Some(service.into()),

@@ -1,15 +1,18 @@
 //! [Watched hosts](agent_base::watched) on the agent's routes for services. They share those routes, so that the same rights
 //! and `block_endpoints` apply, and so that older agents and Consul's keep the service themselves.
 //!
-//! Only a registration with the parameter `checked-by` can become a watched host.
+//! Only a registration with the parameter `checked-by` creates a watched host. Other agents may use its ID for their own
+//! services. So an ID only means that host on the agent that has registered it, and with `checked-by` on any server.
 
 mod moving;
+mod placement;
 mod reach;
 mod register;
 
 use std::time::Duration;
 
 use agent_base::{
+    error_kind::ErrorKind,
     feature::Feature,
     model::{Empty, NodeService},
     name_case::same,
@@ -30,20 +33,25 @@ pub(super) fn checked_by(ask: &ApiRequest) -> Result<Option<CheckedBy>, HttpErro
     given.transpose().map_err(HttpError::bad)
 }
 
-/// Whether the service ID in the path means a watched host. Without `checked-by`, it only means one that was registered through
-/// this agent, because other agents may use the same ID for their own services.
+/// Returns the host that was registered through this agent with this ID. For other IDs, it calls no server.
+pub(super) async fn own_host(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
+    if !api.local.may_be_watched(id) {
+        return Ok(None);
+    }
+    Ok(read(api, ask, id).await?.filter(|host| is_own(api, host)))
+}
+
+/// Whether the service ID in the path means a watched host.
 pub(super) async fn is_meant(api: &Api, ask: &ApiRequest) -> Result<bool, HttpError> {
     let id = &ask.rest;
-    let is_local = api.local.service(id.clone()).await.is_some();
     Ok(match checked_by(ask)? {
         Some(CheckedBy::Servers) => true,
         Some(CheckedBy::Agent) => false,
-        Some(CheckedBy::Auto) | None if is_local => false,
-        Some(CheckedBy::Auto) => match find(api, ask, id).await? {
-            Some(host) => !is_of_other_client(api, &host).await,
-            None => false,
-        },
-        None => find_soon(api, ask, id).await.is_some_and(|host| is_own(api, &host)),
+        _ if api.local.service(id.clone()).await.is_some() => false,
+        Some(CheckedBy::Auto) => {
+            find(api, ask, id).await?.is_some_and(|host| api.settings.server || is_own(api, &host))
+        }
+        None => own_host(api, ask, id).await?.is_some(),
     })
 }
 
@@ -56,12 +64,12 @@ pub(super) async fn deregister(api: &Api, ask: &ApiRequest) -> super::Result {
 /// Returns the report for a deregistration at this agent. `removed` is the service that it had.
 pub(super) async fn report_of_removal(api: &Api, ask: &ApiRequest, removed: Option<&NodeService>) -> Report {
     let id = &ask.rest;
-    let note = match find_soon(api, ask, id).await {
-        Some(host) => Some(also_watched(&host)),
-        None if removed.is_some() => None,
-        None => Some(format!("This agent has no service with the ID {id}, and the token sees no such watched host.")),
-    };
-    Report { notes: Vec::from_iter(note), ..Report::default() }
+    let mut notes = Vec::new();
+    if removed.is_none() {
+        notes.push(format!("This agent has no service with the ID {id}."));
+    }
+    notes.extend(glance(api, ask, id).await.as_ref().map(also_watched));
+    Report { notes, ..Report::default() }
 }
 
 /// Begins a maintenance with this reason, or ends it.
@@ -72,24 +80,33 @@ pub(super) async fn maintain(api: &Api, ask: &ApiRequest, reason: Option<String>
     Ok(Reply::empty())
 }
 
-async fn remove(api: &Api, ask: &ApiRequest, id: &str) -> Result<Empty, RpcError> {
-    api.rpc.call("Watch.Remove", &about(ask, id)).await
+async fn remove(api: &Api, ask: &ApiRequest, id: &str) -> Result<(), RpcError> {
+    let _: Empty = api.rpc.call("Watch.Remove", &about(ask, id)).await?;
+    api.local.forget_watched(id).await;
+    Ok(())
 }
 
-/// Returns the watched host with this ID. Consul's servers and older ones have none.
+/// Returns the host with this ID. It only needs the servers if the ID may mean a host on this agent.
 async fn find(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
-    if require_new_servers(api).await.is_err() {
-        return Ok(None);
-    }
-    Ok(api.rpc.call::<_, HostReply>("Watch.Get", &about(ask, id)).await?.host)
+    if api.local.may_be_watched(id) { read(api, ask, id).await } else { Ok(glance(api, ask, id).await) }
 }
 
-/// Like [`find`], for requests that must also work without servers.
-async fn find_soon(api: &Api, ask: &ApiRequest, id: &str) -> Option<Host> {
-    if api.local.servers(false).await.is_empty() {
+/// Returns the host with this ID if the servers answer at once.
+async fn glance(api: &Api, ask: &ApiRequest, id: &str) -> Option<Host> {
+    if api.local.servers(false).await.is_empty() || require_new_servers(api).await.is_err() {
         return None;
     }
-    timeout(SHORT_WAIT, find(api, ask, id)).await.ok()?.ok()?
+    timeout(SHORT_WAIT, read(api, ask, id)).await.ok()?.ok()?
+}
+
+async fn read(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
+    match api.rpc.call("Watch.Get", &about(ask, id)).await {
+        Ok(HostReply { host }) => Ok(host),
+        Err(error) if error.kind() == ErrorKind::InvalidCall => {
+            Err(RpcError::endpoint(format!("{id} is a watched host, which needs servers of Lictor 0.4 or later")))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 async fn require_new_servers(api: &Api) -> Result<(), String> {
@@ -103,14 +120,6 @@ fn about(ask: &ApiRequest, id: &str) -> HostRequest {
 
 fn is_own(api: &Api, host: &Host) -> bool {
     same(&host.agent, &api.settings.node_name)
-}
-
-/// Whether this is a client, and another one has registered the host. Both may run the same script for different hosts.
-async fn is_of_other_client(api: &Api, host: &Host) -> bool {
-    if api.settings.server || host.agent.is_empty() || is_own(api, host) {
-        return false;
-    }
-    !api.local.servers(false).await.iter().any(|server| same(&server.name, &host.agent))
 }
 
 fn also_watched(host: &Host) -> String {

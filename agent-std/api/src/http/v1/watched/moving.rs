@@ -9,7 +9,8 @@ use agent_config::{
 
 use super::{
     Api, ApiRequest, HttpError, Reply, checked_by,
-    register::{FORM_CHECK, Registration, Stays},
+    placement::{Accepted, Stays},
+    register::{FORM_CHECK, Registration},
 };
 use crate::http::v1::{Resource, Result, named, rights::may_write};
 
@@ -37,12 +38,22 @@ pub(in crate::http::v1) async fn move_to_servers(api: &Api, ask: &ApiRequest) ->
     }
     // The servers need no token to write results.
     service.token = Secret::default();
-    let mut registration = Registration::new(api, ask, service, wish).await;
+    let mut registration = Registration::new(api, ask, service, wish).await?;
+    if registration.service.address.is_empty() {
+        return match registration.other_target().await {
+            Some(target) => stays(&format!(
+                "it has no -address. With its ID and -checked-by=servers, it moves, and DNS returns {target}"
+            )),
+            None => stays("it runs on this machine"),
+        };
+    }
     match registration.try_on_servers().await {
-        Ok((host, _)) if registration.former_host.as_ref().is_some_and(|former| !former.has_target_of(&host)) => {
+        Ok(Accepted { host, .. })
+            if registration.former_host.as_ref().is_some_and(|former| !former.has_target_of(&host)) =>
+        {
             stays("the servers watch something else under this ID")
         }
-        Ok(tried) => Ok(Reply::json(&registration.give_to_servers(tried).await?)),
+        Ok(accepted) => Ok(Reply::json(&registration.give_to_servers(accepted).await?)),
         Err(Stays::Reason(why)) => stays(&why),
         Err(Stays::Call(error)) => Err(error.into()),
     }
