@@ -39,6 +39,8 @@ pub const INTERVAL: Duration = Duration::from_secs(1);
 const WATCH: Duration = INTERVAL.saturating_add(NOTICE);
 /// If the servers do not answer, an agent tries again "every 15 to 30 s" (checks.md), after a timeout of 15 s.
 pub const RETRY: Duration = Duration::from_secs(45);
+/// After a restore, "the open alert waits 90 s for that agent before it ends" (alerts.md).
+pub const SYNC_AFTER_RESTORE: Duration = Duration::from_secs(90);
 
 /// Returns when a subject that is down since `start` has outlasted `after` by the margin, so that it must be reported.
 pub fn due(truth: &Truth, subject: &Subject, start: Time) -> Time {

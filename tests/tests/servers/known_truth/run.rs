@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use super::{
     cluster::{Cluster, Disks},
+    faults::Fault,
     inbox::Inbox,
-    margins::{AFTER, BATCH, FLAPPING, RETRY},
+    margins::{AFTER, BATCH, FLAPPING, RETRY, SYNC_AFTER_RESTORE},
     schedule::Schedule,
     subject::Source,
     truth::{Time, Truth},
@@ -97,6 +98,9 @@ impl Run {
         let is_settled =
             |run: &Run| run.workload.is_done() && run.inbox.has_all_histories() && run.verdict().of_end().is_empty();
         self.pass_until(END_TIMEOUT, is_settled)?;
+        if self.truth.faults_of(&[Fault::Restore]).next().is_some() {
+            self.pass_until(SYNC_AFTER_RESTORE - RETRY, is_settled)?;
+        }
         if self.inbox.open().any(|alert| self.inbox.has_returned(alert)) {
             self.pass_until(FLAPPING, is_settled)?;
         }
