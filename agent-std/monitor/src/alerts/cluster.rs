@@ -50,6 +50,8 @@ struct Leading {
     stretch: Option<StoredTime>,
     /// The last known present of the history, and when that was.
     history_clock: (StoredTime, Elapsed),
+    /// Whether the history is as a restore has left it. It may end at a wrong clock, so starts in it are provisional.
+    is_restored: bool,
 }
 
 /// The outbox cannot be stored.
@@ -152,6 +154,7 @@ impl Leading {
             may_send: false,
             unstored: None,
             stretch: None,
+            is_restored: false,
             history_clock: (past.now(), now.elapsed),
         }
     }
@@ -160,6 +163,7 @@ impl Leading {
         if self.outbox.follow_restores(state.restored_index(), || stored(state), now) {
             long_work::begins().await;
             self.symptoms = Symptoms::default();
+            self.is_restored = true;
             self.history_clock = (state.history().now(now.unix), now.elapsed);
         }
         if self.symptoms.update(state, server.findings(now.unix), now) {
@@ -181,6 +185,10 @@ impl Leading {
             return;
         }
         self.history_clock = (present, now.elapsed);
+        if std::mem::take(&mut self.is_restored) {
+            self.outbox.tracker.correct_starts(history.timeline(), present, now.unix);
+            self.outbox.set_changed(true);
+        }
         let stretch = history.timeline().gaps().last().map(|gap| gap.end);
         if std::mem::replace(&mut self.stretch, stretch) != stretch {
             self.outbox.tracker.correct_ages(history.timeline(), present);

@@ -141,6 +141,11 @@ impl Tracker {
         self.entries.values_mut().for_each(Entry::forget_history);
     }
 
+    /// Finds all starts again, because the history has found its present `stored` after a restore.
+    pub fn correct_starts(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
+        self.entries.values_mut().for_each(|entry| entry.correct_start(timeline, stored, now));
+    }
+
     /// Gives each open alert its [`Alert::start`]. It follows each [`Tracker::advance`]. `stored` is the history's present.
     pub fn set_starts(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
         self.entries.values_mut().for_each(|entry| entry.set_start(timeline, stored, now));

@@ -187,6 +187,11 @@ impl Entry {
         self.start = None;
     }
 
+    /// Replaces its start by the time that the history shows its age before `stored`.
+    pub fn correct_start(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
+        self.start = Some(timeline.shown_before(stored, self.age(now)));
+    }
+
     /// Finds its start in the history, whose present is `stored`, and gives that to its open alert.
     pub fn set_start(&mut self, timeline: &Timeline, stored: StoredTime, now: UnixTime) {
         let age = self.age(now);
