@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_api::http::local::LocalError;
+use agent_api::http::local::{LocalAgent as _, LocalError};
 use agent_base::{msgpack, sync::lock};
 use agent_config::{
     DeviceGateway, Settings,
@@ -115,6 +115,13 @@ impl Local {
         };
         let mut services = config.services.iter().peekable();
         while let Some(service) = services.next() {
+            if self.may_be_watched(&service.id) {
+                log::warn!(
+                    "a config file does not replace a watched host with the same ID. If that still exists, remove it with \
+                     `lictor services deregister -checked-by=servers`: service={:?}",
+                    service.id
+                );
+            }
             let sidecar = services.next_if(|next| next.mesh.is_sidecar);
             let entries: Vec<Entry> = iter::once(service).chain(sidecar).flat_map(entries).collect();
             if entries.iter().any(|entry| known.get(&entry.key()) != Some(entry)) {

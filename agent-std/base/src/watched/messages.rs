@@ -9,7 +9,7 @@ use crate::model::{CRITICAL, HealthCheck, NodeService, SERVICE_MAINTENANCE, SERV
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Host {
-    /// The agent through which it was first registered.
+    /// The agent through which it was last registered.
     pub agent: String,
     /// The site of that agent, if it has one.
     pub site: String,

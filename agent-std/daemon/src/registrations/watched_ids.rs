@@ -47,9 +47,11 @@ impl WatchedIds {
     }
 
     pub async fn remove(&self, id: &str) {
-        lock(&self.files).remove(&file_name(id));
+        if !lock(&self.files).remove(&file_name(id)) {
+            return;
+        }
         if let Some(path) = self.folder.as_ref().map(|folder| folder.join(file_name(id))) {
-            // A file that is left only costs a call to the servers.
+            // If the file stays, the next registration after a restart needs the servers, and tries again.
             let _ = spawn_blocking(|| fs::remove_file(path)).await;
         }
     }

@@ -198,17 +198,22 @@ impl<'a> Request<'a> {
             return Err(format!("Permission denied: Missing node:write on {id}"));
         }
         let is_taken = self.state.node(id).is_some_and(|entry| !is_watched(entry) || !entry.services.is_empty());
-        if is_taken || writes::is_member(self.shared, id) {
+        if is_taken {
             return Err(format!("another node has the name {id}, so a watched host needs another ID"));
+        }
+        if writes::is_member(self.shared, id) {
+            return Err(format!("an agent has the name {id}. If it is gone for good, run `lictor force-leave -prune`"));
         }
         Ok(())
     }
 
-    /// Returns the node to write. An existing one only changes its address.
+    /// Returns the node to write. An existing one only changes its address and its agent.
     fn new_node(&self) -> Node {
         let Host { agent, site, service, .. } = &self.args.host;
         if let Some(entry) = self.state.node(self.id()) {
-            return Node { address: service.address.clone(), ..(*entry.node).clone() };
+            let mut node = Node { address: service.address.clone(), ..(*entry.node).clone() };
+            node.meta.get_or_insert_default().insert(AGENT.to_owned(), agent.clone());
+            return node;
         }
         let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned()), (AGENT.to_owned(), agent.clone())]);
         if !site.is_empty() {

@@ -104,14 +104,14 @@ pub(crate) fn with_stored_secrets(state: &State, node: &str, given: &CheckDefini
     definition
 }
 
-/// Completes a check that comes without a trial. Only the servers have its result, so an unchanged check keeps theirs, and
-/// another one has no output until they have run it.
+/// Completes a check that comes without a trial. Only the servers have its result, so it keeps their status. A new
+/// definition has no output until they have run it.
 pub(crate) fn complete(state: &State, node: &str, check: &mut HealthCheck) {
     check.definition = with_stored_secrets(state, node, &check.definition);
     check.output.clear();
-    let stored = state.node(node).and_then(|entry| entry.checks.get(CHECK));
-    if let Some(stored) = stored.filter(|stored| stored.definition() == Some(&check.definition)) {
-        check.status = stored.status().into();
+    let Some(stored) = state.node(node).and_then(|entry| entry.checks.get(CHECK)) else { return };
+    check.status = stored.status().into();
+    if stored.definition() == Some(&check.definition) {
         check.output = stored.output().into();
     }
 }

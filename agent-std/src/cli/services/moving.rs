@@ -38,6 +38,7 @@ fn run(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         return Err("-checked-by needs the IDs of the services".into());
     }
     let client = Client::connect(context, matches)?;
+    report::require_support(&client, CheckedBy::Servers)?;
     let ids = if named.is_empty() { all_ids(&client)? } else { named.clone() };
     if ids.is_empty() {
         context.say("The token sees no service on this agent.");

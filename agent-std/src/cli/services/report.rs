@@ -30,7 +30,7 @@ pub(super) fn require_support(client: &Client, wish: CheckedBy) -> Result<(), St
     }
     match client.put("/v1/agent/service/move/", &[], "") {
         Err(ClientError::Status { status: 404 | 405, .. }) => {
-            Err("-checked-by=servers needs an agent of Lictor 0.4 or later".to_owned())
+            Err("Watched hosts need an agent of Lictor 0.4 or later".to_owned())
         }
         _ => Ok(()),
     }

@@ -76,6 +76,7 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
     is_on(&cluster, "pump", &["client-2"])?;
 
     // A client leaves a server's host alone, and keeps what the leader cannot confirm.
+    at_client(0, &register("nas", &page))?;
     run(&cluster, &register("nas", &page))?;
     is_refused(at_client(0, "services deregister -id=nas"), "still watch nas");
     page.set_down(true);

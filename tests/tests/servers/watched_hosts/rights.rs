@@ -37,8 +37,12 @@ fn servers_only_check_what_has_the_mark_and_never_a_script() -> Result<()> {
     wait::until("some runs", SETTLE_TIMEOUT, || wait::check(page.requests().len() > 2, String::new))?;
     assert!(page.requests().iter().all(|request| request.head.starts_with("GET /nas ")));
     // A repeated registration has no status, which would mean critical.
-    write(&external("nas", &page))?;
-    cluster.shows_check("nas", CHECK, "passing")?;
+    for interval in ["1s", "2s"] {
+        let mut again = external("nas", &page);
+        again["Check"]["Definition"]["Interval"] = interval.into();
+        write(&again)?;
+        cluster.shows_check("nas", CHECK, "passing")?;
+    }
     is_refused(write(&external("server-1", &page)), "node of an agent");
     is_refused(write(&json!({"Node": "nas", "Address": "127.0.0.1"})), "reserved by a watched host");
     is_refused(cluster.provision("nas", &[]), "nas is the name of a watched host");

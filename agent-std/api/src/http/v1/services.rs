@@ -166,6 +166,11 @@ fn unknown(id: &str) -> HttpError {
 /// With this parameter, checks that are not in the new definition are removed.
 const REPLACE: &str = "replace-existing-checks";
 
+/// Without a value, the parameter has the same effect as with `true`.
+pub(super) fn replaces_checks(ask: &ApiRequest) -> bool {
+    ask.params.has(REPLACE) && matches!(ask.params.first(REPLACE), "" | "true")
+}
+
 pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     let mut value = body::value(&ask.body)?;
     check_ids(&mut value);
@@ -198,16 +203,17 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
             Box::pin(watched::register(api, ask, service, CheckedBy::Agent)).await?;
             Ok(Reply::empty())
         }
-        None => register_here(api, ask, service).await,
+        None => {
+            api.local.forget_watched(&service.id).await;
+            register_here(api, ask, service).await
+        }
     }
 }
 
 /// Registers a service with this agent. The caller has checked the rights.
 pub(super) async fn register_here(api: &Api, ask: &ApiRequest, mut service: Service) -> Result {
     api.lend_token(ask, &mut service.token);
-    // Without a value, the parameter has the same effect as with `true`.
-    let replace = ask.params.has(REPLACE) && matches!(ask.params.first(REPLACE), "" | "true");
-    api.local.register_service(service, replace).await?;
+    api.local.register_service(service, replaces_checks(ask)).await?;
     Ok(Reply::empty())
 }
 

@@ -34,7 +34,7 @@ pub(in crate::http::v1) async fn move_to_servers(api: &Api, ask: &ApiRequest) ->
         return stays("a config file defines it, or the agent stores nothing");
     };
     if wish == CheckedBy::Auto && !may_be_from_flags_or_form(&service) {
-        return stays("it was not registered with -http, -tcp or the web UI's form");
+        return stays("neither the form nor the flags of 0.3.0 can have made its check");
     }
     // The servers need no token to write results.
     service.token = Secret::default();

@@ -70,6 +70,7 @@ impl Registration<'_> {
         let trial = if has_choice {
             self.require_free_id()?;
             let (trial, own) = tokio::try_join!(on_leader, async { Ok(self.api.local.try_check(check).await) })?;
+            self.own_trial = Some(own.clone());
             self.require_reachable(&trial, &own)?;
             trial
         } else {
@@ -105,10 +106,10 @@ impl Registration<'_> {
         Err(format!("{why}. {OVERRIDE}"))
     }
 
-    /// Several clients may run the same script for different hosts.
+    /// Several clients may run the same script, and each of them deregisters its own instance.
     fn require_free_id(&self) -> Result<(), String> {
         let is_foreign = self.former_host.as_ref().is_some_and(|host| !is_own(self.api, host));
-        if is_foreign && !self.api.settings.server && !self.is_watched_already() {
+        if is_foreign && !self.api.settings.server {
             return Err(format!("another agent has registered a watched host with this ID. {OVERRIDE}"));
         }
         Ok(())

@@ -17,7 +17,7 @@ use super::{
     reach::Reach,
     remove,
 };
-use crate::http::v1::services::{begin_service_maintenance, register_here};
+use crate::http::v1::services::{begin_service_maintenance, register_here, replaces_checks};
 
 /// The service metadata in which the web UI's form keeps the target of a check that an agent runs.
 const FORM_TARGET: &str = "lictor-watch";
@@ -37,6 +37,8 @@ pub(super) struct Registration<'a> {
     pub wish: CheckedBy,
     /// The watched host with the same ID.
     pub former_host: Option<Host>,
+    /// This agent's result, if the placement has needed it.
+    pub own_trial: Option<Trial>,
     /// This agent's service with the same ID.
     former_service: Option<NodeService>,
 }
@@ -92,12 +94,21 @@ impl<'a> Registration<'a> {
         }
         let former_service = api.local.service(service.id.clone()).await;
         let former_host = find(api, ask, &service.id).await?;
-        Ok(Registration { api, ask, service, wish, former_host, former_service })
+        Ok(Registration { api, ask, service, wish, former_host, own_trial: None, former_service })
     }
 
     /// As on an agent, a registration without a check leaves the former one in place.
     fn keep_former_check(&mut self) -> Result<(), String> {
-        let Some(host) = self.replaced_host().filter(|_| self.service.checks.is_empty()) else { return Ok(()) };
+        if !self.service.checks.is_empty() || replaces_checks(self.ask) {
+            return Ok(());
+        }
+        let Some(host) = self.replaced_host() else { return Ok(()) };
+        if self.wish == CheckedBy::Agent && self.ask.params.has(CheckedBy::NAME) {
+            return Err(format!(
+                "The servers check {}. Give the agent a check for it, or deregister it first",
+                host.service.id
+            ));
+        }
         if host.service.address != self.service.address {
             let (id, place) = (&host.service.id, place(&host.service));
             return Err(format!(
@@ -132,7 +143,7 @@ impl<'a> Registration<'a> {
         let id = &self.service.id;
         let mut service = self.service.clone();
         let mut notes = Vec::from_iter(service.checks.iter().filter_map(|check| Some(check.obstacle()?.why)));
-        notes.extend(self.hide_secrets(&mut service));
+        notes.extend(self.hide_secrets(&mut service).await);
         register_here(self.api, self.ask, service).await?;
         notes.extend(self.former_service.iter().map(|former| self.replacement(former)));
         if let Some(host) = self.replaced_host() {
@@ -142,6 +153,7 @@ impl<'a> Registration<'a> {
             remove(self.api, self.ask, id).await?;
             notes.push(format!("This replaces the watched host {id} at {}.", place(&host.service)));
         } else {
+            self.api.local.forget_watched(id).await;
             notes.extend(self.former_host.iter().map(also_watched));
         }
         if self.wish == CheckedBy::Auto {
@@ -154,15 +166,17 @@ impl<'a> Registration<'a> {
     }
 
     /// A URL that might have gone to the servers is hidden as it would be there. Returns a warning for others.
-    fn hide_secrets(&self, service: &mut Service) -> Option<String> {
+    async fn hide_secrets(&self, service: &mut Service) -> Option<String> {
         if let Some(url) = service.meta.get_mut(FORM_TARGET).filter(|target| target.contains("://")) {
             *url = public_url(url);
         }
+        let hides =
+            self.wish == CheckedBy::Auto && (!service.address.is_empty() || self.other_target().await.is_some());
         let mut warning = None;
         for check in &mut service.checks {
             let CheckKind::Http { url, headers, .. } = &check.kind else { continue };
             let has_hidden_parts = public_url(url) != *url;
-            if self.wish == CheckedBy::Auto {
+            if hides {
                 check.hides_url_and_page = has_hidden_parts || !headers.is_empty();
             } else if has_hidden_parts {
                 warning =
@@ -173,6 +187,9 @@ impl<'a> Registration<'a> {
     }
 
     async fn try_here(&self) -> Vec<Trial> {
+        if let Some(trial) = &self.own_trial {
+            return vec![trial.clone()];
+        }
         let is_quick = |check: &&Check| check.kind.interval_and_timeout().is_some_and(|it| it.1 <= MAX_WATCH_TIMEOUT);
         let can_run = |check: &&Check| check.endpoint().is_some() && check.obstacle().is_none();
         let tried = self.service.checks.iter().filter(is_quick).filter(can_run).take(MAX_TRIALS);
