@@ -12,8 +12,6 @@ use crate::model::Map;
 pub const MARK: &str = "lictor-watch";
 /// The value of [`MARK`].
 pub const MARKED: &str = "true";
-/// The node metadata that names the agent through which the host was last registered.
-pub const AGENT: &str = "lictor-watch-agent";
 /// The ID of the only check that servers run.
 pub const CHECK: &str = "lictor-watch";
 

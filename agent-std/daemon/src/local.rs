@@ -436,8 +436,12 @@ impl LocalAgent for Local {
         Box::pin(self.read_stored(id))
     }
 
-    fn may_be_watched(&self, id: &str) -> bool {
-        self.watched_ids.has(id) || self.has_watched_host.as_ref().is_some_and(|has| has(id))
+    fn is_noted_as_watched(&self, id: &str) -> bool {
+        self.watched_ids.has(id)
+    }
+
+    fn stores_watched_host(&self, id: &str) -> bool {
+        self.has_watched_host.as_ref().is_some_and(|has| has(id))
     }
 
     fn note_watched<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), LocalError>> {

@@ -115,10 +115,10 @@ impl Local {
         };
         let mut services = config.services.iter().peekable();
         while let Some(service) = services.next() {
-            if self.may_be_watched(&service.id) {
+            if self.is_noted_as_watched(&service.id) {
                 log::warn!(
                     "a config file does not replace a watched host with the same ID. If that still exists, remove it with \
-                     `lictor services deregister -checked-by=servers`: service={:?}",
+                     `lictor services deregister -checked-by=servers -id=ID`: service={:?}",
                     service.id
                 );
             }

@@ -2,16 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::public_url;
 use crate::model::{CRITICAL, HealthCheck, NodeService, SERVICE_MAINTENANCE, SERVICE_MAINTENANCE_NAME};
 
 /// A watched host. Its node has the ID of the service as its name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Host {
-    /// The agent through which it was last registered.
-    pub agent: String,
-    /// The site of that agent, if it has one.
+    /// The site of the agent that creates it, if that has one.
     pub site: String,
     /// Its service.
     pub service: NodeService,
@@ -37,12 +34,6 @@ impl Host {
             kind: "maintenance".into(),
             ..HealthCheck::default()
         }
-    }
-
-    /// Whether both have the same service and target, as far as readers of the catalog can tell.
-    pub fn has_target_of(&self, other: &Host) -> bool {
-        let target = |host: &Host| (public_url(&host.check.definition.http), host.check.definition.tcp.clone());
-        self.service.service == other.service.service && target(self) == target(other)
     }
 }
 

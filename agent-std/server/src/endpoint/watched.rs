@@ -4,7 +4,7 @@
 
 use agent_base::{
     site,
-    watched::{AGENT, CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
+    watched::{CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
 };
 use agent_config::definition::Check;
 use agent_health::SERVER_SERVICE;
@@ -35,7 +35,6 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
         let request = Request::new(call.shared, args).await?;
         let readable = request.stored().filter(|(_, service)| request.may.reads(Resource::Service(service.name())));
         let host = readable.map(|(entry, service)| Host {
-            agent: entry.node.meta.as_ref().and_then(|meta| meta.get(AGENT)).cloned().unwrap_or_default(),
             site: entry.site().to_owned(),
             service: service.to_model(),
             check: entry.checks.get(CHECK).map(|check| check.to_model()).unwrap_or_default(),
@@ -207,15 +206,13 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Returns the node to write. An existing one only changes its address and its agent.
+    /// Returns the node to write. An existing one only changes its address.
     fn new_node(&self) -> Node {
-        let Host { agent, site, service, .. } = &self.args.host;
+        let Host { site, service, .. } = &self.args.host;
         if let Some(entry) = self.state.node(self.id()) {
-            let mut node = Node { address: service.address.clone(), ..(*entry.node).clone() };
-            node.meta.get_or_insert_default().insert(AGENT.to_owned(), agent.clone());
-            return node;
+            return Node { address: service.address.clone(), ..(*entry.node).clone() };
         }
-        let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned()), (AGENT.to_owned(), agent.clone())]);
+        let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned())]);
         if !site.is_empty() {
             meta.insert(site::META.to_owned(), site.clone());
         }

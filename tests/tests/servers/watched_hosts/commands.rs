@@ -75,8 +75,12 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
     has(&at_client(1, &register("pump", &page))?, "is at the site acme");
     is_on(&cluster, "pump", &["client-2"])?;
 
+    // After a change through a server, the client's script still means the same host.
+    run(&cluster, &register("printer", &page))?;
+    has(&at_client(0, &register("printer", &page))?, "The servers check");
+    at_client(0, "maint -enable -service=printer")?;
+
     // A client leaves a server's host alone, and keeps what the leader cannot confirm.
-    at_client(0, &register("nas", &page))?;
     run(&cluster, &register("nas", &page))?;
     is_refused(at_client(0, "services deregister -id=nas"), "still watch nas");
     page.set_down(true);

@@ -1,8 +1,8 @@
 //! [Watched hosts](agent_base::watched) on the agent's routes for services. They share those routes, so that the same rights
 //! and `block_endpoints` apply, and so that older agents and Consul's keep the service themselves.
 //!
-//! Only a registration with the parameter `checked-by` creates a watched host. Other agents may use its ID for their own
-//! services. So an ID only means that host on the agent that has registered it, and with `checked-by` on any server.
+//! Only a registration with the parameter `checked-by` creates a watched host. No agent owns it. Its ID means that host on each
+//! agent that has registered it, and with `checked-by` on any server. Other agents may use the ID for their own services.
 
 mod moving;
 mod placement;
@@ -15,7 +15,6 @@ use agent_base::{
     error_kind::ErrorKind,
     feature::Feature,
     model::{Empty, NodeService},
-    name_case::same,
     watched::{CheckedBy, Host, HostReply, HostRequest, Report},
 };
 use agent_rpc::RpcError;
@@ -35,10 +34,10 @@ pub(super) fn checked_by(ask: &ApiRequest) -> Result<Option<CheckedBy>, HttpErro
 
 /// Returns the host that was registered through this agent with this ID. For other IDs, it calls no server.
 pub(super) async fn own_host(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
-    if !api.local.may_be_watched(id) {
+    if !api.local.is_noted_as_watched(id) {
         return Ok(None);
     }
-    Ok(read(api, ask, id).await?.filter(|host| is_own(api, host)))
+    read(api, ask, id).await
 }
 
 /// Whether the service ID in the path means a watched host.
@@ -48,10 +47,8 @@ pub(super) async fn is_meant(api: &Api, ask: &ApiRequest) -> Result<bool, HttpEr
         Some(CheckedBy::Servers) => true,
         Some(CheckedBy::Agent) => false,
         _ if api.local.service(id.clone()).await.is_some() => false,
-        Some(CheckedBy::Auto) => {
-            find(api, ask, id).await?.is_some_and(|host| api.settings.server || is_own(api, &host))
-        }
-        None => own_host(api, ask, id).await?.is_some(),
+        Some(CheckedBy::Auto) if api.settings.server => find(api, ask, id).await?.is_some(),
+        Some(CheckedBy::Auto) | None => own_host(api, ask, id).await?.is_some(),
     })
 }
 
@@ -88,7 +85,11 @@ async fn remove(api: &Api, ask: &ApiRequest, id: &str) -> Result<(), RpcError> {
 
 /// Returns the host with this ID. It only needs the servers if the ID may mean a host on this agent.
 async fn find(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
-    if api.local.may_be_watched(id) { read(api, ask, id).await } else { Ok(glance(api, ask, id).await) }
+    if api.local.is_noted_as_watched(id) || api.local.stores_watched_host(id) {
+        read(api, ask, id).await
+    } else {
+        Ok(glance(api, ask, id).await)
+    }
 }
 
 /// Returns the host with this ID if the servers answer at once.
@@ -116,10 +117,6 @@ async fn require_new_servers(api: &Api) -> Result<(), String> {
 fn about(ask: &ApiRequest, id: &str) -> HostRequest {
     let host = Host { service: NodeService { id: id.to_owned(), ..NodeService::default() }, ..Host::default() };
     HostRequest { host, token: ask.token.clone() }
-}
-
-fn is_own(api: &Api, host: &Host) -> bool {
-    same(&host.agent, &api.settings.node_name)
 }
 
 fn also_watched(host: &Host) -> String {

@@ -9,7 +9,7 @@ use agent_config::{
 
 use super::{
     Api, ApiRequest, HttpError, Reply, checked_by,
-    placement::{Accepted, Stays},
+    placement::Stays,
     register::{FORM_CHECK, Registration},
 };
 use crate::http::v1::{Resource, Result, named, rights::may_write};
@@ -48,10 +48,12 @@ pub(in crate::http::v1) async fn move_to_servers(api: &Api, ask: &ApiRequest) ->
         };
     }
     match registration.try_on_servers().await {
-        Ok(Accepted { host, .. })
-            if registration.former_host.as_ref().is_some_and(|former| !former.has_target_of(&host)) =>
+        // Only an interrupted move of this agent is completed.
+        Ok(_)
+            if registration.former_host.is_some()
+                && !(registration.is_noted() && registration.is_watched_already()) =>
         {
-            stays("the servers watch something else under this ID")
+            stays("the servers already watch a host with this ID. If it is the same one, deregister this service")
         }
         Ok(accepted) => Ok(Reply::json(&registration.give_to_servers(accepted).await?)),
         Err(Stays::Reason(why)) => stays(&why),

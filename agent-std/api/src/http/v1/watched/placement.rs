@@ -8,7 +8,6 @@ use agent_config::definition::{Check, sidecar_id};
 use agent_rpc::RpcError;
 
 use super::{
-    is_own,
     reach::Reach,
     read,
     register::{FORM_CHECK, FORM_META, Registration},
@@ -47,7 +46,7 @@ impl Registration<'_> {
     pub async fn try_on_servers(&mut self) -> Result<Accepted, Stays> {
         let mut host = self.service.to_watched_host()?;
         host.service.meta.get_or_insert_default().retain(|key, _| !FORM_META.contains(&key.as_str()));
-        let host = Host { agent: self.api.settings.node_name.clone(), site: self.site(), ..host };
+        let host = Host { site: self.site(), ..host };
         let check = &self.service.checks[0];
         self.require_nothing_else_here(check).await?;
         let (target, _) = check.endpoint().ok_or_else(|| "its URL cannot be read".to_owned())?;
@@ -108,7 +107,7 @@ impl Registration<'_> {
 
     /// Several clients may run the same script, and each of them deregisters its own instance.
     fn require_free_id(&self) -> Result<(), String> {
-        let is_foreign = self.former_host.as_ref().is_some_and(|host| !is_own(self.api, host));
+        let is_foreign = self.former_host.is_some() && !self.is_noted();
         if is_foreign && !self.api.settings.server {
             return Err(format!("another agent has registered a watched host with this ID. {OVERRIDE}"));
         }

@@ -12,7 +12,7 @@ use agent_config::definition::{Check, CheckKind, MAX_WATCH_TIMEOUT, Service};
 use futures_util::future::join_all;
 
 use super::{
-    Api, ApiRequest, HttpError, also_watched, find, is_own, place,
+    Api, ApiRequest, HttpError, also_watched, find, place,
     placement::{Accepted, Stays},
     reach::Reach,
     remove,
@@ -61,6 +61,7 @@ pub(in crate::http::v1) async fn register(
             let mut report = registration.give_to_servers(accepted).await?;
             let hosts = registration.former_host.iter().map(|host| &host.service);
             report.notes.extend(hosts.chain(&registration.former_service).map(|it| registration.replacement(it)));
+            report.notes.dedup();
             Ok(report)
         }
         // A second instance on this agent would hide that the watched host is unchanged.
@@ -199,7 +200,12 @@ impl<'a> Registration<'a> {
     /// The watched host whose place a service of this agent would take.
     fn replaced_host(&self) -> Option<&Host> {
         let is_of_servers = self.api.settings.server && self.is_watched_already();
-        self.former_host.as_ref().filter(|host| is_of_servers || is_own(self.api, host))
+        if is_of_servers || self.is_noted() { self.former_host.as_ref() } else { None }
+    }
+
+    /// Whether this agent has registered a watched host with this ID before.
+    pub fn is_noted(&self) -> bool {
+        self.api.local.is_noted_as_watched(&self.service.id)
     }
 
     /// Whether the servers already watch this address under this ID.
