@@ -60,7 +60,7 @@ Usage: cargo xtask <task>
                    simulate servers: raft, log, store and clients, with faults of disks, networks and clocks; N seeds
                    (default 1000) from SEED (default 1); --seed alone replays one
   bench [--quick] [start] [idle] [kv] [reads] [watch] [catalog] [services] [lists] [restore] [failover] [gossip] [proxy]
-        [history] [remote [--boards=N]] [hostile [--seconds=N]]
+        [history] [hosts] [remote [--boards=N]] [hostile [--seconds=N]]
                    measure the core alone, and the agent beside the real Consul in one run
   fuzz MINUTES     search for inputs that make agent-core fail; needs a nightly compiler and cargo-fuzz
   peers            install the real Consul and Serf agents that the tests use; prints their folder
