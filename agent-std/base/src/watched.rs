@@ -12,6 +12,8 @@ use crate::model::Map;
 pub const MARK: &str = "lictor-watch";
 /// The value of [`MARK`].
 pub const MARKED: &str = "true";
+/// The node metadata that names the agent through which the host was created. Later changes keep it.
+pub const CREATOR: &str = "lictor-watch-creator";
 /// The ID of the only check that servers run.
 pub const CHECK: &str = "lictor-watch";
 

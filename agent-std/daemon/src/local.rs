@@ -93,7 +93,7 @@ pub struct Local {
     pub(super) alerts: Option<ReadAlerts>,
     /// `None` on a client.
     pub(super) has_watched_host: Option<HasWatchedHost>,
-    watched_ids: WatchedIds,
+    pub(super) watched_ids: WatchedIds,
     wan: Option<Wan>,
     /// The agent's own tokens.
     pub(super) own: Arc<OwnTokens>,
@@ -436,12 +436,8 @@ impl LocalAgent for Local {
         Box::pin(self.read_stored(id))
     }
 
-    fn is_noted_as_watched(&self, id: &str) -> bool {
-        self.watched_ids.has(id)
-    }
-
-    fn stores_watched_host(&self, id: &str) -> bool {
-        self.has_watched_host.as_ref().is_some_and(|has| has(id))
+    fn may_be_watched(&self, id: &str) -> bool {
+        self.watched_ids.has(id) || self.has_watched_host.as_ref().is_some_and(|has| has(id))
     }
 
     fn note_watched<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), LocalError>> {

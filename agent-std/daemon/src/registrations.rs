@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use agent_api::http::local::{LocalAgent as _, LocalError};
+use agent_api::http::local::LocalError;
 use agent_base::{msgpack, sync::lock};
 use agent_config::{
     DeviceGateway, Settings,
@@ -115,7 +115,7 @@ impl Local {
         };
         let mut services = config.services.iter().peekable();
         while let Some(service) = services.next() {
-            if self.is_noted_as_watched(&service.id) {
+            if self.watched_ids.has(&service.id) {
                 log::warn!(
                     "a config file does not replace a watched host with the same ID. If that still exists, remove it with \
                      `lictor services deregister -checked-by=servers -id=ID`: service={:?}",

@@ -1,6 +1,7 @@
 //! The servers of a secure cluster watch hosts. `known_truth` has their alerts under faults, and `upgrade_watches` the upgrade.
 
 mod commands;
+mod creators;
 mod faults;
 mod rights;
 

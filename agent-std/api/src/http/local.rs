@@ -220,15 +220,12 @@ pub trait LocalAgent: Send + Sync + 'static {
     fn is_configured<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
     /// The definition of a service and its checks, if all were registered over HTTP and are in the data directory.
     fn stored_service<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Service>, LocalError>>;
-    /// Whether this is a server whose catalog has a watched host with this ID.
-    fn stores_watched_host(&self, _id: &str) -> bool {
+    /// Whether this agent has created a watched host with this ID, or has one in its copy of the catalog. This is only a
+    /// hint that a request needs the leader.
+    fn may_be_watched(&self, _id: &str) -> bool {
         false
     }
-    /// Whether a watched host with this ID was registered through this agent.
-    fn is_noted_as_watched(&self, _id: &str) -> bool {
-        false
-    }
-    /// Makes [`LocalAgent::is_noted_as_watched`] true, also after a restart.
+    /// Makes [`LocalAgent::may_be_watched`] true, also after a restart.
     fn note_watched<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<(), LocalError>> {
         Box::pin(std::future::ready(Err(LocalError::Failed("this agent registers no watched hosts".to_owned()))))
     }

@@ -8,7 +8,12 @@ use crate::model::{CRITICAL, HealthCheck, NodeService, SERVICE_MAINTENANCE, SERV
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Host {
-    /// The site of the agent that creates it, if that has one.
+    /// The node name of the agent through which it was created. It is empty for a host from the catalog API.
+    /// `Watch.Set` refuses to replace the host of another creator, so two agents cannot create one ID at the same time.
+    pub creator: String,
+    /// Whether the catalog has its creator as a client. Only `Watch.Get` sets this.
+    pub is_of_client: bool,
+    /// The site of its creator, if that has one.
     pub site: String,
     /// Its service.
     pub service: NodeService,

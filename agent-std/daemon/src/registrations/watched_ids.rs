@@ -1,7 +1,7 @@
-//! The IDs of the watched hosts that were registered through this agent. A request about one of them needs the servers, and
+//! The IDs of the watched hosts that were created through this agent. A request about one of them waits for the servers, and
 //! all others work without them.
 //!
-//! Only the catalog says whether such a host still exists. Each ID is an empty file in `watched/`, named by its SHA-256.
+//! Only the catalog says whether such a host exists, and who has created it. Each ID is an empty file in `watched/`, named by its SHA-256.
 
 use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Mutex};
 

@@ -4,7 +4,7 @@
 
 use agent_base::{
     site,
-    watched::{CHECK, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
+    watched::{CHECK, CREATOR, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
 };
 use agent_config::definition::Check;
 use agent_health::SERVER_SERVICE;
@@ -35,6 +35,8 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
         let request = Request::new(call.shared, args).await?;
         let readable = request.stored().filter(|(_, service)| request.may.reads(Resource::Service(service.name())));
         let host = readable.map(|(entry, service)| Host {
+            creator: creator_of(entry).to_owned(),
+            is_of_client: request.state.node(creator_of(entry)).is_some_and(|it| !it.services.contains(SERVER_SERVICE)),
             site: entry.site().to_owned(),
             service: service.to_model(),
             check: entry.checks.get(CHECK).map(|check| check.to_model()).unwrap_or_default(),
@@ -100,6 +102,9 @@ impl<'a> Request<'a> {
 
     fn set(&self) -> Result<Vec<TxnOp>, String> {
         let check = self.accepted_check()?;
+        if self.stored().is_some_and(|(entry, _)| creator_of(entry) != self.args.host.creator) {
+            return Err("another agent has just created a watched host with this ID: try again".to_owned());
+        }
         let modify_index = self.stored().map_or(0, |(_, service)| service.modify_index);
         let service = NodeService { modify_index, ..self.args.host.service.clone() };
         let service = TxnServiceOp { verb: "cas".into(), node: self.id().into(), service };
@@ -206,23 +211,25 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Returns the node to write. An existing one only changes its address.
+    /// Returns the node to write. An existing one keeps its site and other metadata.
     fn new_node(&self) -> Node {
-        let Host { site, service, .. } = &self.args.host;
-        if let Some(entry) = self.state.node(self.id()) {
-            return Node { address: service.address.clone(), ..(*entry.node).clone() };
+        let Host { creator, site, service, .. } = &self.args.host;
+        let mut node = match self.state.node(self.id()) {
+            Some(entry) => (*entry.node).clone(),
+            None => {
+                let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned())]);
+                if !site.is_empty() {
+                    meta.insert(site::META.to_owned(), site.clone());
+                }
+                let datacenter = self.shared.config.datacenter.clone();
+                Node { node: self.id().into(), datacenter, meta: Some(meta), ..Node::default() }
+            }
+        };
+        node.address.clone_from(&service.address);
+        if !creator.is_empty() {
+            node.meta.get_or_insert_default().insert(CREATOR.to_owned(), creator.clone());
         }
-        let mut meta = Map::from([(MARK.to_owned(), MARKED.to_owned())]);
-        if !site.is_empty() {
-            meta.insert(site::META.to_owned(), site.clone());
-        }
-        Node {
-            node: self.id().into(),
-            address: service.address.clone(),
-            datacenter: self.shared.config.datacenter.clone(),
-            meta: Some(meta),
-            ..Node::default()
-        }
+        node
     }
 
     /// Returns the operation for a maintenance with this reason.
@@ -230,6 +237,10 @@ impl<'a> Request<'a> {
         let former = self.stored_reason().unwrap_or(SERVICE_MAINTENANCE_REASON);
         check_op("set", self.args.host.maintenance_check(if reason.is_empty() { former } else { reason }))
     }
+}
+
+fn creator_of(entry: &NodeEntry) -> &str {
+    entry.node.meta.as_ref().and_then(|meta| meta.get(CREATOR)).map_or("", String::as_str)
 }
 
 fn node_op(verb: &str, node: Node) -> TxnOp {

@@ -62,40 +62,19 @@ fn what_needs_an_agent_stays_there() -> Result<()> {
         is_on(&cluster, service, &["server-1"])?;
     }
 
-    // Two clients run one script for different hosts.
-    has(&at_client(0, &register("printer", &page))?, "The servers check");
-    has(&at_client(1, "services register -name=printer -address=127.0.0.2 -port=1 -tcp")?, "another agent");
-    is_on(&cluster, "printer", &["client-2", "printer"])?;
-    at_client(1, "services deregister -id=printer")?;
-    is_refused(at_client(1, "services deregister -id=printer"), "still watch printer");
-    is_on(&cluster, "printer", &["printer"])?;
-
     cluster.clients[1].set(&json!({"node_meta": {"site": "acme"}}))?;
     at_client(1, "reload")?;
     has(&at_client(1, &register("pump", &page))?, "is at the site acme");
     is_on(&cluster, "pump", &["client-2"])?;
 
-    // After a change through a server, the client's script still means the same host.
-    run(&cluster, &register("printer", &page))?;
-    has(&at_client(0, &register("printer", &page))?, "The servers check");
-    at_client(0, "maint -enable -service=printer")?;
-
-    // A client leaves a server's host alone, and keeps what the leader cannot confirm.
-    run(&cluster, &register("nas", &page))?;
-    is_refused(at_client(0, "services deregister -id=nas"), "still watch nas");
+    // A client keeps what the leader cannot confirm.
     page.set_down(true);
     has(&at_client(0, &(register("app", &page) + "?pin=s3cret"))?, "fails on the leader");
     wait::until("an output without the secret", SETTLE_TIMEOUT, || {
         let checks = cluster.get("/v1/health/checks/app")?.to_string();
         assert!(!checks.contains("s3cret"), "{checks}");
         wait::check(checks.contains("pin=xxxxx"), || checks)
-    })?;
-
-    cluster.servers[0].stop()?;
-    let client = &cluster.clients[0];
-    let refusal = client.request("PUT", "/v1/agent/service/deregister/printer", &cluster.token, "").unwrap_err();
-    assert!(!refusal.to_string().contains("Unknown service"), "{refusal}");
-    client.request("PUT", "/v1/agent/service/deregister/app", &cluster.token, "").map(drop)
+    })
 }
 
 #[test]

@@ -199,14 +199,11 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     match watched::checked_by(ask)? {
         Some(wish) => Ok(Reply::json(&Box::pin(watched::register(api, ask, service, wish)).await?)),
         // The service replaces the host, as it would replace a service with its ID.
-        None if watched::own_host(api, ask, &service.id).await?.is_some() => {
+        None if watched::replaces_own_host(api, ask, &service.id).await => {
             Box::pin(watched::register(api, ask, service, CheckedBy::Agent)).await?;
             Ok(Reply::empty())
         }
-        None => {
-            api.local.forget_watched(&service.id).await;
-            register_here(api, ask, service).await
-        }
+        None => register_here(api, ask, service).await,
     }
 }
 

@@ -1,8 +1,8 @@
 //! [Watched hosts](agent_base::watched) on the agent's routes for services. They share those routes, so that the same rights
 //! and `block_endpoints` apply, and so that older agents and Consul's keep the service themselves.
 //!
-//! Only a registration with the parameter `checked-by` creates a watched host. No agent owns it. Its ID means that host on each
-//! agent that has registered it, and with `checked-by` on any server. Other agents may use the ID for their own services.
+//! Only a registration with the parameter `checked-by` creates a watched host. Its ID means that host on the agent that the
+//! catalog names as its creator, and with `checked-by` on any server. Other agents may use the ID for their own services.
 
 mod moving;
 mod placement;
@@ -15,6 +15,7 @@ use agent_base::{
     error_kind::ErrorKind,
     feature::Feature,
     model::{Empty, NodeService},
+    name_case::same,
     watched::{CheckedBy, Host, HostReply, HostRequest, Report},
 };
 use agent_rpc::RpcError;
@@ -32,12 +33,27 @@ pub(super) fn checked_by(ask: &ApiRequest) -> Result<Option<CheckedBy>, HttpErro
     given.transpose().map_err(HttpError::bad)
 }
 
-/// Returns the host that was registered through this agent with this ID. For other IDs, it calls no server.
+/// Returns the host that this agent has created with this ID. For the ID of no host, it usually calls no server.
 pub(super) async fn own_host(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
-    if !api.local.is_noted_as_watched(id) {
+    if !api.local.may_be_watched(id) {
         return Ok(None);
     }
-    read(api, ask, id).await
+    Ok(read(api, ask, id).await?.filter(|host| is_own(api, host)))
+}
+
+/// Whether a registration without `checked-by` replaces a host. As in Consul, it must also work without servers.
+pub(super) async fn replaces_own_host(api: &Api, ask: &ApiRequest, id: &str) -> bool {
+    if !api.local.may_be_watched(id) {
+        return false;
+    }
+    match glance(api, ask, id).await {
+        Ok(Some(host)) if is_own(api, &host) => return true,
+        Ok(_) => api.local.forget_watched(id).await,
+        Err(error) => {
+            log::warn!("a watched host with this ID may remain beside the service: id={id:?} error=\"{error}\"")
+        }
+    }
+    false
 }
 
 /// Whether the service ID in the path means a watched host.
@@ -48,7 +64,7 @@ pub(super) async fn is_meant(api: &Api, ask: &ApiRequest) -> Result<bool, HttpEr
         Some(CheckedBy::Agent) => false,
         _ if api.local.service(id.clone()).await.is_some() => false,
         Some(CheckedBy::Auto) if api.settings.server => find(api, ask, id).await?.is_some(),
-        Some(CheckedBy::Auto) | None => own_host(api, ask, id).await?.is_some(),
+        Some(CheckedBy::Auto) | None => find(api, ask, id).await?.is_some_and(|host| is_own(api, &host)),
     })
 }
 
@@ -65,7 +81,7 @@ pub(super) async fn report_of_removal(api: &Api, ask: &ApiRequest, removed: Opti
     if removed.is_none() {
         notes.push(format!("This agent has no service with the ID {id}."));
     }
-    notes.extend(glance(api, ask, id).await.as_ref().map(also_watched));
+    notes.extend(glance(api, ask, id).await.unwrap_or_default().as_ref().map(also_watched));
     Report { notes, ..Report::default() }
 }
 
@@ -85,19 +101,19 @@ async fn remove(api: &Api, ask: &ApiRequest, id: &str) -> Result<(), RpcError> {
 
 /// Returns the host with this ID. It only needs the servers if the ID may mean a host on this agent.
 async fn find(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
-    if api.local.is_noted_as_watched(id) || api.local.stores_watched_host(id) {
-        read(api, ask, id).await
-    } else {
-        Ok(glance(api, ask, id).await)
+    if api.local.may_be_watched(id) {
+        return read(api, ask, id).await;
     }
+    Ok(glance(api, ask, id).await.unwrap_or_default())
 }
 
-/// Returns the host with this ID if the servers answer at once.
-async fn glance(api: &Api, ask: &ApiRequest, id: &str) -> Option<Host> {
-    if api.local.servers(false).await.is_empty() || require_new_servers(api).await.is_err() {
-        return None;
+/// Like [`read`], but fails unless the servers answer at once.
+async fn glance(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
+    if api.local.servers(false).await.is_empty() {
+        return Err(RpcError::endpoint("no server is known"));
     }
-    timeout(SHORT_WAIT, read(api, ask, id)).await.ok()?.ok()?
+    require_new_servers(api).await.map_err(RpcError::Endpoint)?;
+    timeout(SHORT_WAIT, read(api, ask, id)).await.map_err(|_| RpcError::endpoint("no leader answers"))?
 }
 
 async fn read(api: &Api, ask: &ApiRequest, id: &str) -> Result<Option<Host>, RpcError> {
@@ -117,6 +133,10 @@ async fn require_new_servers(api: &Api) -> Result<(), String> {
 fn about(ask: &ApiRequest, id: &str) -> HostRequest {
     let host = Host { service: NodeService { id: id.to_owned(), ..NodeService::default() }, ..Host::default() };
     HostRequest { host, token: ask.token.clone() }
+}
+
+fn is_own(api: &Api, host: &Host) -> bool {
+    same(&host.creator, &api.settings.node_name)
 }
 
 fn also_watched(host: &Host) -> String {

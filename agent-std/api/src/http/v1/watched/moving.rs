@@ -9,7 +9,7 @@ use agent_config::{
 
 use super::{
     Api, ApiRequest, HttpError, Reply, checked_by,
-    placement::Stays,
+    placement::{ALREADY_WATCHED, Stays},
     register::{FORM_CHECK, Registration},
 };
 use crate::http::v1::{Resource, Result, named, rights::may_write};
@@ -39,6 +39,7 @@ pub(in crate::http::v1) async fn move_to_servers(api: &Api, ask: &ApiRequest) ->
     // The servers need no token to write results.
     service.token = Secret::default();
     let mut registration = Registration::new(api, ask, service, wish).await?;
+    registration.is_move = true;
     if registration.service.address.is_empty() {
         return match registration.other_target().await {
             Some(target) => stays(&format!(
@@ -48,14 +49,11 @@ pub(in crate::http::v1) async fn move_to_servers(api: &Api, ask: &ApiRequest) ->
         };
     }
     match registration.try_on_servers().await {
-        // Only an interrupted move of this agent is completed.
-        Ok(_)
-            if registration.former_host.is_some()
-                && !(registration.is_noted() && registration.is_watched_already()) =>
-        {
-            stays("the servers already watch a host with this ID. If it is the same one, deregister this service")
-        }
-        Ok(accepted) => Ok(Reply::json(&registration.give_to_servers(accepted).await?)),
+        Ok(accepted) => match registration.give_to_servers(accepted).await {
+            Ok(report) => Ok(Reply::json(&report)),
+            Err(_) if registration.finds_new_host().await => stays(ALREADY_WATCHED),
+            Err(error) => Err(error),
+        },
         Err(Stays::Reason(why)) => stays(&why),
         Err(Stays::Call(error)) => Err(error.into()),
     }

@@ -1,13 +1,17 @@
 //! Decides whether the servers should check a service, or whether it needs this agent. Nothing is changed here.
 
+use std::{pin::pin, time::Duration};
+
 use agent_base::{
     model::{CRITICAL, HealthCheck},
     watched::{CheckedBy, Host, HostRequest, Trial},
 };
 use agent_config::definition::{Check, sidecar_id};
 use agent_rpc::RpcError;
+use tokio::time::timeout;
 
 use super::{
+    is_own,
     reach::Reach,
     read,
     register::{FORM_CHECK, FORM_META, Registration},
@@ -15,6 +19,10 @@ use super::{
 };
 
 const OVERRIDE: &str = "The flag -checked-by=servers overrides that";
+pub(super) const ALREADY_WATCHED: &str =
+    "the servers already watch a host with this ID. If it is the same one, deregister this service";
+/// How long the leader's trial runs alone. Some devices only serve one connection at a time.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// A host that the servers would accept.
 pub(super) struct Accepted {
@@ -46,7 +54,6 @@ impl Registration<'_> {
     pub async fn try_on_servers(&mut self) -> Result<Accepted, Stays> {
         let mut host = self.service.to_watched_host()?;
         host.service.meta.get_or_insert_default().retain(|key, _| !FORM_META.contains(&key.as_str()));
-        let host = Host { site: self.site(), ..host };
         let check = &self.service.checks[0];
         self.require_nothing_else_here(check).await?;
         let (target, _) = check.endpoint().ok_or_else(|| "its URL cannot be read".to_owned())?;
@@ -64,18 +71,31 @@ impl Registration<'_> {
             // The first look may not have waited for an election.
             self.former_host = read(self.api, self.ask, &self.service.id).await?;
         }
+        self.require_free_id()?;
+        let creator = self.former_host.as_ref().map_or(&self.api.settings.node_name, |former| &former.creator);
+        let host = Host { creator: creator.clone(), site: self.site(), ..host };
         let request = HostRequest { host, token: self.ask.token.clone() };
         let on_leader = self.api.rpc.call("Watch.Try", &request);
-        let trial = if has_choice {
-            self.require_free_id()?;
-            let (trial, own) = tokio::try_join!(on_leader, async { Ok(self.api.local.try_check(check).await) })?;
-            self.own_trial = Some(own.clone());
-            self.require_reachable(&trial, &own)?;
-            trial
-        } else {
-            on_leader.await?
+        let trial = if has_choice { self.compare_trials(on_leader).await? } else { on_leader.await? };
+        Ok(Accepted { host: request.host, trial, reach })
+    }
+
+    /// Returns the leader's result. If that is critical, this agent's own result says whether the leader lacks a route.
+    async fn compare_trials(
+        &mut self,
+        on_leader: impl Future<Output = Result<Trial, RpcError>>,
+    ) -> Result<Trial, Stays> {
+        let mut on_leader = pin!(on_leader);
+        let here = async { Ok(self.api.local.try_check(&self.service.checks[0]).await) };
+        let (trial, own) = match timeout(HEAD_START, &mut on_leader).await.ok().transpose()? {
+            Some(trial) if trial.status != CRITICAL => return Ok(trial),
+            Some(trial) => (trial, here.await?),
+            // A dead host must not cost its timeout twice.
+            None => tokio::try_join!(on_leader, here)?,
         };
-        Ok(Accepted { host: request.host.clone(), trial, reach })
+        self.own_trial = Some(own.clone());
+        self.require_reachable(&trial, &own)?;
+        Ok(trial)
     }
 
     /// The former service of this agent is removed, so it must have nothing that the watched host lacks.
@@ -105,11 +125,17 @@ impl Registration<'_> {
         Err(format!("{why}. {OVERRIDE}"))
     }
 
-    /// Several clients may run the same script, and each of them deregisters its own instance.
+    /// Several agents may run the same script, each for a host of its own. Servers count as one, so that any of them can
+    /// change what another has created.
     fn require_free_id(&self) -> Result<(), String> {
-        let is_foreign = self.former_host.is_some() && !self.is_noted();
-        if is_foreign && !self.api.settings.server {
-            return Err(format!("another agent has registered a watched host with this ID. {OVERRIDE}"));
+        let Some(host) = &self.former_host else { return Ok(()) };
+        // Only an interrupted move of this agent is completed.
+        if self.is_move && !(is_own(self.api, host) && self.is_watched_already()) {
+            return Err(ALREADY_WATCHED.to_owned());
+        }
+        let is_of_servers = self.api.settings.server && (!host.is_of_client || self.is_watched_already());
+        if self.wish == CheckedBy::Auto && !is_own(self.api, host) && !is_of_servers {
+            return Err(format!("another agent has created a watched host with this ID. {OVERRIDE}"));
         }
         Ok(())
     }

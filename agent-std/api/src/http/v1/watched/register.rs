@@ -12,10 +12,10 @@ use agent_config::definition::{Check, CheckKind, MAX_WATCH_TIMEOUT, Service};
 use futures_util::future::join_all;
 
 use super::{
-    Api, ApiRequest, HttpError, also_watched, find, place,
+    Api, ApiRequest, HttpError, also_watched, glance, is_own, place,
     placement::{Accepted, Stays},
     reach::Reach,
-    remove,
+    read, remove,
 };
 use crate::http::v1::services::{begin_service_maintenance, register_here, replaces_checks};
 
@@ -37,6 +37,10 @@ pub(super) struct Registration<'a> {
     pub wish: CheckedBy,
     /// The watched host with the same ID.
     pub former_host: Option<Host>,
+    /// Whether the servers have said if there is such a host.
+    has_answer: bool,
+    /// Whether `services move` makes this registration.
+    pub is_move: bool,
     /// This agent's result, if the placement has needed it.
     pub own_trial: Option<Trial>,
     /// This agent's service with the same ID.
@@ -51,31 +55,11 @@ pub(in crate::http::v1) async fn register(
 ) -> Result<Report, HttpError> {
     let mut registration = Registration::new(api, ask, service, wish).await?;
     registration.keep_former_check().map_err(HttpError::bad)?;
-    let Registration { ref service, wish, .. } = registration;
-    let is_about_host = !service.address.is_empty() && !service.checks.is_empty();
-    if wish == CheckedBy::Agent || wish == CheckedBy::Auto && !is_about_host {
-        return registration.give_to_agent().await;
+    let placed = registration.place().await;
+    if placed.is_err() && registration.finds_new_host().await {
+        return registration.place().await;
     }
-    match registration.try_on_servers().await {
-        Ok(accepted) => {
-            let mut report = registration.give_to_servers(accepted).await?;
-            let hosts = registration.former_host.iter().map(|host| &host.service);
-            report.notes.extend(hosts.chain(&registration.former_service).map(|it| registration.replacement(it)));
-            report.notes.dedup();
-            Ok(report)
-        }
-        // A second instance on this agent would hide that the watched host is unchanged.
-        Err(Stays::Call(error)) if wish == CheckedBy::Servers || registration.former_host.is_some() => {
-            Err(error.into())
-        }
-        Err(why) if wish == CheckedBy::Servers => Err(HttpError::bad(format!("The servers cannot check it: {why}"))),
-        Err(why) => {
-            let mut report = registration.give_to_agent().await?;
-            let agent = &api.settings.node_name;
-            report.notes.push(format!("The service stays with the agent {agent}, and no snapshot restores it: {why}."));
-            Ok(report)
-        }
-    }
+    placed
 }
 
 impl<'a> Registration<'a> {
@@ -94,8 +78,62 @@ impl<'a> Registration<'a> {
             service.port = if service.port == 0 { port } else { service.port };
         }
         let former_service = api.local.service(service.id.clone()).await;
-        let former_host = find(api, ask, &service.id).await?;
-        Ok(Registration { api, ask, service, wish, former_host, own_trial: None, former_service })
+        let may_change_host =
+            wish != CheckedBy::Agent && !service.address.is_empty() && api.local.may_be_watched(&service.id);
+        let answer =
+            if may_change_host { Ok(read(api, ask, &service.id).await?) } else { glance(api, ask, &service.id).await };
+        Ok(Registration {
+            api,
+            ask,
+            service,
+            wish,
+            has_answer: answer.is_ok(),
+            former_host: answer.unwrap_or_default(),
+            is_move: false,
+            own_trial: None,
+            former_service,
+        })
+    }
+
+    /// Whether another agent has created a host with this ID since the last look. It becomes the former host.
+    pub async fn finds_new_host(&mut self) -> bool {
+        if self.former_host.is_some() {
+            return false;
+        }
+        let found = glance(self.api, self.ask, &self.service.id).await.unwrap_or_default();
+        self.former_host = found.filter(|host| !is_own(self.api, host));
+        self.former_host.is_some()
+    }
+
+    /// Gives the service to the servers or to this agent.
+    async fn place(&mut self) -> Result<Report, HttpError> {
+        let wish = self.wish;
+        let is_about_host = !self.service.address.is_empty() && !self.service.checks.is_empty();
+        if wish == CheckedBy::Agent || wish == CheckedBy::Auto && !is_about_host {
+            return self.give_to_agent().await;
+        }
+        match self.try_on_servers().await {
+            Ok(accepted) => {
+                let mut report = self.give_to_servers(accepted).await?;
+                let hosts = self.former_host.iter().map(|host| &host.service);
+                report.notes.extend(hosts.chain(&self.former_service).map(|it| self.replacement(it)));
+                report.notes.dedup();
+                Ok(report)
+            }
+            // A second instance on this agent would hide that the watched host is unchanged.
+            Err(Stays::Call(error)) if wish == CheckedBy::Servers || self.former_host.is_some() => Err(error.into()),
+            Err(why) if wish == CheckedBy::Servers => {
+                Err(HttpError::bad(format!("The servers cannot check it: {why}")))
+            }
+            Err(why) => {
+                let mut report = self.give_to_agent().await?;
+                let agent = &self.api.settings.node_name;
+                report
+                    .notes
+                    .push(format!("The service stays with the agent {agent}, and no snapshot restores it: {why}."));
+                Ok(report)
+            }
+        }
     }
 
     /// As on an agent, a registration without a check leaves the former one in place.
@@ -127,7 +165,9 @@ impl<'a> Registration<'a> {
         let (local, id) = (&self.api.local, &self.service.id);
         host.check = HealthCheck { status: trial.status.clone(), output: trial.output.clone(), ..host.check };
         host.maintenance = local.check(format!("{SERVICE_MAINTENANCE}{id}")).await.map(|check| check.notes);
-        local.note_watched(id).await?;
+        if is_own(self.api, &host) {
+            local.note_watched(id).await?;
+        }
         let _: Empty = self.api.rpc.call("Watch.Set", &HostRequest { host, token: self.ask.token.clone() }).await?;
         if self.former_service.is_some() {
             local.deregister_service(id.clone()).await?;
@@ -153,9 +193,11 @@ impl<'a> Registration<'a> {
             }
             remove(self.api, self.ask, id).await?;
             notes.push(format!("This replaces the watched host {id} at {}.", place(&host.service)));
-        } else {
+        } else if self.has_answer || self.former_host.is_some() {
             self.api.local.forget_watched(id).await;
             notes.extend(self.former_host.iter().map(also_watched));
+        } else if self.api.local.may_be_watched(id) {
+            notes.push(format!("No leader answers, so a watched host {id} may remain. Repeat this later."));
         }
         if self.wish == CheckedBy::Auto {
             notes.extend(self.note_on_address().await);
@@ -200,12 +242,7 @@ impl<'a> Registration<'a> {
     /// The watched host whose place a service of this agent would take.
     fn replaced_host(&self) -> Option<&Host> {
         let is_of_servers = self.api.settings.server && self.is_watched_already();
-        if is_of_servers || self.is_noted() { self.former_host.as_ref() } else { None }
-    }
-
-    /// Whether this agent has registered a watched host with this ID before.
-    pub fn is_noted(&self) -> bool {
-        self.api.local.is_noted_as_watched(&self.service.id)
+        self.former_host.as_ref().filter(|host| is_of_servers || is_own(self.api, host))
     }
 
     /// Whether the servers already watch this address under this ID.
