@@ -42,6 +42,8 @@ pub struct FakeConsensus {
     pub busy: AtomicU64,
     /// Number of reads that asked a majority.
     pub barriers: AtomicU64,
+    /// Number of seconds for which the next such read waits.
+    pub barrier_seconds: AtomicU64,
     /// Number of reads for which the leader's lease was enough.
     pub leases: AtomicU64,
     /// Number of seconds that a command takes. If it is not 0, the caller's request times out first.
@@ -85,7 +87,13 @@ impl Consensus for FakeConsensus {
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
         self.barriers.fetch_add(1, Ordering::Relaxed);
-        Box::pin(async { self.leads() })
+        Box::pin(async {
+            let seconds = self.barrier_seconds.swap(0, Ordering::Relaxed);
+            if seconds > 0 {
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+            }
+            self.leads()
+        })
     }
 
     fn lease_read(&self) -> BoxFuture<'_, Result<(), ConsensusError>> {
@@ -143,6 +151,7 @@ pub fn server_of(datacenter: &str) -> (crate::server::Server, Arc<FakeConsensus>
         busy: AtomicU64::new(0),
         view: watch::Sender::new(view),
         barriers: AtomicU64::new(0),
+        barrier_seconds: AtomicU64::new(0),
         leases: AtomicU64::new(0),
         seconds: AtomicU64::new(0),
         quick: AtomicU64::new(0),

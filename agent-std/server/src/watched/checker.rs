@@ -21,6 +21,9 @@ const OUTPUT_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// If a run ends this long after its timeout, the server was paused, and the result says nothing about the host.
 const PAUSED: Duration = Duration::from_secs(2);
+/// If its followers need longer than this to confirm the leader, it may have been without a network. TCP repeats a lost
+/// packet after 200 ms at the earliest.
+const PROMPT: Duration = Duration::from_millis(150);
 
 /// What a task checks.
 pub(super) struct Job {
@@ -68,14 +71,18 @@ impl Checker {
         sleep(phase).await;
         loop {
             let began = Instant::now();
-            self.check_once(&probe, interval, timeout).await;
+            let was_critical = self.is_critical();
+            let status = self.check_once(&probe, interval, timeout).await;
+            // With a long interval, one lost request would last until its alert.
+            let wait = if status == CRITICAL && !was_critical { interval.min(SECOND_RUN) } else { interval };
             // The random part moves apart checks that delay each other.
-            sleep_until(began + interval + began.elapsed().min(timeout).mul_f64(rand::random())).await;
+            sleep_until(began + wait + began.elapsed().min(timeout).mul_f64(rand::random())).await;
         }
     }
 
     /// Runs the check until the catalog has its result, and returns that status.
     async fn check_once(&mut self, probe: &Probe, interval: Duration, timeout: Duration) -> String {
+        let mut is_repeated = false;
         loop {
             let turn = self.server.shared.watched.runs.acquire().await;
             let began = Instant::now();
@@ -85,11 +92,27 @@ impl Checker {
             if began.elapsed() > timeout + PAUSED {
                 continue;
             }
+            if status == CRITICAL && !is_repeated && !self.is_critical() && !self.has_network().await {
+                is_repeated = true;
+                continue;
+            }
             if self.record(result, interval + 2 * timeout).await {
                 return status;
             }
             sleep(interval.min(RETRY_INTERVAL)).await;
         }
+    }
+
+    fn is_critical(&self) -> bool {
+        let state = self.server.store().state();
+        state.node(&self.job.key).and_then(|entry| entry.checks.get(CHECK)).is_some_and(|it| it.status() == CRITICAL)
+    }
+
+    /// Whether the leader reaches its followers now. If it does not, this waits until it does, or has lost its leadership.
+    async fn has_network(&self) -> bool {
+        let began = Instant::now();
+        let _turn = self.server.shared.watched.writes.acquire().await;
+        self.server.consensus().read_barrier().await.is_ok() && began.elapsed() < PROMPT
     }
 
     /// Returns whether the catalog has the status of `result`. The next result is due after `wait`.
@@ -127,5 +150,65 @@ impl Checker {
             Some(error) => Err(error.what),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    };
+
+    use agent_base::model::{Empty, PASSING};
+    use agent_rpc::{Rpc, authorizer::AllowAll};
+    use serde_json::json;
+
+    use super::*;
+    use crate::{fake_consensus, server::ServerConfig, watched::Probes};
+
+    const INTERVAL: Duration = Duration::from_secs(300);
+
+    /// Lets one run of a passing check fail, and returns for how many seconds the host is critical. After that run, the
+    /// leader needs `barrier_seconds` to reach its followers.
+    async fn critical_seconds(barrier_seconds: u64) -> u64 {
+        let fails = Arc::new(AtomicBool::new(false));
+        let next_fails = Arc::clone(&fails);
+        let probe: Probe = Arc::new(move || {
+            let status = if next_fails.swap(false, Ordering::Relaxed) { CRITICAL } else { PASSING };
+            Box::pin(std::future::ready(Trial { status: status.into(), output: status.into(), ..Trial::default() }))
+        });
+        let probes: Probes = Arc::new(move |_| Arc::clone(&probe));
+        let (server, consensus) = fake_consensus::server();
+        let server = Server::new(ServerConfig { probes, ..fake_consensus::beside(&server, Arc::new(AllowAll)) });
+        let host = json!({
+            "Node": "nas", "Address": "10.0.0.2", "NodeMeta": {"lictor-watch": "true"}, "Service": {"Service": "nas"},
+            "Check": {"CheckID": CHECK, "ServiceID": "nas", "Definition": {"TCP": "nas:1", "Interval": INTERVAL.as_nanos() as u64}},
+        });
+        let _: Option<Empty> = Rpc::new(server.clone()).call("Catalog.Register", &host).await.unwrap();
+        tokio::spawn(crate::watched::run(server.clone()));
+        sleep(2 * INTERVAL).await;
+
+        consensus.barrier_seconds.store(barrier_seconds, Ordering::Relaxed);
+        fails.store(true, Ordering::Relaxed);
+        let mut seconds = 0;
+        for _ in 0..3 * INTERVAL.as_secs() {
+            sleep(Duration::from_secs(1)).await;
+            let state = server.store().state();
+            seconds += u64::from(state.node("nas").unwrap().checks.get(CHECK).unwrap().status() == CRITICAL);
+        }
+        assert!(!fails.load(Ordering::Relaxed));
+        seconds
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_failure_does_not_last_for_a_long_interval() {
+        let seconds = critical_seconds(0).await;
+        assert!(seconds.abs_diff(SECOND_RUN.as_secs()) <= 1, "{seconds}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_without_a_network_does_not_blame_the_host() {
+        assert_eq!(critical_seconds(2).await, 0);
     }
 }
