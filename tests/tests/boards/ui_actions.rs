@@ -265,6 +265,12 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     site.browser.sees(&[&url, "Availability, 7 days"])?;
     site.browser.is_usable("service-watched")?;
 
+    // Without a leader, nobody checks it.
+    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.process.kill())?;
+    site.browser.sees(&["1 unknown", "passing, last known"])?;
+    site.cluster.servers[1..].iter_mut().try_for_each(|server| server.start())?;
+    site.cluster.ready()?;
+
     // The form keeps a secret that it cannot show.
     let page = Receiver::start()?;
     site.watch("camera", &page.url("/?apikey=s3cret"))?;

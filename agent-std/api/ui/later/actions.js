@@ -101,7 +101,7 @@ export const told = {
   noSilences: 'No silences. The button Silence beside a problem creates one.',
 
   // Watched addresses.
-  aboutWatch: 'The servers check the host, which gets a DNS name, a history and alerts. If only the agent of this page can reach it, such as localhost, that agent checks it.',
+  aboutWatch: 'The servers check the host, which gets a DNS name, a history and alerts. If it needs the agent of this page, as localhost does, that agent checks it.',
   elsewhere: (/** @type {string} */ node) => `The agent ${node} runs this check. Open its web UI to change it.`,
   notWatched: (/** @type {string} */ name) => `${name} is not a watched address.`,
   name: 'The name of its service: letters, digits and hyphens.',

@@ -174,6 +174,9 @@ function orderRows(data, view) {
   return local;
 }
 
+/** Stands for the counts of checks whose statuses may be out of date. */
+const unknownChecks = () => h('span', { class: 'dim' }, 'unknown');
+
 /** The list of services. @param {import('../main.js').View} view */
 export function services(view) {
   const heads = /** @type {[string, string?][]} */ ([['Service', 'Name'], ['Instances', 'Status'], ['Since'], ['Nodes', 'Size'], ['Checks'], ['Tags']]);
@@ -186,7 +189,7 @@ export function services(view) {
       health(row.Status, row.Healthy, row.Instances, row.Unknown),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       [number(row.Nodes), h('span', { class: 'unit' }, row.Nodes === 1 ? ' node' : ' nodes')],
-      tally(row.Checks),
+      row.Unknown && row.Unknown === row.Instances ? unknownChecks() : tally(row.Checks),
       tags(row.Tags, row.TagCount),
     ],
     empty(view, say.noServices, 'lictor services register -name=web -port=80'),
@@ -206,7 +209,7 @@ export function nodes(view) {
       nodeStatus(row),
       since(row.Since, view.now(), row.Registered && row.Status !== 'passing'),
       row.Services ? [number(row.Services), h('span', { class: 'unit' }, row.Services === 1 ? ' service' : ' services')] : none(),
-      tally(row.Checks),
+      row.Findings && kindOf(data, row.Name) === 'watched' ? unknownChecks() : tally(row.Checks),
       h('code', null, row.Address),
     ],
     unseen(view),

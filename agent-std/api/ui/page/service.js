@@ -78,7 +78,7 @@ export default function service(view, name, only, opened) {
       return { history, members, findings, rules, row, past, quiet };
     },
     draw(all, { history, members, findings, rules, row, past, quiet }) {
-      const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID) }));
+      const instances = all.filter(here).map((/** @type {any} */ one) => ({ ...one, status: worst(one.Checks, one.Service.ID), isOld: Boolean(refusal(one, findings)) }));
       instances.sort((/** @type {any} */ a, /** @type {any} */ b) => severity(b.status) - severity(a.status) || a.Node.Node.localeCompare(b.Node.Node));
       const isGone = (/** @type {any} */ one) => !one.Node.Meta?.[WATCH] && members?.every((/** @type {any} */ member) => member.Name !== one.Node.Node || member.Status !== ALIVE);
       if (!instances.length) return [isAnonymous() ? unseen(view) : h('p', { class: 'notice' }, say.gone(only ? only.id : name, agent.hasAcls)), formerHistory(past, view)];
@@ -164,10 +164,10 @@ function instance(one, history, view, name, isAlone, open, isGone) {
   const begin = beginning(changed ?? [], view.now());
   const { Passing: passing = 1, Warning: warning = 1 } = own.Weights ?? {};
   const last = changed?.find((change) => statusOf({ CheckID: change.CheckID, Status: change.To }) === one.status);
-  return item(view, `${node.Node} ${own.ID}`, open, [status(one.status), h('span', { class: 'grow' }, h('strong', null, short(own.ID)), h('span', { class: 'dim' }, ' on '), short(node.Node)), h('code', null, own.Port ? `${shown}:${own.Port}` : shown), since(last?.UnixMillis ?? 0, view.now(), last?.From === '' && one.status !== 'passing')], () => [
+  return item(view, `${node.Node} ${own.ID}`, open, [one.isOld && one.status === 'passing' ? lastKnown(one.status) : status(one.status), h('span', { class: 'grow' }, h('strong', null, short(own.ID)), h('span', { class: 'dim' }, ' on '), short(node.Node)), h('code', null, own.Port ? `${shown}:${own.Port}` : shown), since(last?.UnixMillis ?? 0, view.now(), last?.From === '' && one.status !== 'passing')], () => [
     hasFailed(checks) && h('p', { class: 'dim' }, say.deadNode),
     history && axis(begin, view.now()),
-    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, begin, isAlone, view, hasFailed(checks) || Boolean(registrationProblem(checks)))),
+    [...checks].sort((a, b) => severity(b.Status) - severity(a.Status)).map((/** @type {any} */ check) => checkRow(check, history, begin, isAlone, view, hasFailed(checks) || one.isOld)),
     facts({
       Node: h('a', { href: view.link([view.dc, 'nodes', node.Node]) }, short(node.Node)),
       Instance: !isAlone && h('a', { href: view.link([view.dc, 'services', name, 'instances', node.Node, own.ID]) }, short(own.ID)),
@@ -192,7 +192,10 @@ function checkRow(check, history, begin, isAlone, view, isOld) {
 }
 
 /** The status of a check. That of a node that does not answer is only what was last known. @param {any} check @param {boolean} isOld */
-export const checkStatus = (check, isOld) => (isOld && check.CheckID !== 'serfHealth' ? h('span', { class: 'status dim' }, `${check.Status}, ${say.lastKnown}`) : status(statusOf(check)));
+export const checkStatus = (check, isOld) => (isOld && check.CheckID !== 'serfHealth' ? lastKnown(check.Status) : status(statusOf(check)));
+
+/** A status that may be out of date. @param {string} name */
+const lastKnown = (name) => h('span', { class: 'status dim' }, `${name}, ${say.lastKnown}`);
 
 /** A link to the user's own dashboard of a service, if the settings have one. @param {string} name @param {string} dc */
 function dashboard(name, dc) {
