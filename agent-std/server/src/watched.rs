@@ -8,6 +8,7 @@
 //! others from the leader. It lasts through an election, but not through a restart of all servers or a restore.
 
 mod checker;
+pub(crate) mod followers;
 mod hosts;
 pub(crate) mod writes;
 

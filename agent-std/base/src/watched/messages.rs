@@ -50,6 +50,8 @@ pub struct HostRequest {
     pub host: Host,
     /// Secret of the ACL token.
     pub token: String,
+    /// Whether the server that gets `Watch.Try` runs the check itself. The leader sets this for its followers.
+    pub is_local: bool,
 }
 
 /// The reply of `Watch.Get`.
@@ -60,7 +62,17 @@ pub struct HostReply {
     pub host: Option<Host>,
 }
 
-/// The result of one run of a check. `Watch.Try` replies with it.
+/// The reply of `Watch.Try`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TrialReply {
+    /// The leader's result.
+    pub trial: Trial,
+    /// If that is not critical: the name of a follower on which the check does not pass, and the cause.
+    pub failing_follower: Option<(String, String)>,
+}
+
+/// The result of one run of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Trial {

@@ -4,7 +4,7 @@
 
 use agent_base::{
     site,
-    watched::{CHECK, CREATOR, Host, HostReply, HostRequest, MARK, MARKED, UncheckedReply},
+    watched::{CHECK, CREATOR, Host, HostReply, HostRequest, MARK, MARKED, TrialReply, UncheckedReply},
 };
 use agent_config::definition::Check;
 use agent_health::SERVER_SERVICE;
@@ -13,7 +13,7 @@ use super::*;
 use crate::{
     server::Unanswered,
     watched::{
-        is_watched,
+        followers, is_watched,
         writes::{self, NewMeta, Write},
     },
 };
@@ -21,7 +21,7 @@ use crate::{
 /// How long a trial waits for its turn.
 const TRIAL_WAIT: Duration = Duration::from_secs(60);
 
-/// A request on the leader.
+/// A request, and the state that it is judged by.
 struct Request<'a> {
     shared: &'a Shared,
     args: &'a HostRequest,
@@ -47,17 +47,25 @@ pub(super) async fn get(call: Call<'_>) -> CallResult {
     call.shared.answer("", Freshness::Default, call.method, call.args, local).await
 }
 
-/// Runs the check of a host once, if [`set`] would accept that host.
+/// Runs the check of a host once on each server, if [`set`] would accept that host.
 pub(super) async fn try_once(call: Call<'_>) -> CallResult {
     let args: &HostRequest = &call.decode()?;
+    let freshness = if args.is_local { Freshness::Stale } else { Freshness::Default };
     let local = || async move {
-        let check = Request::new(call.shared, args).await?.accepted_check().map_err(CallError::refused)?;
+        let request = Request::with_freshness(call.shared, args, freshness);
+        let check = request.await?.accepted_check().map_err(CallError::refused)?;
         let check = Check::of_watched_host(&check.definition).map_err(CallError::refused)?;
         let turn = tokio::time::timeout(TRIAL_WAIT, call.shared.watched.trials.acquire()).await;
-        let _turn = turn.map_err(|_| CallError::refused("the leader tries too many checks at once"))?;
-        Ok(Reply::new((call.shared.config.probes)(&check)().await))
+        let _turn = turn.map_err(|_| CallError::refused("the server tries too many checks at once"))?;
+        let began = tokio::time::Instant::now();
+        let trial = (call.shared.config.probes)(&check)().await;
+        let mut reply = TrialReply { trial, failing_follower: None };
+        if !args.is_local && reply.trial.status != CRITICAL {
+            reply.failing_follower = followers::first_failure(call.shared, args, began.elapsed()).await;
+        }
+        Ok(Reply::new(reply))
     };
-    call.shared.answer("", Freshness::Default, call.method, call.args, local).await
+    call.shared.answer("", freshness, call.method, call.args, local).await
 }
 
 pub(super) async fn set(call: Call<'_>) -> CallResult {
@@ -96,7 +104,15 @@ async fn write(call: Call<'_>, operations: fn(&Request<'_>) -> Result<Vec<TxnOp>
 
 impl<'a> Request<'a> {
     async fn new(shared: &'a Shared, args: &'a HostRequest) -> Result<Self, Unanswered> {
-        shared.may_read(Freshness::Default).await?;
+        Self::with_freshness(shared, args, Freshness::Default).await
+    }
+
+    async fn with_freshness(
+        shared: &'a Shared,
+        args: &'a HostRequest,
+        freshness: Freshness,
+    ) -> Result<Self, Unanswered> {
+        shared.may_read(freshness).await?;
         Ok(Request { shared, args, may: shared.authorizer(&args.token)?, state: shared.config.store.state() })
     }
 

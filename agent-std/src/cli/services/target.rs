@@ -162,7 +162,7 @@ fn checked_host(check: &Value) -> Result<String, String> {
     }
 }
 
-/// A name may stand for any address, and a service on this machine may be checked at another address of it.
+/// A name may stand for any address, so only IP addresses are compared.
 fn require_same_host(address: &str, checked: &str, url: &str) -> Result<(), String> {
     const ADVICE: &str = "If that is intended, say who runs the check: -checked-by=servers or agent";
     if address.is_empty() || address.eq_ignore_ascii_case(checked) {
@@ -175,12 +175,22 @@ fn require_same_host(address: &str, checked: &str, url: &str) -> Result<(), Stri
     }
     if let (Ok(address), Ok(checked)) = (address.parse::<IpAddr>(), checked.parse::<IpAddr>())
         && address != checked
-        && !checked.is_loopback()
-        && !interface_addresses().is_ok_and(|all| all.iter().any(|own| own.ip == checked))
+        && !may_lead_to(address, checked, &own_addresses())
     {
         return Err(format!("-http checks {checked}, but -address is {address}. {ADVICE}"));
     }
     Ok(())
+}
+
+fn own_addresses() -> Vec<IpAddr> {
+    interface_addresses().into_iter().flatten().map(|own| own.ip).collect()
+}
+
+/// Whether a service at `address` may run on this machine, and be checked at another address of it.
+fn may_lead_to(address: IpAddr, checked: IpAddr, own: &[IpAddr]) -> bool {
+    // A container publishes its port on loopback, and a cloud forwards a public address to a private one.
+    let is_public = matches!(address, IpAddr::V4(ip) if !ip.is_private());
+    checked.is_loopback() || own.contains(&checked) && (own.contains(&address) || is_public)
 }
 
 #[cfg(test)]
@@ -207,6 +217,14 @@ mod tests {
             assert_eq!(target(flags).unwrap().check, Some(json!({"http": url, "interval": "10s"})), "{flags}");
         }
         assert_eq!(target("-address=[fd00::5] -port=1 -tcp").unwrap().address, "fd00::5");
+    }
+
+    #[test]
+    fn this_machine_does_not_stand_for_a_neighbour() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let own = ["10.0.0.1", "172.17.0.1"].map(ip);
+        let accepted = ["172.17.0.1", "203.0.113.5", "10.0.0.77"].map(|it| may_lead_to(ip(it), own[0], &own));
+        assert_eq!(accepted, [true, true, false]);
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! What `services register`, `deregister`, `move` and `maint` do, and what they say.
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs,
+    net::TcpListener,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use serde_json::json;
 
@@ -25,9 +29,24 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
     let stored = cluster.get("/v1/health/checks/nas")?;
     assert_eq!([&stored[0]["Definition"]["Timeout"], &stored[0]["ServiceTags"][0]], ["200ms", "big"]);
 
+    let of_localhost = register("camera", &page).replace("-address=127.0.0.1", "-address=192.0.2.1");
+    has(&run(&cluster, &of_localhost)?, "The check calls 127.0.0.1, but DNS returns 192.0.2.1");
     is_refused(run(&cluster, "services register -name=nas -address=127.0.0.2"), "Give its new address a check");
     has(&run(&cluster, &format!("services register -name=tv {place}"))?, "tv has no check");
     is_refused(run(&cluster, "services deregister -id=nsa"), "no service with the ID nsa");
+    Ok(())
+}
+
+#[test]
+fn a_follower_that_does_not_reach_the_host_is_named() -> Result<()> {
+    static HAS_ANSWERED: AtomicBool = AtomicBool::new(false);
+    let (cluster, page) = (SecureCluster::start(3)?, Receiver::start()?);
+    // The first request is the leader's.
+    page.refuse(|_| HAS_ANSWERED.swap(true, Ordering::Relaxed).then_some("503 X"));
+    let printed = run(&cluster, &(register("nas", &page) + " -checked-by=servers"))?;
+    has(&printed, ": passing");
+    has(&printed, "The check fails on server-");
+    has(&printed, "503");
     Ok(())
 }
 

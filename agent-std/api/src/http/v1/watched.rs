@@ -132,7 +132,11 @@ async fn require_new_servers(api: &Api) -> Result<(), String> {
 
 fn about(ask: &ApiRequest, id: &str) -> HostRequest {
     let host = Host { service: NodeService { id: id.to_owned(), ..NodeService::default() }, ..Host::default() };
-    HostRequest { host, token: ask.token.clone() }
+    request(ask, host)
+}
+
+fn request(ask: &ApiRequest, host: Host) -> HostRequest {
+    HostRequest { host, token: ask.token.clone(), is_local: false }
 }
 
 fn is_own(api: &Api, host: &Host) -> bool {

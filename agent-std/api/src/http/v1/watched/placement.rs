@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use agent_base::{
     model::{CRITICAL, HealthCheck},
-    watched::{CheckedBy, Host, HostRequest, Trial},
+    watched::{CheckedBy, Host, Trial, TrialReply},
 };
 use agent_config::definition::{Check, sidecar_id};
 use agent_rpc::RpcError;
@@ -15,7 +15,7 @@ use super::{
     reach::Reach,
     read,
     register::{FORM_CHECK, FORM_META, Registration},
-    require_new_servers,
+    request, require_new_servers,
 };
 
 const OVERRIDE: &str = "The flag -checked-by=servers overrides that";
@@ -27,8 +27,7 @@ const HEAD_START: Duration = Duration::from_secs(2);
 /// A host that the servers would accept.
 pub(super) struct Accepted {
     pub host: Host,
-    /// The leader's result.
-    pub trial: Trial,
+    pub tried: TrialReply,
     pub reach: Reach,
 }
 
@@ -39,7 +38,7 @@ pub(super) enum Stays {
     #[error("{0}")]
     Reason(String),
     /// The servers refuse it, or do not answer.
-    #[error(transparent)]
+    #[error("{}", .0.to_string().trim_start_matches("rpc error making call: "))]
     Call(#[from] RpcError),
 }
 
@@ -74,28 +73,28 @@ impl Registration<'_> {
         self.require_free_id()?;
         let creator = self.former_host.as_ref().map_or(&self.api.settings.node_name, |former| &former.creator);
         let host = Host { creator: creator.clone(), site: self.site(), ..host };
-        let request = HostRequest { host, token: self.ask.token.clone() };
+        let request = request(self.ask, host);
         let on_leader = self.api.rpc.call("Watch.Try", &request);
-        let trial = if has_choice { self.compare_trials(on_leader).await? } else { on_leader.await? };
-        Ok(Accepted { host: request.host, trial, reach })
+        let tried = if has_choice { self.compare_trials(on_leader).await? } else { on_leader.await? };
+        Ok(Accepted { host: request.host, tried, reach })
     }
 
     /// Returns the leader's result. If that is critical, this agent's own result says whether the leader lacks a route.
     async fn compare_trials(
         &mut self,
-        on_leader: impl Future<Output = Result<Trial, RpcError>>,
-    ) -> Result<Trial, Stays> {
+        on_leader: impl Future<Output = Result<TrialReply, RpcError>>,
+    ) -> Result<TrialReply, Stays> {
         let mut on_leader = pin!(on_leader);
         let here = async { Ok(self.api.local.try_check(&self.service.checks[0]).await) };
-        let (trial, own) = match timeout(HEAD_START, &mut on_leader).await.ok().transpose()? {
-            Some(trial) if trial.status != CRITICAL => return Ok(trial),
-            Some(trial) => (trial, here.await?),
+        let (tried, own) = match timeout(HEAD_START, &mut on_leader).await.ok().transpose()? {
+            Some(tried) if tried.trial.status != CRITICAL => return Ok(tried),
+            Some(tried) => (tried, here.await?),
             // A dead host must not cost its timeout twice.
             None => tokio::try_join!(on_leader, here)?,
         };
         self.own_trial = Some(own.clone());
-        self.require_reachable(&trial, &own)?;
-        Ok(trial)
+        self.require_reachable(&tried.trial, &own)?;
+        Ok(tried)
     }
 
     /// The former service of this agent is removed, so it must have nothing that the watched host lacks.

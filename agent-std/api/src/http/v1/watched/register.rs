@@ -6,7 +6,7 @@ use agent_base::{
     model::{Empty, HealthCheck, NodeService, SERVICE_MAINTENANCE, is_maintenance},
     name_case::same,
     site,
-    watched::{CheckedBy, Host, HostRequest, Report, Trial, public_url},
+    watched::{CheckedBy, Host, Report, Trial, TrialReply, public_url},
 };
 use agent_config::definition::{Check, CheckKind, MAX_WATCH_TIMEOUT, Service};
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ use super::{
     Api, ApiRequest, HttpError, also_watched, glance, is_own, place,
     placement::{Accepted, Stays},
     reach::Reach,
-    read, remove,
+    read, remove, request,
 };
 use crate::http::v1::services::{begin_service_maintenance, register_here, replaces_checks};
 
@@ -161,19 +161,25 @@ impl<'a> Registration<'a> {
     }
 
     /// Registers the watched host before this agent drops its own service, so that DNS has no gap.
-    pub async fn give_to_servers(&self, Accepted { mut host, trial, reach }: Accepted) -> Result<Report, HttpError> {
+    pub async fn give_to_servers(&self, Accepted { mut host, tried, reach }: Accepted) -> Result<Report, HttpError> {
+        let TrialReply { trial, failing_follower } = tried;
         let (local, id) = (&self.api.local, &self.service.id);
         host.check = HealthCheck { status: trial.status.clone(), output: trial.output.clone(), ..host.check };
         host.maintenance = local.check(format!("{SERVICE_MAINTENANCE}{id}")).await.map(|check| check.notes);
         if is_own(self.api, &host) {
             local.note_watched(id).await?;
         }
-        let _: Empty = self.api.rpc.call("Watch.Set", &HostRequest { host, token: self.ask.token.clone() }).await?;
+        let _: Empty = self.api.rpc.call("Watch.Set", &request(self.ask, host)).await?;
         if self.former_service.is_some() {
             local.deregister_service(id.clone()).await?;
         }
         let mut notes = Vec::from_iter(self.note_on_address().await);
-        if reach == Reach::OtherNetwork {
+        if let Some((server, cause)) = failing_follower {
+            let advice = "Let all servers reach it, or use -checked-by=agent";
+            notes.push(format!(
+                "The check fails on {server} ({cause}), so {id} may be critical while that leads. {advice}."
+            ));
+        } else if reach == Reach::OtherNetwork {
             let advice = "If the cluster gets a server that does not reach it, use -checked-by=agent";
             notes.push(format!("{id} is behind a network interface that the cluster does not use. {advice}."));
         }
@@ -254,20 +260,29 @@ impl<'a> Registration<'a> {
     /// Returns the host that the check calls, if that is neither this machine nor the address of the service.
     pub async fn other_target(&self) -> Option<String> {
         let (target, _) = self.service.checks.first()?.endpoint()?;
-        if same(&target, &self.service.address) || target.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
-            return None;
-        }
-        (Reach::of(&target, self.api.settings.advertise_addr).await > Reach::OwnAddress).then_some(target)
+        let is_other = !same(&target, &self.service.address) && !self.is_this_machine(&target).await;
+        is_other.then_some(target)
     }
 
+    /// Returns a note if the check may call another machine than DNS returns.
     async fn note_on_address(&self) -> Option<String> {
-        let target = self.other_target().await?;
-        Some(match self.service.address.as_str() {
-            "" => format!(
+        let address = &self.service.address;
+        if address.is_empty() {
+            let target = self.other_target().await?;
+            return Some(format!(
                 "DNS returns this node's address, and no snapshot restores the service. If it runs on {target}, add -address."
-            ),
-            address => format!("The check calls {target}, but DNS returns {address}."),
-        })
+            ));
+        }
+        let (target, _) = self.service.checks.first()?.endpoint()?;
+        if same(&target, address) || self.is_this_machine(&target).await && self.is_this_machine(address).await {
+            return None;
+        }
+        Some(format!("The check calls {target}, but DNS returns {address}."))
+    }
+
+    async fn is_this_machine(&self, host: &str) -> bool {
+        host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+            || Reach::of(host, self.api.settings.advertise_addr).await <= Reach::OwnAddress
     }
 
     pub fn site(&self) -> String {
