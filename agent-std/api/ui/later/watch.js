@@ -165,7 +165,7 @@ const save = (view, { name, target: text, interval, timeout, skipVerify }, known
     const report = await view.read('agent/service/register', { 'checked-by': isOfServers(view, known) ? 'servers' : 'auto' }, { method: 'PUT', body });
     view.local.saved = report;
     const [result] = report.Trials;
-    const notes = report.Watched && !isNew ? [] : report.Notes.map((/** @type {string} */ note) => h('p', null, prose(note)));
+    const notes = [...(isNew ? report.Replaced : []), ...report.Notes].map((/** @type {string} */ note) => h('p', null, prose(note)));
     const more = [output(result?.Output), notes, h('p', null, h('a', { href: view.link([view.dc, 'services', name]) }, `Open ${name}`))];
     return result?.Status === 'passing' ? ['passing', told.works(name), more] : ['critical', told.fails(name), more];
   });

@@ -68,8 +68,20 @@ pub struct HostReply {
 pub struct TrialReply {
     /// The leader's result.
     pub trial: Trial,
-    /// If that is not critical: the name of a follower on which the check does not pass, and the cause.
-    pub failing_follower: Option<(String, String)>,
+    /// A follower on which the check does not pass. Followers only try it if the leader's result is not critical.
+    pub failing_follower: Option<FollowerFailure>,
+}
+
+/// Why a check has not passed on a follower.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct FollowerFailure {
+    /// The follower's node name.
+    pub server: String,
+    /// Whether it has run the check. If not, it may still reach the host.
+    pub has_result: bool,
+    /// The output of the check, or why there is none.
+    pub cause: String,
 }
 
 /// The result of one run of a check.
@@ -136,6 +148,8 @@ pub struct Report {
     pub watched: bool,
     /// The results of its HTTP and TCP checks.
     pub trials: Vec<Trial>,
-    /// What the user may not expect, as sentences.
+    /// What it has replaced, as sentences.
+    pub replaced: Vec<String>,
+    /// What else the user may not expect, as sentences.
     pub notes: Vec<String>,
 }

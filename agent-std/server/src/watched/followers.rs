@@ -5,7 +5,7 @@ use std::{net::SocketAddr, time::Duration};
 use agent_base::{
     model::CRITICAL,
     msgpack,
-    watched::{HostRequest, TrialReply},
+    watched::{FollowerFailure, HostRequest, TrialReply},
 };
 use agent_core::pool::MemberStatus;
 use agent_rpc::RpcError;
@@ -13,27 +13,31 @@ use tokio::time::timeout;
 
 use crate::{leader::autopilot::member_of, server::Shared};
 
-/// How much longer than the leader a follower may need.
+/// A follower's run may take twice as long as the leader's, and this much more. The agent's own trial may be ahead of it.
 const MARGIN: Duration = Duration::from_secs(3);
+/// How long the call to a follower may take besides its run.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the name of the first live follower on which the check does not pass, and the cause. The leader has needed `took`.
+/// Returns the first live follower on which the check does not pass. The leader's run has taken `took`.
 ///
 /// They try one after the other, because some devices only serve one connection at a time.
-pub(crate) async fn first_failure(shared: &Shared, request: &HostRequest, took: Duration) -> Option<(String, String)> {
-    let request = HostRequest { is_local: true, ..request.clone() };
+pub(crate) async fn first_failure(shared: &Shared, request: &HostRequest, took: Duration) -> Option<FollowerFailure> {
+    let mut request = HostRequest { is_local: true, ..request.clone() };
+    let limit = request.host.check.definition.timeout.duration().min(2 * took + MARGIN);
+    request.host.check.definition.timeout = limit.into();
     let (leader, members) = (shared.view().leader, (shared.config.members)());
     for server in shared.config.consensus.configuration().0 {
         let Some(member) = member_of(&server, &members) else { continue };
         if Some(server.address) == leader || member.status != MemberStatus::Alive {
             continue;
         }
-        let cause = match timeout(took + MARGIN, try_on(shared, server.address, &request)).await {
+        let (has_result, cause) = match timeout(limit + CALL_TIMEOUT, try_on(shared, server.address, &request)).await {
             Ok(Ok(TrialReply { trial, .. })) if trial.status != CRITICAL => continue,
-            Ok(Ok(TrialReply { trial, .. })) => trial.output,
-            Ok(Err(error)) => format!("it has not run the check: {error}"),
-            Err(_) => format!("no result within {} s", (took + MARGIN).as_secs()),
+            Ok(Ok(TrialReply { trial, .. })) => (true, trial.output),
+            Ok(Err(error)) => (false, format!("it has not run the check: {error}")),
+            Err(_) => (false, "that server does not answer".to_owned()),
         };
-        return Some((member.name.clone(), cause));
+        return Some(FollowerFailure { server: member.name.clone(), has_result, cause });
     }
     None
 }

@@ -43,7 +43,7 @@ pub(super) fn print(context: &mut Context<'_>, report: &Report) {
         context.say(&one_line(&format!("{who} {target}: {status}")));
         context.say(&format!("  {}", one_line(output)));
     }
-    for note in &report.notes {
+    for note in report.replaced.iter().chain(&report.notes) {
         context.complain(&format!("Note: {}", one_line(note)));
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     fs,
     net::TcpListener,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicUsize, Ordering},
 };
 
 use serde_json::json;
@@ -39,15 +39,19 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
 
 #[test]
 fn a_follower_that_does_not_reach_the_host_is_named() -> Result<()> {
-    static HAS_ANSWERED: AtomicBool = AtomicBool::new(false);
+    static REQUESTS: AtomicUsize = AtomicUsize::new(0);
+    static FORCED: AtomicUsize = AtomicUsize::new(0);
     let (cluster, page) = (SecureCluster::start(3)?, Receiver::start()?);
-    // The first request is the leader's.
-    page.refuse(|_| HAS_ANSWERED.swap(true, Ordering::Relaxed).then_some("503 X"));
-    let printed = run(&cluster, &(register("nas", &page) + " -checked-by=servers"))?;
-    has(&printed, ": passing");
-    has(&printed, "The check fails on server-");
+    // The first request is the leader's, and the second a follower's.
+    page.refuse(|_| (REQUESTS.fetch_add(1, Ordering::Relaxed) == 1).then_some("503 X"));
+    let printed = run(&cluster, &register("nas", &page))?;
+    has(&printed, "stays with the agent server-1, and no snapshot restores it: the check fails on server-");
     has(&printed, "503");
-    Ok(())
+
+    let page = Receiver::start()?;
+    page.refuse(|_| (FORCED.fetch_add(1, Ordering::Relaxed) == 1).then_some("503 X"));
+    has(&run(&cluster, &(register("printer", &page) + " -checked-by=servers"))?, "The check fails on server-");
+    is_on(&cluster, "printer", &["printer"])
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use agent_base::{
     model::{CRITICAL, HealthCheck},
-    watched::{CheckedBy, Host, Trial, TrialReply},
+    watched::{CheckedBy, FollowerFailure, Host, Trial, TrialReply},
 };
 use agent_config::definition::{Check, sidecar_id};
 use agent_rpc::RpcError;
@@ -79,7 +79,7 @@ impl Registration<'_> {
         Ok(Accepted { host: request.host, tried, reach })
     }
 
-    /// Returns the leader's result. If that is critical, this agent's own result says whether the leader lacks a route.
+    /// Returns the leader's result. If the check fails on a server, this agent's result says whether that lacks a route.
     async fn compare_trials(
         &mut self,
         on_leader: impl Future<Output = Result<TrialReply, RpcError>>,
@@ -87,13 +87,13 @@ impl Registration<'_> {
         let mut on_leader = pin!(on_leader);
         let here = async { Ok(self.api.local.try_check(&self.service.checks[0]).await) };
         let (tried, own) = match timeout(HEAD_START, &mut on_leader).await.ok().transpose()? {
-            Some(tried) if tried.trial.status != CRITICAL => return Ok(tried),
+            Some(tried) if tried.trial.status != CRITICAL && tried.failing_follower.is_none() => return Ok(tried),
             Some(tried) => (tried, here.await?),
             // A dead host must not cost its timeout twice.
             None => tokio::try_join!(on_leader, here)?,
         };
         self.own_trial = Some(own.clone());
-        self.require_reachable(&tried.trial, &own)?;
+        self.require_reachable(&tried, &own)?;
         Ok(tried)
     }
 
@@ -140,10 +140,18 @@ impl Registration<'_> {
     }
 
     /// A host that is down does not show whether the servers can reach it. Servers share their network, but a client may not.
-    fn require_reachable(&self, on_leader: &Trial, own: &Trial) -> Result<(), String> {
+    fn require_reachable(&self, tried: &TrialReply, own: &Trial) -> Result<(), String> {
+        let on_leader = &tried.trial;
         let is_only_down = own.status == CRITICAL && (self.api.settings.server || self.is_watched_already());
         if on_leader.status == CRITICAL && !is_only_down {
             return Err(format!("the check fails on the leader ({}). {OVERRIDE}", on_leader.output));
+        }
+        // One follower's failure must not take an existing host out of the snapshots.
+        if let Some(FollowerFailure { server, has_result: true, cause }) = &tried.failing_follower
+            && own.status != CRITICAL
+            && !self.is_watched_already()
+        {
+            return Err(format!("the check fails on {server} ({cause}). {OVERRIDE}"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use agent_base::{
     model::{Empty, HealthCheck, NodeService, SERVICE_MAINTENANCE, is_maintenance},
     name_case::same,
     site,
-    watched::{CheckedBy, Host, Report, Trial, TrialReply, public_url},
+    watched::{CheckedBy, FollowerFailure, Host, Report, Trial, TrialReply, public_url},
 };
 use agent_config::definition::{Check, CheckKind, MAX_WATCH_TIMEOUT, Service};
 use futures_util::future::join_all;
@@ -116,8 +116,8 @@ impl<'a> Registration<'a> {
             Ok(accepted) => {
                 let mut report = self.give_to_servers(accepted).await?;
                 let hosts = self.former_host.iter().map(|host| &host.service);
-                report.notes.extend(hosts.chain(&self.former_service).map(|it| self.replacement(it)));
-                report.notes.dedup();
+                report.replaced.extend(hosts.chain(&self.former_service).map(|it| self.replacement(it)));
+                report.replaced.dedup();
                 Ok(report)
             }
             // A second instance on this agent would hide that the watched host is unchanged.
@@ -174,7 +174,7 @@ impl<'a> Registration<'a> {
             local.deregister_service(id.clone()).await?;
         }
         let mut notes = Vec::from_iter(self.note_on_address().await);
-        if let Some((server, cause)) = failing_follower {
+        if let Some(FollowerFailure { server, cause, .. }) = failing_follower {
             let advice = "Let all servers reach it, or use -checked-by=agent";
             notes.push(format!(
                 "The check fails on {server} ({cause}), so {id} may be critical while that leads. {advice}."
@@ -183,7 +183,7 @@ impl<'a> Registration<'a> {
             let advice = "If the cluster gets a server that does not reach it, use -checked-by=agent";
             notes.push(format!("{id} is behind a network interface that the cluster does not use. {advice}."));
         }
-        Ok(Report { watched: true, trials: vec![trial], notes })
+        Ok(Report { watched: true, trials: vec![trial], notes, ..Report::default() })
     }
 
     async fn give_to_agent(&self) -> Result<Report, HttpError> {
@@ -192,13 +192,13 @@ impl<'a> Registration<'a> {
         let mut notes = Vec::from_iter(service.checks.iter().filter_map(|check| Some(check.obstacle()?.why)));
         notes.extend(self.hide_secrets(&mut service).await);
         register_here(self.api, self.ask, service).await?;
-        notes.extend(self.former_service.iter().map(|former| self.replacement(former)));
+        let mut replaced = Vec::from_iter(self.former_service.iter().map(|former| self.replacement(former)));
         if let Some(host) = self.replaced_host() {
             if let Some(reason) = &host.maintenance {
                 begin_service_maintenance(self.api, self.ask, id, reason).await?;
             }
             remove(self.api, self.ask, id).await?;
-            notes.push(format!("This replaces the watched host {id} at {}.", place(&host.service)));
+            replaced.push(format!("This replaces the watched host {id} at {}.", place(&host.service)));
         } else if self.has_answer || self.former_host.is_some() {
             self.api.local.forget_watched(id).await;
             notes.extend(self.former_host.iter().map(also_watched));
@@ -211,7 +211,7 @@ impl<'a> Registration<'a> {
         if self.checks_here().await.is_empty() {
             notes.push(format!("{id} has no check, so it counts as healthy while this agent runs."));
         }
-        Ok(Report { watched: false, trials: self.try_here().await, notes })
+        Ok(Report { watched: false, trials: self.try_here().await, replaced, notes })
     }
 
     /// A URL that might have gone to the servers is hidden as it would be there. Returns a warning for others.
