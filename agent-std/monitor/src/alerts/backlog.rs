@@ -103,6 +103,13 @@ impl Backlog {
         }
     }
 
+    /// Lets the next beginning of this alert wait for others, unless it replaces an unsent one, which has already waited.
+    pub fn hold(&mut self, key: Key) {
+        if self.changes.get(&(Status::Firing, key.clone())).is_none_or(|change| change.is_repeat) {
+            self.held.insert(key);
+        }
+    }
+
     /// Takes the change that `alert` replaces, if the receiver has not confirmed that.
     fn take(&mut self, status: Status, alert: &Alert) -> Option<Alert> {
         self.changes.remove(&(status, alert.key())).filter(|change| !change.is_repeat).map(|change| change.alert)
@@ -264,6 +271,17 @@ mod tests {
             sent.push((Topic::of(status, &alert), alert.is_critical(), alert.level == Level::Escalated));
             backlog.confirm(status, &[alert]);
         }
+    }
+
+    #[test]
+    fn an_unsent_beginning_does_not_wait_again_when_it_is_replaced() {
+        let mut backlog = Backlog::default();
+        backlog.add(Firing, [alert("unsent", true)], UnixTime(0));
+        for alert in [alert("unsent", true), alert("new", true)] {
+            backlog.hold(alert.key());
+            backlog.add(Firing, [alert], UnixTime(0));
+        }
+        assert_eq!(Vec::from_iter(backlog.sorted().map(|change| &change.alert.node)), ["unsent"]);
     }
 
     #[test]

@@ -109,7 +109,7 @@ impl Outbox {
     /// Lets the time pass, see `Tracker::advance`.
     pub fn advance(&mut self, now: Now, after: Duration) {
         let Due { ends, beginnings, is_waiting, has_moved } = self.tracker.advance(now, after);
-        self.backlog.held.extend(beginnings.iter().map(Alert::key));
+        beginnings.iter().for_each(|alert| self.backlog.hold(alert.key()));
         for (status, alerts) in [(Status::Resolved, ends), (Status::Firing, beginnings)] {
             if !alerts.is_empty() {
                 self.backlog.add(status, alerts, now.unix);
