@@ -57,11 +57,10 @@ pub(super) async fn try_once(call: Call<'_>) -> CallResult {
         let check = Check::of_watched_host(&check.definition).map_err(CallError::refused)?;
         let turn = tokio::time::timeout(TRIAL_WAIT, call.shared.watched.trials.acquire()).await;
         let _turn = turn.map_err(|_| CallError::refused("the server tries too many checks at once"))?;
-        let began = tokio::time::Instant::now();
         let trial = (call.shared.config.probes)(&check)().await;
         let mut reply = TrialReply { trial, failing_follower: None };
         if !args.is_local && reply.trial.status != CRITICAL {
-            reply.failing_follower = followers::first_failure(call.shared, args, began.elapsed()).await;
+            reply.failing_follower = followers::first_failure(call.shared, args).await;
         }
         Ok(Reply::new(reply))
     };

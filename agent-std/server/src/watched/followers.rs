@@ -13,33 +13,31 @@ use tokio::time::timeout;
 
 use crate::{leader::autopilot::member_of, server::Shared};
 
-/// A follower's run may take twice as long as the leader's, and this much more. The agent's own trial may be ahead of it.
-const MARGIN: Duration = Duration::from_secs(3);
 /// How long the call to a follower may take besides its run.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the first live follower on which the check does not pass. The leader's run has taken `took`.
+/// Returns the first live follower on which the check fails, or else one that has no result.
 ///
 /// They try one after the other, because some devices only serve one connection at a time.
-pub(crate) async fn first_failure(shared: &Shared, request: &HostRequest, took: Duration) -> Option<FollowerFailure> {
-    let mut request = HostRequest { is_local: true, ..request.clone() };
-    let limit = request.host.check.definition.timeout.duration().min(2 * took + MARGIN);
-    request.host.check.definition.timeout = limit.into();
+pub(crate) async fn first_failure(shared: &Shared, request: &HostRequest) -> Option<FollowerFailure> {
+    let request = HostRequest { is_local: true, ..request.clone() };
+    let limit = request.host.check.definition.timeout.duration() + CALL_TIMEOUT;
     let (leader, members) = (shared.view().leader, (shared.config.members)());
+    let mut without_result = None;
     for server in shared.config.consensus.configuration().0 {
         let Some(member) = member_of(&server, &members) else { continue };
         if Some(server.address) == leader || member.status != MemberStatus::Alive {
             continue;
         }
-        let (has_result, cause) = match timeout(limit + CALL_TIMEOUT, try_on(shared, server.address, &request)).await {
-            Ok(Ok(TrialReply { trial, .. })) if trial.status != CRITICAL => continue,
-            Ok(Ok(TrialReply { trial, .. })) => (true, trial.output),
-            Ok(Err(error)) => (false, format!("it has not run the check: {error}")),
-            Err(_) => (false, "that server does not answer".to_owned()),
-        };
-        return Some(FollowerFailure { server: member.name.clone(), has_result, cause });
+        let failure = |has_result, cause| Some(FollowerFailure { server: member.name.clone(), has_result, cause });
+        match timeout(limit, try_on(shared, server.address, &request)).await {
+            Ok(Ok(TrialReply { trial, .. })) if trial.status == CRITICAL => return failure(true, trial.output),
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => without_result = failure(false, error.to_string()),
+            Err(_) => without_result = failure(false, "no answer".to_owned()),
+        }
     }
-    None
+    without_result
 }
 
 async fn try_on(shared: &Shared, server: SocketAddr, request: &HostRequest) -> Result<TrialReply, RpcError> {

@@ -149,7 +149,7 @@ impl Registration<'_> {
         // One follower's failure must not take an existing host out of the snapshots.
         if let Some(FollowerFailure { server, has_result: true, cause }) = &tried.failing_follower
             && own.status != CRITICAL
-            && !self.is_watched_already()
+            && self.former_host.is_none()
         {
             return Err(format!("the check fails on {server} ({cause}). {OVERRIDE}"));
         }

@@ -174,11 +174,13 @@ impl<'a> Registration<'a> {
             local.deregister_service(id.clone()).await?;
         }
         let mut notes = Vec::from_iter(self.note_on_address().await);
-        if let Some(FollowerFailure { server, cause, .. }) = failing_follower {
+        if let Some(FollowerFailure { server, has_result, cause }) = failing_follower {
             let advice = "Let all servers reach it, or use -checked-by=agent";
-            notes.push(format!(
-                "The check fails on {server} ({cause}), so {id} may be critical while that leads. {advice}."
-            ));
+            notes.push(if has_result {
+                format!("The check fails on {server} ({cause}), so {id} may be critical while that leads. {advice}.")
+            } else {
+                format!("{server} has not tried the check ({cause}). It must reach {id} too.")
+            });
         } else if reach == Reach::OtherNetwork {
             let advice = "If the cluster gets a server that does not reach it, use -checked-by=agent";
             notes.push(format!("{id} is behind a network interface that the cluster does not use. {advice}."));
