@@ -385,10 +385,16 @@ fn cpu_time() -> Duration {
 #[cfg(target_os = "linux")]
 #[test]
 fn thousands_of_devices_are_deleted_at_once() {
-    const DEVICES: usize = 10_000;
+    // Ten times the devices cost ten times as much, and a hundred times if each deletion visits all of them.
+    let [few, many] = [1000, 10_000].map(time_to_add_and_delete);
+    assert!(!many.is_zero() && many < 30 * few, "{few:?} and {many:?}");
+}
+
+#[cfg(target_os = "linux")]
+fn time_to_add_and_delete(devices: usize) -> Duration {
     let mut announced = Announced::new("ha");
     let bench = Bench::new();
-    let topics: Vec<String> = (0..DEVICES).map(|number| format!("ha/sensor/d{number}/config")).collect();
+    let topics: Vec<String> = (0..devices).map(|number| format!("ha/sensor/d{number}/config")).collect();
     let mut now = Duration::ZERO;
     let start = cpu_time();
     for has_gone in [false, true] {
@@ -400,10 +406,9 @@ fn thousands_of_devices_are_deleted_at_once() {
         announced.take(now, Message { topic: "bridge/state", payload: b"online", is_kept: false });
         now += Duration::from_secs(2);
         let reports = announced.reports(now, &bench.gateway);
-        assert_eq!((reports.len(), announced.len()), (DEVICES, if has_gone { 0 } else { DEVICES }));
+        assert_eq!((reports.len(), announced.len()), (devices, if has_gone { 0 } else { devices }));
     }
-    let spent = cpu_time() - start;
-    assert!(!spent.is_zero() && spent < Duration::from_secs(3), "{spent:?}");
+    cpu_time() - start
 }
 
 #[test]
