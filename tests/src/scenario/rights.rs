@@ -22,7 +22,7 @@ const TABLE: &str = "agent-std/api/src/http/tests/rights.txt";
 const NEW_TABLE: &str = "LICTOR_NEW_TABLE";
 
 /// Endpoints that Consul does not have.
-const OWN: [&str; 17] = [
+const OWN: [&str; 16] = [
     "GET /v1/operator/board/",
     "PUT /v1/operator/board/",
     "GET /v1/acl/check",
@@ -31,7 +31,6 @@ const OWN: [&str; 17] = [
     "POST /v1/operator/raft/transfer-leader",
     "PUT /v1/agent/notify/test",
     "PUT /v1/agent/query/",
-    "PUT /v1/agent/service/move/",
     "GET /v1/health/history",
     "GET /v1/health/metrics",
     "GET /v1/operator/silences",
@@ -43,7 +42,9 @@ const OWN: [&str; 17] = [
 ];
 
 /// Other requests that Consul answers differently, with its answers. `docs/consul-users.md` has them too.
-const DIFFERENT: [(&str, &str); 2] = [
+const DIFFERENT: [(&str, &str); 3] = [
+    // Consul lacks this route. It takes the path for that of a service, and refuses the method for all tokens.
+    ("PUT /v1/agent/service/move/web service", "+++++++++"),
     // Consul leaves this to the servers, which do not know the recovery token. It goes on to hand out a certificate after
     // the token has lost its right.
     ("GET /v1/agent/connect/ca/leaf/web service", "-?--+-+?+"),
