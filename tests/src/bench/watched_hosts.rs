@@ -29,16 +29,18 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
     // Network coordinates would be Raft writes too.
     let start = || servers(Program::Lictor, 3, &json!({"disable_coordinates": true}));
     let clusters = [start()?, start()?, start()?];
-    let [_, with_agent, watching] = &clusters;
+    let [unused, with_agent, watching] = &clusters;
     let pages = [register(&with_agent[0], "agent")?, register(&watching[0], "servers")?];
     thread::sleep(2 * INTERVAL);
 
     let runs = || pages.each_ref().map(|page| page.requests().len());
     let cpu = || clusters.iter().map(|cluster| cpu_time(cluster)).collect::<Result<Vec<f64>>>();
+    let first_idle_index = last_index(&unused[0])?;
     let (first_index, first_runs, before) = (last_index(&watching[0])?, runs(), cpu()?);
     thread::sleep(span);
     let (after, last_runs) = (cpu()?, runs());
     let writes = last_index(&watching[0])? - first_index;
+    let idle_writes = last_index(&unused[0])? - first_idle_index;
 
     let [idle, agent, watched] = [0, 1, 2].map(|at| (after[at] - before[at]) * 1000.0 / span.as_secs_f64());
     let rate = |at: usize| (last_runs[at] - first_runs[at]) as f64 / span.as_secs_f64();
@@ -49,6 +51,7 @@ pub fn run(table: &mut Table, span: Duration) -> Result<()> {
         ("1,000 watched hosts: runs", "1/s", rate(1)),
         ("1,000 watched hosts: CPU time, relative to the agent", "", (watched - idle) / (agent - idle)),
         ("1,000 watched hosts: Raft writes", "", writes as f64),
+        ("idle servers: Raft writes", "", idle_writes as f64),
     ] {
         table.put(what, unit, Program::Lictor, value);
     }
