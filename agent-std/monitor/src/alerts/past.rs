@@ -58,8 +58,6 @@ pub struct Past<'a> {
     table: HistoryTable,
     /// The start of that gap.
     recorded: StoredTime,
-    /// When a leader has last compared the history with the catalog. That may be this one.
-    last_pass: StoredTime,
     /// All gaps, sorted. The timeline joins those that touch, as they do after each crash of all servers.
     gaps: Vec<Range<StoredTime>>,
     now: StoredTime,
@@ -73,15 +71,13 @@ impl<'a> Past<'a> {
     pub fn new(server: &Server, state: &'a State, now: UnixTime, after: Duration) -> Self {
         let history = state.history();
         // The recorder may not have had its turn yet, and cannot write to full disks.
-        let term = server.consensus().view().term;
-        let has_gap = history.term() == term;
+        let has_gap = history.term() == server.consensus().view().term;
         let table = if has_gap { history.clone() } else { history.with_gap(server.recorded_until(state), now) };
         let recorded = table.timeline().gaps().last().map_or(StoredTime::ZERO, |gap| gap.start);
-        let last_pass = if server.recorded().term == term { server.recorded_until(state) } else { recorded };
         let of_cluster = table.record(Scope::Cluster, "").into_iter().flat_map(Record::entries);
         let gaps = of_cluster.filter(|entry| entry.what == EntryType::Unknown).map(|gap| gap.start..gap.end).collect();
         let silences = Silences::new(table.stored_silences().to_vec());
-        Past { state, now: table.now(now), table, recorded, last_pass, gaps, silences, after }
+        Past { state, now: table.now(now), table, recorded, gaps, silences, after }
     }
 
     pub fn timeline(&self) -> &Timeline {
@@ -154,11 +150,14 @@ impl<'a> Past<'a> {
         start.max(self.recorded)
     }
 
-    /// When a problem has ended whose entry is still open.
+    /// When a problem has ended whose entry is still open. The recorder will end that entry at the same time.
     fn unrecorded_end(&self, alert: &Alert, entry: StoredEntry<&str>) -> StoredTime {
         let changed = self.state.node(&alert.node).map_or(0, |node| node.status_since(entry.check));
-        // The catalog has no date for a removed check, but the last pass has still seen the problem.
-        let end = if changed == 0 { self.last_pass.min(self.now) } else { self.stored(UnixTime(changed)) };
+        let end = match changed {
+            _ if entry.check.is_empty() => self.now,
+            0 => self.stored(UnixTime(self.state.last_check_removal())),
+            _ => self.stored(UnixTime(changed)),
+        };
         end.max(self.recorded).max(entry.start)
     }
 

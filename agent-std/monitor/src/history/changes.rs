@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use agent_base::{
-    clock::StoredTime,
+    clock::{StoredTime, UnixTime},
     model::{Effect, EntryType, StoredEntry},
 };
 use agent_health::{Finding, ProblemKind, Severity, Symptom};
@@ -33,6 +33,14 @@ pub(super) struct When {
     pub now: StoredTime,
     /// They may be as old as this. Then the times of their checks decide.
     pub earliest: StoredTime,
+    /// The checks that are gone were removed by this time.
+    last_removal: StoredTime,
+}
+
+impl When {
+    fn exactly(now: StoredTime) -> Self {
+        When { now, earliest: now, last_removal: now }
+    }
 }
 
 /// What the leader knows of the present stretch.
@@ -70,7 +78,9 @@ impl Changes {
             changes.services.note_loss(loss);
             changes.services.mark(&loss.service);
         }
-        changes.record(nodes, When { now, earliest: gap_start.min(now) }, &mut drafts);
+        let earliest = gap_start.min(now);
+        let last_removal = table.stored(UnixTime(state.last_check_removal())).clamp(earliest, now);
+        changes.record(nodes, When { now, earliest, last_removal }, &mut drafts);
         (changes, drafts.finish())
     }
 
@@ -86,10 +96,10 @@ impl Changes {
         self.follow_steps(steps, &mut drafts);
         self.observer.set_findings(findings);
         self.services.mark_due(table, &self.observer, now);
-        self.record_changed(When { now, earliest: now }, &mut drafts);
+        self.record_changed(When::exactly(now), &mut drafts);
         // A check that never got a result has failed from the start.
         self.observer.expire_waits(moment(now).time);
-        self.record_changed(When { now, earliest: now - 2 * FIRST_RESULT }, &mut drafts);
+        self.record_changed(When { earliest: now - 2 * FIRST_RESULT, ..When::exactly(now) }, &mut drafts);
         drafts.finish()
     }
 
@@ -114,7 +124,7 @@ impl Changes {
                     self.observer.set_node(&change.key, change.entry, moment(time));
                 }
             }
-            self.record_changed(When { now: time, earliest: time }, drafts);
+            self.record_changed(When::exactly(time), drafts);
         }
     }
 
@@ -146,9 +156,13 @@ impl Changes {
     fn record_node(&mut self, key: &NodeKey, extent: &Extent, when: When, drafts: &mut Drafts<'_>) {
         let observer = &self.observer;
         let table = drafts.table();
-        let changed = |check_id: &str| match observer.status_since(key, check_id) {
-            Some(since) => table.stored(since).clamp(when.earliest, when.now),
-            None => when.now,
+        let changed = |check_id: &str| {
+            let since = observer.status_since(key, check_id)?;
+            Some(table.stored(since).clamp(when.earliest, when.now))
+        };
+        let end_of = |entry: &StoredEntry| match entry.check.as_str() {
+            "" => when.now,
+            check_id => changed(check_id).unwrap_or(when.last_removal),
         };
         let is_recorded = |symptom: &Symptom<'_>| match symptom.check {
             Some(check) => extent.checks.has(check.id()) && !observer.is_waiting(key, check.id()),
@@ -160,7 +174,7 @@ impl Changes {
             let mut symptoms = health.symptoms();
             symptoms.retain(is_recorded);
             name = name.take().or_else(|| Some(symptoms.first()?.node.to_owned()));
-            let start = |symptom: &Symptom<'_>| symptom.check.map_or(when.now, |check| changed(check.id()));
+            let start = |symptom: &Symptom<'_>| symptom.check.and_then(|check| changed(check.id())).unwrap_or(when.now);
             symptoms.iter().map(|symptom| problem(symptom, start(symptom))).collect::<Vec<_>>()
         });
         let scope = if key.is_empty() { Scope::Cluster } else { Scope::Node };
@@ -172,7 +186,7 @@ impl Changes {
         }
         let update = drafts.of(scope, name.as_deref().unwrap_or(key), when.now);
         let mut unlisted = self.unlisted.remove(key).unwrap_or_default();
-        unlisted.replace(&extent.checks, problems, update, |entry| changed(&entry.check));
+        unlisted.replace(&extent.checks, problems, update, end_of);
         unlisted.list(update, table.share() / 2, when);
         if !unlisted.is_empty() {
             self.unlisted.insert(key.clone(), unlisted);

@@ -244,6 +244,7 @@ impl Change {
         });
         let Some(check) = removed.flatten() else { return false };
         self.state.indexes.checks = self.index;
+        self.state.last_check_removal = self.unix_millis;
         self.touch_check(key, &check);
         self.end_sessions_of_check(key, id);
         true

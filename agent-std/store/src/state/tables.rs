@@ -157,6 +157,8 @@ pub struct State {
     pub(super) ca_configuration: Option<Arc<CaConfiguration>>,
     pub(super) intentions: Intentions,
     pub(super) history: HistoryTable,
+    /// See [`State::last_check_removal`].
+    pub(super) last_check_removal: u64,
     /// Records from Consul's archives that this program does not use. Only another archive replaces them.
     pub(super) opaque: Arc<[OpaqueRecord]>,
     /// Id of the restore that created this state. It is not part of snapshots, because only the caller that waits for

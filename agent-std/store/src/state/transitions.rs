@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     records::{CheckRecord, HasId as _},
-    tables::NodeEntry,
+    tables::{NodeEntry, State},
 };
 
 /// Number of changes stored for each check.
@@ -26,6 +26,14 @@ pub struct Transition {
     pub to: String,
     /// The beginning of the check's output at that time.
     pub output: String,
+}
+
+impl State {
+    /// When any check was last removed, in Unix milliseconds. A removed check has no date of its own, so this tells a new leader
+    /// whether it was gone before the election. It is 0 after loading a snapshot, whose removals all precede that election.
+    pub fn last_check_removal(&self) -> u64 {
+        self.last_check_removal
+    }
 }
 
 impl NodeEntry {

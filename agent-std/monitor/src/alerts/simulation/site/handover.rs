@@ -1,11 +1,14 @@
-//! An order of events after an election that the seeds are unlikely to find.
+//! Orders of events after an election that the seeds are unlikely to find.
 
 use agent_base::model::{DeregisterRequest, RemovalReason};
-use agent_store::state::command::Command;
+use agent_store::state::{command::Command, history::Scope};
 use serde_json::json;
 
 use super::{EPOCH, Site, TICK};
 use crate::alerts::alert::Phase;
+
+/// Times for the new leader's first pass of the history. Its alerts take their first step at 32.4 s.
+const FIRST_PASSES: [u64; 3] = [32_000, 32_300, 32_500];
 
 async fn run_until(site: &mut Site, server: usize, end: u64) {
     while site.time < end {
@@ -15,30 +18,62 @@ async fn run_until(site: &mut Site, server: usize, end: u64) {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_check_that_is_removed_just_after_an_election_has_failed_until_then() {
+/// Returns a site at 20.4 s, with a check that has failed since 2 s.
+async fn site_with_failure() -> Site {
     let mut site = Site::new(0);
     site.network.set_time(EPOCH);
     site.network.elect(Some(0));
     run_until(&mut site, 0, 2_000).await;
     let request = json!({"Node": "pi", "Check": {"CheckID": "disk", "Status": "critical", "Output": "full"}});
     site.network.write(Command::Register(serde_json::from_value(request).unwrap()));
-    run_until(&mut site, 0, 20_000).await;
-    site.network.elect(None);
-    run_until(&mut site, 1, 32_000).await;
+    run_until(&mut site, 0, 20_400).await;
+    site
+}
 
-    // The history sees the failure once more. It is removed before the alerts take their first step.
-    site.network.elect(Some(1));
-    let successor = site.processes[1].as_mut().unwrap();
-    successor.next_pass = 32_000;
-    successor.next_step = 32_400;
-    run_until(&mut site, 1, 32_200).await;
+fn remove_check(site: &Site) {
     let reason = RemovalReason::Requested;
     let request = DeregisterRequest { node: "pi".into(), check_id: "disk".into(), reason, ..<_>::default() };
     site.network.write(Command::Deregister(request));
-    run_until(&mut site, 1, 60_000).await;
+}
 
+/// Ends the leadership now, and elects another server at 32 s.
+async fn change_leader(site: &mut Site, first_pass: u64) {
+    site.network.elect(None);
+    run_until(site, 1, 32_000).await;
+    site.network.elect(Some(1));
+    let successor = site.processes[1].as_mut().unwrap();
+    successor.next_pass = first_pass;
+    successor.next_step = 32_400;
+}
+
+/// Returns the seconds of the failure in its last alert, and in the history.
+async fn durations(mut site: Site) -> [u64; 2] {
+    run_until(&mut site, 1, 60_000).await;
     let mut alerts = site.seen.messages.iter().flat_map(|(_, message)| &message.alerts);
     let last = alerts.rfind(|alert| alert.check == "disk").unwrap();
-    assert!(matches!(last.phase, Phase::Ended(end) if end.seconds == 30), "{last:?}");
+    let Phase::Ended(end) = last.phase else { panic!("{last:?}") };
+    let state = site.network.store(1).state();
+    let entry = state.history().record(Scope::Node, "pi").unwrap().entries().find(|it| it.check == "disk").unwrap();
+    [end.seconds, entry.end.since(entry.start).as_secs()]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_is_removed_just_after_an_election_has_failed_until_then() {
+    for first_pass in FIRST_PASSES {
+        let mut site = site_with_failure().await;
+        change_leader(&mut site, first_pass).await;
+        run_until(&mut site, 1, 32_200).await;
+        remove_check(&site);
+        assert_eq!(durations(site).await, [30, 30], "first pass at {first_pass}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_is_removed_just_before_a_crash_has_not_failed_in_the_gap() {
+    for first_pass in FIRST_PASSES {
+        let mut site = site_with_failure().await;
+        remove_check(&site);
+        change_leader(&mut site, first_pass).await;
+        assert_eq!(durations(site).await, [18, 18], "first pass at {first_pass}");
+    }
 }
