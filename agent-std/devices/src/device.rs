@@ -63,6 +63,8 @@ pub(crate) struct Device {
     /// The device had to say its last report again, so another gateway may have written the node in the meantime. Its
     /// next report is written even if the catalog seems to have it.
     pub may_have_moved: bool,
+    /// The device has reported to another gateway since `said`, for example because this one has answered too late.
+    pub has_moved: bool,
     /// `said` must be written even if the catalog seems to have it.
     pub is_unwritten: bool,
     /// The change that is being written.
@@ -161,6 +163,7 @@ impl Device {
     /// Takes a new report.
     pub fn hear(&mut self, now: Duration, count: u32, said: Said) {
         (self.count, self.heard, self.is_spent) = (count, now, false);
+        self.has_moved = false;
         self.is_unwritten |= std::mem::take(&mut self.may_have_moved);
         if said.within == 0 && self.is_unwritten && self.node.is_none() {
             // Another gateway may have written the node that has to be removed.
@@ -354,7 +357,8 @@ impl Device {
             // Somebody else has written the node. If it was another gateway, that one has heard the device since,
             // unless our own news could not be written yet. After a refusal, the device may have reported there, too.
             let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
-            let is_waiting = is_leaving || has_news;
+            // Taking the node back from the device's new gateway would make this one miss its reports, and call it late.
+            let is_waiting = is_leaving || has_news && !self.has_moved;
             let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
             let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
             // A token that may not write the node may not see it either. The catalog then still has the old status.

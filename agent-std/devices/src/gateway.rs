@@ -208,12 +208,16 @@ impl Gateway {
     }
 
     /// Checks who has sent a report, and what it says.
-    fn open<'d>(&self, from: SocketAddr, datagram: &'d mut [u8]) -> Result<Heard<'d>, Refusal<'d>> {
+    fn open<'d>(&mut self, from: SocketAddr, datagram: &'d mut [u8]) -> Result<Heard<'d>, Refusal<'d>> {
         let report = Sealed::parse(datagram).ok_or(Refusal::Malformed)?;
         let (name, attempt, gateway, count, tag) =
             (report.name, report.attempt, report.gateway, report.count, report.tag);
         let is_anothers = gateway != self.own.number && gateway != [0; 8];
-        if is_anothers && attempt == 0 || self.is_refused(name) && attempt < LAST_ATTEMPT {
+        if is_anothers && attempt == 0 {
+            self.note_move(report);
+            return Err(Refusal::Elsewhere);
+        }
+        if self.is_refused(name) && attempt < LAST_ATTEMPT {
             return Err(Refusal::Elsewhere);
         }
         let device = self.devices.get(name).and_then(|device| device.record.as_ref());
@@ -228,6 +232,17 @@ impl Gateway {
         let address = if ip.is_loopback() { self.own.address } else { ip }.to_string().into();
         let said = Said::new(opened.status, opened.within, text, address);
         Ok(Heard { name, gateway, count, tag, said })
+    }
+
+    /// Takes a report for another gateway. It only matters while an earlier report of its device is not written yet.
+    fn note_move(&mut self, report: Sealed<'_>) {
+        if let Some(device) = self.devices.get_mut(report.name)
+            && device.has_news(&self.own)
+            && let Some((_, record)) = &device.record
+            && report.open(&record.key).is_some()
+        {
+            device.has_moved = true;
+        }
     }
 
     /// Answers an authentic report.

@@ -249,6 +249,26 @@ fn a_device_that_may_have_moved_is_written_again() {
 }
 
 #[test]
+fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
+    for (key, has_moved) in [(&KEY, true), (&[2; 32], false)] {
+        let mut bench = Bench::new();
+        bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+        let (memory, _) = bench.report(Memory::default(), SAID);
+        let mut exchange = Exchange::new(Device { key, ..KITCHEN }, Memory { gateway: [9; 8], ..memory }, SAID);
+        let mut buffer = [0; MAX_DATAGRAM];
+        let (len, _) = exchange.send(&mut buffer).unwrap();
+        bench.hear(&buffer[..len]);
+
+        // The other gateway's write is the first to reach the servers.
+        bench.node = Some(entry("other", "09090909", 150));
+        bench.end(Err(WriteError::Node));
+        bench.pass(1);
+        bench.pass(600);
+        assert_eq!(bench.changes.is_empty(), has_moved, "{:?}", bench.changes);
+    }
+}
+
+#[test]
 fn another_text_is_written_later() {
     let mut bench = Bench::new();
     let (memory, _) = bench.report(Memory::default(), SAID);
