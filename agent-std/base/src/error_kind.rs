@@ -37,6 +37,8 @@ pub enum ErrorKind {
     InvalidCall,
     /// The service mesh is off.
     MeshOff,
+    /// Gossip has no member of this name.
+    UnknownMember,
     /// There is no such prepared query.
     UnknownQuery,
     /// There is no such intention.
@@ -64,6 +66,7 @@ pub enum ErrorKind {
 const KNOWN: &[(&str, ErrorKind)] = &[
     // The rest of this text may have words from the policy.
     ("ACL policy \"\":", ErrorKind::InvalidPolicy),
+    ("agent: No node found with name", ErrorKind::UnknownMember),
     // The HTTP API puts "Permission denied" before it.
     ("ACL bootstrap no longer allowed", ErrorKind::Bootstrapped),
     ("ACL not found", ErrorKind::UnknownToken),

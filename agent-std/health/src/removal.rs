@@ -1,7 +1,7 @@
 //! The requests that remove a board. `device remove` sends them to an agent of any version, and the agent that serves the web UI
 //! sends them to itself.
 
-use agent_base::url::escape_path;
+use agent_base::{error_kind::ErrorKind, url::escape_path};
 use agent_core::wire::channel::Keys;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -137,6 +137,12 @@ impl Step {
         Step { body: name.to_owned(), ..step }
     }
 
+    /// Whether the removal goes on after this error of the HTTP API.
+    pub fn tolerates(&self, status: u16, text: &str) -> bool {
+        // A pruned member stays listed for some seconds, so it may be gone by the time of a repeated removal's request.
+        status == 403 && self.may_be_denied || ErrorKind::of(text) == ErrorKind::UnknownMember
+    }
+
     fn of_node(name: &str, method: &'static str, path: String) -> Self {
         Step::new(format!("removing the node {name}"), method, path)
     }
@@ -167,6 +173,14 @@ mod tests {
         let node = ["/v1/agent/force-leave/Oven", "/v1/catalog/deregister", "/v1/kv/lictor/board-ids/oven"];
         assert_eq!(paths(&removal), [&["/v1/acl/token/t"], &node[..], &["/v1/acl/policy/p"]].concat());
         assert!(removal.outcome.still_alive);
+    }
+
+    #[test]
+    fn a_member_that_is_gone_meanwhile_counts_as_removed() {
+        let prune = Step::prune("oven");
+        assert!(prune.tolerates(500, "agent: No node found with name 'oven'"));
+        assert!(!prune.tolerates(500, "No cluster leader"));
+        assert!(!prune.tolerates(403, "Permission denied"));
     }
 
     #[test]

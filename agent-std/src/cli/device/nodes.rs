@@ -219,7 +219,7 @@ pub fn carry_out<'a>(client: &Client, steps: impl IntoIterator<Item = &'a Step>)
 fn take(client: &Client, step: &Step) -> Result<(), ClientError> {
     let method = if step.method == "DELETE" { Method::DELETE } else { Method::PUT };
     match client.ask(method, &step.path, step.query, step.body.clone()) {
-        Err(ClientError::Status { status: 403, .. }) if step.may_be_denied => Ok(()),
+        Err(ClientError::Status { status, body }) if step.tolerates(status, &body) => Ok(()),
         answer => answer.map(drop),
     }
 }

@@ -76,13 +76,13 @@ pub(super) async fn remove(api: &Api, ask: &ApiRequest) -> Result {
 
 async fn carry_out(api: Api, token: String, removal: Removal) -> Result {
     for step in removal.steps().filter(|step| !api.options.blocks(&step.path)) {
-        let Step { doing, method, path, query, body, may_be_denied } = step;
+        let Step { doing, method, path, query, body, .. } = step;
         let query: Vec<String> = query.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let target = format!("{path}?{}", query.join("&"));
         let method = if *method == "DELETE" { Method::DELETE } else { Method::PUT };
         let answer = api.ask_own(method, &target, &token, body.clone().into()).await;
-        if answer.status != 200 && !(answer.status == 403 && *may_be_denied) {
-            let why = String::from_utf8_lossy(&answer.body);
+        let why = String::from_utf8_lossy(&answer.body);
+        if answer.status != 200 && !step.tolerates(answer.status, &why) {
             return Err(HttpError::new(500, format!("The removal is incomplete, so repeat it. Error {doing}: {why}")));
         }
     }
