@@ -415,10 +415,10 @@ async function explain(label, why, view, isDenied) {
 
 /**
  * Returns for each action why the token may not do it. The text is empty if it may, or if that is not known.
- * @param {import('./main.js').View} view @param {string[][][]} actions each with the resources that it writes, and their names
+ * @param {import('./main.js').View} view @param {string[][][]} actions each with its resources, their names, and the access unless that is `write`
  */
 export async function denials(view, ...actions) {
-  const body = actions.flat().map(([Resource, Segment = '']) => ({ Resource, Segment, Access: 'write' }));
+  const body = actions.flat().map(([Resource, Segment = '', Access = 'write']) => ({ Resource, Segment, Access }));
   // A failed request does not enable what was denied before.
   const known = (view.local.rights ??= {});
   const key = JSON.stringify(body);
@@ -426,7 +426,7 @@ export async function denials(view, ...actions) {
   const answers = [...(known[key] ?? [])];
   return actions.map((rights) => {
     const lacking = answers.splice(0, rights.length).filter((/** @type {any} */ one) => !one.Allow);
-    return lacking.length ? say.lacks(lacking.map((/** @type {any} */ one) => say.right(one.Resource, one.Segment)).join(' and ')) : '';
+    return lacking.length ? say.lacks(lacking.map((/** @type {any} */ one) => say.right(one.Resource, one.Segment, one.Access)).join(' and ')) : '';
   });
 }
 

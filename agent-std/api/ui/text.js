@@ -105,7 +105,7 @@ export const say = {
   noPath: (/** @type {string} */ dc) => `The datacenter ${dc} cannot be reached from here.`,
   forbidden: 'Permission denied: your token may not read this.',
   lacks: (/** @type {string} */ right) => `This needs a token with the permission ${right}.`,
-  right: (/** @type {string} */ resource, name = '') => (resource === 'on_call' ? 'on_call:write or operator:write' : `${resource}:write${name && ` on ${name}`}`),
+  right: (/** @type {string} */ resource, name = '', access = 'write') => (resource === 'on_call' ? 'on_call:write or operator:write' : `${resource}:${access}${name && ` on ${name}`}`),
   remoteFrom: (/** @type {string} */ source) => `remote from ${source}`,
   remember: 'Remember on this device',
   notLoggedIn: 'You are not logged in, so you only see what the anonymous token may read.',

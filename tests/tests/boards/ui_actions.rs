@@ -271,6 +271,18 @@ fn an_address_is_watched_changed_and_removed(site: &mut Site) -> Result<()> {
     site.cluster.servers[1..].iter_mut().try_for_each(|server| server.start())?;
     site.cluster.ready()?;
 
+    // A token that cannot see the host must not take its name for free.
+    let policy = json!({"Name": "services", "Rules": r#"service_prefix "" { policy = "write" }"#}).to_string();
+    wait::until("the policy", TIMEOUT, || site.cluster.request("PUT", "/v1/acl/policy", &policy))?;
+    let token = site.cluster.request("PUT", "/v1/acl/token", r#"{"Policies": [{"Name": "services"}]}"#)?;
+    site.open("watch")?;
+    site.browser.log_in(text(&token, "SecretID"))?;
+    site.watch("nas", "127.0.0.1:1")?;
+    site.browser.click("Save and try")?;
+    site.ends("critical", "node:read on nas")?;
+    assert_eq!(check(site)?[0][0], "http");
+    site.browser.log_in(&site.cluster.token)?;
+
     // The form keeps a secret that it cannot show.
     let page = Receiver::start()?;
     site.watch("camera", &page.url("/?apikey=s3cret"))?;

@@ -148,6 +148,9 @@ const save = (view, { name, target: text, interval, timeout, skipVerify }, known
     const isNew = !known && !view.local.saved;
     if (isNew && ((await view.read(`catalog/service/${name}`)).length || Object.hasOwn(await view.read('agent/services'), name))) return ['critical', told.taken(name)];
     if (isNew && (await view.read(`catalog/node/${name}`))) return ['critical', told.takenByNode(name)];
+    // A host that the token cannot see would be replaced.
+    const [unseen] = isNew ? await denials(view, [['node', name, 'read']]) : [];
+    if (unseen) return ['critical', unseen];
     const { ID = name, Tags, Weights, Meta, Address, Port, TaggedAddresses } = known?.Service ?? {};
     const isSamePlace = Address === place.Address && Port === place.Port;
     // The ID only counts if the agent keeps the check. Those of 0.3.0 end with a time.
