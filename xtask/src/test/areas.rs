@@ -125,7 +125,8 @@ pub const MODULES: &[Module] = &[
     module("mdns", Peers, 10),
     module("mesh_proxy", Peers, 75),
     module("metrics", Cli, 10),
-    module("mixed_pools", Servers, 115),
+    // On a slow machine, its pools need more than their share of the processors, and boards then miss their probes.
+    Module { name: "mixed_pools", area: Servers, seconds: 115, alone: true, long: false },
     // It is only downloaded with `--long`.
     Module { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
     // Its packages are only installed with `--long`.
