@@ -3,7 +3,11 @@
 //! Three clusters of three servers run at the same time: one is idle, one has the checks on the agent of a server, and one
 //! watches the hosts. The cost is what all servers of a cluster use beyond the idle one.
 
-use std::{thread, time::Duration};
+use std::{
+    collections::BTreeSet,
+    thread,
+    time::{Duration, Instant},
+};
 
 use serde_json::json;
 
@@ -19,6 +23,8 @@ use crate::{
 
 const HOSTS: usize = 1000;
 const INTERVAL: Duration = Duration::from_secs(10);
+/// Shorter than the 5 s between two batches of network coordinates.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Measures for `span`, after all checks have found their places in the interval.
 ///
@@ -26,32 +32,33 @@ const INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// When a cluster does not come up, or its checks do not pass.
 pub fn run(table: &mut Table, span: Duration) -> Result<()> {
-    // Network coordinates would be Raft writes too.
-    let start = || servers(Program::Lictor, 3, &json!({"disable_coordinates": true}));
+    let start = || servers(Program::Lictor, 3, &json!({}));
     let clusters = [start()?, start()?, start()?];
-    let [unused, with_agent, watching] = &clusters;
+    let [_, with_agent, watching] = &clusters;
     let pages = [register(&with_agent[0], "agent")?, register(&watching[0], "servers")?];
     thread::sleep(2 * INTERVAL);
 
     let runs = || pages.each_ref().map(|page| page.requests().len());
     let cpu = || clusters.iter().map(|cluster| cpu_time(cluster)).collect::<Result<Vec<f64>>>();
-    let first_idle_index = last_index(&unused[0])?;
-    let (first_index, first_runs, before) = (last_index(&watching[0])?, runs(), cpu()?);
-    thread::sleep(span);
-    let (after, last_runs) = (cpu()?, runs());
-    let writes = last_index(&watching[0])? - first_index;
-    let idle_writes = last_index(&unused[0])? - first_idle_index;
+    let (began, first_runs, before) = (Instant::now(), runs(), cpu()?);
+    // All clusters are polled, so that the cost of that is subtracted.
+    let [idle_writes, agent_writes, watched_writes] = thread::scope(|scope| {
+        let counters = clusters.each_ref().map(|cluster| scope.spawn(|| count_writes(&cluster[0], span)));
+        counters.map(|counter| counter.join().map_err(|_| "counting writes has panicked")?)
+    });
+    let (span, after, last_runs) = (began.elapsed(), cpu()?, runs());
 
     let [idle, agent, watched] = [0, 1, 2].map(|at| (after[at] - before[at]) * 1000.0 / span.as_secs_f64());
     let rate = |at: usize| (last_runs[at] - first_runs[at]) as f64 / span.as_secs_f64();
     for (what, unit, value) in [
         ("1,000 HTTP checks on an agent: CPU time", "ms/s", agent - idle),
         ("1,000 HTTP checks on an agent: runs", "1/s", rate(0)),
+        ("1,000 HTTP checks on an agent: Raft writes", "", agent_writes? as f64),
         ("1,000 watched hosts: CPU time of three servers", "ms/s", watched - idle),
         ("1,000 watched hosts: runs", "1/s", rate(1)),
         ("1,000 watched hosts: CPU time, relative to the agent", "", (watched - idle) / (agent - idle)),
-        ("1,000 watched hosts: Raft writes", "", writes as f64),
-        ("idle servers: Raft writes", "", idle_writes as f64),
+        ("1,000 watched hosts: Raft writes", "", watched_writes? as f64),
+        ("idle servers: Raft writes", "", idle_writes? as f64),
     ] {
         table.put(what, unit, Program::Lictor, value);
     }
@@ -76,6 +83,19 @@ fn register(server: &Agent, checked_by: &str) -> Result<Receiver> {
 
 fn cpu_time(cluster: &[Agent]) -> Result<f64> {
     cluster.iter().map(|server| Ok(Usage::of(server.id())?.cpu)).sum()
+}
+
+/// Counts the Raft writes during `span`, except for the members' network coordinates, which an idle cluster writes too.
+fn count_writes(leader: &Agent, span: Duration) -> Result<usize> {
+    let (began, first) = (Instant::now(), last_index(leader)?);
+    let mut last = first;
+    let mut of_coordinates = BTreeSet::new();
+    while began.elapsed() < span {
+        thread::sleep(POLL_INTERVAL);
+        last = last_index(leader)?;
+        of_coordinates.extend(leader.http.ask("/v1/coordinate/nodes?consistent")?.index);
+    }
+    Ok((first + 1..=last).filter(|index| !of_coordinates.contains(index)).count())
 }
 
 fn last_index(server: &Agent) -> Result<u64> {
