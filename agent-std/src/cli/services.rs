@@ -35,8 +35,8 @@ use super::{
 const REGISTER_PATH: &str = "/v1/agent/service/register";
 /// After this time, the remaining services of files are registered without a trial. Each dead host costs its timeout.
 const TRIALS_OF_FILES: Duration = Duration::from_secs(5);
-const NOT_TRIED: &str =
-    "The agent keeps the service itself, and has not tried the check. `lictor status` shows a failure.";
+const NOT_TRIED: &str = "The agent keeps the service itself, and has not tried the check. `lictor status` shows a failure. \
+     Readers of the catalog may see the check's whole target.";
 
 pub(super) const GROUP: Spec = Spec {
     path: "services",

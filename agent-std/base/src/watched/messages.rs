@@ -17,7 +17,7 @@ pub struct Host {
     pub site: String,
     /// Its service.
     pub service: NodeService,
-    /// The check, with its definition and its last result.
+    /// The check, with its definition and its last result. In `Watch.Set`, its `ModifyIndex` is the one from before the trial.
     pub check: HealthCheck,
     /// The reason of its maintenance. An empty one keeps the former reason. With `None`, `Watch.Maintain` ends a
     /// maintenance, and `Watch.Set` leaves it as it is.

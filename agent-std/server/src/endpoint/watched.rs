@@ -116,7 +116,8 @@ impl<'a> Request<'a> {
     }
 
     fn set(&self) -> Result<Vec<TxnOp>, String> {
-        let check = self.accepted_check()?;
+        let mut check = self.accepted_check()?;
+        self.keep_newer_result(&mut check);
         if self.stored().is_some_and(|(entry, _)| creator_of(entry) != self.args.host.creator) {
             return Err("another agent has just created a watched host with this ID: try again".to_owned());
         }
@@ -132,6 +133,15 @@ impl<'a> Request<'a> {
         let reason = self.args.host.maintenance.as_deref().or(self.stored_reason());
         ops.extend(reason.map(|reason| self.maintenance_op(reason)));
         Ok(ops)
+    }
+
+    /// A trial can take minutes, and the leader may write a result meanwhile. `check` has the index from before its trial.
+    fn keep_newer_result(&self, check: &mut HealthCheck) {
+        let Some(stored) = self.stored().and_then(|(entry, _)| entry.checks.get(CHECK)) else { return };
+        if stored.modify_index != check.modify_index && stored.definition() == Some(&check.definition) {
+            check.status = stored.status().into();
+            check.output = stored.output().into();
+        }
     }
 
     fn maintain(&self) -> Result<Vec<TxnOp>, String> {

@@ -95,6 +95,10 @@ fn duration<'a>(matches: &'a ArgMatches, flag: &str) -> Result<Option<&'a str>, 
 /// Returns the URL of `-http`, which may only have a path.
 fn page(matches: &ArgMatches, address: &str) -> Result<String, String> {
     let [given, name, port] = ["http", "name", "port"].map(|flag| flags::value(matches, flag).unwrap_or_default());
+    // Prometheus has the page -/healthy.
+    if given.starts_with('-') && !given.starts_with("-/") {
+        return Err("-http is followed by another flag, but needs a value: write -http=/".to_owned());
+    }
     // A path may have a URL in its query.
     if given.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#'])) {
         return Ok(given.to_owned());
@@ -245,6 +249,7 @@ mod tests {
             ("-address= -port=80 -tcp", "-address is empty"),
             ("-address=nas -port=0 -tcp", "port from 1"),
             ("-address=nas -http=rtsp://nas/", "unsupported protocol scheme"),
+            ("-port=80 -http=-tcp", "needs a value"),
             ("-http=/", "needs -port"),
             ("-port=80 -tcp -timeout=5", "like 5s"),
             ("-port=80 -tcp -tls-skip-verify", "needs -http"),

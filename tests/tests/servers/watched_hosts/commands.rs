@@ -28,6 +28,7 @@ fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
     has(&run(&cluster, &format!("services register -name=nas {place} -tag=big"))?, ": critical");
     let stored = cluster.get("/v1/health/checks/nas")?;
     assert_eq!([&stored[0]["Definition"]["Timeout"], &stored[0]["ServiceTags"][0]], ["200ms", "big"]);
+    has(&run(&cluster, "services register -name=nas -address=127.0.0.1 -port=81")?, "but DNS now returns port 81");
 
     let of_localhost = register("camera", &page).replace("-address=127.0.0.1", "-address=192.0.2.1");
     has(&run(&cluster, &of_localhost)?, "The check calls 127.0.0.1, but DNS returns 192.0.2.1");

@@ -1,6 +1,11 @@
 //! A watched host outlasts its server, and does not pass while nobody checks it.
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::{TcpListener, TcpStream},
+    thread,
+};
 
 use agent_tests::{
     cluster::{Agent, Role},
@@ -62,6 +67,52 @@ fn a_restored_host_is_unknown_until_its_first_result() -> Result<()> {
     has(&run(&cluster, "status")?, "not checked");
     drop(silent);
     becomes(&cluster, "nas", "critical")
+}
+
+/// Reads an HTTP request, and answers it with this status.
+fn answer(mut stream: TcpStream, status: u16) -> Result<()> {
+    stream.set_read_timeout(Some(SETTLE_TIMEOUT))?;
+    for line in BufReader::new(&stream).lines() {
+        if line?.is_empty() {
+            break;
+        }
+    }
+    Ok(write!(stream, "HTTP/1.1 {status} Status\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?)
+}
+
+#[test]
+fn a_slow_trial_does_not_replace_a_newer_result() -> Result<()> {
+    let (cluster, page) = (SecureCluster::start(1)?, TcpListener::bind("127.0.0.1:0")?);
+    page.set_nonblocking(true)?;
+    let next_request = || wait::until("a request", SETTLE_TIMEOUT, || Ok(page.accept()?.0));
+    let port = page.local_addr()?.port();
+    let line = format!("services register -name=nas -address=127.0.0.1 -port={port} -http=/ -interval=1s -timeout=1m");
+    let register_with_passing_trial = |meanwhile: &dyn Fn() -> Result<()>| {
+        thread::scope(|scope| {
+            scope.spawn(|| run(&cluster, &line).unwrap());
+            let trial = next_request()?;
+            meanwhile()?;
+            answer(trial, 200)
+        })
+    };
+    register_with_passing_trial(&|| Ok(()))?;
+
+    let regular_run = next_request()?;
+    register_with_passing_trial(&|| {
+        answer(regular_run.try_clone()?, 503)?;
+        wait::until("the outage", SETTLE_TIMEOUT, || {
+            // A busy leader repeats a failed run.
+            if let Ok((repeated, _)) = page.accept() {
+                answer(repeated, 503)?;
+            }
+            cluster.shows_check("nas", CHECK, "critical")
+        })
+    })?;
+    cluster.shows_check("nas", CHECK, "critical")?;
+
+    let _unanswered_run = next_request()?;
+    register_with_passing_trial(&|| Ok(()))?;
+    cluster.shows_check("nas", CHECK, "passing")
 }
 
 #[test]

@@ -165,6 +165,7 @@ impl<'a> Registration<'a> {
         let TrialReply { trial, failing_follower } = tried;
         let (local, id) = (&self.api.local, &self.service.id);
         host.check = HealthCheck { status: trial.status.clone(), output: trial.output.clone(), ..host.check };
+        host.check.modify_index = self.former_host.as_ref().map_or(0, |former| former.check.modify_index);
         host.maintenance = local.check(format!("{SERVICE_MAINTENANCE}{id}")).await.map(|check| check.notes);
         if is_own(self.api, &host) {
             local.note_watched(id).await?;
@@ -174,6 +175,7 @@ impl<'a> Registration<'a> {
             local.deregister_service(id.clone()).await?;
         }
         let mut notes = Vec::from_iter(self.note_on_address().await);
+        notes.extend(self.note_on_port());
         if let Some(FollowerFailure { server, has_result, cause }) = failing_follower {
             let advice = "Let all servers reach it, or use -checked-by=agent";
             notes.push(if has_result {
@@ -262,7 +264,7 @@ impl<'a> Registration<'a> {
     /// Returns the host that the check calls, if that is neither this machine nor the address of the service.
     pub async fn other_target(&self) -> Option<String> {
         let (target, _) = self.service.checks.first()?.endpoint()?;
-        let is_other = !same(&target, &self.service.address) && !self.is_this_machine(&target).await;
+        let is_other = !is_same_host(&target, &self.service.address) && !self.is_this_machine(&target).await;
         is_other.then_some(target)
     }
 
@@ -276,10 +278,19 @@ impl<'a> Registration<'a> {
             ));
         }
         let (target, _) = self.service.checks.first()?.endpoint()?;
-        if same(&target, address) || self.is_this_machine(&target).await && self.is_this_machine(address).await {
+        if is_same_host(&target, address) || self.is_this_machine(&target).await && self.is_this_machine(address).await
+        {
             return None;
         }
         Some(format!("The check calls {target}, but DNS returns {address}."))
+    }
+
+    /// Returns a note if the host gets a new port, but its check still calls the former one.
+    fn note_on_port(&self) -> Option<String> {
+        let (_, checked) = self.service.checks.first()?.endpoint()?;
+        let port = self.service.port;
+        let is_left_behind = checked != port && i64::from(checked) == self.former_host.as_ref()?.service.port;
+        is_left_behind.then(|| format!("The check still calls port {checked}, but DNS now returns port {port}."))
     }
 
     async fn is_this_machine(&self, host: &str) -> bool {
@@ -303,4 +314,9 @@ impl<'a> Registration<'a> {
         let advice = if is_same_place { "" } else { " A second instance needs its own ID." };
         format!("This replaces {} at {}.{advice}", former.id, place(former))
     }
+}
+
+/// Compares two host names or IP addresses. An IPv6 address has several spellings.
+fn is_same_host(one: &str, other: &str) -> bool {
+    same(one, other) || one.parse().is_ok_and(|ip: IpAddr| other.parse() == Ok(ip))
 }
