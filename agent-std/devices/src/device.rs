@@ -357,8 +357,8 @@ impl Device {
             // Somebody else has written the node. If it was another gateway, that one has heard the device since,
             // unless our own news could not be written yet. After a refusal, the device may have reported there, too.
             let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
-            // Taking the node back from the device's new gateway would make this one miss its reports, and call it late.
-            let is_waiting = is_leaving || has_news && !self.has_moved;
+            let is_handed_over = found.as_ref().is_some_and(|node| self.is_handed_over(node));
+            let is_waiting = is_leaving || has_news && !is_handed_over;
             let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
             let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
             // A token that may not write the node may not see it either. The catalog then still has the old status.
@@ -379,6 +379,13 @@ impl Device {
         }
         self.is_refused &= self.has_news(own);
         self.end_leave();
+    }
+
+    /// Whether the device's new gateway has written what this one still wants to. If this one took the node back, it would miss
+    /// the next report, and call the device late. The sign of the move may be a replay, so it alone never drops a report.
+    fn is_handed_over(&self, node: &Entry) -> bool {
+        let is_written = |said: &Said| (said.status, said.within) == (node.status, node.within);
+        self.has_moved && self.said.as_ref().is_some_and(is_written)
     }
 
     /// Forgets that the device leaves as soon as it has no node. It may come back through another gateway.

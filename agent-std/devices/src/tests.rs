@@ -250,10 +250,14 @@ fn a_device_that_may_have_moved_is_written_again() {
 
 #[test]
 fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
-    for (key, has_moved) in [(&KEY, true), (&[2; 32], false)] {
+    let critical = Report { status: Status::Critical, ..SAID };
+    let sooner = Report { within: 60, ..SAID };
+    for (key, said, gives_way) in
+        [(&KEY, SAID, true), (&[2; 32], SAID, false), (&KEY, critical, false), (&KEY, sooner, false)]
+    {
         let mut bench = Bench::new();
         bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
-        let (memory, _) = bench.report(Memory::default(), SAID);
+        let (memory, _) = bench.report(Memory::default(), said);
         let mut exchange = Exchange::new(Device { key, ..KITCHEN }, Memory { gateway: [9; 8], ..memory }, SAID);
         let mut buffer = [0; MAX_DATAGRAM];
         let (len, _) = exchange.send(&mut buffer).unwrap();
@@ -264,7 +268,7 @@ fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
         bench.end(Err(WriteError::Node));
         bench.pass(1);
         bench.pass(600);
-        assert_eq!(bench.changes.is_empty(), has_moved, "{:?}", bench.changes);
+        assert_eq!(bench.changes.is_empty(), gives_way, "{:?}", bench.changes);
     }
 }
 
