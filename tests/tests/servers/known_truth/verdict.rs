@@ -181,11 +181,20 @@ impl Verdict<'_> {
                 return None;
             }
         }
-        let recorded = recorded_durations(entries, alert, subject);
+        let mut recorded = recorded_durations(entries, alert, subject);
+        recorded.extend(spans.iter().filter_map(|span| self.duration_with_covered_start(subject, span)));
         if recorded.iter().any(|recorded| recorded.abs_diff(duration) <= RESOLUTION) {
             return None;
         }
         Some(format!("wrong duration: {subject} at {time:.1?} says {duration:?}, and the history {recorded:.1?}"))
+    }
+
+    /// Returns for how long the probes have seen a check fail, if that began while its node counted as failed. The history only has
+    /// the node's entry for that time, so it lacks this start.
+    fn duration_with_covered_start(&self, subject: &Subject, span: &Span) -> Option<Duration> {
+        let first = self.truth.probes_in(span.clone()).find(|probe| probe.shows_down(subject))?;
+        let is_covered = subject.source == Source::Agent && first.shows_down(&Subject::node(&subject.node));
+        is_covered.then(|| span.end - first.time)
     }
 
     /// Whether a message at `time` can be about something that happened in `span`.
