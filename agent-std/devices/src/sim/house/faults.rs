@@ -91,7 +91,9 @@ impl World {
         let (own, gateways) = (format!("gateway-{number}"), self.gateways());
         for sleeper in &mut self.sleepers {
             let node = self.catalog.nodes.get(sleeper.device.name);
-            if node.is_some_and(|node| *node.gateway == *own || !gateways.work.contains(&*node.gateway)) {
+            // A gateway without rights has taken reports, but their nodes do not name it yet.
+            let has_report = sleeper.memory.gateway == self.stations[number].number;
+            if has_report || node.is_some_and(|node| *node.gateway == *own || !gateways.work.contains(&*node.gateway)) {
                 sleeper.disturbed = self.now;
             }
         }

@@ -66,6 +66,8 @@ enum ReadError {
 #[derive(Default)]
 struct Station {
     gateway: Option<Gateway>,
+    /// See [`Own::number`].
+    number: [u8; 8],
     /// Counts its starts.
     life: u64,
     started: Duration,
@@ -290,6 +292,7 @@ impl World {
             update_interval: 5 * MINUTE,
         };
         let station = &mut self.stations[number];
+        station.number = random;
         station.gateway = Some(Gateway::new(own, Arc::new(Stats::default())));
         (station.life, station.started, station.poll_at) = (station.life + 1, self.now, None);
         (station.is_blind, station.is_powerless) = (false, false);

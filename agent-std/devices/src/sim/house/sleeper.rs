@@ -15,7 +15,7 @@ pub struct Sleeper {
     /// Its firmware is of the first release: while nobody answers, it wakes half as often.
     is_old: bool,
     exchange: Option<Exchange<'static>>,
-    memory: Memory,
+    pub memory: Memory,
     pub within: u32,
     /// Counts its datagrams.
     pub sent: u32,
