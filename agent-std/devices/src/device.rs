@@ -1,6 +1,7 @@
 //! What the gateway knows about one device, and which change of the catalog is due for it.
 
 use std::{
+    cmp::Ordering,
     collections::HashSet,
     net::IpAddr,
     sync::Arc,
@@ -23,6 +24,9 @@ const ABANDONED_AFTER: u32 = 130;
 
 /// Longest delay of a new check output of a device behind a broker. It gives the cause of the status, not measurements.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// An unwritten report counts as the device's newest for this long. That is time for a failed write and a reading of the catalog.
+const NEWEST_FOR: Duration = Duration::from_secs(3);
 
 /// The gateway's own identity.
 pub(crate) struct Own {
@@ -144,6 +148,15 @@ fn reported(output: &str) -> &str {
     match DeviceOutput::parse(output) {
         DeviceOutput::Unheard(Silence { before: Some(before), .. }) => before,
         _ => output,
+    }
+}
+
+/// A worse status has a greater number.
+fn severity(status: Status) -> u8 {
+    match status {
+        Status::Passing => 0,
+        Status::Warning => 1,
+        Status::Critical => 2,
     }
 }
 
@@ -357,8 +370,8 @@ impl Device {
             // Somebody else has written the node. If it was another gateway, that one has heard the device since,
             // unless our own news could not be written yet. After a refusal, the device may have reported there, too.
             let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
-            let is_handed_over = found.as_ref().is_some_and(|node| self.is_handed_over(node));
-            let is_waiting = is_leaving || has_news && !is_handed_over;
+            let gives_way = found.as_ref().is_some_and(|node| self.gives_way_to(node, own, now));
+            let is_waiting = is_leaving || has_news && !gives_way;
             let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
             let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
             // A token that may not write the node may not see it either. The catalog then still has the old status.
@@ -381,11 +394,24 @@ impl Device {
         self.end_leave();
     }
 
-    /// Whether the device's new gateway has written what this one still wants to. If this one took the node back, it would miss
-    /// the next report, and call the device late. The sign of the move may be a replay, so it alone never drops a report.
-    fn is_handed_over(&self, node: &Entry) -> bool {
-        let is_written = |said: &Said| (said.status, said.within) == (node.status, node.within);
-        self.has_moved && self.said.as_ref().is_some_and(is_written)
+    /// Whether the unwritten report is dropped in favour of what another gateway has written. Reports to two gateways have no order,
+    /// and the sign of a move may be a replay. So if either may be the newer one, the worse status stays, or else the shorter promise.
+    fn gives_way_to(&self, node: &Entry, own: &Own, now: Duration) -> bool {
+        let Some(said) = self.said.as_ref().filter(|_| !own.reads_broker && node.gateway != own.name) else {
+            return false;
+        };
+        // A gateway's own verdict says nothing against a report.
+        let is_verdict = matches!(
+            DeviceOutput::parse(&node.output),
+            DeviceOutput::Late(_) | DeviceOutput::Unheard(_) | DeviceOutput::Unknown(_)
+        );
+        let by_status = if is_verdict { Ordering::Equal } else { severity(node.status).cmp(&severity(said.status)) };
+        match by_status.then(said.within.cmp(&node.within)) {
+            Ordering::Greater => self.has_moved || now > self.heard + NEWEST_FOR,
+            // If this gateway took the node back, it would miss the next report, and call the device late.
+            Ordering::Equal => self.has_moved && !is_verdict,
+            Ordering::Less => false,
+        }
     }
 
     /// Forgets that the device leaves as soon as it has no node. It may come back through another gateway.

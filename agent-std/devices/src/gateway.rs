@@ -175,6 +175,11 @@ impl Gateway {
         {
             let Some(device) = self.devices.get_mut(&name) else { continue };
             device.is_queued = false;
+            // Without a token, this gateway leaves reports to others, so silence says nothing. The token may return at any time.
+            let is_silent = device.said.is_none() || device.is_outdated(now);
+            if is_silent && self.rights.is_refused && !self.own.reads_broker {
+                continue;
+            }
             if device.step(&self.own, now) == Step::Write
                 && let Some(change) = device.begin_change(&name, &self.own, now, date)
             {

@@ -11,7 +11,7 @@ use agent_embedded::sleeping::{Device, Exchange, Key, MAX_DATAGRAM, Memory, Prog
 use proptest::prelude::*;
 
 use crate::{
-    catalog::{Change, Entry},
+    catalog::{Change, DeviceOutput, Entry, Silence},
     device::{Gateways, Own},
     gateway::{Action, Gateway, WriteError},
     record::{KEYS, Record, RecordRow, Service},
@@ -248,28 +248,47 @@ fn a_device_that_may_have_moved_is_written_again() {
     assert_eq!(bench.end(Ok(())).entry.index, 150);
 }
 
-#[test]
-fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
-    let critical = Report { status: Status::Critical, ..SAID };
-    let sooner = Report { within: 60, ..SAID };
-    for (key, said, gives_way) in
-        [(&KEY, SAID, true), (&[2; 32], SAID, false), (&KEY, critical, false), (&KEY, sooner, false)]
-    {
-        let mut bench = Bench::new();
-        bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
-        let (memory, _) = bench.report(Memory::default(), said);
+/// Returns whether the gateway writes `said` over what another one has written, if its first write fails after some seconds.
+/// Meanwhile, it may overhear a report for that gateway, which was made with `move_key`.
+fn overwrites(said: Report<'_>, written: &Entry, seconds: u64, move_key: Option<&Key>) -> bool {
+    let mut bench = Bench::new();
+    bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+    let (memory, _) = bench.report(Memory::default(), said);
+    if let Some(key) = move_key {
         let mut exchange = Exchange::new(Device { key, ..KITCHEN }, Memory { gateway: [9; 8], ..memory }, SAID);
         let mut buffer = [0; MAX_DATAGRAM];
         let (len, _) = exchange.send(&mut buffer).unwrap();
         bench.hear(&buffer[..len]);
-
-        // The other gateway's write is the first to reach the servers.
-        bench.node = Some(entry("other", "09090909", 150));
-        bench.end(Err(WriteError::Node));
-        bench.pass(1);
-        bench.pass(600);
-        assert_eq!(bench.changes.is_empty(), gives_way, "{:?}", bench.changes);
     }
+    bench.node = Some(written.clone());
+    bench.pass(seconds);
+    bench.end(Err(WriteError::Node));
+    bench.pass(1);
+    !bench.changes.is_empty()
+}
+
+#[test]
+fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
+    let same = entry("other", "09090909", 150);
+    assert!(!overwrites(SAID, &same, 0, Some(&KEY)));
+    assert!(overwrites(SAID, &same, 0, Some(&[2; 32])));
+    assert!(overwrites(SAID, &same, 20, None));
+}
+
+#[test]
+fn of_two_reports_in_unknown_order_the_worse_one_stays() {
+    let passing = entry("other", "09090909", 150);
+    for (status, within) in [(Status::Critical, 300), (Status::Warning, 300), (Status::Passing, 60)] {
+        let worse = Entry { status, within, ..passing.clone() };
+        for (seconds, move_key) in [(0, Some(&KEY)), (20, None)] {
+            assert!(!overwrites(SAID, &worse, seconds, move_key), "{worse:?}");
+            assert!(overwrites(Report { status, within, ..SAID }, &passing, seconds, move_key), "{worse:?}");
+        }
+        assert!(overwrites(SAID, &worse, 0, None), "a recovery after {worse:?}");
+    }
+    let silence = Silence { since: "1970-01-01T00:00:00Z", within: 300, before: None };
+    let late = Entry { status: Status::Critical, output: DeviceOutput::Late(silence).to_string().into(), ..passing };
+    assert!(overwrites(SAID, &late, 20, Some(&KEY)));
 }
 
 #[test]
@@ -418,6 +437,22 @@ fn a_gateway_whose_token_is_deleted_leaves_devices_to_others() {
     bench.pass(1);
     assert!(!bench.gateway.is_powerless() && bench.report(exchange.memory, SAID).1);
     assert!(bench.changes.is_empty());
+}
+
+#[test]
+fn a_deadline_that_passes_without_a_token_starts_over() {
+    let mut bench = Bench::new();
+    let (memory, _) = bench.report(Memory::default(), SAID);
+    bench.end(Ok(()));
+    let (memory, _) = bench.report(memory, Report { status: Status::Warning, ..SAID });
+    bench.end(Err(WriteError::Refused("ACL not found".to_owned())));
+    bench.now += Duration::from_secs(400);
+    bench.gateway.read_refused(bench.now);
+    bench.poll();
+    assert!(bench.changes.is_empty(), "{:?}", bench.changes);
+    // The token is back, and the device's first attempt is answered.
+    bench.pass(1);
+    assert!(bench.report(memory, SAID).1 && bench.changes.is_empty());
 }
 
 #[test]

@@ -91,11 +91,17 @@ impl World {
         let (own, gateways) = (format!("gateway-{number}"), self.gateways());
         for sleeper in &mut self.sleepers {
             let node = self.catalog.nodes.get(sleeper.device.name);
-            // A gateway without rights has taken reports, but their nodes do not name it yet.
-            let has_report = sleeper.memory.gateway == self.stations[number].number;
-            if has_report || node.is_some_and(|node| *node.gateway == *own || !gateways.work.contains(&*node.gateway)) {
+            if node.is_some_and(|node| *node.gateway == *own || !gateways.work.contains(&*node.gateway)) {
                 sleeper.disturbed = self.now;
             }
+        }
+    }
+
+    /// A gateway has its rights again. The promises of the reports that it could not write begin anew too.
+    pub fn disturb_unwritten(&mut self, number: usize) {
+        let gateway = self.stations[number].number;
+        for sleeper in self.sleepers.iter_mut().filter(|sleeper| sleeper.memory.gateway == gateway) {
+            sleeper.disturbed = self.now;
         }
     }
 

@@ -317,6 +317,9 @@ impl World {
         }
         if std::mem::replace(&mut station.is_powerless, gateway.is_powerless()) != gateway.is_powerless() {
             self.disturb(number);
+            if !self.stations[number].is_powerless {
+                self.disturb_unwritten(number);
+            }
         }
         let station = &mut self.stations[number];
         let Some(gateway) = &station.gateway else { return };
