@@ -1,7 +1,6 @@
 //! What the gateway knows about one device, and which change of the catalog is due for it.
 
 use std::{
-    cmp::Ordering,
     collections::HashSet,
     net::IpAddr,
     sync::Arc,
@@ -164,6 +163,11 @@ impl Said {
     /// Returns a report without what only devices behind a broker have.
     pub fn new(status: Status, within: u32, text: Arc<str>, address: Arc<str>) -> Self {
         Said { status, within, text, address, id: Arc::default(), about: None, stale: Arc::default() }
+    }
+
+    /// Whether dropping this report hides nothing: the node has no better status, and no longer promise.
+    fn is_covered_by(&self, node: &Entry) -> bool {
+        severity(node.status) >= severity(self.status) && node.within <= self.within
     }
 
     /// Whether `other` is the same report again. The device may have another address by now.
@@ -395,23 +399,30 @@ impl Device {
     }
 
     /// Whether the unwritten report is dropped in favour of what another gateway has written. Reports to two gateways have no order,
-    /// and the sign of a move may be a replay. So if either may be the newer one, the worse status stays, or else the shorter promise.
+    /// and the sign of a move may be a replay. So if either may be the newer one, the worse one stays.
     fn gives_way_to(&self, node: &Entry, own: &Own, now: Duration) -> bool {
         let Some(said) = self.said.as_ref().filter(|_| !own.reads_broker && node.gateway != own.name) else {
             return false;
         };
-        // A gateway's own verdict says nothing against a report.
-        let is_verdict = matches!(
-            DeviceOutput::parse(&node.output),
-            DeviceOutput::Late(_) | DeviceOutput::Unheard(_) | DeviceOutput::Unknown(_)
-        );
-        let by_status = if is_verdict { Ordering::Equal } else { severity(node.status).cmp(&severity(said.status)) };
-        match by_status.then(said.within.cmp(&node.within)) {
-            Ordering::Greater => self.has_moved || now > self.heard + NEWEST_FOR,
-            // If this gateway took the node back, it would miss the next report, and call the device late.
-            Ordering::Equal => self.has_moved && !is_verdict,
-            Ordering::Less => false,
+        if !said.is_covered_by(node) {
+            return false;
         }
+        let has_shorter_promise = node.within < said.within;
+        match DeviceOutput::parse(&node.output) {
+            // The other gateway may only have missed this report.
+            DeviceOutput::Late(_) | DeviceOutput::Unheard(_) | DeviceOutput::Unknown(_) => {
+                self.has_moved && has_shorter_promise
+            }
+            // If this gateway took the node back, it would miss the next report, and call the device late.
+            _ if self.has_moved => true,
+            _ => (has_shorter_promise || node.status != said.status) && now > self.heard + NEWEST_FOR,
+        }
+    }
+
+    /// Ends the attempts to write an outdated report. While that is refused, this gateway leaves the next reports to others.
+    pub fn end_refusal(&mut self) {
+        self.is_refused = false;
+        self.said.take_if(|said| self.node.as_ref().is_none_or(|node| said.is_covered_by(node)));
     }
 
     /// Forgets that the device leaves as soon as it has no node. It may come back through another gateway.

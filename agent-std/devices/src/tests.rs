@@ -286,9 +286,12 @@ fn of_two_reports_in_unknown_order_the_worse_one_stays() {
         }
         assert!(overwrites(SAID, &worse, 0, None), "a recovery after {worse:?}");
     }
+    let warning = Entry { status: Status::Warning, ..passing.clone() };
+    assert!(overwrites(Report { within: 60, ..SAID }, &warning, 20, None), "a warning must not hide a death");
     let silence = Silence { since: "1970-01-01T00:00:00Z", within: 300, before: None };
     let late = Entry { status: Status::Critical, output: DeviceOutput::Late(silence).to_string().into(), ..passing };
     assert!(overwrites(SAID, &late, 20, Some(&KEY)));
+    assert!(overwrites(Report { within: 3600, ..SAID }, &late, 20, None));
 }
 
 #[test]
@@ -439,20 +442,31 @@ fn a_gateway_whose_token_is_deleted_leaves_devices_to_others() {
     assert!(bench.changes.is_empty());
 }
 
-#[test]
-fn a_deadline_that_passes_without_a_token_starts_over() {
+/// Returns a gateway whose token has just returned. Without it, the gateway has taken `said`, whose deadline has passed since.
+fn after_time_without_token(said: Report<'_>) -> (Bench, Memory) {
     let mut bench = Bench::new();
     let (memory, _) = bench.report(Memory::default(), SAID);
     bench.end(Ok(()));
-    let (memory, _) = bench.report(memory, Report { status: Status::Warning, ..SAID });
+    let (memory, _) = bench.report(memory, said);
     bench.end(Err(WriteError::Refused("ACL not found".to_owned())));
     bench.now += Duration::from_secs(400);
     bench.gateway.read_refused(bench.now);
     bench.poll();
     assert!(bench.changes.is_empty(), "{:?}", bench.changes);
-    // The token is back, and the device's first attempt is answered.
     bench.pass(1);
+    (bench, memory)
+}
+
+#[test]
+fn a_deadline_that_passes_without_a_token_starts_over() {
+    let said = Report { status: Status::Warning, within: 20, text: "battery=1" };
+    let (mut bench, memory) = after_time_without_token(said);
     assert!(bench.report(memory, SAID).1 && bench.changes.is_empty());
+
+    let (mut bench, _) = after_time_without_token(said);
+    bench.pass(20);
+    let late = bench.end(Ok(())).entry;
+    assert!(late.is_late() && late.output.ends_with("battery=1"), "{late:?}");
 }
 
 #[test]

@@ -71,9 +71,10 @@ impl Gateway {
     /// Watches all devices as after a start: meanwhile, others have heard them, or nobody has.
     fn start_again(&mut self, now: Duration) {
         for device in self.devices.values_mut() {
-            // An outdated report is never written, so it would stay refused, and this gateway would not take the device's next one.
-            if !device.has_news(&self.own) || !self.own.reads_broker && device.is_outdated(now) {
+            if !device.has_news(&self.own) {
                 device.said = None;
+            } else if !self.own.reads_broker && device.is_outdated(now) {
+                device.end_refusal();
             }
             device.since = device.since.map(|_| now);
         }
