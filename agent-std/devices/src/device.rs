@@ -165,9 +165,9 @@ impl Said {
         Said { status, within, text, address, id: Arc::default(), about: None, stale: Arc::default() }
     }
 
-    /// Whether dropping this report hides nothing: the node has no better status, and no longer promise.
+    /// Whether dropping this report hides nothing: the node is critical, or has neither a better status nor a longer promise.
     fn is_covered_by(&self, node: &Entry) -> bool {
-        severity(node.status) >= severity(self.status) && node.within <= self.within
+        node.status == Status::Critical || severity(node.status) >= severity(self.status) && node.within <= self.within
     }
 
     /// Whether `other` is the same report again. The device may have another address by now.

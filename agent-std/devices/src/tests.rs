@@ -278,7 +278,9 @@ fn a_slow_gateway_does_not_take_back_a_device_that_has_moved() {
 #[test]
 fn of_two_reports_in_unknown_order_the_worse_one_stays() {
     let passing = entry("other", "09090909", 150);
-    for (status, within) in [(Status::Critical, 300), (Status::Warning, 300), (Status::Passing, 60)] {
+    for (status, within) in
+        [(Status::Critical, 300), (Status::Critical, 3600), (Status::Warning, 300), (Status::Passing, 60)]
+    {
         let worse = Entry { status, within, ..passing.clone() };
         for (seconds, move_key) in [(0, Some(&KEY)), (20, None)] {
             assert!(!overwrites(SAID, &worse, seconds, move_key), "{worse:?}");
