@@ -333,7 +333,9 @@ impl Device {
             entry.status = Status::Warning;
         } else if matches!(news, News::Late | News::Unheard) {
             let silent = now.saturating_sub(self.since.unwrap_or_default());
-            let since = humantime::format_rfc3339_seconds(date.checked_sub(silent).unwrap_or(date)).to_string();
+            // The clock may have been set back to 1970, and humantime panics on an earlier date.
+            let began = date.checked_sub(silent).unwrap_or(date).max(SystemTime::UNIX_EPOCH);
+            let since = humantime::format_rfc3339_seconds(began).to_string();
             let silence = Silence { since: &since, within: entry.within, before: Some(reported(&entry.output)) };
             // A broker may have repeated the report since. It must not count again when the promise begins anew.
             self.is_spent = true;
