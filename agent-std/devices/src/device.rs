@@ -1,5 +1,7 @@
 //! What the gateway knows about one device, and which change of the catalog is due for it.
 
+mod delayed;
+
 use std::{
     collections::HashSet,
     net::IpAddr,
@@ -13,6 +15,7 @@ use crate::{
     catalog::{About, Change, DeviceOutput, Entry, Silence},
     record::{KEYS, Record},
 };
+use delayed::Hidden;
 
 /// The promise of a device that something else watches, such as a broker: it never ends.
 pub(crate) const NEVER: u32 = u32::MAX;
@@ -23,9 +26,6 @@ const ABANDONED_AFTER: u32 = 130;
 
 /// Longest delay of a new check output of a device behind a broker. It gives the cause of the status, not measurements.
 const CAUSE_INTERVAL: Duration = Duration::from_secs(30);
-
-/// An unwritten report counts as the device's newest for this long. That is time for a failed write and a reading of the catalog.
-const NEWEST_FOR: Duration = Duration::from_secs(3);
 
 /// The gateway's own identity.
 pub(crate) struct Own {
@@ -57,6 +57,8 @@ pub(crate) struct Device {
     pub said: Option<Said>,
     /// When it came.
     pub heard: Duration,
+    /// What the servers no longer show.
+    pub hidden: Hidden,
     /// Its promise was found to be broken.
     pub is_spent: bool,
     /// The count of the last accepted report. It stays when `said` is removed, so that no report is accepted twice.
@@ -150,24 +152,10 @@ fn reported(output: &str) -> &str {
     }
 }
 
-/// A worse status has a greater number.
-fn severity(status: Status) -> u8 {
-    match status {
-        Status::Passing => 0,
-        Status::Warning => 1,
-        Status::Critical => 2,
-    }
-}
-
 impl Said {
     /// Returns a report without what only devices behind a broker have.
     pub fn new(status: Status, within: u32, text: Arc<str>, address: Arc<str>) -> Self {
         Said { status, within, text, address, id: Arc::default(), about: None, stale: Arc::default() }
-    }
-
-    /// Whether dropping this report hides nothing: the node is critical, or has neither a better status nor a longer promise.
-    fn is_covered_by(&self, node: &Entry) -> bool {
-        node.status == Status::Critical || severity(node.status) >= severity(self.status) && node.within <= self.within
     }
 
     /// Whether `other` is the same report again. The device may have another address by now.
@@ -219,11 +207,6 @@ impl Device {
         within > 0 && (self.is_spent || now >= self.heard + Duration::from_secs(within.into()))
     }
 
-    /// Whether this gateway has a report that it could not write, and the node still names another one.
-    fn is_unclaimed(&self, own: &Own) -> bool {
-        !own.reads_broker && self.said.is_some() && self.node.as_ref().is_some_and(|node| node.gateway != own.name)
-    }
-
     /// Whether the node belongs to a broker that no gateway reads any more.
     pub fn is_abandoned(&self, own: &Own) -> bool {
         own.reads_broker && self.said.is_none() && self.node.as_ref().is_some_and(|node| node.gateway != own.name)
@@ -255,7 +238,8 @@ impl Device {
         };
         // A node that was removed by hand does not come back before the device reports again.
         let late = self.node.as_ref().and_then(|node| self.silence(node, own, end));
-        let Some(said) = self.said.as_ref().filter(|_| now < end && !self.is_outdated(now)) else { return late };
+        let may_be_written = now < end && (!self.is_outdated(now) || self.has_unwritten_failure(own));
+        let Some(said) = self.said.as_ref().filter(|_| may_be_written) else { return late };
         if self.has_news(own) {
             return Some((Duration::ZERO, News::Said));
         }
@@ -372,24 +356,13 @@ impl Device {
             self.conflicts = 0;
         }
         let index = |node: &Option<Entry>| node.as_ref().map_or(0, |node| node.index);
-        if index(&found) != index(&self.node) {
-            // Somebody else has written the node. If it was another gateway, that one has heard the device since,
-            // unless our own news could not be written yet. After a refusal, the device may have reported there, too.
-            let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
-            let gives_way = found.as_ref().is_some_and(|node| self.gives_way_to(node, own, now));
-            let is_waiting = is_leaving || has_news && !gives_way;
-            let is_own = found.as_ref().is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
-            let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
-            // A token that may not write the node may not see it either. The catalog then still has the old status.
-            let is_hidden = own.reads_broker && self.is_refused;
-            let is_removed = found.is_none() && !is_hidden && (is_off || self.end(own).is_some_and(|end| now >= end));
-            // The report was made without the node, which may forbid a better status. The device is evaluated again.
-            let has_returned = own.reads_broker && !is_leaving && self.node.is_none();
-            self.is_unheard |= has_returned;
-            if is_removed || has_returned || found.is_some() && !is_own && !is_waiting {
-                self.said = None;
-                self.is_unwritten = false;
-            }
+        let has_other_index = index(&found) != index(&self.node);
+        if !own.reads_broker {
+            self.weigh_report(found.as_ref(), own, now);
+        } else if has_other_index {
+            self.weigh_brokers_report(found.as_ref(), own, now);
+        }
+        if has_other_index {
             (self.since, self.grace) = (None, Duration::ZERO);
         }
         // An equal entry would take memory for its own texts.
@@ -400,31 +373,26 @@ impl Device {
         self.end_leave();
     }
 
-    /// Whether the unwritten report is dropped in favour of what another gateway has written. Reports to two gateways have no order,
-    /// and the sign of a move may be a replay. So if either may be the newer one, the worse one stays.
-    fn gives_way_to(&self, node: &Entry, own: &Own, now: Duration) -> bool {
-        let Some(said) = self.said.as_ref().filter(|_| !own.reads_broker && node.gateway != own.name) else {
-            return false;
-        };
-        if !said.is_covered_by(node) {
-            return false;
-        }
-        let has_shorter_promise = node.within < said.within;
-        match DeviceOutput::parse(&node.output) {
-            // The other gateway may only have missed this report.
-            DeviceOutput::Late(_) | DeviceOutput::Unheard(_) | DeviceOutput::Unknown(_) => {
-                self.has_moved && has_shorter_promise
-            }
-            // If this gateway took the node back, it would miss the next report, and call the device late.
-            _ if self.has_moved => true,
-            _ => (has_shorter_promise || node.status != said.status) && now > self.heard + NEWEST_FOR,
+    /// Drops the report of a device behind a broker if somebody else has written the node, unless it has news that can be written.
+    fn weigh_brokers_report(&mut self, found: Option<&Entry>, own: &Own, now: Duration) {
+        let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
+        let is_waiting = is_leaving || self.has_writable_news(own, now);
+        let is_own = found.is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
+        let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
+        // A token that may not write the node may not see it either. The catalog then still has the old status.
+        let is_removed = found.is_none() && !self.is_refused && (is_off || self.end(own).is_some_and(|end| now >= end));
+        // The report was made without the node, which may forbid a better status. The device is evaluated again.
+        let has_returned = !is_leaving && self.node.is_none();
+        self.is_unheard |= has_returned;
+        if is_removed || has_returned || found.is_some() && !is_own && !is_waiting {
+            self.said = None;
+            self.is_unwritten = false;
         }
     }
 
-    /// Ends the attempts to write an outdated report. While that is refused, this gateway leaves the next reports to others.
-    pub fn end_refusal(&mut self) {
-        self.is_refused = false;
-        self.said.take_if(|said| self.node.as_ref().is_none_or(|node| said.is_covered_by(node)));
+    /// Whether the report has news, and its promise still runs. After a refusal, the device may have reported to another gateway.
+    fn has_writable_news(&self, own: &Own, now: Duration) -> bool {
+        !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end)
     }
 
     /// Forgets that the device leaves as soon as it has no node. It may come back through another gateway.

@@ -316,10 +316,10 @@ impl Gateway {
                     let unclear = (!self.has_read).then_some(Duration::ZERO);
                     let new = || Box::new(Device { unclear, ..Device::default() });
                     let device = self.devices.entry(name.into()).or_insert_with(new);
-                    if device.record.replace((row.modify_index, record)).is_none() {
-                        // Its reports could not be read before.
-                        device.since = device.since.map(|_| now);
+                    if device.awaits_record() {
+                        self.read_at = self.read_at.min(soon(self.asked, now));
                     }
+                    device.take_record(row.modify_index, record, now);
                     known.insert(name.into());
                 }
                 Err(why) => log::error!("the device {KEYS}{name} is ignored: {why}"),
@@ -330,7 +330,7 @@ impl Gateway {
         }
         for (name, device) in &mut self.devices {
             if !known.contains(name) {
-                (device.record, device.said, device.is_unwritten) = (None, None, false);
+                device.lose_record(&self.own);
                 device.watch(&self.own, self.gateways.as_ref(), now);
             }
         }
@@ -427,6 +427,10 @@ impl Gateway {
             Err(WriteError::Refused(why)) => {
                 (device.retry, device.is_refused) = (now + REFUSED_PAUSE, true);
                 self.rights.is_refused |= ErrorKind::of(&why) == ErrorKind::UnknownToken;
+                if !self.own.reads_broker && device.node.as_ref().is_some_and(|node| node.gateway != self.own.name) {
+                    // That gateway can write a new status without a new index, which the next attempt would overwrite.
+                    device.unclear = Some(now);
+                }
                 // The device asks again, and another gateway may have the right.
                 self.answers.retain(|answer| answer.device.as_deref() != Some(name));
                 if may_log(&mut self.complaints.refused_write, now) {
@@ -456,7 +460,7 @@ impl Gateway {
     /// Forgets devices that have neither a record nor a node, and that nobody has heard.
     fn forget(&mut self) {
         let is_known = |device: &Device| device.record.is_some() || device.node.is_some() || device.said.is_some();
-        self.devices.retain(|_, device| is_known(device) || device.change.is_some());
+        self.devices.retain(|_, device| is_known(device) || device.change.is_some() || device.awaits_record());
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests the rules for reports, and what the gateway writes into the catalog.
 
+mod outages;
+
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -59,19 +61,7 @@ impl Bench {
     }
 
     fn records(&mut self, records: &[(&str, u64)]) {
-        let record = Record {
-            key: KEY,
-            services: vec![Service { name: "thermo".to_owned(), port: 80, tags: vec!["indoor".to_owned()] }],
-            settings: "led=off".to_owned(),
-            site: String::new(),
-        };
-        let value = serde_json::to_vec(&record).unwrap();
-        let row = |(name, index): &(&str, u64)| RecordRow {
-            key: format!("{KEYS}{name}").into(),
-            value: Some(&value),
-            modify_index: *index,
-        };
-        self.gateway.take_records(self.now, records.iter().map(row).collect());
+        take_records(&mut self.gateway, self.now, records);
         self.poll();
     }
 
@@ -128,6 +118,23 @@ impl Bench {
         }
         panic!("the gateway never accepts it");
     }
+}
+
+/// Gives the gateway records with these names and indexes.
+fn take_records(gateway: &mut Gateway, now: Duration, records: &[(&str, u64)]) {
+    let record = Record {
+        key: KEY,
+        services: vec![Service { name: "thermo".to_owned(), port: 80, tags: vec!["indoor".to_owned()] }],
+        settings: "led=off".to_owned(),
+        site: String::new(),
+    };
+    let value = serde_json::to_vec(&record).unwrap();
+    let row = |(name, index): &(&str, u64)| RecordRow {
+        key: format!("{KEYS}{name}").into(),
+        value: Some(&value),
+        modify_index: *index,
+    };
+    gateway.take_records(now, records.iter().map(row).collect());
 }
 
 fn gateways(work: &[&str], failed: &[&str]) -> Gateways {
@@ -463,9 +470,15 @@ fn after_time_without_token(said: Report<'_>) -> (Bench, Memory) {
 fn a_deadline_that_passes_without_a_token_starts_over() {
     let said = Report { status: Status::Warning, within: 20, text: "battery=1" };
     let (mut bench, memory) = after_time_without_token(said);
+    assert_eq!(bench.end(Ok(())).entry.status, Status::Warning);
+    bench.pass(19);
+    assert!(bench.report(memory, said).1 && bench.changes.is_empty());
+
+    let (mut bench, memory) = after_time_without_token(Report { within: 20, ..SAID });
     assert!(bench.report(memory, SAID).1 && bench.changes.is_empty());
 
     let (mut bench, _) = after_time_without_token(said);
+    bench.end(Ok(()));
     bench.pass(20);
     let late = bench.end(Ok(())).entry;
     assert!(late.is_late() && late.output.ends_with("battery=1"), "{late:?}");
