@@ -35,6 +35,9 @@ pub const AREA: &str = "area";
 const STALE: &str = "stale_topics";
 /// Node metadata: changes at each start of that gateway. So the node's index changes whenever a gateway takes it over.
 const START: &str = "start";
+/// Node metadata: the date of the last datagram that had news or may have followed a report to another gateway, in Unix seconds. So the
+/// node's index changes with each such report, and a gateway can tell whether its delayed report is newer.
+const CHANGED_AT: &str = "changed_at";
 
 /// The longest value of [`About`] in characters. Node metadata may have 512 bytes.
 const MAX_ABOUT: usize = 128;
@@ -60,6 +63,8 @@ pub(crate) struct Entry {
     pub gateway: Arc<str>,
     /// See [`START`].
     pub start: Arc<str>,
+    /// See [`CHANGED_AT`]. `None` for a device behind a broker, and if a gateway before 0.4 has written the node.
+    pub changed_at: Option<u64>,
     /// See [`IDENTIFIER`].
     pub id: Arc<str>,
     /// `None` if the node has none of this metadata.
@@ -140,6 +145,9 @@ impl Change {
         if entry.within != NEVER {
             meta.insert(WITHIN.to_owned(), entry.within.to_string());
         }
+        if let Some(date) = entry.changed_at {
+            meta.insert(CHANGED_AT.to_owned(), date.to_string());
+        }
         let node = Node {
             node: name.to_string(),
             address: entry.address.to_string(),
@@ -205,7 +213,7 @@ struct NodeRow<'a> {
     modify_index: u64,
 }
 
-/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`], [`WITHIN`], [`STALE`] and [`About`].
+/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`], [`CHANGED_AT`], [`WITHIN`], [`STALE`] and [`About`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct MetaRow<'a> {
@@ -217,6 +225,8 @@ struct MetaRow<'a> {
     identifier: Cow<'a, str>,
     #[serde(borrow)]
     start: Cow<'a, str>,
+    #[serde(borrow)]
+    changed_at: Cow<'a, str>,
     #[serde(borrow)]
     within: Cow<'a, str>,
     #[serde(borrow)]
@@ -282,6 +292,7 @@ pub(crate) fn entries(nodes: NodeRows<'_>, checks: CheckRows<'_>) -> BTreeMap<St
             address: share(&address),
             gateway: share(if meta.broker.is_empty() { &meta.gateway } else { &meta.broker }),
             start: share(&meta.start),
+            changed_at: meta.changed_at.parse().ok(),
             id: share(&meta.identifier),
             about: (!about.is_empty()).then(|| Arc::new(about)),
             stale: share(&meta.stale_topics),
@@ -339,9 +350,15 @@ mod tests {
          "Meta": {"device": "udp", "gateway": "gw-a", "start": "56050098", "within": "300", "site": "acme"}}
     ]}"#;
 
+    /// A node with the date of its report. Never rewrite this text.
+    const DATED: &str = r#"{"Nodes": [
+        {"Node": "door", "Address": "10.0.0.4", "ModifyIndex": 12,
+         "Meta": {"device": "udp", "gateway": "gw-a", "start": "56050098", "within": "300", "changed_at": "1798761600"}}
+    ]}"#;
+
     #[test]
     fn nodes_of_all_releases_are_read_and_written_as_they_were() {
-        [NODES, DESCRIBED, AT_SITE].into_iter().for_each(read_and_write);
+        [NODES, DESCRIBED, AT_SITE, DATED].into_iter().for_each(read_and_write);
     }
 
     fn read_and_write(nodes: &str) {

@@ -15,7 +15,7 @@ use crate::{
     catalog::{About, Change, DeviceOutput, Entry, Silence},
     record::{KEYS, Record},
 };
-use delayed::Hidden;
+use delayed::SetAside;
 
 /// The promise of a device that something else watches, such as a broker: it never ends.
 pub(crate) const NEVER: u32 = u32::MAX;
@@ -57,8 +57,10 @@ pub(crate) struct Device {
     pub said: Option<Said>,
     /// When it came.
     pub heard: Duration,
-    /// What the servers no longer show.
-    pub hidden: Hidden,
+    /// It came by datagram, and has news that have never been in the catalog.
+    pub is_pending: bool,
+    /// Such a report while the record is missing.
+    pub set_aside: Option<Box<SetAside>>,
     /// Its promise was found to be broken.
     pub is_spent: bool,
     /// The count of the last accepted report. It stays when `said` is removed, so that no report is accepted twice.
@@ -169,6 +171,7 @@ impl Device {
     pub fn hear(&mut self, now: Duration, count: u32, said: Said) {
         (self.count, self.heard, self.is_spent) = (count, now, false);
         self.has_moved = false;
+        self.is_doubtful = false;
         self.is_unwritten |= std::mem::take(&mut self.may_have_moved);
         if said.within == 0 && self.is_unwritten && self.node.is_none() {
             // Another gateway may have written the node that has to be removed.
@@ -236,9 +239,13 @@ impl Device {
             let has_left = self.said.is_some() && self.node.is_some();
             return has_left.then_some((Duration::ZERO, News::Gone));
         };
-        // A node that was removed by hand does not come back before the device reports again.
-        let late = self.node.as_ref().and_then(|node| self.silence(node, own, end));
-        let may_be_written = now < end && (!self.is_outdated(now) || self.has_unwritten_failure(own));
+        let late = match &self.node {
+            Some(node) => self.silence(node, own, end),
+            None if self.is_pending => Some((end, News::Late)),
+            // A node that was removed by hand does not come back before the device reports again.
+            None => None,
+        };
+        let may_be_written = now < end && !self.is_outdated(now) || self.has_pending_failure();
         let Some(said) = self.said.as_ref().filter(|_| may_be_written) else { return late };
         if self.has_news(own) {
             return Some((Duration::ZERO, News::Said));
@@ -263,7 +270,7 @@ impl Device {
         }
         // A device that nobody has answered for some time seldom tries, so it may have had a single chance since this gateway
         // looks after it. Nobody knows yet how it is. After a claim, the second promise has already passed.
-        let had_one_chance = !own.reads_broker && self.said.is_none() && self.grace.is_zero();
+        let had_one_chance = !own.reads_broker && self.began_without_report(node) && self.grace.is_zero();
         match had_one_chance && !self.is_unreadable(own) {
             true if is_passing => Some((end, News::Unheard)),
             true => Some((end + Duration::from_secs(node.within.into()), News::Late)),
@@ -287,12 +294,18 @@ impl Device {
     pub fn begin_change(&mut self, name: &str, own: &Own, now: Duration, date: SystemTime) -> Option<Change> {
         let (_, news) = self.news(own, now)?;
         let index = self.node.as_ref().map_or(0, |node| node.index);
+        let changed_at = match &self.node {
+            _ if own.reads_broker => None,
+            Some(node) if !self.is_pending => node.changed_at,
+            _ => Some(self.report_date(now, date)),
+        };
         let mut entry = match (&self.said, &self.node) {
             (Some(said), _) => Entry {
                 index,
                 address: said.address.clone(),
                 gateway: own.name.clone(),
                 start: own.start.clone(),
+                changed_at,
                 id: said.id.clone(),
                 about: said.about.clone(),
                 stale: said.stale.clone(),
@@ -341,7 +354,7 @@ impl Device {
 
     /// Takes what the catalog has now, unless it was read before the last change was written. `asked` is when the
     /// reading began.
-    pub fn take_node(&mut self, found: Option<Entry>, own: &Own, asked: Duration, now: Duration) {
+    pub fn take_node(&mut self, found: Option<Entry>, own: &Own, asked: Duration, now: Duration, date: SystemTime) {
         if self.change.is_some() || self.written.is_some_and(|written| written >= asked) {
             return;
         }
@@ -358,7 +371,7 @@ impl Device {
         let index = |node: &Option<Entry>| node.as_ref().map_or(0, |node| node.index);
         let has_other_index = index(&found) != index(&self.node);
         if !own.reads_broker {
-            self.weigh_report(found.as_ref(), own, now);
+            self.weigh_report(found.as_ref(), own, now, date);
         } else if has_other_index {
             self.weigh_brokers_report(found.as_ref(), own, now);
         }
@@ -370,13 +383,15 @@ impl Device {
             self.node = found;
         }
         self.is_refused &= self.has_news(own);
+        self.is_pending &= is_leaving || self.has_news(own) || self.unclear.is_some();
         self.end_leave();
     }
 
     /// Drops the report of a device behind a broker if somebody else has written the node, unless it has news that can be written.
     fn weigh_brokers_report(&mut self, found: Option<&Entry>, own: &Own, now: Duration) {
         let is_leaving = self.said.as_ref().is_some_and(|said| said.within == 0);
-        let is_waiting = is_leaving || self.has_writable_news(own, now);
+        let has_news = !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end);
+        let is_waiting = is_leaving || has_news;
         let is_own = found.is_some_and(|node| (&node.gateway, &node.start) == (&own.name, &own.start));
         let is_off = self.said.as_ref().is_some_and(|said| said.status != Status::Passing && said.within == NEVER);
         // A token that may not write the node may not see it either. The catalog then still has the old status.
@@ -390,14 +405,10 @@ impl Device {
         }
     }
 
-    /// Whether the report has news, and its promise still runs. After a refusal, the device may have reported to another gateway.
-    fn has_writable_news(&self, own: &Own, now: Duration) -> bool {
-        !self.is_refused && self.has_news(own) && self.end(own).is_some_and(|end| now < end)
-    }
-
     /// Forgets that the device leaves as soon as it has no node. It may come back through another gateway.
+    /// A pending leave stays, because the node may only be hidden.
     pub fn end_leave(&mut self) {
-        if self.node.is_none() && self.unclear.is_none() && self.change.is_none() {
+        if self.node.is_none() && !self.is_pending && self.unclear.is_none() && self.change.is_none() {
             self.said.take_if(|said| said.within == 0);
         }
     }

@@ -121,6 +121,8 @@ pub(crate) struct Gateway {
     reading: Option<Duration>,
     asked: Option<Duration>,
     has_read: bool,
+    /// The time of day at the gateway's start, by the clock as it was at the last poll.
+    started: SystemTime,
     /// The current second, and its number of datagrams.
     second: (u64, u32),
     /// Whether the servers accept its token.
@@ -144,6 +146,7 @@ impl Gateway {
             reading: None,
             asked: None,
             has_read: false,
+            started: SystemTime::UNIX_EPOCH,
             second: (0, 0),
             rights: Rights::default(),
             complaints: Complaints::default(),
@@ -154,6 +157,7 @@ impl Gateway {
     /// Returns what to do now. Call it until it returns `None`, and again at [`Gateway::wakes_at`]. `date` is the time
     /// of day.
     pub fn poll(&mut self, now: Duration, date: SystemTime) -> Option<Action> {
+        self.started = date.checked_sub(now).unwrap_or(date);
         if let Some(index) = self.answers.iter().position(|answer| answer.until <= now) {
             let Waiting { to, datagram, .. } = self.answers.swap_remove(index);
             return Some(Action::Send(to, datagram));
@@ -263,7 +267,7 @@ impl Gateway {
             device.may_have_moved = true;
             false
         } else if number > device.count {
-            device.hear(now, number, said);
+            device.hear_datagram(&self.own, now, number, said);
             if device.unclear.is_some() {
                 self.read_at = self.read_at.min(soon(self.asked, now));
             }
@@ -316,7 +320,7 @@ impl Gateway {
                     let unclear = (!self.has_read).then_some(Duration::ZERO);
                     let new = || Box::new(Device { unclear, ..Device::default() });
                     let device = self.devices.entry(name.into()).or_insert_with(new);
-                    if device.awaits_record() {
+                    if device.set_aside.is_some() {
                         self.read_at = self.read_at.min(soon(self.asked, now));
                     }
                     device.take_record(row.modify_index, record, now);
@@ -330,7 +334,7 @@ impl Gateway {
         }
         for (name, device) in &mut self.devices {
             if !known.contains(name) {
-                device.lose_record(&self.own);
+                device.lose_record();
                 device.watch(&self.own, self.gateways.as_ref(), now);
             }
         }
@@ -354,7 +358,7 @@ impl Gateway {
         self.has_read = true;
         self.look_at_rights(now, nodes.is_empty());
         for (name, device) in &mut self.devices {
-            device.take_node(nodes.remove(&**name), &self.own, asked, now);
+            device.take_node(nodes.remove(&**name), &self.own, asked, now, self.started + now);
         }
         let is_unheard = self.own.reads_broker;
         for (name, entry) in nodes {
@@ -398,11 +402,13 @@ impl Gateway {
                 device.is_unwritten = false;
                 if change.is_removal {
                     device.node = None;
-                    device.end_leave();
                 } else {
                     device.node = Some(Entry { index, ..change.entry });
                     device.end_claim(now, READ_INTERVAL + CLAIM_TIME);
                 }
+                // Another report may have come during the write.
+                device.is_pending &= !device.is_spent && device.has_news(&self.own);
+                device.end_leave();
             }
             Err(WriteError::Node) if change.entry.index == 0 && device.conflicts > 0 => {
                 // The catalog was read since, and has no device of this name.
@@ -427,10 +433,6 @@ impl Gateway {
             Err(WriteError::Refused(why)) => {
                 (device.retry, device.is_refused) = (now + REFUSED_PAUSE, true);
                 self.rights.is_refused |= ErrorKind::of(&why) == ErrorKind::UnknownToken;
-                if !self.own.reads_broker && device.node.as_ref().is_some_and(|node| node.gateway != self.own.name) {
-                    // That gateway can write a new status without a new index, which the next attempt would overwrite.
-                    device.unclear = Some(now);
-                }
                 // The device asks again, and another gateway may have the right.
                 self.answers.retain(|answer| answer.device.as_deref() != Some(name));
                 if may_log(&mut self.complaints.refused_write, now) {
@@ -460,7 +462,7 @@ impl Gateway {
     /// Forgets devices that have neither a record nor a node, and that nobody has heard.
     fn forget(&mut self) {
         let is_known = |device: &Device| device.record.is_some() || device.node.is_some() || device.said.is_some();
-        self.devices.retain(|_, device| is_known(device) || device.change.is_some() || device.awaits_record());
+        self.devices.retain(|_, device| is_known(device) || device.change.is_some() || device.set_aside.is_some());
     }
 }
 

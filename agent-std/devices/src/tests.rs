@@ -1,7 +1,5 @@
 //! Tests the rules for reports, and what the gateway writes into the catalog.
 
-mod outages;
-
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -61,7 +59,19 @@ impl Bench {
     }
 
     fn records(&mut self, records: &[(&str, u64)]) {
-        take_records(&mut self.gateway, self.now, records);
+        let record = Record {
+            key: KEY,
+            services: vec![Service { name: "thermo".to_owned(), port: 80, tags: vec!["indoor".to_owned()] }],
+            settings: "led=off".to_owned(),
+            site: String::new(),
+        };
+        let value = serde_json::to_vec(&record).unwrap();
+        let row = |(name, index): &(&str, u64)| RecordRow {
+            key: format!("{KEYS}{name}").into(),
+            value: Some(&value),
+            modify_index: *index,
+        };
+        self.gateway.take_records(self.now, records.iter().map(row).collect());
         self.poll();
     }
 
@@ -120,23 +130,6 @@ impl Bench {
     }
 }
 
-/// Gives the gateway records with these names and indexes.
-fn take_records(gateway: &mut Gateway, now: Duration, records: &[(&str, u64)]) {
-    let record = Record {
-        key: KEY,
-        services: vec![Service { name: "thermo".to_owned(), port: 80, tags: vec!["indoor".to_owned()] }],
-        settings: "led=off".to_owned(),
-        site: String::new(),
-    };
-    let value = serde_json::to_vec(&record).unwrap();
-    let row = |(name, index): &(&str, u64)| RecordRow {
-        key: format!("{KEYS}{name}").into(),
-        value: Some(&value),
-        modify_index: *index,
-    };
-    gateway.take_records(now, records.iter().map(row).collect());
-}
-
 fn gateways(work: &[&str], failed: &[&str]) -> Gateways {
     let [work, failed] = [work, failed].map(|names| names.iter().map(|name| (*name).to_owned()).collect());
     Gateways { work, failed }
@@ -151,6 +144,7 @@ fn entry(gateway: &str, start: &str, index: u64) -> Entry {
         address: "192.168.7.31".into(),
         gateway: gateway.into(),
         start: start.into(),
+        changed_at: None,
         id: "".into(),
         within: 300,
         status: Status::Passing,
@@ -164,7 +158,7 @@ fn a_new_device_is_answered_when_it_is_in_the_catalog() {
     let (memory, is_answered) = bench.report(Memory::default(), SAID);
     assert!(!is_answered && memory == Memory { gateway: NUMBER, count: 1, missed: 0 });
     let change = bench.end(Ok(()));
-    assert_eq!(change.entry, entry("gw", "07070707", 0));
+    assert_eq!(change.entry, Entry { changed_at: Some(2), ..entry("gw", "07070707", 0) });
     assert_eq!(bench.answers.len(), 1);
     let common = Map::from([("device".to_owned(), "udp".to_owned())]);
     let operations = serde_json::to_value(change.operations(&common)).unwrap();
@@ -172,7 +166,7 @@ fn a_new_device_is_answered_when_it_is_in_the_catalog() {
     let verbs: Vec<_> = verbs.iter().map(|(kind, op)| format!("{kind} {}", op["Verb"].as_str().unwrap())).collect();
     assert_eq!(verbs, ["Node cas", "KV check-index", "Service set", "Check set"]);
     assert_eq!(operations[0]["Node"]["Node"]["Meta"], {
-        serde_json::json!({"device": "udp", "gateway": "gw", "start": "07070707", "within": "300"})
+        serde_json::json!({"device": "udp", "gateway": "gw", "start": "07070707", "within": "300", "changed_at": "2"})
     });
     assert_eq!(operations[2]["Service"]["Service"]["Port"], 80);
     // The next reports cost nothing.
@@ -304,6 +298,19 @@ fn of_two_reports_in_unknown_order_the_worse_one_stays() {
 }
 
 #[test]
+fn dates_order_two_reports_unless_a_clock_is_wrong() {
+    // The gateway hears its report at second 2, and reads the node at second 22.
+    let dated = |status, date| Entry { status, changed_at: Some(date), ..entry("other", "09090909", 150) };
+    let critical = Report { status: Status::Critical, ..SAID };
+    assert!(!overwrites(critical, &dated(Status::Passing, 10), 20, None));
+    for date in [4, 5000] {
+        assert!(overwrites(critical, &dated(Status::Passing, date), 20, None));
+        assert!(!overwrites(SAID, &dated(Status::Critical, date), 20, None));
+        assert!(overwrites(SAID, &dated(Status::Critical, date), 0, None), "a prompt report needs no clock");
+    }
+}
+
+#[test]
 fn another_text_is_written_later() {
     let mut bench = Bench::new();
     let (memory, _) = bench.report(Memory::default(), SAID);
@@ -369,6 +376,27 @@ fn a_gateway_without_a_known_service_may_still_work() {
     assert!(bench.changes.is_empty());
     bench.pass(2);
     assert!(bench.end(Ok(())).entry.is_late(), "it has stopped");
+}
+
+#[test]
+fn the_first_deadline_after_a_move_is_not_longer() {
+    let mut bench = Bench::new();
+    bench.node = Some(entry("other", "01010101", 50));
+    bench.pass(60);
+    bench.report(Memory::default(), SAID);
+    bench.end(Ok(()));
+    bench.pass(300);
+    assert!(bench.end(Ok(())).entry.is_late());
+}
+
+#[test]
+fn a_device_is_late_although_the_clock_was_set_back_to_1970() {
+    let mut bench = Bench::new();
+    bench.report(Memory::default(), SAID);
+    bench.end(Ok(()));
+    bench.pass(299);
+    let action = bench.gateway.poll(bench.now + Duration::from_secs(1), SystemTime::UNIX_EPOCH);
+    assert!(matches!(action, Some(Action::Write(change)) if change.entry.is_late()));
 }
 
 #[test]
@@ -479,7 +507,9 @@ fn a_deadline_that_passes_without_a_token_starts_over() {
 
     let (mut bench, _) = after_time_without_token(said);
     bench.end(Ok(()));
-    bench.pass(20);
+    bench.pass(39);
+    assert!(bench.changes.is_empty(), "after the first new deadline, a warning is enough");
+    bench.pass(1);
     let late = bench.end(Ok(())).entry;
     assert!(late.is_late() && late.output.ends_with("battery=1"), "{late:?}");
 }

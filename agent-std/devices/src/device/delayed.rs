@@ -1,11 +1,14 @@
 //! Decides what becomes of a report by datagram that the gateway could not write at once.
 //!
-//! The servers leave out what a token may not read, so a missing node or record may only be hidden. That never drops a report. It is
-//! compared with the node when the gateway sees that again.
+//! Meanwhile, the device may have reported to another gateway. The node has the date of the report that last changed it, so the newer
+//! report wins. If the dates do not tell, the worse one wins.
+//!
+//! The servers leave out what a token may not read, so a missing node or record may only be hidden. A report is kept until the gateway
+//! can compare it with the node.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use agent_embedded::sleeping::Status;
+use agent_embedded::sleeping::{Key, Status};
 
 use super::{Device, Own, Said};
 use crate::{
@@ -17,13 +20,24 @@ use crate::{
 /// An unwritten report counts as the device's newest for this long. That is time for a failed write and a reading of the catalog.
 const NEWEST_FOR: Duration = Duration::from_secs(3);
 
-/// What the gateway remembers of a device whose node or record is hidden, or was removed.
-#[derive(Default)]
-pub(crate) struct Hidden {
-    /// The node as it was last seen.
-    node: Option<Box<Entry>>,
-    /// An unwritten report, and the index of the record that it waits for. Without its record, it could bring back a removed device.
-    report: Option<Box<(Said, u64)>>,
+/// The clocks of gateways may differ by this many seconds.
+const CLOCK_TOLERANCE: u64 = 2;
+
+/// An unwritten report whose record is hidden or deleted. Without the record, it could bring back a removed device.
+pub(crate) struct SetAside {
+    said: Said,
+    key: Key,
+}
+
+/// The age of an unwritten report, compared with the one in the catalog.
+enum Order {
+    Older,
+    Newer,
+    Unknown,
+}
+
+fn unix_seconds(date: SystemTime) -> u64 {
+    date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// A worse status has a greater number.
@@ -43,13 +57,6 @@ fn is_reported(node: &Entry) -> bool {
     )
 }
 
-/// Whether somebody has written `node` since it was `known`. A new status alone leaves its index, and a restore lowers it.
-fn is_newer(node: &Entry, known: Option<&Entry>) -> bool {
-    known.is_none_or(|known| {
-        node.index > known.index || node.index == known.index && node.status != known.status && is_reported(node)
-    })
-}
-
 impl Said {
     /// Whether dropping this report hides nothing: the node is critical, or has neither a better status nor a longer promise.
     fn is_covered_by(&self, node: &Entry) -> bool {
@@ -58,57 +65,74 @@ impl Said {
 }
 
 impl Device {
+    /// Takes a new report that has come by datagram.
+    pub fn hear_datagram(&mut self, own: &Own, now: Duration, count: u32, said: Said) {
+        self.is_pending = said.within == 0 || self.unclear.is_some() || self.change.is_some();
+        self.hear(now, count, said);
+        self.is_pending |= self.has_news(own);
+    }
+
     /// Keeps or drops the report, given what the catalog has now. `self.node` is still the former node.
-    pub(super) fn weigh_report(&mut self, found: Option<&Entry>, own: &Own, now: Duration) {
+    pub(super) fn weigh_report(&mut self, found: Option<&Entry>, own: &Own, now: Duration, date: SystemTime) {
         let longest_promise = Duration::from_secs((*PROMISE.end()).into());
-        self.hidden.report.take_if(|_| now > self.heard + longest_promise);
-        match (found, &self.node) {
-            (Some(node), _) => self.compare_with(node, own, now),
-            (None, Some(former)) => self.hidden.node = Some(Box::new(former.clone())),
-            (None, None) => {}
-        }
-        // Without a node, an outdated report is not written, so nothing else would end the refusal.
-        self.is_refused &= self.node.is_some() || !self.is_outdated(now);
-    }
-
-    fn compare_with(&mut self, node: &Entry, own: &Own, now: Duration) {
-        let hidden = self.hidden.node.take();
-        let known = self.node.as_ref().or(hidden.as_deref());
-        let is_anothers = node.gateway != own.name;
-        let is_overtaken = is_anothers && is_newer(node, known);
-        if is_overtaken {
-            self.hidden.report = None;
-        } else if self.node.as_ref().is_some_and(|former| former.index == node.index) {
-            return;
-        }
-        let Some(said) = &self.said else { return };
-        let may_be_older = is_overtaken && (self.has_moved || self.is_refused || now > self.heard + NEWEST_FOR);
-        let is_worse = !said.is_covered_by(node);
-        let is_current = !self.is_outdated(now);
-        let stays = if said.within == 0 {
-            !may_be_older
-        } else if !is_anothers {
-            is_worse || is_current || self.node.is_some()
-        } else {
-            let was_never_shown = known.is_none_or(|known| !said.is_covered_by(known));
-            let may_be_last = !self.has_moved && (!is_overtaken || was_never_shown && is_current);
-            let is_waiting = is_current && self.has_writable_news(own, now);
-            is_worse && may_be_last || is_waiting && !self.gives_way_to(said, node, now)
-        };
-        if !stays {
+        self.set_aside.take_if(|_| now > self.heard + longest_promise);
+        if let (Some(said), Some(node)) = (&self.said, found)
+            && self.node.as_ref().is_none_or(|former| former.index != node.index)
+            && !self.keeps(said, node, own, now, date)
+        {
             self.said = None;
+            self.is_pending = false;
             self.is_unwritten = false;
-        } else if may_be_older && is_reported(node) && severity(node.status) > severity(said.status) {
-            // The report only stays for its shorter promise.
-            self.said = Some(Said { status: node.status, text: node.output.clone(), ..said.clone() });
+        }
+        // An outdated report may never be written, so nothing else would end its refusal.
+        self.is_refused &= !self.is_outdated(now);
+    }
+
+    /// Whether the report stays, although the node has changed or was hidden.
+    fn keeps(&self, said: &Said, node: &Entry, own: &Own, now: Duration, date: SystemTime) -> bool {
+        if node.gateway == own.name {
+            return true;
+        }
+        if !self.is_pending {
+            return false;
+        }
+        match self.order(node, now, date) {
+            Order::Older => false,
+            Order::Newer => true,
+            Order::Unknown if said.within == 0 => now <= self.heard + NEWEST_FOR,
+            Order::Unknown => !self.gives_way_to(said, node, now),
         }
     }
 
-    /// Whether the unwritten report is dropped in favour of what another gateway has written. Reports to two gateways have no order,
-    /// and the sign of a move may be a replay. So if either may be the newer one, the worse one stays.
+    /// The date of the report in Unix seconds. `date` is the time of day at `now`.
+    pub(super) fn report_date(&self, now: Duration, date: SystemTime) -> u64 {
+        date.checked_sub(now.saturating_sub(self.heard)).map_or(0, unix_seconds)
+    }
+
+    fn order(&self, node: &Entry, now: Duration, date: SystemTime) -> Order {
+        // A date in the future shows that one of the clocks is wrong.
+        let Some(written) = node.changed_at.filter(|written| *written <= unix_seconds(date)) else {
+            return Order::Unknown;
+        };
+        let heard = self.report_date(now, date);
+        if heard + CLOCK_TOLERANCE < written {
+            Order::Older
+        } else if heard > written + CLOCK_TOLERANCE && !self.has_moved {
+            Order::Newer
+        } else {
+            // A gateway that was stalled has dated the report too late. Only the move of the device shows that.
+            Order::Unknown
+        }
+    }
+
+    /// Whether a report of unknown order is dropped in favour of the node. The sign of a move may be a replay, so a worse report stays.
     fn gives_way_to(&self, said: &Said, node: &Entry, now: Duration) -> bool {
         if !said.is_covered_by(node) {
             return false;
+        }
+        if self.is_refused {
+            // The device has had to ask other gateways.
+            return true;
         }
         let has_shorter_promise = node.within < said.within;
         if !is_reported(node) {
@@ -119,54 +143,50 @@ impl Device {
         self.has_moved || (has_shorter_promise || node.status != said.status) && now > self.heard + NEWEST_FOR
     }
 
-    /// Whether the last known report has a worse status than the node. It is then written however old it is.
-    pub(super) fn has_unwritten_failure(&self, own: &Own) -> bool {
-        let (Some(said), Some(node)) = (&self.said, &self.node) else { return false };
-        !own.reads_broker && !self.has_moved && severity(said.status) > severity(node.status)
+    /// Whether the report has a failure that the catalog lacks. It is then written however old it is.
+    pub(super) fn has_pending_failure(&self) -> bool {
+        let shown = self.node.as_ref().map_or(Status::Passing, |node| node.status);
+        self.is_pending && self.said.as_ref().is_some_and(|said| severity(said.status) > severity(shown))
     }
 
-    /// Whether this gateway has a report that it could not write, and leaves the deadline to the gateway that the node still names.
+    /// Whether this gateway has a report that it could not write, and the one that the node names may have a newer one. Before 0.4, such a
+    /// report did not change the node.
     pub(super) fn is_unclaimed(&self, own: &Own) -> bool {
         let (Some(said), Some(node)) = (&self.said, &self.node) else { return false };
-        !own.reads_broker && node.gateway != own.name && (self.has_moved || said.is_covered_by(node))
+        let may_be_older = self.has_moved || node.changed_at.is_none();
+        !own.reads_broker && node.gateway != own.name && may_be_older && said.is_covered_by(node)
     }
 
-    /// Ends the refusal of an outdated report. While it lasts, this gateway leaves the next reports to others.
-    pub fn end_refusal(&mut self) {
-        self.is_refused = false;
-        self.said.take_if(|said| self.node.as_ref().is_some_and(|node| said.is_covered_by(node)));
+    /// Whether this gateway knew no more than `node` says when the promise began anew.
+    pub(super) fn began_without_report(&self, node: &Entry) -> bool {
+        let Some(said) = &self.said else { return true };
+        let first_end = self.heard + Duration::from_secs(said.within.into());
+        said.is_covered_by(node) && self.since.is_some_and(|since| since >= first_end)
     }
 
     /// Forgets the record, and sets an unwritten report aside.
-    pub fn lose_record(&mut self, own: &Own) {
-        let has_news = self.has_news(own);
-        let unwritten = self.said.take().filter(|said| has_news && said.within > 0);
-        if let (Some(said), Some((index, _))) = (unwritten, self.record.take()) {
-            self.hidden.report = Some(Box::new((said, index)));
+    pub fn lose_record(&mut self) {
+        let pending = self.said.take().filter(|_| self.is_pending);
+        if let (Some(said), Some((_, record))) = (pending, self.record.take()) {
+            self.set_aside = Some(Box::new(SetAside { said, key: record.key }));
         }
         self.is_unwritten = false;
     }
 
-    /// Takes a new record, or one that was hidden. A report that has waited for it counts again.
+    /// Takes a new record, or one that was hidden. A report that was set aside counts again.
     pub fn take_record(&mut self, index: u64, record: Record, now: Duration) {
-        if self.record.replace((index, record)).is_some() {
-            return;
-        }
-        // Its reports could not be read before.
-        self.since = self.since.map(|_| now);
-        if let Some((said, former_index)) = self.hidden.report.take().map(|report| *report)
-            && former_index == index
-            && self.node.as_ref().is_none_or(|node| !said.is_covered_by(node))
-        {
-            self.said = Some(said);
-            self.since = Some(now);
-            // Another gateway may have written the node since the last reading.
+        if let Some(set_aside) = self.set_aside.take().filter(|set_aside| set_aside.key == record.key) {
+            self.said = Some(set_aside.said);
+            self.is_pending = true;
+            self.is_unwritten = true;
+            self.is_refused = true;
+            // The next reading compares it with the node.
+            self.node = None;
             self.unclear = Some(now);
         }
-    }
-
-    /// Whether a report waits for the record.
-    pub fn awaits_record(&self) -> bool {
-        self.hidden.report.is_some()
+        if self.record.replace((index, record)).is_none() {
+            // Its reports could not be read before.
+            self.since = self.since.map(|_| now);
+        }
     }
 }

@@ -71,10 +71,8 @@ impl Gateway {
     /// Watches all devices as after a start: meanwhile, others have heard them, or nobody has.
     fn start_again(&mut self, now: Duration) {
         for device in self.devices.values_mut() {
-            if !device.has_news(&self.own) {
+            if !device.has_news(&self.own) && !device.is_pending {
                 device.said = None;
-            } else if !self.own.reads_broker && device.is_outdated(now) {
-                device.end_refusal();
             }
             device.since = device.since.map(|_| now);
         }

@@ -52,7 +52,9 @@ impl Catalog {
             self.nodes.remove(&*change.name);
             return Ok(0);
         }
-        let node = |entry: &Entry| (entry.address.clone(), entry.gateway.clone(), entry.start.clone(), entry.within);
+        let node = |entry: &Entry| {
+            (entry.address.clone(), entry.gateway.clone(), entry.start.clone(), entry.within, entry.changed_at)
+        };
         let index = match known {
             Some(known) if node(known) == node(&change.entry) => known.index,
             _ => self.index,

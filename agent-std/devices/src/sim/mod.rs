@@ -7,6 +7,7 @@
 mod brokers;
 mod catalog;
 mod house;
+mod outages;
 
 use std::time::Duration;
 
@@ -33,4 +34,9 @@ fn no_device_is_shown_wrongly() {
 #[test]
 fn no_device_behind_a_broker_is_shown_wrongly() {
     seeds(brokers::houses);
+}
+
+#[test]
+fn the_last_report_counts_after_outages() {
+    seeds(outages::histories);
 }

@@ -310,7 +310,8 @@ impl World {
         let (now, life) = (self.now - station.started.min(self.now), life.unwrap_or(station.life));
         let Some(gateway) = station.gateway.as_mut().filter(|_| life == station.life) else { return };
         tell(gateway, now);
-        let date = SystemTime::UNIX_EPOCH + 20_000 * DAY + self.now;
+        let clock_error = Duration::from_secs(number as u64);
+        let date = SystemTime::UNIX_EPOCH + 20_000 * DAY + self.now + clock_error;
         let mut actions = Vec::new();
         while let Some(action) = gateway.poll(now, date) {
             actions.push(action);
