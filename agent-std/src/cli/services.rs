@@ -164,6 +164,9 @@ fn register(context: &mut Context<'_>, matches: &ArgMatches) -> Outcome {
         if is_ours && report.trials.is_empty() {
             report.notes.push(NOT_TRIED.to_owned());
         }
+        if report.watched && report.replaced.is_empty() {
+            report.notes.push(format!("Earlier backups lack {name}. `lictor snapshot save FILE` makes a new one."));
+        }
         context.say(&format!("Registered service: {name}"));
         report::print(context, &report);
         surprises(&service).iter().for_each(|text| context.hint(text));

@@ -13,7 +13,9 @@ use super::*;
 #[test]
 fn a_registration_shows_its_result_and_what_it_replaces() -> Result<()> {
     let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
-    has(&run(&cluster, &register("nas", &page))?, &format!("The servers check {}: passing", page.url("/")));
+    let printed = run(&cluster, &register("nas", &page))?;
+    has(&printed, &format!("The servers check {}: passing", page.url("/")));
+    has(&printed, "Earlier backups lack nas");
     resolves(&cluster.servers[0], "nas.node.consul")?;
     resolves(&cluster.servers[0], "nas.service.consul")?;
     has(&run(&cluster, "status")?, "No check fails");
