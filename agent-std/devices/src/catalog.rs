@@ -35,9 +35,11 @@ pub const AREA: &str = "area";
 const STALE: &str = "stale_topics";
 /// Node metadata: changes at each start of that gateway. So the node's index changes whenever a gateway takes it over.
 const START: &str = "start";
-/// Node metadata: the date of the last datagram that had news or may have followed a report to another gateway, in Unix seconds. So the
-/// node's index changes with each such report, and a gateway can tell whether its delayed report is newer.
+/// Node metadata: when a gateway last wrote a datagram that had news or may have followed a report to another gateway, in Unix seconds. So
+/// the node's index changes with each such report, and a gateway can tell whether its delayed report is newer.
 const CHANGED_AT: &str = "changed_at";
+/// Node metadata: how many seconds old that report was then. It is missing if the report was written at once.
+const REPORT_DELAY: &str = "report_delay";
 
 /// The longest value of [`About`] in characters. Node metadata may have 512 bytes.
 const MAX_ABOUT: usize = 128;
@@ -65,6 +67,8 @@ pub(crate) struct Entry {
     pub start: Arc<str>,
     /// See [`CHANGED_AT`]. `None` for a device behind a broker, and if a gateway before 0.4 has written the node.
     pub changed_at: Option<u64>,
+    /// See [`REPORT_DELAY`].
+    pub report_delay: u64,
     /// See [`IDENTIFIER`].
     pub id: Arc<str>,
     /// `None` if the node has none of this metadata.
@@ -148,6 +152,9 @@ impl Change {
         if let Some(date) = entry.changed_at {
             meta.insert(CHANGED_AT.to_owned(), date.to_string());
         }
+        if entry.report_delay > 0 {
+            meta.insert(REPORT_DELAY.to_owned(), entry.report_delay.to_string());
+        }
         let node = Node {
             node: name.to_string(),
             address: entry.address.to_string(),
@@ -213,7 +220,8 @@ struct NodeRow<'a> {
     modify_index: u64,
 }
 
-/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`], [`CHANGED_AT`], [`WITHIN`], [`STALE`] and [`About`].
+/// The metadata of a device: see [`GATEWAY`], [`BROKER`], [`IDENTIFIER`], [`START`], [`CHANGED_AT`], [`REPORT_DELAY`],
+/// [`WITHIN`], [`STALE`] and [`About`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct MetaRow<'a> {
@@ -227,6 +235,8 @@ struct MetaRow<'a> {
     start: Cow<'a, str>,
     #[serde(borrow)]
     changed_at: Cow<'a, str>,
+    #[serde(borrow)]
+    report_delay: Cow<'a, str>,
     #[serde(borrow)]
     within: Cow<'a, str>,
     #[serde(borrow)]
@@ -293,6 +303,7 @@ pub(crate) fn entries(nodes: NodeRows<'_>, checks: CheckRows<'_>) -> BTreeMap<St
             gateway: share(if meta.broker.is_empty() { &meta.gateway } else { &meta.broker }),
             start: share(&meta.start),
             changed_at: meta.changed_at.parse().ok(),
+            report_delay: meta.report_delay.parse().unwrap_or(0),
             id: share(&meta.identifier),
             about: (!about.is_empty()).then(|| Arc::new(about)),
             stale: share(&meta.stale_topics),
@@ -356,9 +367,16 @@ mod tests {
          "Meta": {"device": "udp", "gateway": "gw-a", "start": "56050098", "within": "300", "changed_at": "1798761600"}}
     ]}"#;
 
+    /// A node whose report was written late. Never rewrite this text.
+    const DELAYED: &str = r#"{"Nodes": [
+        {"Node": "door", "Address": "10.0.0.4", "ModifyIndex": 13,
+         "Meta": {"device": "udp", "gateway": "gw-a", "start": "56050098", "within": "300", "changed_at": "1798761600",
+                  "report_delay": "42"}}
+    ]}"#;
+
     #[test]
     fn nodes_of_all_releases_are_read_and_written_as_they_were() {
-        [NODES, DESCRIBED, AT_SITE, DATED].into_iter().for_each(read_and_write);
+        [NODES, DESCRIBED, AT_SITE, DATED, DELAYED].into_iter().for_each(read_and_write);
     }
 
     fn read_and_write(nodes: &str) {

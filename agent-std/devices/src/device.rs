@@ -15,7 +15,7 @@ use crate::{
     catalog::{About, Change, DeviceOutput, Entry, Silence},
     record::{KEYS, Record},
 };
-use delayed::SetAside;
+use delayed::{SetAside, Sighting};
 
 /// The promise of a device that something else watches, such as a broker: it never ends.
 pub(crate) const NEVER: u32 = u32::MAX;
@@ -52,6 +52,8 @@ pub(crate) struct Device {
     pub record: Option<(u64, Record)>,
     /// The node and check as they were last read or written.
     pub node: Option<Entry>,
+    /// When the node was last read. It may be hidden since.
+    pub last_seen: Sighting,
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard
     /// the device since.
     pub said: Option<Said>,
@@ -294,11 +296,7 @@ impl Device {
     pub fn begin_change(&mut self, name: &str, own: &Own, now: Duration, date: SystemTime) -> Option<Change> {
         let (_, news) = self.news(own, now)?;
         let index = self.node.as_ref().map_or(0, |node| node.index);
-        let changed_at = match &self.node {
-            _ if own.reads_broker => None,
-            Some(node) if !self.is_pending => node.changed_at,
-            _ => Some(self.report_date(now, date)),
-        };
+        let (changed_at, report_delay) = self.dates_to_write(own, now, date);
         let mut entry = match (&self.said, &self.node) {
             (Some(said), _) => Entry {
                 index,
@@ -306,6 +304,7 @@ impl Device {
                 gateway: own.name.clone(),
                 start: own.start.clone(),
                 changed_at,
+                report_delay,
                 id: said.id.clone(),
                 about: said.about.clone(),
                 stale: said.stale.clone(),

@@ -145,6 +145,7 @@ fn entry(gateway: &str, start: &str, index: u64) -> Entry {
         gateway: gateway.into(),
         start: start.into(),
         changed_at: None,
+        report_delay: 0,
         id: "".into(),
         within: 300,
         status: Status::Passing,
@@ -529,6 +530,19 @@ fn a_device_that_cannot_be_written_is_left_to_others() {
     // It gets another chance with the device's next report.
     bench.report(memory, SAID);
     assert_eq!(bench.end(Ok(())).entry.index, 50);
+}
+
+#[test]
+fn a_device_is_left_to_others_while_its_outdated_report_is_refused() {
+    let mut bench = Bench::new();
+    bench.report(Memory::default(), Report { within: 15, ..SAID });
+    for _ in 0..200 {
+        if !bench.changes.is_empty() {
+            bench.end(Err(WriteError::Refused("Permission denied".to_owned())));
+        }
+        assert!(bench.gateway.is_refused("kitchen"), "{:?}", bench.now);
+        bench.pass(1);
+    }
 }
 
 #[test]

@@ -29,6 +29,13 @@ pub(crate) struct SetAside {
     key: Key,
 }
 
+/// A reading of the catalog that had the node.
+#[derive(Default)]
+pub(crate) struct Sighting {
+    index: u64,
+    at: Duration,
+}
+
 /// The age of an unwritten report, compared with the one in the catalog.
 enum Order {
     Older,
@@ -36,8 +43,9 @@ enum Order {
     Unknown,
 }
 
-fn unix_seconds(date: SystemTime) -> u64 {
-    date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+/// Returns the date `age` before `date`, in Unix seconds.
+fn unix_seconds(date: SystemTime, age: Duration) -> u64 {
+    date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().saturating_sub(age).as_secs()
 }
 
 /// A worse status has a greater number.
@@ -85,7 +93,14 @@ impl Device {
             self.is_unwritten = false;
         }
         // An outdated report may never be written, so nothing else would end its refusal.
-        self.is_refused &= !self.is_outdated(now);
+        let has_returned = found.is_some() && self.node.is_none();
+        if self.is_outdated(now) && (has_returned || now >= self.retry) {
+            self.is_refused = false;
+        }
+        // A report that is set aside has not been compared with this node.
+        if let Some(node) = found.filter(|_| self.set_aside.is_none()) {
+            self.last_seen = Sighting { index: node.index, at: now };
+        }
     }
 
     /// Whether the report stays, although the node has changed or was hidden.
@@ -97,31 +112,46 @@ impl Device {
             return false;
         }
         match self.order(node, now, date) {
-            Order::Older => false,
-            Order::Newer => true,
-            Order::Unknown if said.within == 0 => now <= self.heard + NEWEST_FOR,
-            Order::Unknown => !self.gives_way_to(said, node, now),
+            // A prompt report does not depend on clocks.
+            Order::Older if !self.is_fresh(now) => false,
+            // A leave that has found no node may have waited for a long time.
+            Order::Newer if said.within > 0 || self.node.is_some() => true,
+            _ if said.within == 0 => self.is_fresh(now),
+            _ => !self.gives_way_to(said, node, now),
         }
     }
 
-    /// The date of the report in Unix seconds. `date` is the time of day at `now`.
-    pub(super) fn report_date(&self, now: Duration, date: SystemTime) -> u64 {
-        date.checked_sub(now.saturating_sub(self.heard)).map_or(0, unix_seconds)
+    /// Returns [`Entry::changed_at`] and [`Entry::report_delay`] for a change. `date` is the time of day at `now`.
+    pub(super) fn dates_to_write(&self, own: &Own, now: Duration, date: SystemTime) -> (Option<u64>, u64) {
+        match &self.node {
+            _ if own.reads_broker => (None, 0),
+            Some(node) if !self.is_pending => (node.changed_at, node.report_delay),
+            _ => (Some(unix_seconds(date, Duration::ZERO)), now.saturating_sub(self.heard).as_secs()),
+        }
+    }
+
+    fn is_fresh(&self, now: Duration) -> bool {
+        now <= self.heard + NEWEST_FOR
     }
 
     fn order(&self, node: &Entry, now: Duration, date: SystemTime) -> Order {
-        // A date in the future shows that one of the clocks is wrong.
-        let Some(written) = node.changed_at.filter(|written| *written <= unix_seconds(date)) else {
-            return Order::Unknown;
-        };
-        let heard = self.report_date(now, date);
-        if heard + CLOCK_TOLERANCE < written {
-            Order::Older
-        } else if heard > written + CLOCK_TOLERANCE && !self.has_moved {
-            Order::Newer
-        } else {
-            // A gateway that was stalled has dated the report too late. Only the move of the device shows that.
+        let Some(written) = node.changed_at else { return Order::Unknown };
+        // A gateway that was stalled has dated the report too late. Only the move of the device shows that.
+        let newer = if self.has_moved { Order::Unknown } else { Order::Newer };
+        if node.index == self.last_seen.index {
+            return newer;
+        }
+        // The node was written since it was last seen. A date outside that time may come from a wrong clock.
+        let earliest = unix_seconds(date, now.saturating_sub(self.last_seen.at)).saturating_sub(CLOCK_TOLERANCE);
+        let latest = unix_seconds(date, Duration::ZERO) + CLOCK_TOLERANCE;
+        let heard = unix_seconds(date, now.saturating_sub(self.heard));
+        let heard_there = written.saturating_sub(node.report_delay);
+        if !(earliest..=latest).contains(&written) || heard.abs_diff(heard_there) <= CLOCK_TOLERANCE {
             Order::Unknown
+        } else if heard < heard_there {
+            Order::Older
+        } else {
+            newer
         }
     }
 
@@ -136,11 +166,12 @@ impl Device {
         }
         let has_shorter_promise = node.within < said.within;
         if !is_reported(node) {
-            // The other gateway may only have missed this report.
-            return self.has_moved && has_shorter_promise;
+            // The other gateway may only have missed this report. But a dated node gets a new index when it has heard another one.
+            let may_be_older = self.has_moved || node.changed_at.is_some() && !self.is_fresh(now);
+            return may_be_older && has_shorter_promise;
         }
         // If this gateway took back a device that has moved, it would miss the next report, and call the device late.
-        self.has_moved || (has_shorter_promise || node.status != said.status) && now > self.heard + NEWEST_FOR
+        self.has_moved || (has_shorter_promise || node.status != said.status) && !self.is_fresh(now)
     }
 
     /// Whether the report has a failure that the catalog lacks. It is then written however old it is.

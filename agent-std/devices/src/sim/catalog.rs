@@ -53,7 +53,14 @@ impl Catalog {
             return Ok(0);
         }
         let node = |entry: &Entry| {
-            (entry.address.clone(), entry.gateway.clone(), entry.start.clone(), entry.within, entry.changed_at)
+            (
+                entry.address.clone(),
+                entry.gateway.clone(),
+                entry.start.clone(),
+                entry.within,
+                entry.changed_at,
+                entry.report_delay,
+            )
         };
         let index = match known {
             Some(known) if node(known) == node(&change.entry) => known.index,

@@ -1,5 +1,6 @@
 //! Short random histories of one device and two gateways that cannot write for some time. The device changes its status, its promise and
-//! its gateway, and the other one does not overhear that. In the end, the catalog must agree with the last report that a gateway has taken.
+//! its gateway, and the other one does not overhear that. In the end, the catalog must have the status of the last report that a gateway
+//! has taken. If a clock is wrong by a day, only one gateway has outages, and a false alert is allowed.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -56,6 +57,8 @@ struct Station {
 struct History {
     random: Rng,
     now: Duration,
+    /// How far the clock of each gateway is ahead.
+    clock_errors: [Duration; 2],
     catalog: Catalog,
     stations: [Station; 2],
     /// What the device remembers.
@@ -85,19 +88,22 @@ impl Station {
 }
 
 impl History {
-    fn new(random: Rng) -> Self {
+    fn new(mut random: Rng) -> Self {
+        let mut clock_errors = [Duration::ZERO; 2];
+        clock_errors[random.below(2)] = if random.below(4) == 0 { DAY } else { Duration::from_secs(1) };
         let mut catalog = Catalog::default();
         let record = Record { key: *DEVICE.key, services: Vec::new(), settings: String::new(), site: String::new() };
         catalog.add(DEVICE.name, record);
         let mut history = History {
             random,
             now: Duration::ZERO,
+            clock_errors,
             catalog,
             stations: [0, 1].map(Station::new),
             memory: Memory::default(),
             last: Report { status: Status::Passing, within: LONG, text: "" },
             has_used_both: false,
-            log: Vec::new(),
+            log: vec![format!("clock errors {clock_errors:?}")],
         };
         history.list_records(0);
         history.list_records(1);
@@ -108,6 +114,10 @@ impl History {
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.random.below(choices.len())]
+    }
+
+    fn has_wrong_clock(&self) -> bool {
+        self.clock_errors.contains(&DAY)
     }
 
     fn note(&mut self, index: usize, what: &str) {
@@ -125,6 +135,7 @@ impl History {
         match self.random.below(6) {
             0 | 1 => {
                 let outage = self.pick(&OUTAGES);
+                let index = if self.has_wrong_clock() { 0 } else { index };
                 self.set_outage(index, Some(outage));
             }
             2 => self.set_outage(index, None),
@@ -195,8 +206,7 @@ impl History {
     }
 
     fn poll(&mut self, index: usize) {
-        let clock_error = Duration::from_secs(index as u64);
-        let date = SystemTime::UNIX_EPOCH + 20_000 * DAY + self.now + clock_error;
+        let date = SystemTime::UNIX_EPOCH + 20_000 * DAY + self.now + self.clock_errors[index];
         while let Some(action) = self.stations[index].gateway.poll(self.now, date) {
             match action {
                 Action::Send(..) => {}
@@ -255,12 +265,13 @@ impl History {
 
     fn is_right(&self) -> bool {
         let shown = self.catalog.nodes.get(DEVICE.name).map(|node| node.status);
-        match self.last.within {
+        let expected = match self.last.within {
             // A removed node has no date, so the other gateway may write its older report.
-            0 => shown.is_none() || self.has_used_both,
-            SHORT => shown == Some(Status::Critical),
-            _ => shown == Some(self.last.status),
-        }
+            0 => return shown.is_none() || self.has_used_both,
+            SHORT => Status::Critical,
+            _ => self.last.status,
+        };
+        shown == Some(expected) || self.has_wrong_clock() && shown.is_some_and(|status| status != Status::Passing)
     }
 }
 
