@@ -53,7 +53,7 @@ pub(crate) struct Device {
     /// The node and check as they were last read or written.
     pub node: Option<Entry>,
     /// When the node was last read. It may be hidden since.
-    pub last_seen: Sighting,
+    pub last_seen: Option<Sighting>,
     /// The last accepted report. `None` if there was none since the gateway's start, or if another gateway has heard
     /// the device since.
     pub said: Option<Said>,

@@ -40,7 +40,7 @@ const OWN_FIRST: Duration = Duration::from_millis(150);
 const LAST_ATTEMPT: u8 = 3;
 const OTHERS_FIRST: Duration = Duration::from_millis(300);
 /// Time between two readings of the catalog.
-const READ_INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const READ_INTERVAL: Duration = Duration::from_secs(60);
 /// The same if there is a reason to read it again, and the pause after a failure.
 const READ_PAUSE: Duration = Duration::from_secs(1);
 /// How long another gateway has to read the catalog and to take a node back.
@@ -461,6 +461,10 @@ impl Gateway {
 
     /// Forgets devices that have neither a record nor a node, and that nobody has heard.
     fn forget(&mut self) {
+        // If all records are missing, they may only be hidden from the token.
+        if !self.own.reads_broker && self.devices.values().all(|device| device.record.is_none()) {
+            return;
+        }
         let is_known = |device: &Device| device.record.is_some() || device.node.is_some() || device.said.is_some();
         self.devices.retain(|_, device| is_known(device) || device.change.is_some() || device.set_aside.is_some());
     }

@@ -546,6 +546,39 @@ fn a_device_is_left_to_others_while_its_outdated_report_is_refused() {
 }
 
 #[test]
+fn a_report_is_not_acknowledged_in_the_pause_after_a_refusal() {
+    let denied = Err(WriteError::Refused("Permission denied".to_owned()));
+    let mut bench = Bench::new();
+    let (memory, _) = bench.report(Memory::default(), SAID);
+    bench.end(denied.clone());
+    bench.node = Some(entry("other", "01010101", 50));
+    bench.gateway.read_soon(bench.now);
+    bench.pass(1);
+    bench.report(memory, Report { status: Status::Critical, ..SAID });
+    bench.end(denied);
+    bench.pass(1);
+    assert!(bench.answers.is_empty());
+}
+
+#[test]
+fn only_a_recent_date_counts_for_a_node_that_was_never_seen() {
+    for said in [SAID, Report { within: 0, ..SAID }] {
+        for (date, is_written) in [(990, true), (500, false)] {
+            let mut bench = Bench::new();
+            bench.pass(1000);
+            bench.report(Memory::default(), said);
+            if !bench.changes.is_empty() {
+                bench.end(Err(WriteError::Lost));
+            }
+            bench.node =
+                Some(Entry { status: Status::Critical, changed_at: Some(date), ..entry("other", "01010101", 50) });
+            bench.pass(20);
+            assert_eq!(!bench.changes.is_empty(), is_written, "within {}, date {date}", said.within);
+        }
+    }
+}
+
+#[test]
 fn a_gateway_that_sees_nothing_has_lost_its_rights() {
     let mut bench = Bench::new();
     bench.report(Memory::default(), SAID);

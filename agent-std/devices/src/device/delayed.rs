@@ -14,6 +14,7 @@ use super::{Device, Own, Said};
 use crate::{
     PROMISE,
     catalog::{DeviceOutput, Entry},
+    gateway::READ_INTERVAL,
     record::Record,
 };
 
@@ -30,7 +31,7 @@ pub(crate) struct SetAside {
 }
 
 /// A reading of the catalog that had the node.
-#[derive(Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Sighting {
     index: u64,
     at: Duration,
@@ -78,6 +79,10 @@ impl Device {
         self.is_pending = said.within == 0 || self.unclear.is_some() || self.change.is_some();
         self.hear(now, count, said);
         self.is_pending |= self.has_news(own);
+        if !self.is_refused && self.conflicts == 0 {
+            // Only a new refusal stops the answer, so that the device asks another gateway.
+            self.retry = now;
+        }
     }
 
     /// Keeps or drops the report, given what the catalog has now. `self.node` is still the former node.
@@ -99,7 +104,7 @@ impl Device {
         }
         // A report that is set aside has not been compared with this node.
         if let Some(node) = found.filter(|_| self.set_aside.is_none()) {
-            self.last_seen = Sighting { index: node.index, at: now };
+            self.last_seen = Some(Sighting { index: node.index, at: now });
         }
     }
 
@@ -114,8 +119,7 @@ impl Device {
         match self.order(node, now, date) {
             // A prompt report does not depend on clocks.
             Order::Older if !self.is_fresh(now) => false,
-            // A leave that has found no node may have waited for a long time.
-            Order::Newer if said.within > 0 || self.node.is_some() => true,
+            Order::Newer => true,
             _ if said.within == 0 => self.is_fresh(now),
             _ => !self.gives_way_to(said, node, now),
         }
@@ -138,11 +142,13 @@ impl Device {
         let Some(written) = node.changed_at else { return Order::Unknown };
         // A gateway that was stalled has dated the report too late. Only the move of the device shows that.
         let newer = if self.has_moved { Order::Unknown } else { Order::Newer };
-        if node.index == self.last_seen.index {
+        if self.last_seen.is_some_and(|seen| seen.index == node.index) {
             return newer;
         }
-        // The node was written since it was last seen. A date outside that time may come from a wrong clock.
-        let earliest = unix_seconds(date, now.saturating_sub(self.last_seen.at)).saturating_sub(CLOCK_TOLERANCE);
+        // The node was written since it was last seen, or else since the last regular reading before the report. A date outside that time
+        // may come from a wrong clock.
+        let seen_at = self.last_seen.map_or(self.heard.saturating_sub(READ_INTERVAL), |seen| seen.at);
+        let earliest = unix_seconds(date, now.saturating_sub(seen_at)).saturating_sub(CLOCK_TOLERANCE);
         let latest = unix_seconds(date, Duration::ZERO) + CLOCK_TOLERANCE;
         let heard = unix_seconds(date, now.saturating_sub(self.heard));
         let heard_there = written.saturating_sub(node.report_delay);

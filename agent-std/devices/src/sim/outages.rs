@@ -108,7 +108,8 @@ impl History {
         history.list_records(0);
         history.list_records(1);
         history.report(0, history.last);
-        history.pass(5);
+        // Both gateways see the node. One that never has cannot check an old date, and keeps the worse report.
+        history.pass(65);
         history
     }
 
