@@ -562,19 +562,23 @@ fn a_report_is_not_acknowledged_in_the_pause_after_a_refusal() {
 
 #[test]
 fn only_a_recent_date_counts_for_a_node_that_was_never_seen() {
-    for said in [SAID, Report { within: 0, ..SAID }] {
-        for (date, is_written) in [(990, true), (500, false)] {
-            let mut bench = Bench::new();
-            bench.pass(1000);
-            bench.report(Memory::default(), said);
-            if !bench.changes.is_empty() {
-                bench.end(Err(WriteError::Lost));
-            }
-            bench.node =
-                Some(Entry { status: Status::Critical, changed_at: Some(date), ..entry("other", "01010101", 50) });
-            bench.pass(20);
-            assert_eq!(!bench.changes.is_empty(), is_written, "within {}, date {date}", said.within);
+    let leave = Report { within: 0, ..SAID };
+    for (said, status, date, is_written) in [
+        (SAID, Status::Critical, 990, true),
+        (SAID, Status::Critical, 500, false),
+        (leave, Status::Passing, 990, true),
+        (leave, Status::Passing, 500, false),
+        (leave, Status::Critical, 990, false),
+    ] {
+        let mut bench = Bench::new();
+        bench.pass(1000);
+        bench.report(Memory::default(), said);
+        if !bench.changes.is_empty() {
+            bench.end(Err(WriteError::Lost));
         }
+        bench.node = Some(Entry { status, changed_at: Some(date), ..entry("other", "01010101", 50) });
+        bench.pass(20);
+        assert_eq!(!bench.changes.is_empty(), is_written, "within {}, {status:?} at {date}", said.within);
     }
 }
 

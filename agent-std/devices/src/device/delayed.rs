@@ -119,7 +119,8 @@ impl Device {
         match self.order(node, now, date) {
             // A prompt report does not depend on clocks.
             Order::Older if !self.is_fresh(now) => false,
-            Order::Newer => true,
+            // A leave that has found no node waits without limit, so a date alone must not let it remove a failure.
+            Order::Newer if said.within > 0 || node.status == Status::Passing || self.has_seen(node) => true,
             _ if said.within == 0 => self.is_fresh(now),
             _ => !self.gives_way_to(said, node, now),
         }
@@ -134,6 +135,10 @@ impl Device {
         }
     }
 
+    fn has_seen(&self, node: &Entry) -> bool {
+        self.last_seen.is_some_and(|seen| seen.index == node.index)
+    }
+
     fn is_fresh(&self, now: Duration) -> bool {
         now <= self.heard + NEWEST_FOR
     }
@@ -142,7 +147,7 @@ impl Device {
         let Some(written) = node.changed_at else { return Order::Unknown };
         // A gateway that was stalled has dated the report too late. Only the move of the device shows that.
         let newer = if self.has_moved { Order::Unknown } else { Order::Newer };
-        if self.last_seen.is_some_and(|seen| seen.index == node.index) {
+        if self.has_seen(node) {
             return newer;
         }
         // The node was written since it was last seen, or else since the last regular reading before the report. A date outside that time
@@ -224,6 +229,7 @@ impl Device {
         if self.record.replace((index, record)).is_none() {
             // Its reports could not be read before.
             self.since = self.since.map(|_| now);
+            self.conflicts = 0;
         }
     }
 }
