@@ -119,6 +119,11 @@ pub trait Authorizer: Send + Sync + 'static {
         None
     }
 
+    /// Whether the token has the role or the policy of a board. Only servers know that.
+    fn is_of_board(&self) -> bool {
+        false
+    }
+
     /// Whether the token may read or change tokens, policies and roles.
     fn allows_acl(&self, access: Access) -> bool {
         self.allows(access, Resource::Everything)

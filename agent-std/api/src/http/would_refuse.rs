@@ -89,6 +89,10 @@ impl Authorizer for Noting {
         self.may.reads_catalog()
     }
 
+    fn is_of_board(&self) -> bool {
+        self.may.is_of_board()
+    }
+
     fn allows_acl(&self, access: Access) -> bool {
         self.may.allows_acl(access)
     }

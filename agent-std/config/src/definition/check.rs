@@ -235,6 +235,11 @@ impl CheckKind {
         matches!(self, CheckKind::Script { .. } | CheckKind::Docker { .. })
     }
 
+    /// Whether the agent runs the check at intervals. The other kinds only wait for reports or follow other checks.
+    pub const fn is_periodic(&self) -> bool {
+        self.interval_and_timeout().is_some()
+    }
+
     /// Returns the time between runs and the timeout for each, if the definition has them.
     pub const fn interval_and_timeout(&self) -> Option<(Duration, Duration)> {
         match self {

@@ -24,6 +24,8 @@ pub struct TokenRules {
     /// The site that one of its roles binds it to. Of several, the first in the alphabet counts. Only servers apply it,
     /// because it takes the catalog.
     pub site: Option<String>,
+    /// See [`Authorizer::is_of_board`](crate::authorizer::Authorizer::is_of_board).
+    pub is_of_board: bool,
 }
 
 impl TokenRules {

@@ -39,6 +39,7 @@ pub struct RuleAuthorizer {
     snapshot: Option<PolicyVerdict>,
     on_call: Option<PolicyVerdict>,
     may_all: bool,
+    is_of_board: bool,
     /// The same token once the default policy is `deny`, if it has the [`TRANSITION_POLICY`].
     after_transition: Option<Box<RuleAuthorizer>>,
 }
@@ -116,6 +117,7 @@ impl RuleAuthorizer {
             snapshot,
             on_call,
             may_all: false,
+            is_of_board: parts.is_of_board,
             after_transition,
         };
         judge.may_all = [Question::Acl(Access::Write)]
@@ -316,6 +318,10 @@ impl Authorizer for RuleAuthorizer {
             self.by_rule(kind, table.find_prefix(""), Verdict::Read).0
                 && table.below("").all(|found| found.rule.verdict >= Verdict::Read)
         })
+    }
+
+    fn is_of_board(&self) -> bool {
+        self.is_of_board
     }
 
     fn allows_intention(&self, access: Access, service: &str) -> bool {

@@ -46,6 +46,10 @@ impl Authorizer for AtSite {
         Some(&self.site)
     }
 
+    fn is_of_board(&self) -> bool {
+        self.rules.is_of_board()
+    }
+
     fn allows_acl(&self, access: Access) -> bool {
         self.rules.allows_acl(access)
     }

@@ -156,7 +156,7 @@ fn authorized<'a>(
         check: request.check.iter().chain(request.checks.iter().flatten()).find(|it| writes::is_their_check(it)),
     };
     writes::protect_from_namesake(call.shared, &request.node).map_err(CallError::refused)?;
-    write.validate(call.shared, &request.token, may).map_err(CallError::refused)?;
+    write.validate(call.shared, may).map_err(CallError::refused)?;
     if write.check.is_some() {
         let RegisterRequest { node, check, checks, .. } = request.to_mut();
         for check in check.iter_mut().chain(checks.iter_mut().flatten()).filter(|it| writes::is_their_check(it)) {
@@ -285,7 +285,7 @@ pub(super) async fn deregister(call: Call<'_>) -> CallResult {
             writes::protect_from_namesake(call.shared, &args.node).map_err(CallError::refused)?;
         }
         let write = Write { node: &args.node, meta: NewMeta::Same, check: None };
-        write.validate(call.shared, &args.token, may).map_err(CallError::refused)?;
+        write.validate(call.shared, may).map_err(CallError::refused)?;
         Ok(Command::Deregister(args.clone()))
     };
     call.write(prepare, |_| Empty {}).await.map_err(mark_passing)

@@ -40,7 +40,7 @@ pub(super) async fn apply(call: Call<'_>) -> CallResult {
             }));
         }
         for (n, op) in ops.iter().enumerate().filter(|(_, op)| changes_catalog(op)) {
-            if let Some(Err(why)) = as_write(op).map(|write| write.validate(call.shared, &args.token, may)) {
+            if let Some(Err(why)) = as_write(op).map(|write| write.validate(call.shared, may)) {
                 errors.push(error(n, why));
             }
         }

@@ -178,7 +178,7 @@ impl<'a> Request<'a> {
 
     fn writable_node(&self) -> Result<&NodeEntry, String> {
         let (entry, service) = self.stored().ok_or("no watched host has this ID")?;
-        writes::require_trust(&self.state, &self.args.token, &*self.may)?;
+        writes::require_trust(&*self.may)?;
         self.require_service(service.name())?;
         Ok(entry)
     }
@@ -216,7 +216,7 @@ impl<'a> Request<'a> {
         };
         let node = self.new_node();
         let write = Write { node: self.id(), meta: NewMeta::Set(node.meta.as_ref()), check: Some(&check) };
-        write.validate(self.shared, &self.args.token, &*self.may)?;
+        write.validate(self.shared, &*self.may)?;
         Ok(check)
     }
 

@@ -10,20 +10,15 @@ use agent_base::{
     watched::{self, CHECK, HIDDEN},
 };
 use agent_config::definition::Check;
-use agent_health::board_acls;
 use agent_rpc::authorizer::Authorizer;
 use agent_store::state::State;
 
 use super::{MAX_HOSTS, is_watched};
-use crate::{channel::is_key, server::Shared, support};
+use crate::{server::Shared, support};
 
 /// Refuses the tokens of boards and sites. They are used in places that the cluster's owner does not control.
-pub(crate) fn require_trust(state: &State, secret: &str, may: &dyn Authorizer) -> Result<(), String> {
-    let acl = state.acl();
-    let links = acl.token(secret).into_iter().flat_map(|token| token.policies.iter().flatten());
-    let mut policies = links.filter_map(|link| acl.policies.get(&link.id));
-    let has_board_policy = policies.any(|policy| board_acls::is_policy_name(&policy.name));
-    if has_board_policy || is_key(state, secret) || may.site().is_some() {
+pub(crate) fn require_trust(may: &dyn Authorizer) -> Result<(), String> {
+    if may.is_of_board() || may.site().is_some() {
         return Err("Permission denied: the token of a board or site cannot change a watched host".to_owned());
     }
     Ok(())
@@ -50,8 +45,8 @@ pub(crate) fn is_their_check(check: &HealthCheck) -> bool {
 }
 
 impl Write<'_> {
-    /// Checks the write of the token `secret`. One that concerns no watched host always passes.
-    pub fn validate(&self, shared: &Shared, secret: &str, may: &dyn Authorizer) -> Result<(), String> {
+    /// Checks the write of a token. One that concerns no watched host always passes.
+    pub fn validate(&self, shared: &Shared, may: &dyn Authorizer) -> Result<(), String> {
         let state = shared.config.store.state();
         let exists = state.node(self.node).is_some_and(is_watched);
         let marks = matches!(self.meta, NewMeta::Set(meta) if watched::is_marked(meta));
@@ -62,7 +57,7 @@ impl Write<'_> {
         if exists && unmarks {
             return Err(reserved(self.node));
         }
-        require_trust(&state, secret, may)?;
+        require_trust(may)?;
         if state.node(self.node).is_some_and(|entry| entry.checks.contains(SERF_HEALTH)) {
             return Err(format!("{} is the node of an agent, so it cannot be a watched host", self.node));
         }

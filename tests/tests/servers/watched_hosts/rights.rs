@@ -68,6 +68,10 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
     is_refused(server.request("PUT", "/v1/catalog/register", &other, &external("nas", &page).to_string()), "denied");
     is_refused(on_servers(&owner, register("nas", &page) + " -id=db"), "node:write on db");
     is_refused(on_servers(board, register("thermo", &page)), "token of a board");
+    let at_site = json!({"Policies": [{"Name": "nas"}], "Roles": [{"Name": "lictor-site-north"}]});
+    cluster.request("PUT", "/v1/acl/role", r#"{"Name": "lictor-site-north"}"#)?;
+    let at_site = cluster.request("PUT", "/v1/acl/token", &at_site.to_string())?;
+    is_refused(on_servers(text(&at_site, "SecretID"), register("nas", &page)), "token of a board or site");
     let mut own_node = external("thermo", &page);
     own_node["Node"] = "oven".into();
     is_refused(server.request("PUT", "/v1/catalog/register", board, &own_node.to_string()), "token of a board");
@@ -87,6 +91,42 @@ fn it_takes_the_right_to_the_service_and_no_board_has_it() -> Result<()> {
             format!("{:?}", cluster.request("PUT", "/v1/catalog/register", &external("nas", &page).to_string()));
         wait::check(written.contains("block_endpoints"), || written)
     })
+}
+
+#[test]
+fn a_board_cannot_give_a_check_to_the_agent_of_a_server() -> Result<()> {
+    const SERVICE_ROUTE: &str = "/v1/agent/service/register";
+    let (cluster, page) = (SecureCluster::start(1)?, Receiver::start()?);
+    let server = &cluster.servers[0];
+    let put = |path: &str, token: &str, body: &Value| server.request("PUT", path, token, &body.to_string());
+    let new_token = |policy: &str, roles: &[&str]| -> Result<String> {
+        let roles = Vec::from_iter(roles.iter().map(|name| json!({"Name": name})));
+        let token = put("/v1/acl/token", &cluster.token, &json!({"Policies": [{"Name": policy}], "Roles": roles}))?;
+        Ok(text(&token, "SecretID").to_owned())
+    };
+    cluster.provision("oven", &["-site=north"])?;
+    let program = token(&cluster, "thermo", r#"service "thermo" { policy = "write" }"#)?;
+    let by_policy = new_token("lictor-board-oven", &[])?;
+    let by_role = new_token("thermo", &["lictor-board"])?;
+    let at_site = new_token("thermo", &["lictor-board", "lictor-site-north"])?;
+
+    let with_request = json!({"Name": "thermo", "Check": {"HTTP": page.url("/"), "Interval": "1s"}});
+    let with_sidecar = json!({"Name": "thermo", "Port": 80, "Connect": {"SidecarService": {"Name": "thermo"}}});
+    let further_check = json!({"Name": "page", "ServiceID": "thermo", "HTTP": page.url("/"), "Interval": "1s"});
+    for board in [&by_policy, &by_role, &at_site] {
+        put(SERVICE_ROUTE, board, &json!({"Name": "thermo", "Check": {"TTL": "1m"}}))?;
+        is_refused(run_as(&cluster, server, board, &register("thermo", &page)), "token of a board");
+        is_refused(put(SERVICE_ROUTE, board, &with_request), "token of a board");
+        is_refused(put(SERVICE_ROUTE, board, &with_sidecar), "token of a board");
+        is_refused(put("/v1/agent/check/register", board, &further_check), "token of a board");
+    }
+    assert!(page.requests().is_empty());
+
+    let of_machines = new_token("global-management", &["lictor-board"])?;
+    for other in [program, of_machines, new_token("thermo", &["lictor-site-north"])?] {
+        put(SERVICE_ROUTE, &other, &with_request)?;
+    }
+    wait::until("a request", SETTLE_TIMEOUT, || wait::check(!page.requests().is_empty(), String::new))
 }
 
 #[test]

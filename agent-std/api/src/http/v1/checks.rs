@@ -15,7 +15,10 @@ use agent_core::checks::Health;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Api, ApiRequest, HttpError, Reply, Resource, Result, rights::may_write};
+use super::{
+    Api, ApiRequest, HttpError, Reply, Resource, Result,
+    rights::{may_run_check, may_write},
+};
 use crate::http::body;
 
 /// Maximum length of the output in an update: 4 KiB, as in Consul.
@@ -101,6 +104,9 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     };
     let node = Resource::Node(&api.settings.node_name);
     may_write(may, service.as_ref().map_or(node, |service| Resource::Service(&service.service)))?;
+    if check.kind.is_periodic() {
+        may_run_check(may)?;
+    }
     if !check.service_id.is_empty() && service.is_none() {
         return Err(HttpError::new(500, format!("ServiceID {:?} does not exist", check.service_id)));
     }

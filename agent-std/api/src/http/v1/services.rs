@@ -22,7 +22,7 @@ use super::{
     Access, Api, ApiRequest, HttpError, Reply, Resource, Result, begin_maintenance,
     checks::{filtered, warn_of_obstacle},
     enable,
-    rights::may_write,
+    rights::{may_run_check, may_write},
     watched,
 };
 use crate::http::{body, reply::Body};
@@ -186,6 +186,10 @@ pub(super) async fn register(api: &Api, ask: &ApiRequest) -> Result {
     }
     let may = &*api.authorizer(ask).await?;
     may_register(api, may, &service).await?;
+    // A sidecar has a TCP check by default.
+    if service.sidecar.is_some() || service.checks.iter().any(|check| check.kind.is_periodic()) {
+        may_run_check(may)?;
+    }
     match service.sidecar.as_deref() {
         Some(sidecar) if sidecar.token.is_empty() => may_register(api, may, sidecar).await?,
         Some(sidecar) => {
