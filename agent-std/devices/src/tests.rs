@@ -562,23 +562,37 @@ fn a_report_is_not_acknowledged_in_the_pause_after_a_refusal() {
 
 #[test]
 fn only_a_recent_date_counts_for_a_node_that_was_never_seen() {
-    let leave = Report { within: 0, ..SAID };
-    for (said, status, date, is_written) in [
-        (SAID, Status::Critical, 990, true),
-        (SAID, Status::Critical, 500, false),
-        (leave, Status::Passing, 990, true),
-        (leave, Status::Passing, 500, false),
-        (leave, Status::Critical, 990, false),
-    ] {
+    for (date, is_written) in [(990, true), (500, false)] {
         let mut bench = Bench::new();
         bench.pass(1000);
-        bench.report(Memory::default(), said);
-        if !bench.changes.is_empty() {
-            bench.end(Err(WriteError::Lost));
-        }
-        bench.node = Some(Entry { status, changed_at: Some(date), ..entry("other", "01010101", 50) });
+        bench.report(Memory::default(), SAID);
+        bench.end(Err(WriteError::Lost));
+        bench.node = Some(Entry { status: Status::Critical, changed_at: Some(date), ..entry("other", "01010101", 50) });
         bench.pass(20);
-        assert_eq!(!bench.changes.is_empty(), is_written, "within {}, {status:?} at {date}", said.within);
+        assert_eq!(!bench.changes.is_empty(), is_written, "date {date}");
+    }
+}
+
+#[test]
+fn a_delayed_leave_only_removes_a_node_that_was_seen_before() {
+    for status in [Status::Passing, Status::Critical] {
+        for was_seen in [true, false] {
+            // The date is before the leave. But if the other gateway's clock is slow, the device may have returned there.
+            let date = if was_seen { 990 } else { 1050 };
+            let node = Entry { status, changed_at: Some(date), ..entry("other", "01010101", 50) };
+            let mut bench = Bench::new();
+            bench.gateway.take_gateways(bench.now, gateways(&["gw", "other"], &[]));
+            bench.node = was_seen.then(|| node.clone());
+            bench.pass(1000);
+            // The token may not read the node for some time.
+            bench.node = None;
+            bench.pass(60);
+            bench.report(Memory::default(), Report { within: 0, ..SAID });
+            bench.pass(20);
+            bench.node = Some(node);
+            bench.pass(60);
+            assert_eq!(bench.changes.iter().any(|change| change.is_removal), was_seen, "{status:?}");
+        }
     }
 }
 

@@ -119,8 +119,8 @@ impl Device {
         match self.order(node, now, date) {
             // A prompt report does not depend on clocks.
             Order::Older if !self.is_fresh(now) => false,
-            // A leave that has found no node waits without limit, so a date alone must not let it remove a failure.
-            Order::Newer if said.within > 0 || node.status == Status::Passing || self.has_seen(node) => true,
+            // A leave that has found no node waits without limit, so a date alone must not let it end the watching of a device.
+            Order::Newer if said.within > 0 || self.has_seen(node) => true,
             _ if said.within == 0 => self.is_fresh(now),
             _ => !self.gives_way_to(said, node, now),
         }
