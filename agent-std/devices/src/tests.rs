@@ -440,6 +440,23 @@ fn nodes_of_others_are_left_alone() {
 }
 
 #[test]
+fn a_device_that_is_added_again_does_not_wait_for_a_former_name_conflict() {
+    let mut bench = Bench::new();
+    bench.report(Memory::default(), SAID);
+    for _ in 0..2 {
+        bench.end(Err(WriteError::Node));
+        bench.pass(1);
+    }
+    bench.records(&[]);
+    bench.records(&[("kitchen", 6)]);
+    bench.pass(1);
+    // The first conflict after that only leads to a reading.
+    bench.end(Err(WriteError::Node));
+    bench.pass(1);
+    assert_eq!(bench.end(Ok(())).entry.status, Status::Passing);
+}
+
+#[test]
 fn a_device_whose_reports_cannot_be_read_is_unknown() {
     let mut bench = Bench::new();
     bench.report(Memory::default(), SAID);

@@ -229,7 +229,9 @@ impl Device {
         if self.record.replace((index, record)).is_none() {
             // Its reports could not be read before.
             self.since = self.since.map(|_| now);
+            // The name may be free now.
             self.conflicts = 0;
+            self.retry = now;
         }
     }
 }
