@@ -320,3 +320,16 @@ impl<'a> Registration<'a> {
 fn is_same_host(one: &str, other: &str) -> bool {
     same(one, other) || one.parse().is_ok_and(|ip: IpAddr| other.parse() == Ok(ip))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_the_same_in_any_spelling() {
+        assert!(is_same_host("NAS.lan", "nas.lan"));
+        assert!(is_same_host("fd00::2", "FD00:0:0::0002"));
+        assert!(!is_same_host("fd00::2", "fd00::20"));
+        assert!(!is_same_host("nas", "printer"));
+    }
+}
