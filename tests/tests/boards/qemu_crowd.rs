@@ -121,8 +121,11 @@ fn rejoin(count: u8) -> Result<()> {
     server.kill()?;
     server.restart()?;
     server.ready()?;
-    wait::until("all boards after the restart", SETTLE_TIMEOUT, || watches_all(&server))?;
-    wait::check(server.log().contains("Re-joined to previously known node"), || "the server has not rejoined".into())
+    // If the first board does not answer, Consul only asks the next one after 10 s.
+    wait::until("the rejoin", SETTLE_TIMEOUT, || {
+        wait::check(server.log().contains("Re-joined to previously known node"), || "it is not in the log".into())
+    })?;
+    wait::until("all boards after the restart", SETTLE_TIMEOUT, || watches_all(&server))
 }
 
 #[test]
