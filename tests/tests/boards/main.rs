@@ -21,6 +21,7 @@ mod esp_idf;
 mod esphome;
 mod flash_settings;
 mod flash_tools;
+#[cfg(feature = "long")]
 mod fleet;
 #[cfg(feature = "long")]
 mod hardware;

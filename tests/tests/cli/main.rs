@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[cfg(feature = "long")]
 mod clients;
 mod consul_command;
 mod metrics;

@@ -13,6 +13,7 @@ mod current_consul;
 mod expensive_reads;
 mod history;
 mod known_truth;
+#[cfg(feature = "long")]
 mod mixed_pools;
 mod on_call;
 mod serve_stale;

@@ -76,7 +76,8 @@ pub const MODULES: &[Module] = &[
     // It builds eight libraries and six firmwares.
     Module { name: "c_archive", area: Boards, seconds: 600, alone: false, long: true },
     module("c_library", Boards, 55),
-    module("clients", Cli, 115),
+    // It downloads published clients, and runs the tests of one of them.
+    Module { name: "clients", area: Cli, seconds: 200, alone: false, long: true },
     module("consul_command", Cli, 35),
     module("demo", Boards, 45),
     module("current_client", Servers, 5),
@@ -90,7 +91,7 @@ pub const MODULES: &[Module] = &[
     module("flash_settings", Boards, 5),
     module("expensive_reads", Servers, 15),
     // Its 27 agents must answer every probe in time. Once they are late, their further probes triple the load.
-    Module { name: "fleet", area: Boards, seconds: 80, alone: true, long: false },
+    Module { name: "fleet", area: Boards, seconds: 600, alone: true, long: true },
     module("history", Servers, 15),
     // Its peer has 800 MB, and is only downloaded with `--long`.
     Module { name: "home_assistant", area: Peers, seconds: 400, alone: false, long: true },
@@ -126,7 +127,7 @@ pub const MODULES: &[Module] = &[
     module("mesh_proxy", Peers, 75),
     module("metrics", Cli, 10),
     // On a slow machine, its pools need more than their share of the processors, and boards then miss their probes.
-    Module { name: "mixed_pools", area: Servers, seconds: 115, alone: true, long: false },
+    Module { name: "mixed_pools", area: Servers, seconds: 130, alone: true, long: true },
     // It is only downloaded with `--long`.
     Module { name: "nomad", area: Cli, seconds: 40, alone: false, long: true },
     // Its packages are only installed with `--long`.
@@ -210,11 +211,10 @@ pub const MODULES: &[Module] = &[
 ];
 
 /// The quick modules that need about a third of a processor or more. All others mostly wait.
-pub const COMPUTING: [&str; 21] = [
+pub const COMPUTING: [&str; 20] = [
     "acls",
     "answers",
     "c_library",
-    "clients",
     "consul_command",
     "expensive_reads",
     "mesh_proxy",
@@ -248,8 +248,9 @@ impl Module {
             "answers" => Some(1800),
             "site" | "stolen_board" => Some(1200),
             "interop_join" | "known_truth" | "strangers" => Some(900),
-            "fleet" | "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear"
-            | "stale_health" => Some(600),
+            "hostile_load" | "qemu_join" | "qemu_secure" | "remote_networks" | "server_linear" | "stale_health" => {
+                Some(600)
+            }
             "alerts" | "c_library" | "mesh_proxy" | "qemu_crowd" | "qemu_hostile" | "sim_churn" => Some(300),
             "esp_idf" | "interop_wan" | "lookups" | "qemu_control" | "server_kill" | "server_operations"
             | "systemd_unit" => Some(100),

@@ -3,7 +3,7 @@
 //! ```text
 //!                         ┌─> tests, helpers ─> lints, docs, … ─┐
 //! packages, real peers ───┤                                     ├─> tests ─> tests that need the processors ─> sizes
-//!                         └─> firmware ─> checks of boards ─────┘            for themselves
+//!                         └─> firmware ─────────────────────────┘            for themselves
 //! ```
 //!
 //! The tests start when all builds and lints have ended. That is a quick run; [`long`] has the runs at full length.
@@ -150,18 +150,14 @@ fn run_quick(plan: &Plan) -> Result<()> {
 fn compile(plan: &Plan, setting: &Setting) -> (Option<Vec<Built>>, Result<()>) {
     thread::scope(|scope| {
         // Boards have target folders of their own, and mostly use only one processor, for the linker.
-        let boards = scope.spawn(|| {
-            let built = build_firmware(plan.firmware, setting);
-            let checked = if plan.areas.contains(&Area::Lints) { firmware::check_untested(false) } else { Ok(()) };
-            (built, checked)
-        });
+        let boards = scope.spawn(|| build_firmware(plan.firmware, setting));
         let (programs, on_host) = match plan.build() {
             Ok(programs) => (Some(programs), lints::run(&plan.areas)),
             Err(error) => (None, Err(error)),
         };
-        let (built, checked) = boards.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let built = boards.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let programs = if built.is_ok() { programs } else { None };
-        (programs, shell::all_of(vec![on_host, built, checked]))
+        (programs, shell::all_of(vec![on_host, built]))
     })
 }
 

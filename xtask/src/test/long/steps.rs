@@ -34,7 +34,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "all_lints",
         area: Area::Lints,
-        about: "rustdoc, the lints of long tests and benchmarks, the boot loader and the firmware templates",
+        about: "rustdoc, the lints of long tests and benchmarks, the real boards, their boot loader and templates",
         seconds: 900,
         run: lints::run_all,
     },
